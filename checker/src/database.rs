@@ -1,6 +1,6 @@
 //! One connection to an engine, without retries.
 
-use crate::history::{Contents, Outcome, is_transfer};
+use crate::history::{NodeContents, WriteOutcome, is_transfer};
 use sqlx::{AssertSqlSafe, ConnectOptions, Row, raw_sql};
 use sqlx_mysql::{MySqlConnectOptions, MySqlConnection, MySqlDatabaseError, MySqlSslMode};
 use std::{net::SocketAddr, path::PathBuf};
@@ -24,20 +24,20 @@ pub struct Login {
 }
 
 #[derive(Debug, Clone)]
-pub struct Place {
+pub struct NodeAddress {
     pub address: SocketAddr,
     /// The network namespace from which the client connects.
     pub namespace: Option<PathBuf>,
 }
 
-pub(crate) struct Trouble {
+pub(crate) struct ClientFailure {
     pub(crate) text: String,
     /// The server has said that it did not execute it.
     is_refusal: bool,
 }
 
-fn trouble(error: impl ToString) -> Trouble {
-    Trouble { text: error.to_string(), is_refusal: false }
+fn trouble(error: impl ToString) -> ClientFailure {
+    ClientFailure { text: error.to_string(), is_refusal: false }
 }
 
 const SCRIPT: &str = "
@@ -52,7 +52,7 @@ pub(crate) enum Database {
 }
 
 impl Database {
-    pub(crate) async fn connect(login: &Login, to: SocketAddr) -> Result<Database, Trouble> {
+    pub(crate) async fn connect(login: &Login, to: SocketAddr) -> Result<Database, ClientFailure> {
         let host = to.ip().to_string();
         let Login { user, password, database, .. } = login;
         Ok(match login.engine {
@@ -100,10 +100,10 @@ impl Database {
     }
 
     /// The first column of all rows.
-    async fn sql(&mut self, text: String) -> Result<Vec<String>, Trouble> {
+    async fn sql(&mut self, text: String) -> Result<Vec<String>, ClientFailure> {
         match self {
             Database::Postgres(client) => {
-                let refusal = |e: tokio_postgres::Error| Trouble {
+                let refusal = |e: tokio_postgres::Error| ClientFailure {
                     is_refusal: e.as_db_error().is_some_and(|e| e.severity() == "ERROR"),
                     ..trouble(e)
                 };
@@ -127,8 +127,10 @@ impl Database {
                 let number = |e: &sqlx::Error| {
                     Some(e.as_database_error()?.try_downcast_ref::<MySqlDatabaseError>()?.number())
                 };
-                let refusal =
-                    |e: sqlx::Error| Trouble { is_refusal: number(&e) == Some(1290), ..trouble(e) };
+                let refusal = |e: sqlx::Error| ClientFailure {
+                    is_refusal: number(&e) == Some(1290),
+                    ..trouble(e)
+                };
                 let rows =
                     raw_sql(AssertSqlSafe(text)).fetch_all(connection).await.map_err(refusal)?;
                 rows.iter().map(|row| row.try_get_unchecked(0).map_err(trouble)).collect()
@@ -137,7 +139,7 @@ impl Database {
         }
     }
 
-    pub(crate) async fn prepare(&mut self, run: u64, clients: u64) -> Result<(), Trouble> {
+    pub(crate) async fn prepare(&mut self, run: u64, clients: u64) -> Result<(), ClientFailure> {
         let accounts: Vec<_> = (0..2 * clients).map(|id| format!("({id}, 0)")).collect();
         let tables = format!(
             "CREATE TABLE checker_log_{run} (place serial PRIMARY KEY, client bigint, number bigint);
@@ -149,7 +151,12 @@ impl Database {
     }
 
     /// Also says whether the connection can be used again.
-    pub(crate) async fn write(&mut self, run: u64, client: u64, number: u64) -> (Outcome, bool) {
+    pub(crate) async fn write(
+        &mut self,
+        run: u64,
+        client: u64,
+        number: u64,
+    ) -> (WriteOutcome, bool) {
         let insert =
             format!("INSERT INTO checker_log_{run} (client, number) VALUES ({client}, {number})");
         let who = if matches!(self, Database::Mysql(_)) {
@@ -167,7 +174,7 @@ impl Database {
                     .arg(client)
                     .arg(number)
                     .arg(u8::from(is_transfer(number)));
-                let refusal = |e: redis::RedisError| Trouble {
+                let refusal = |e: redis::RedisError| ClientFailure {
                     is_refusal: matches!(e.code(), Some("READONLY" | "LOADING" | "MISCONF")),
                     ..trouble(e)
                 };
@@ -184,7 +191,7 @@ impl Database {
                 {
                     if let Err(e) = self.sql(statement).await {
                         return (
-                            Outcome::Failed(e.text),
+                            WriteOutcome::Failed(e.text),
                             e.is_refusal && self.sql("ROLLBACK".into()).await.is_ok(),
                         );
                     }
@@ -194,15 +201,15 @@ impl Database {
             _ => self.sql(format!("{insert}; {who}")).await,
         };
         match answer {
-            Ok(mut node) => (Outcome::Acknowledged(node.pop().unwrap_or_default()), true),
+            Ok(mut node) => (WriteOutcome::Acknowledged(node.pop().unwrap_or_default()), true),
             Err(e) if e.is_refusal => {
-                (Outcome::Failed(e.text), self.sql("ROLLBACK".into()).await.is_ok())
+                (WriteOutcome::Failed(e.text), self.sql("ROLLBACK".into()).await.is_ok())
             }
-            Err(e) => (Outcome::Unknown(e.text), false),
+            Err(e) => (WriteOutcome::Unknown(e.text), false),
         }
     }
 
-    pub(crate) async fn read(&mut self, run: u64) -> Result<Contents, Trouble> {
+    pub(crate) async fn read(&mut self, run: u64) -> Result<NodeContents, ClientFailure> {
         let (log, accounts): (Vec<String>, Vec<String>) = match self {
             Database::Redis(connection) => {
                 let [log, accounts] = keys(run);
@@ -224,7 +231,7 @@ impl Database {
                     .await?,
             ),
         };
-        Ok(Contents {
+        Ok(NodeContents {
             log: log.iter().map(pair).collect::<Result<_, _>>()?,
             accounts: accounts.iter().map(pair).collect::<Result<_, _>>()?,
         })
@@ -235,7 +242,7 @@ fn keys(run: u64) -> [String; 2] {
     ["log", "accounts"].map(|what| format!("checker:{what}:{run}"))
 }
 
-fn pair<T: std::str::FromStr>(text: impl AsRef<str>) -> Result<(u64, T), Trouble> {
+fn pair<T: std::str::FromStr>(text: impl AsRef<str>) -> Result<(u64, T), ClientFailure> {
     let read =
         text.as_ref().split_once(' ').and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));
     read.ok_or_else(|| trouble(format!("the checker did not write {:?}", text.as_ref())))

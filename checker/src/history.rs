@@ -19,7 +19,7 @@ pub struct Write {
     pub is_direct: bool,
     pub invoked: u64,
     pub completed: u64,
-    pub outcome: Outcome,
+    pub outcome: WriteOutcome,
 }
 
 /// Such a write also moves 1 between the two accounts of its client, in the same transaction.
@@ -29,7 +29,7 @@ pub(crate) fn is_transfer(number: u64) -> bool {
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Outcome {
+pub enum WriteOutcome {
     /// By this server.
     Acknowledged(String),
     /// It was not executed.
@@ -44,7 +44,7 @@ pub struct Fault {
 }
 
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct History {
+pub struct RunHistory {
     /// Names the tables or keys.
     pub run: u64,
     /// In the order of their completion.
@@ -55,7 +55,7 @@ pub struct History {
 
 /// What a node has at the end.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Contents {
+pub struct NodeContents {
     /// Client and number, in the order of execution.
     pub log: Vec<(u64, u64)>,
     /// Client `c` pays from account `2c` to `2c + 1`.

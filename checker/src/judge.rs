@@ -1,6 +1,6 @@
 //! Compares the outcomes of the clients' writes with the cluster's final contents.
 
-use crate::history::{Contents, History, Outcome, Write, is_transfer};
+use crate::history::{NodeContents, RunHistory, Write, WriteOutcome, is_transfer};
 use serde::Serialize;
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -38,7 +38,7 @@ pub enum Violation {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Verdict {
+pub enum RunVerdict {
     Pass,
     Fail,
     /// Too few writes, or more than 5 % of unknown outcome.
@@ -47,7 +47,7 @@ pub enum Verdict {
 
 #[derive(Debug, Serialize)]
 pub struct Report {
-    pub verdict: Verdict,
+    pub verdict: RunVerdict,
     /// How often each occurred, and its first case.
     pub violations: BTreeMap<Violation, (usize, String)>,
     pub acknowledged: usize,
@@ -67,19 +67,19 @@ fn id(write: &Write) -> (u64, u64) {
     (write.client, write.number)
 }
 
-fn acknowledged(history: &History) -> impl Iterator<Item = (&Write, &str)> {
+fn acknowledged(history: &RunHistory) -> impl Iterator<Item = (&Write, &str)> {
     history.writes.iter().filter_map(|write| match &write.outcome {
-        Outcome::Acknowledged(node) => Some((write, node.as_str())),
+        WriteOutcome::Acknowledged(node) => Some((write, node.as_str())),
         _ => None,
     })
 }
 
 /// `replicas` were read when they had caught up.
 pub fn judge(
-    history: &History,
+    history: &RunHistory,
     promise: Promise,
-    primary: &Contents,
-    replicas: &[Contents],
+    primary: &NodeContents,
+    replicas: &[NodeContents],
 ) -> Report {
     let present: HashSet<_> = primary.log.iter().copied().collect();
     let differs = replicas.iter().enumerate().filter(|(_, replica)| *replica != primary);
@@ -98,22 +98,22 @@ pub fn judge(
     found
         .into_iter()
         .for_each(|(violation, case)| violations.entry(violation).or_insert((0, case)).0 += 1);
-    let count = |is: fn(&Outcome) -> bool| {
+    let count = |is: fn(&WriteOutcome) -> bool| {
         history.writes.iter().filter(|write| !write.is_direct && is(&write.outcome)).count()
     };
     let acked = acknowledged(history).count();
-    let unknown = count(|outcome| matches!(outcome, Outcome::Unknown(_)));
+    let unknown = count(|outcome| matches!(outcome, WriteOutcome::Unknown(_)));
     Report {
         verdict: match violations.is_empty() {
-            false => Verdict::Fail,
+            false => RunVerdict::Fail,
             true if acked < FEWEST_WRITES || unknown * 20 > acked + unknown => {
-                Verdict::Inconclusive
+                RunVerdict::Inconclusive
             }
-            true => Verdict::Pass,
+            true => RunVerdict::Pass,
         },
         violations,
         acknowledged: acked,
-        failed: count(|outcome| matches!(outcome, Outcome::Failed(_))),
+        failed: count(|outcome| matches!(outcome, WriteOutcome::Failed(_))),
         unknown,
         lost: acknowledged(history).filter(|(write, _)| !present.contains(&id(write))).count(),
         seconds_without_writes: gaps(history, &present),
@@ -121,12 +121,12 @@ pub fn judge(
 }
 
 /// The time from each fault to the next one.
-fn periods(history: &History) -> impl Iterator<Item = std::ops::Range<u64>> {
+fn periods(history: &RunHistory) -> impl Iterator<Item = std::ops::Range<u64>> {
     let ends = history.faults.iter().skip(1).map(|fault| fault.at).chain([u64::MAX]);
     history.faults.iter().zip(ends).map(|(fault, end)| fault.at..end)
 }
 
-fn losses(history: &History, promise: Promise, present: &HashSet<(u64, u64)>) -> Found {
+fn losses(history: &RunHistory, promise: Promise, present: &HashSet<(u64, u64)>) -> Found {
     let is_allowed = |(lost, node): &(&Write, &str)| {
         periods(history).any(|period| {
             let later = || {
@@ -147,7 +147,7 @@ fn losses(history: &History, promise: Promise, present: &HashSet<(u64, u64)>) ->
         .collect()
 }
 
-fn surplus(history: &History, primary: &Contents) -> Found {
+fn surplus(history: &RunHistory, primary: &NodeContents) -> Found {
     let outcomes: HashMap<_, _> =
         history.writes.iter().map(|write| (id(write), &write.outcome)).collect();
     let mut seen = HashSet::new();
@@ -155,10 +155,10 @@ fn surplus(history: &History, primary: &Contents) -> Found {
     let mut one = |&(client, number): &(u64, u64)| match outcomes.get(&(client, number)) {
         _ if !seen.insert((client, number)) => Some(Violation::Duplicate),
         None => Some(Violation::Phantom),
-        Some(Outcome::Failed(_)) => Some(Violation::FailedButApplied),
+        Some(WriteOutcome::Failed(_)) => Some(Violation::FailedButApplied),
         // It may have been executed after the client gave up.
-        Some(Outcome::Unknown(_)) => None,
-        Some(Outcome::Acknowledged(_)) => {
+        Some(WriteOutcome::Unknown(_)) => None,
+        Some(WriteOutcome::Acknowledged(_)) => {
             last.insert(client, number).filter(|last| *last > number).map(|_| Violation::Reordered)
         }
     };
@@ -171,7 +171,7 @@ fn surplus(history: &History, primary: &Contents) -> Found {
 
 /// A server must not acknowledge a write that was sent after its successor had acknowledged one. It
 /// may return only after a further fault.
-fn two_primaries(history: &History) -> Found {
+fn two_primaries(history: &RunHistory) -> Found {
     let mut found = vec![];
     let mut faults = history.faults.iter().peekable();
     // In the order of their first acknowledgement, with its time.
@@ -192,7 +192,7 @@ fn two_primaries(history: &History) -> Found {
     found
 }
 
-fn torn(primary: &Contents) -> Found {
+fn torn(primary: &NodeContents) -> Found {
     let mut expected = BTreeMap::<u64, i64>::new();
     for (client, _) in primary.log.iter().filter(|(_, number)| is_transfer(*number)) {
         *expected.entry(2 * client).or_default() -= 1;
@@ -212,7 +212,7 @@ fn torn(primary: &Contents) -> Found {
     wrong.collect::<BTreeMap<_, _>>().into_iter().map(case).collect()
 }
 
-fn gaps(history: &History, present: &HashSet<(u64, u64)>) -> Vec<(String, f64)> {
+fn gaps(history: &RunHistory, present: &HashSet<(u64, u64)>) -> Vec<(String, f64)> {
     let longest = |period: std::ops::Range<u64>| {
         let times = acknowledged(history)
             .filter(|(write, _)| !write.is_direct && present.contains(&id(write)))
@@ -259,14 +259,14 @@ mod tests {
 
     /// Ten writes a second: `a` has the first hundred, a fault follows, and after five seconds `b`
     /// goes on.
-    fn good() -> (History, Contents) {
+    fn good() -> (RunHistory, NodeContents) {
         let write = |number: u64| {
             let invoked = number * SECOND / 10 + if number < 100 { 0 } else { 5 * SECOND };
             let outcome = match number {
-                0..100 => Outcome::Acknowledged("a".into()),
-                100 => Outcome::Failed("refused".into()),
-                101 => Outcome::Unknown("reset".into()),
-                _ => Outcome::Acknowledged("b".into()),
+                0..100 => WriteOutcome::Acknowledged("a".into()),
+                100 => WriteOutcome::Failed("refused".into()),
+                101 => WriteOutcome::Unknown("reset".into()),
+                _ => WriteOutcome::Acknowledged("b".into()),
             };
             Write {
                 client: 0,
@@ -280,12 +280,17 @@ mod tests {
         let faults = vec![Fault { what: "power cut".into(), at: 10 * SECOND }];
         let log = (0..200).filter(|number| *number != 100).map(|number| (0, number)).collect();
         (
-            History { run: 1, writes: (0..200).map(write).collect(), faults, ended: 25 * SECOND },
-            Contents { log, accounts: [(0, -50), (1, 50)].into() },
+            RunHistory {
+                run: 1,
+                writes: (0..200).map(write).collect(),
+                faults,
+                ended: 25 * SECOND,
+            },
+            NodeContents { log, accounts: [(0, -50), (1, 50)].into() },
         )
     }
 
-    fn without(contents: &mut Contents, numbers: std::ops::Range<u64>) {
+    fn without(contents: &mut NodeContents, numbers: std::ops::Range<u64>) {
         let transfers = numbers.clone().filter(|number| is_transfer(*number)).count() as i64;
         contents.log.retain(|(_, number)| !numbers.contains(number));
         contents.accounts = [(0, transfers - 50), (1, 50 - transfers)].into();
@@ -294,7 +299,7 @@ mod tests {
     #[test]
     fn each_mutation_of_a_good_run_is_named() {
         use {Promise::*, Violation::*};
-        type Mutation = fn(&mut History, &mut Contents);
+        type Mutation = fn(&mut RunHistory, &mut NodeContents);
         let rows: &[(Promise, Mutation, &[Violation])] = &[
             (Sync, |_, _| {}, &[]),
             (Sync, |_, c| without(c, 101..102), &[]),
@@ -309,7 +314,7 @@ mod tests {
             (Sync, |_, c| c.log.swap(4, 5), &[Reordered]),
             (
                 Sync,
-                |h, _| h.writes[150].outcome = Outcome::Acknowledged("a".into()),
+                |h, _| h.writes[150].outcome = WriteOutcome::Acknowledged("a".into()),
                 &[TwoPrimaries],
             ),
             (Sync, |_, c| _ = c.accounts.insert(1, 49), &[TornTransaction]),
@@ -321,7 +326,7 @@ mod tests {
             assert_eq!(Vec::from_iter(report.violations.into_keys()), *expected, "row {row}");
             assert_eq!(
                 report.verdict,
-                if expected.is_empty() { Verdict::Pass } else { Verdict::Fail }
+                if expected.is_empty() { RunVerdict::Pass } else { RunVerdict::Fail }
             );
         }
     }
@@ -329,17 +334,20 @@ mod tests {
     #[test]
     fn replicas_gaps_and_weak_runs_are_reported() {
         let (mut history, contents) = good();
-        let short = Contents { log: contents.log[..150].into(), ..contents.clone() };
+        let short = NodeContents { log: contents.log[..150].into(), ..contents.clone() };
         let report = judge(&history, Promise::Sync, &contents, &[short]);
         assert!(report.violations.contains_key(&Violation::ReplicaDiffers));
         assert_eq!(report.seconds_without_writes, [("power cut".into(), 5.201)]);
         history.writes[..20]
             .iter_mut()
-            .for_each(|write| write.outcome = Outcome::Unknown("no answer".into()));
-        assert_eq!(judge(&history, Promise::Sync, &contents, &[]).verdict, Verdict::Inconclusive);
+            .for_each(|write| write.outcome = WriteOutcome::Unknown("no answer".into()));
         assert_eq!(
-            judge(&History::default(), Promise::Sync, &Contents::default(), &[]).verdict,
-            Verdict::Inconclusive
+            judge(&history, Promise::Sync, &contents, &[]).verdict,
+            RunVerdict::Inconclusive
+        );
+        assert_eq!(
+            judge(&RunHistory::default(), Promise::Sync, &NodeContents::default(), &[]).verdict,
+            RunVerdict::Inconclusive
         );
     }
 }

@@ -9,7 +9,7 @@ mod history;
 mod judge;
 mod load;
 
-pub use database::{Engine, Login, Place};
-pub use history::{Contents, Fault, History, Outcome, Write};
-pub use judge::{Promise, Report, Verdict, Violation, judge};
+pub use database::{Engine, Login, NodeAddress};
+pub use history::{Fault, NodeContents, RunHistory, Write, WriteOutcome};
+pub use judge::{Promise, Report, RunVerdict, Violation, judge};
 pub use load::{Load, read};

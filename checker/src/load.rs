@@ -1,8 +1,8 @@
 //! Clients that write, one thread each.
 
 use crate::{
-    database::{Database, Login, Place},
-    history::{Contents, Fault, History, Outcome, Write, now},
+    database::{Database, Login, NodeAddress},
+    history::{Fault, NodeContents, RunHistory, Write, WriteOutcome, now},
 };
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::{
@@ -18,23 +18,23 @@ use std::{
 use tokio::time::{sleep, timeout};
 
 /// Longer than an endpoint holds a client.
-const PATIENCE: Duration = Duration::from_secs(15);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(15);
 const AFTER_FAILURE: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
-struct Shared {
-    history: Mutex<History>,
+struct LoadState {
+    history: Mutex<RunHistory>,
     is_over: AtomicBool,
 }
 
-impl Shared {
-    fn history(&self) -> MutexGuard<'_, History> {
+impl LoadState {
+    fn history(&self) -> MutexGuard<'_, RunHistory> {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 pub struct Load {
-    shared: Arc<Shared>,
+    shared: Arc<LoadState>,
     clients: Vec<JoinHandle<Result<(), String>>>,
 }
 
@@ -43,8 +43,8 @@ impl Load {
     /// correct endpoint.
     pub fn start(
         login: &Login,
-        endpoints: &[Place],
-        nodes: &[Place],
+        endpoints: &[NodeAddress],
+        nodes: &[NodeAddress],
         pause: Duration,
     ) -> Result<Load, String> {
         let run = SystemTime::UNIX_EPOCH.elapsed().map_err(|e| e.to_string())?.as_micros() as u64;
@@ -53,11 +53,11 @@ impl Load {
         once(login, first, async |database| {
             database.prepare(run, count).await.map_err(|e| e.text)
         })?;
-        let shared = Arc::new(Shared {
-            history: Mutex::new(History { run, ..History::default() }),
-            ..Shared::default()
+        let shared = Arc::new(LoadState {
+            history: Mutex::new(RunHistory { run, ..RunHistory::default() }),
+            ..LoadState::default()
         });
-        let start = |(id, place): (usize, &Place)| {
+        let start = |(id, place): (usize, &NodeAddress)| {
             let client = Client {
                 id: id as u64,
                 is_direct: id >= endpoints.len(),
@@ -86,7 +86,7 @@ impl Load {
                 .iter()
                 .filter(|write| write.invoked > began && !write.is_direct)
             {
-                if let Outcome::Acknowledged(node) = &write.outcome {
+                if let WriteOutcome::Acknowledged(node) = &write.outcome {
                     return Some(node.clone());
                 }
             }
@@ -95,13 +95,13 @@ impl Load {
         None
     }
 
-    pub fn stop(mut self) -> Result<History, String> {
+    pub fn stop(mut self) -> Result<RunHistory, String> {
         self.shared.is_over.store(true, Relaxed);
         let ended = now();
         self.clients
             .drain(..)
             .try_for_each(|client| client.join().map_err(|_| "a client panicked")?)?;
-        Ok(History { ended, ..std::mem::take(&mut *self.shared.history()) })
+        Ok(RunHistory { ended, ..std::mem::take(&mut *self.shared.history()) })
     }
 }
 
@@ -115,12 +115,12 @@ struct Client {
     id: u64,
     is_direct: bool,
     login: Login,
-    place: Place,
+    place: NodeAddress,
     pause: Duration,
 }
 
 impl Client {
-    async fn write(&self, run: u64, shared: &Shared) {
+    async fn write(&self, run: u64, shared: &LoadState) {
         let mut connection = None;
         for number in (0..).take_while(|_| !shared.is_over.load(Relaxed)) {
             let connected = match connection.take() {
@@ -129,16 +129,17 @@ impl Client {
             };
             let invoked = now();
             let outcome = match connected {
-                Err(why) => Outcome::Failed(why),
+                Err(why) => WriteOutcome::Failed(why),
                 Ok(mut database) => {
-                    let written = timeout(PATIENCE, database.write(run, self.id, number)).await;
+                    let written =
+                        timeout(CLIENT_TIMEOUT, database.write(run, self.id, number)).await;
                     let (outcome, is_usable) =
-                        written.unwrap_or((Outcome::Unknown("no answer".into()), false));
+                        written.unwrap_or((WriteOutcome::Unknown("no answer".into()), false));
                     connection = is_usable.then_some(database);
                     outcome
                 }
             };
-            let pause = if matches!(outcome, Outcome::Acknowledged(_)) {
+            let pause = if matches!(outcome, WriteOutcome::Acknowledged(_)) {
                 self.pause
             } else {
                 AFTER_FAILURE
@@ -159,8 +160,8 @@ impl Client {
     }
 }
 
-async fn connect(login: &Login, place: &Place) -> Result<Database, String> {
-    let connected = timeout(PATIENCE, Database::connect(login, place.address)).await;
+async fn connect(login: &Login, place: &NodeAddress) -> Result<Database, String> {
+    let connected = timeout(CLIENT_TIMEOUT, Database::connect(login, place.address)).await;
     connected
         .map_err(|_| "no answer".into())
         .and_then(|connected| connected.map_err(|e| e.text))
@@ -168,17 +169,21 @@ async fn connect(login: &Login, place: &Place) -> Result<Database, String> {
 }
 
 /// What a node, or the primary behind an endpoint, has of this run.
-pub fn read(login: &Login, place: &Place, history: &History) -> Result<Contents, String> {
+pub fn read(
+    login: &Login,
+    place: &NodeAddress,
+    history: &RunHistory,
+) -> Result<NodeContents, String> {
     once(login, place, async |database| database.read(history.run).await.map_err(|e| e.text))
 }
 
 fn once<T: Send>(
     login: &Login,
-    place: &Place,
+    place: &NodeAddress,
     work: impl AsyncFnOnce(&mut Database) -> Result<T, String> + Send,
 ) -> Result<T, String> {
     let all = async move || {
-        timeout(4 * PATIENCE, work(&mut connect(login, place).await?))
+        timeout(4 * CLIENT_TIMEOUT, work(&mut connect(login, place).await?))
             .await
             .map_err(|_| "no answer")?
     };
@@ -188,7 +193,7 @@ fn once<T: Send>(
 }
 
 /// The thread stays in the namespace of the place.
-fn from<T>(place: &Place, work: impl Future<Output = T>) -> Result<T, String> {
+fn from<T>(place: &NodeAddress, work: impl Future<Output = T>) -> Result<T, String> {
     if let Some(path) = &place.namespace {
         let enter = |file: File| {
             Ok(move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))?)

@@ -1,5 +1,5 @@
 use clap::Parser;
-use mainstay_checker::{Engine, Load, Login, Place, Promise, Verdict, judge, read};
+use mainstay_checker::{Engine, Load, Login, NodeAddress, Promise, RunVerdict, judge, read};
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 /// Writes to a cluster until its input ends, then judges what the cluster kept.
@@ -21,10 +21,10 @@ struct Args {
     database: String,
     /// IP:PORT, or IP:PORT@FILE to connect from that network namespace; may be repeated
     #[arg(long, required = true, value_parser = place)]
-    endpoint: Vec<Place>,
+    endpoint: Vec<NodeAddress>,
     /// A node's own address, in the same form; may be repeated
     #[arg(long, value_parser = place)]
-    node: Vec<Place>,
+    node: Vec<NodeAddress>,
     /// Pause of each client between two writes
     #[arg(long, default_value = "5")]
     pause_ms: u64,
@@ -33,13 +33,13 @@ struct Args {
     save: Option<PathBuf>,
 }
 
-fn place(text: &str) -> Result<Place, std::net::AddrParseError> {
+fn place(text: &str) -> Result<NodeAddress, std::net::AddrParseError> {
     let (address, namespace) =
         text.split_once('@').map_or((text, None), |(address, file)| (address, Some(file.into())));
-    Ok(Place { address: address.parse()?, namespace })
+    Ok(NodeAddress { address: address.parse()?, namespace })
 }
 
-fn check(args: Args) -> Result<Verdict, String> {
+fn check(args: Args) -> Result<RunVerdict, String> {
     let password = std::env::var("CHECKER_PASSWORD").map_err(|_| "set CHECKER_PASSWORD")?;
     let login = Login { engine: args.engine, user: args.user, password, database: args.database };
     let load =
@@ -63,10 +63,10 @@ fn check(args: Args) -> Result<Verdict, String> {
 fn main() -> ExitCode {
     ExitCode::from(
         match check(Args::parse()).inspect_err(|why| eprintln!("could not check: {why}")) {
-            Ok(Verdict::Pass) => 0,
-            Ok(Verdict::Fail) => 1,
+            Ok(RunVerdict::Pass) => 0,
+            Ok(RunVerdict::Fail) => 1,
             Err(_) => 2,
-            Ok(Verdict::Inconclusive) => 3,
+            Ok(RunVerdict::Inconclusive) => 3,
         },
     )
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Crates without an import cycle, and their layers. A layer may use those before it.
 const ROOMS: &[(&str, &[&str])] = &[
-    ("control", &["app", "state", "ops", "requests", "start", "tasks"]),
+    ("control", &["app", "services", "ops", "requests", "start", "tasks"]),
     (
         "gateway",
         &["system", "certificates", "transport", "routing", "sessions", "endpoints", "control"],
@@ -348,13 +348,13 @@ mod tests {
     fn a_layer_uses_only_those_below() {
         let found = faults(&[
             ("lib.rs", ""),
-            ("state/x.rs", "use crate::ops::y;"),
+            ("services/x.rs", "use crate::ops::y;"),
             ("ops/y.rs", "let a = \"crate::tasks::x\";"),
             ("tasks/x.rs", ""),
         ]);
         assert_eq!(
             found,
-            ["crates/control/src/state/x.rs: uses ops::y, which is a layer above it"]
+            ["crates/control/src/services/x.rs: uses ops::y, which is a layer above it"]
         );
     }
 }

@@ -2,10 +2,10 @@
 //! lengths. Run them with `cargo run -p xtask -- check`, which takes seconds and has no
 //! dependencies.
 
-mod arrows;
+mod crate_dependencies;
 mod imports;
 mod lengths;
-mod rooms;
+mod restricted_code;
 mod source;
 
 use std::path::Path;
@@ -16,10 +16,10 @@ fn main() {
         std::process::exit(2);
     }
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."));
-    let mut faults = arrows::check(root);
+    let mut faults = crate_dependencies::check(root);
     let files = source::read(&root.join("crates"));
     faults.extend(imports::check(&files));
-    faults.extend(rooms::check(&files));
+    faults.extend(restricted_code::check(&files));
     faults.extend(lengths::check(&files));
     for fault in &faults {
         eprintln!("{fault}");

@@ -6,15 +6,15 @@ use crate::{
         claim_state::Claims,
         engine_cache::InstalledEngines,
         files,
-        guards::{self, Guard},
+        firewall_inputs::{self, Guard},
         installation::Installation,
     },
     inspect::samplers::Samplers,
-    lead::state::Leads,
+    lead::state::HostFailoverState,
     node::{
         consoles,
         locks::Locks,
-        registry::{self, Registry, Wanted},
+        registry::{self, DesiredRunState, Registry},
         volumes::{self, Volumes},
     },
     restore::markers::Markers,
@@ -22,16 +22,17 @@ use crate::{
 };
 use mainstay_builds::{Catalogue, Installs};
 use mainstay_drivers::{
-    endpoint::Endpoint,
+    endpoint::GatewayControl,
     engine::Engine,
     progress::Progress,
     runtime::{InstanceState, Runtime},
     storage::Storages,
 };
 use mainstay_model::{
-    ClusterId, NodeId, Result, Seal, Time, build::Build, fleet::FarNode, kernel::KernelReport,
+    ClusterId, NodeId, Result, SecretCipher, Time, build::Build, fleet::OutboundTunnel,
+    kernel::KernelReport,
 };
-use mainstay_rpc::Out;
+use mainstay_rpc::CallStreams;
 use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
@@ -41,24 +42,24 @@ use std::{
 
 /// Locked while directories are checked, so that a disk that hangs blocks only one thread.
 #[derive(Default)]
-pub(crate) struct Looking(pub(crate) Arc<tokio::sync::Mutex<()>>);
+pub(crate) struct DirectoryCheckLock(pub(crate) Arc<tokio::sync::Mutex<()>>);
 
 /// The context of a call: who calls, and where progress and output go.
-pub(crate) struct Act {
+pub(crate) struct CallContext {
     pub generation: i64,
     pub progress: Progress,
-    pub out: Out,
+    pub out: CallStreams,
 }
 
 /// What an agent needs to start.
-pub struct Parts {
+pub struct AgentConfig {
     pub data_dir: PathBuf,
     pub engines: Vec<Arc<dyn Engine>>,
     pub runtime: Arc<dyn Runtime>,
     pub storages: Arc<dyn Storages>,
-    pub endpoint: Arc<dyn Endpoint>,
+    pub endpoint: Arc<dyn GatewayControl>,
     /// Encrypts the passwords in the agent's own files.
-    pub sealer: Arc<dyn Seal>,
+    pub sealer: Arc<dyn SecretCipher>,
     /// `/run/mainstay`, or a directory below `$XDG_RUNTIME_DIR`. Must be short and is empty after a
     /// reboot.
     pub sockets_root: PathBuf,
@@ -70,17 +71,17 @@ pub struct Parts {
     pub clock: fn() -> Time,
     pub version: String,
     /// A starting server that makes no progress for this long hangs. The usual value is
-    /// [`Parts::STALL`].
+    /// [`AgentConfig::STALL`].
     pub stall: std::time::Duration,
 }
 
-impl Parts {
+impl AgentConfig {
     pub const STALL: std::time::Duration = std::time::Duration::from_secs(120);
 }
 
 /// Performs the verbs of `mainstay_rpc`; serve it with [`mainstay_rpc::serve`].
 pub struct Agent {
-    pub(crate) parts: Parts,
+    pub(crate) parts: AgentConfig,
     pub(crate) installation: Installation,
     pub(crate) volumes: Volumes,
     pub(crate) last_backup: LastGeneration,
@@ -96,38 +97,38 @@ pub struct Agent {
     pub(crate) barriers: Barriers,
     pub(crate) copying: copies::Slots,
     pub(crate) consoles: consoles::Consoles,
-    pub(crate) disks: Looking,
-    pub(crate) leads: Leads,
+    pub(crate) disks: DirectoryCheckLock,
+    pub(crate) leads: HostFailoverState,
     pub(crate) findings: crate::node::upkeep::Findings,
     pub(crate) health: crate::node::health::HealthResults,
-    pub(crate) answers: crate::node::slow::Answers,
+    pub(crate) answers: crate::node::slow_probes::ResponseTracker,
     pub(crate) plans: crate::node::plan_cache::PlanCache,
     pub(crate) samplers: Samplers,
     /// Nodes on other hosts whose addresses the gateway listens on.
-    pub(crate) far_nodes: Mutex<Vec<FarNode>>,
+    pub(crate) far_nodes: Mutex<Vec<OutboundTunnel>>,
     /// Locked while the firewall rules of a cluster are set.
     pub(crate) guarded: tokio::sync::Mutex<BTreeMap<ClusterId, Guard>>,
     pub(crate) kernel_reports: Mutex<BTreeMap<NodeId, KernelReport>>,
-    pub(crate) calls: crate::host::calls::Calls,
+    pub(crate) calls: crate::host::last_contact::Calls,
     pub(crate) claims: Claims,
     pub(crate) started_at: tokio::time::Instant,
     /// Not set on the first host itself.
-    pub(crate) first_host: OnceLock<mainstay_rpc::Agent>,
+    pub(crate) first_host: OnceLock<mainstay_rpc::AgentClient>,
 }
 
 /// The state of a node when the agent starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Adopted {
+pub struct AdoptedNode {
     pub node: NodeId,
     pub name: String,
-    pub wanted: Wanted,
+    pub wanted: DesiredRunState,
     pub state: InstanceState,
 }
 
 impl Agent {
     /// Opens the data directory: reads the records, creates the installation's identity if
     /// necessary, and removes what a crash left behind.
-    pub async fn open(parts: Parts) -> Result<Arc<Agent>> {
+    pub async fn open(parts: AgentConfig) -> Result<Arc<Agent>> {
         let own = parts.data_dir.join("agent");
         files::own_dir(&parts.data_dir, 0o711)?;
         files::own_dir(&own, 0o700)?;
@@ -151,15 +152,15 @@ impl Agent {
             barriers: Barriers::default(),
             copying: copies::Slots::default(),
             consoles: consoles::Consoles::default(),
-            disks: Looking::default(),
-            leads: Leads::open(own.join("lead"))?,
+            disks: DirectoryCheckLock::default(),
+            leads: HostFailoverState::open(own.join("lead"))?,
             findings: Default::default(),
             health: Default::default(),
             answers: Default::default(),
             plans: Default::default(),
             samplers: Samplers::new(own.join("queries")),
-            far_nodes: Mutex::new(guards::saved_far_nodes(&parts.data_dir)),
-            guarded: tokio::sync::Mutex::new(guards::saved_guards(&parts.data_dir)),
+            far_nodes: Mutex::new(firewall_inputs::saved_far_nodes(&parts.data_dir)),
+            guarded: tokio::sync::Mutex::new(firewall_inputs::saved_guards(&parts.data_dir)),
             kernel_reports: Mutex::default(),
             calls: Default::default(),
             claims: Claims::open(&parts.data_dir),
@@ -170,21 +171,21 @@ impl Agent {
         agent.end_isolated_of(None).await?;
         agent.sweep();
         let agent = Arc::new(agent);
-        agent.parts.runtime.guard_restarts(Arc::<Agent>::downgrade(&agent));
+        agent.parts.runtime.set_restart_guard(Arc::<Agent>::downgrade(&agent));
         Ok(agent)
     }
 
     /// Makes this the agent of a host that joined. Call it before the agent is served.
-    pub fn belongs_to(&self, first_host: mainstay_rpc::Agent) {
+    pub fn belongs_to(&self, first_host: mainstay_rpc::AgentClient) {
         let _ = self.first_host.set(first_host);
     }
 
     /// Reports which nodes run. Nothing is started or stopped.
-    pub async fn adopt(&self) -> Result<Vec<Adopted>> {
+    pub async fn adopt(&self) -> Result<Vec<AdoptedNode>> {
         let mut found = vec![];
         for record in self.registry.all() {
             let state = self.parts.runtime.inspect(&registry::served(&record.plan.id)).await?.state;
-            found.push(Adopted {
+            found.push(AdoptedNode {
                 node: record.plan.id,
                 name: record.plan.name,
                 wanted: record.wanted,

@@ -1,17 +1,17 @@
 //! Maps the name of each verb to the method that performs it.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     text,
 };
 use async_trait::async_trait;
 use mainstay_drivers::progress::Progress;
 use mainstay_model::{Error, HostId, Result};
 use mainstay_rpc::{
-    Call, Out, Performer,
+    CallStreams, IncomingCall, VerbHandler,
     verbs::{
         self, Verb,
-        peers::{Meet, ProvideBuild, SendPackage, UseRepository},
+        peers::{JoinBarrier, ProvideBuild, SendPackage, UseRepository},
     },
 };
 use std::pin::Pin;
@@ -22,9 +22,14 @@ fn reply<V: Verb>(done: Result<V::Reply>) -> Result<String> {
 }
 
 #[async_trait]
-impl Performer for Agent {
-    async fn perform(&self, call: Call, progress: Progress, out: Out) -> Result<String> {
-        let act = Act { generation: call.generation, progress, out };
+impl VerbHandler for Agent {
+    async fn perform(
+        &self,
+        call: IncomingCall,
+        progress: Progress,
+        out: CallStreams,
+    ) -> Result<String> {
+        let act = CallContext { generation: call.generation, progress, out };
         if self.is_from_leading_control_plane(&call) {
             self.calls.note();
         }
@@ -34,7 +39,7 @@ impl Performer for Agent {
         if let Err(e) = &done
             && e.code != mainstay_model::ErrorCode::NoCgroups
         {
-            let inside = e.inside.as_deref().unwrap_or_default();
+            let inside = e.internal_detail.as_deref().unwrap_or_default();
             tracing::warn!(
                 verb = call.verb,
                 operation = call.operation,
@@ -48,9 +53,9 @@ impl Performer for Agent {
 }
 
 impl Agent {
-    fn is_from_leading_control_plane(&self, call: &Call) -> bool {
+    fn is_from_leading_control_plane(&self, call: &IncomingCall) -> bool {
         match call.verb.as_str() {
-            verbs::LocalStatus::NAME | verbs::OpenNode::NAME | verbs::CloseNode::NAME => false,
+            verbs::GetLocalStatus::NAME | verbs::OpenNode::NAME | verbs::CloseNode::NAME => false,
             verbs::ShowClaim::NAME => call.claim >= self.claims.highest.get(),
             _ => true,
         }
@@ -60,24 +65,24 @@ impl Agent {
     pub async fn perform_for(
         &self,
         host: &HostId,
-        call: Call,
+        call: IncomingCall,
         progress: Progress,
-        out: Out,
+        out: CallStreams,
     ) -> Result<String> {
-        let act = Act { generation: 0, progress, out };
+        let act = CallContext { generation: 0, progress, out };
         match call.verb.as_str() {
-            verb if verbs::peers::OF_EVERY_HOST.contains(&verb) => perform(self, &call, &act).await,
+            verb if verbs::peers::HOST_TO_HOST.contains(&verb) => perform(self, &call, &act).await,
             _ if self.first_host.get().is_some() => {
                 Err(Error::forbidden("other hosts are not allowed to do that"))
             }
             UseRepository::NAME => reply::<UseRepository>(
-                Box::pin(self.use_repository(host, call.read()?, &act)).await,
+                Box::pin(self.use_repository(host, call.parse()?, &act)).await,
             ),
             ProvideBuild::NAME => {
-                reply::<ProvideBuild>(Box::pin(self.provide_build(call.read()?, &act)).await)
+                reply::<ProvideBuild>(Box::pin(self.provide_build(call.parse()?, &act)).await)
             }
-            SendPackage::NAME => reply::<SendPackage>(self.send_package(call.read()?, &act).await),
-            Meet::NAME => reply::<Meet>(self.meet_for_member(call.read()?, &act).await),
+            SendPackage::NAME => reply::<SendPackage>(self.send_package(call.parse()?, &act).await),
+            JoinBarrier::NAME => reply::<JoinBarrier>(self.join_barrier(call.parse()?, &act).await),
             _ => Err(Error::forbidden("other hosts are not allowed to do that")),
         }
     }
@@ -86,8 +91,11 @@ impl Agent {
 /// Boxes the work, as every call would otherwise be as large as the largest one. It has a function
 /// of its own, because an unoptimised build would reserve stack for the work of all verbs in the
 /// caller.
-fn begin<V: Verb, F: Future>(call: &Call, method: impl FnOnce(V) -> F) -> Result<Pin<Box<F>>> {
-    Ok(Box::pin(method(call.read()?)))
+fn begin<V: Verb, F: Future>(
+    call: &IncomingCall,
+    method: impl FnOnce(V) -> F,
+) -> Result<Pin<Box<F>>> {
+    Ok(Box::pin(method(call.parse()?)))
 }
 
 macro_rules! table {
@@ -96,34 +104,34 @@ macro_rules! table {
         #[cfg(test)]
         const PERFORMED: &[&str] = &[$(verbs::$verb::NAME),*];
 
-        pub(crate) async fn perform(agent: &Agent, call: &Call, act: &Act) -> Result<String> {
+        pub(crate) async fn perform(agent: &Agent, call: &IncomingCall, act: &CallContext) -> Result<String> {
             match call.verb.as_str() {
                 $(verbs::$verb::NAME => reply::<verbs::$verb>(begin(call, |verb: verbs::$verb| agent.$method(verb, act))?.await),)*
-                other => Err(Error::malformed(format!("this agent knows no verb \"{}\"", mainstay_model::error::shown(other)))),
+                other => Err(Error::malformed(format!("this agent knows no verb \"{}\"", mainstay_model::error::sanitize(other)))),
             }
         }
     };
 }
 
 table! {
-    Describe => describe,
+    DescribeAgent => describe_agent,
     NameAccounts => name_accounts,
-    CheckTarget => check_target,
+    CheckRestoreTarget => check_restore_target,
     CheckSettings => check_settings,
     RecommendSettings => recommend_settings,
     ShowSettings => show_settings,
-    TrySettings => try_settings,
+    CheckSettingsFit => check_settings_fit,
     ListExtensions => list_extensions,
     SetExtension => set_extension,
     ListExtensionsIn => list_extensions_in,
     SetExtensionIn => set_extension_in,
-    Reindex => reindex,
+    RebuildIndexes => rebuild_indexes,
     FindPort => find_port,
-    LastActs => last_acts,
+    GetAgentRecords => get_agent_records,
     ExamineHost => examine_host,
     CheckEngine => check_engine,
     ListBuilds => list_builds,
-    BuildLacks => build_lacks,
+    ListMissingBuilds => list_missing_builds,
     InstallBuild => install_build,
     VerifyBuild => verify_build,
     RemoveBuild => remove_build,
@@ -134,9 +142,9 @@ table! {
     ImportUpload => import_upload,
     SetTunnels => set_tunnels,
     SetStandby => set_standby,
-    SetWatch => set_watch,
+    SetFirstHostWatch => set_first_host_watch,
     CoversFirstHost => covers_first_host,
-    LocalStatus => local_status,
+    GetLocalStatus => get_local_status,
     ShowClaim => show_claim,
     ListHostedNodes => list_hosted_nodes,
     OpenNode => open_node,
@@ -146,20 +154,20 @@ table! {
     BootstrapNode => bootstrap_node,
     JoinNode => join_node,
     StartNode => start_node,
-    BeginCluster => begin_cluster,
-    LastPosition => last_position,
-    MayStop => may_stop,
+    RebootstrapCluster => rebootstrap_cluster,
+    GetLastPosition => get_last_position,
+    CheckCanStop => check_can_stop,
     FindSoleCopies => find_sole_copies,
     EvacuateNode => evacuate_node,
     EndEvacuation => end_evacuation,
     ResumeNode => resume_node,
     LimitNode => limit_node,
     StopNode => stop_node,
-    TakeOwnUser => take_own_user,
+    SwitchOsUser => switch_os_user,
     FenceNode => fence_node,
     ReleaseFence => release_fence,
     RemoveNode => remove_node,
-    LeaveNode => leave_node,
+    RemoveMember => remove_member,
     ConfigureNode => configure_node,
     SetNodeCertificate => set_node_certificate,
     EnsureAccounts => ensure_accounts,
@@ -167,84 +175,84 @@ table! {
     PrepareStop => prepare_stop,
     StopWrites => stop_writes,
     ResumeWrites => resume_writes,
-    WaitFor => wait_for,
-    TakeLog => take_log,
+    WaitForPosition => wait_for_position,
+    SalvageWal => salvage_wal,
     AllowRewind => allow_rewind,
     RewindNode => rewind_node,
     StartRewound => start_rewound,
-    Promote => promote,
-    Follow => follow,
+    PromoteReplica => promote_replica,
+    FollowPrimary => follow_primary,
     SetCoordination => set_coordination,
     CheckEtcd => check_etcd,
     InstallEtcd => install_etcd,
     SetMembers => set_members,
-    BeginLead => begin_lead,
-    PauseLead => pause_lead,
-    Leaders => leaders,
-    NoteKey => take_key,
-    Promise => promise,
-    Seal => seal,
-    ReplicasData => replicas_data,
+    EnableFailover => enable_failover,
+    PauseFailover => pause_failover,
+    ListLeaders => list_leaders,
+    NoteLeaderRecord => note_leader_record,
+    DeferTakeover => defer_takeover,
+    SealReplica => seal_replica,
+    GetReplicaPositions => get_replica_positions,
     CopyNode => copy_node,
     CheckConversion => check_conversion,
     PrepareConversion => prepare_conversion,
-    ClaimSlots => claim_slots,
+    AssignSlots => assign_slots,
     MeetNodes => meet_nodes,
     ForgetNodes => forget_nodes,
     TakeOverShard => take_over_shard,
-    IncomingSlots => incoming_slots,
+    ListIncomingSlots => list_incoming_slots,
     MoveSlots => move_slots,
     CloseSlots => close_slots,
     EndMove => end_move,
     FindLargeKeys => find_large_keys,
-    Probe => probe,
+    ProbeNodes => probe_nodes,
     PollNodes => poll_nodes,
-    PollKeys => poll_keys,
+    PollLeaders => poll_leaders,
     PollRoutes => poll_routes,
-    UnloggedTables => unlogged_tables,
-    NodeUsage => node_usage,
-    Measure => measure,
-    NodeLogs => node_logs,
-    Disks => disks,
-    KeepReserve => keep_reserve,
-    GiveReserve => give_reserve,
+    ListUnloggedTables => list_unlogged_tables,
+    GetNodeUsage => get_node_usage,
+    MeasureNodes => measure_nodes,
+    GetNodeLogs => get_node_logs,
+    ListDisks => list_disks,
+    AllocateReserve => allocate_reserve,
+    ReleaseReserve => release_reserve,
     MeasureDiskUse => measure_disk_use,
     LimitDiskUse => limit_disk_use,
     OpenConsole => open_console,
-    TellConsole => tell_console,
+    SendConsoleLine => send_console_line,
     InterruptConsole => interrupt_console,
     SetRoute => set_route,
     RemoveRoute => remove_route,
-    SessionVerifiers => session_verifiers,
+    GetSessionVerifiers => get_session_verifiers,
     PauseSessions => pause_sessions,
-    CountSessions => count_sessions,
+    CountMovedSessions => count_moved_sessions,
     ListConnections => list_connections,
     DescribeGateway => describe_gateway,
     EndOldConnections => end_old_connections,
     ReplaceGateway => replace_gateway,
     CheckPooler => check_pooler,
-    PoolerUsers => pooler_users,
-    KeepPooler => keep_pooler,
-    RouteStatuses => route_statuses,
-    AdmitDirectory => admit_directory,
+    GetPoolerUsers => get_pooler_users,
+    EnsurePooler => ensure_pooler,
+    ListRouteStatuses => list_route_statuses,
+    CheckStorageDirectory => check_storage_directory,
     CheckStorage => check_storage,
     LimitStorage => limit_storage,
-    StorageTraffic => storage_traffic,
-    Capture => capture,
+    GetStorageTraffic => get_storage_traffic,
+    CaptureBackup => capture_backup,
     CopySnapshot => copy_snapshot,
     VerifySnapshot => verify_snapshot,
     LockSnapshot => lock_snapshot,
-    CopyLog => copy_log,
+    CopyWalPart => copy_wal_part,
     ScrubRepository => scrub_repository,
     RepairRepository => repair_repository,
     PruneRepository => prune_repository,
-    NewDamage => new_damage,
-    SnapshotFacts => snapshot_facts,
+    ListNewDamage => list_new_damage,
+    GetBackupMetadata => get_backup_metadata,
     ListSnapshots => list_snapshots,
     DeleteSnapshots => delete_snapshots,
     RemoveRepository => remove_repository,
     EnsureKeys => ensure_keys,
-    RepositoryUsage => repository_usage,
+    GetRepositoryUsage => get_repository_usage,
     DiscoverStorage => discover_storage,
     FindDeletions => find_deletions,
     UndeleteObjects => undelete_objects,
@@ -252,38 +260,38 @@ table! {
     CheckKey => check_key,
     ExportKey => export_key,
     StoreControlPlane => store_control_plane,
-    StoreTests => store_tests,
+    StoreTestResults => store_test_results,
     ReclaimNode => reclaim_node,
     DownloadSnapshot => download_snapshot,
-    ManualCommands => manual_commands,
-    ExamineAttached => examine_attached,
-    RestoreSteps => restore_steps,
-    RestoreBeside => restore_beside,
+    GetManualCommands => get_manual_commands,
+    CheckAttached => check_attached,
+    GetRestoreSteps => get_restore_steps,
+    StageRestore => stage_restore,
     CheckAssertions => check_assertions,
-    Assert => assert_all,
+    RunAssertions => run_assertions,
     CheckDelta => check_delta,
     RestoreDelta => restore_delta,
-    ReserveLog => reserve_log,
+    ReserveWal => reserve_wal,
     RestoreReplica => restore_replica,
     SwapData => swap_data,
     SwapBack => swap_back,
-    DropBeside => drop_beside,
-    CheckPart => check_part,
-    RestorePart => restore_part,
-    CopyPart => copy_part,
-    PlacePart => place_part,
-    KeepOpen => keep_open,
+    RemoveInactiveData => remove_inactive_data,
+    CheckExtract => check_extract,
+    StagePartialRestore => stage_partial_restore,
+    CopyExtract => copy_extract,
+    ApplyExtractAction => apply_extract_action,
+    OpenStagedData => open_staged_data,
     ListContents => list_contents,
-    QueryOpened => query_opened,
-    ExportPart => export_part,
-    MaskBeside => mask_beside,
+    QueryStagedData => query_staged_data,
+    ExportTable => export_table,
+    MaskStagedData => mask_staged_data,
     PlanUpgrade => plan_upgrade,
-    UpgradeBeside => upgrade_beside,
-    KeepLog => keep_log,
-    StoreLog => store_log,
-    ReleaseLog => release_log,
-    HoldLog => hold_log,
-    ResumeLog => resume_log,
+    StageUpgrade => stage_upgrade,
+    SpoolWal => spool_wal,
+    StoreWalPart => store_wal_part,
+    ReleaseWal => release_wal,
+    RetainWal => retain_wal,
+    ResumeWalArchiving => resume_wal_archiving,
     SendSpool => send_spool,
     ReceiveSpool => receive_spool,
     CheckMigration => check_migration,
@@ -296,10 +304,10 @@ table! {
     CountDatabase => count_database,
     CompareSource => compare_source,
     FollowSource => follow_source,
-    SourceLag => source_lag,
+    GetSourceLag => get_source_lag,
     VerifySource => verify_source,
-    TakeOverSource => take_over_source,
-    LeaveSource => leave_source,
+    CutOverSource => cut_over_source,
+    DetachSource => detach_source,
     CleanSource => clean_source,
     CheckUser => check_user,
     CheckUserChange => check_user_change,
@@ -313,13 +321,13 @@ table! {
     CheckDatabase => check_database,
     SetDatabase => set_database,
     ListSlots => list_slots,
-    KeepSlots => keep_slots,
-    SyncedSlots => synced_slots,
+    EnableSlotFailover => enable_slot_failover,
+    ListSyncedSlots => list_synced_slots,
     RemoveSlot => remove_slot,
     ListSessions => list_sessions,
     ListPrepared => list_prepared,
     EndSession => end_session,
-    TopQueries => top_queries,
+    ListTopQueries => list_top_queries,
     ListLargest => list_largest,
     BrowseItems => browse_items,
     BrowseRows => browse_rows,

@@ -1,6 +1,6 @@
 //! The agent runs next to the databases. It creates, starts, promotes, backs up and restores nodes
 //! when the control plane says so. It makes no decisions about clusters, and gets engines, runtimes
-//! and storages in [`Parts`].
+//! and storages in [`AgentConfig`].
 //!
 //! Everything that it needs after a crash is on disk before it acts ([`registry`]). Every verb can
 //! be repeated, so a caller that lost a reply calls again. Engines outlive the agent: after a
@@ -19,17 +19,17 @@ mod restore;
 mod text;
 mod wal;
 
-pub use agent::{Adopted, Agent, Parts};
+pub use agent::{AdoptedNode, Agent, AgentConfig};
 pub use backup::control_plane::{CA, COPIES, DATABASE, INSTALLATION, KEY};
 pub use host::pooler::POOLER;
 pub use host::{
     claim_state::CLAIM,
-    endpoint::{Endpoint, Gateway},
+    endpoint::{Gateway, GatewayControl},
     firewall::free_all_ports,
     gateway_processes::{GatewayProcesses, REPLACES_GATEWAY, is_gateway},
     network::{STANDBY, dial, dial_first, has_other_hosts},
     own_address::lacks_address,
 };
-pub use node::registry::Wanted;
-pub use peers::borrowed::BorrowedStorages;
+pub use node::registry::DesiredRunState;
+pub use peers::remote_storage::BorrowedStorages;
 pub use restore::recovery;

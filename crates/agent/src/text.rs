@@ -62,7 +62,7 @@ pub(crate) fn fit(mut error: Error, arguments: &str) -> Error {
     let mut secrets = vec![];
     collect(&arguments, false, &mut secrets);
     error.message = hide(&error.message, &secrets);
-    error.inside = error.inside.map(|inside| hide(&inside, &secrets));
+    error.internal_detail = error.internal_detail.map(|inside| hide(&inside, &secrets));
     error
 }
 
@@ -119,8 +119,8 @@ mod tests {
             serde_json::json!({"plan": {"accounts": accounts}, "repository": {"keys": keys, "storage": {"secret": "storage-secret"}}})
                 .to_string();
         let said = "user-secret admin-secret link-secret own-secret recovery-secret storage-secret";
-        let shown = fit(Error::failed("x".into(), said).with_inside(said), &arguments);
+        let shown = fit(Error::failed("x".into(), said).with_internal_detail(said), &arguments);
         assert!(!shown.message.contains("secret"), "{}", shown.message);
-        assert!(!shown.inside.unwrap().contains("secret"), "{}", shown.message);
+        assert!(!shown.internal_detail.unwrap().contains("secret"), "{}", shown.message);
     }
 }

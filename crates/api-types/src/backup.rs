@@ -2,7 +2,7 @@
 
 use mainstay_model::{
     Time,
-    backup::{BackupKind, BackupStatus, Check, Drill, Proof, ReadFrom},
+    backup::{BackupKind, BackupStatus, Check, ReadPreference, RestoreTest, Verification},
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ pub struct Backup {
     pub cancelled: bool,
     /// Verification level of the backup: `none`, `verified`, `drilled` (a restore test passed) or
     /// `suspicious`.
-    pub proof: Proof,
+    pub proof: Verification,
     /// Description given when the backup was created.
     pub description: String,
     /// When the backup was started.
@@ -86,7 +86,7 @@ pub struct Backup {
     /// Results of the checks made on the backup.
     pub checks: Vec<Check>,
     /// Last restore test of the backup. `null` if it was not tested.
-    pub drill: Option<Drill>,
+    pub drill: Option<RestoreTest>,
     /// Whether the backup is pinned. Retention policies do not delete pinned backups.
     pub pinned: bool,
     /// ID of the group backup that this backup is part of. `null` if it is not part of one.
@@ -211,7 +211,7 @@ pub struct BackupPolicy {
     pub min_keep: u32,
     /// Node that backups are read from. Group backups, and backups made before a restore, a
     /// promotion or a deletion, are always read from the primary.
-    pub from: ReadFrom,
+    pub from: ReadPreference,
 }
 
 /// New backup settings of a cluster. They replace all existing backup settings.
@@ -231,7 +231,7 @@ pub struct SetBackupPolicy {
     pub min_keep: Option<u32>,
     /// Which node to read backups from. Default: a replica that is in sync.
     #[serde(default)]
-    pub from: ReadFrom,
+    pub from: ReadPreference,
     /// Name of the cluster. Required if the change deletes backups.
     #[serde(default)]
     pub confirm: Option<String>,
@@ -239,7 +239,8 @@ pub struct SetBackupPolicy {
 
 /// Backups that were marked for deletion.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub struct Announced {
+#[schema(as = Announced)]
+pub struct AnnouncedDeletions {
     /// Name of the cluster.
     pub cluster: String,
     /// Number of backups marked for deletion. Each deletion can be undone until the backup's

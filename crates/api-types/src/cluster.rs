@@ -3,7 +3,7 @@
 use crate::Node;
 use mainstay_model::{
     AllowEntry, Time,
-    cluster::{ClusterStatus, Mode},
+    cluster::{ClusterMode, ClusterStatus},
     maintenance::PendingUpdate,
 };
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,7 @@ pub struct Cluster {
     pub build: Option<String>,
     /// `single` (one node), `primary-replica`, `multi-primary` (all nodes accept writes) or
     /// `sharded`.
-    pub mode: Mode,
+    pub mode: ClusterMode,
     /// What people call the mode: `cluster` in place of `multi-primary` for engines with the
     /// capability `quorum`.
     #[serde(default)]
@@ -234,7 +234,7 @@ pub struct CreateCluster {
     /// `multi_primary_notes` of the engine). Default: `primary-replica` if `replicas` is greater
     /// than 0, otherwise `single`.
     #[serde(default)]
-    pub mode: Option<Mode>,
+    pub mode: Option<ClusterMode>,
     /// Number of nodes in addition to the first node, 0 to 7. Default: 1 in the mode
     /// `primary-replica`, 2 in the mode `multi-primary`, otherwise 0.
     #[serde(default)]
@@ -340,7 +340,7 @@ pub struct PatchCluster {
     /// When writes are acknowledged if replicas are on other hosts. `sync` and `strict` need an
     /// engine with the capability `synchronous`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub replication: Option<mainstay_model::leader::Replication>,
+    pub replication: Option<mainstay_model::leader::ReplicationMode>,
     /// For a cluster copy: when its data is refreshed from the newest backup: `hourly`, `daily`,
     /// `weekly`, days and times, or `off`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -421,7 +421,7 @@ pub struct Settings {
     pub in_force: BTreeMap<String, String>,
     /// Changes that take effect after the next restart.
     #[serde(default)]
-    pub waiting: Vec<mainstay_model::engine::WaitingSetting>,
+    pub waiting: Vec<mainstay_model::engine::PendingSetting>,
     /// Values recommended for this machine that differ from the current values.
     #[serde(default)]
     pub recommended: Vec<mainstay_model::engine::RecommendedSetting>,

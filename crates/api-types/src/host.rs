@@ -286,11 +286,11 @@ pub struct HostFailover {
     pub ready: bool,
     /// When writes are to be acknowledged. Without meaning in the mode `multi-primary`, where the
     /// engine decides that.
-    pub replication: mainstay_model::leader::Replication,
+    pub replication: mainstay_model::leader::ReplicationMode,
     /// When they are acknowledged now: `async` while the primary waits for no replica. `null` if
     /// that is unknown.
     #[serde(default)]
-    pub replication_in_force: Option<mainstay_model::leader::Replication>,
+    pub replication_in_force: Option<mainstay_model::leader::ReplicationMode>,
     /// What would happen, or why no replica would take over.
     pub sentence: String,
     /// All nodes except the primary. Empty in the modes `multi-primary` and `sharded`.

@@ -23,7 +23,7 @@ pub struct Operation {
     pub sentence: String,
     /// Only while a live migration waits for its cutover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cutover: Option<mainstay_model::migration::Cutover>,
+    pub cutover: Option<mainstay_model::migration::CutoverState>,
     /// Who started the operation: `user:NAME`, `token:NAME`, or `system` for Mainstay itself.
     pub requested_by: String,
     /// When the operation was requested.
@@ -103,7 +103,7 @@ pub struct OperationError {
     /// Category of the error, such as `unavailable` or `no_space`. It determines the exit code of
     /// the CLI.
     #[schema(value_type = String)]
-    pub kind: mainstay_model::Kind,
+    pub kind: mainstay_model::ErrorKind,
 }
 
 /// Status of an operation: `queued`; `running`; `unwinding` (being rolled back); `succeeded`;

@@ -89,15 +89,17 @@ pub struct Recover {
 
 /// Backup repositories found in a backup storage.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub struct WhatIsThere {
+#[schema(as = WhatIsThere)]
+pub struct FoundRepositories {
     /// Repositories that were found.
-    pub items: Vec<Found>,
+    pub items: Vec<FoundRepositoryView>,
 }
 
 /// A backup repository found in a backup storage. Its details come from the repository itself and
 /// are not verified.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub struct Found {
+#[schema(as = Found)]
+pub struct FoundRepositoryView {
     /// What the repository contains: `cluster`, `control_plane` (Mainstay's own data), or `nothing`
     /// if no backup can be read. Repositories for the control-plane key are `control_plane` even if
     /// the given key does not open them.

@@ -4,7 +4,7 @@ use mainstay_model::{
     Time,
     backup::BackupStatus,
     retention::Retention,
-    schedule::{Overlap, RunStatus, TimeOfDay, Weekday},
+    schedule::{OverlapPolicy, RunStatus, TimeOfDay, Weekday},
     timing,
 };
 use serde::{Deserialize, Deserializer, Serialize};
@@ -48,7 +48,7 @@ pub struct Schedule {
     #[serde(default)]
     pub copy_retention: BTreeMap<String, i64>,
     /// What happens if the previous backup is still running: `skip` or `queue` the run.
-    pub overlap: Overlap,
+    pub overlap: OverlapPolicy,
     /// Times of the next five runs. Empty if the schedule is paused.
     #[schema(value_type = Vec<String>, format = DateTime)]
     pub next_runs: Vec<Time>,
@@ -133,7 +133,7 @@ pub struct SetSchedule {
     /// What to do if the previous backup is still running: `skip` or `queue` the run. Default for a
     /// new schedule: `skip`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub overlap: Option<Overlap>,
+    pub overlap: Option<OverlapPolicy>,
 }
 
 /// One item of `days`, in any format that the command line accepts.
@@ -145,7 +145,7 @@ impl TryFrom<String> for Days {
     type Error = mainstay_model::Error;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        timing::days(&text).map(Days)
+        timing::parse_days(&text).map(Days)
     }
 }
 
@@ -163,7 +163,7 @@ impl TryFrom<String> for Times {
     type Error = mainstay_model::Error;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        timing::times(&text).map(Times)
+        timing::parse_times(&text).map(Times)
     }
 }
 
@@ -194,12 +194,13 @@ pub struct SchedulePreview {
     pub on_the_wall: Vec<String>,
     /// Estimate of the backups that are kept after the schedule has run for a year.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub in_a_year: Option<InAYear>,
+    pub in_a_year: Option<YearForecast>,
 }
 
 /// Estimate of the backups that are kept after a schedule has run for a year.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub struct InAYear {
+#[schema(as = InAYear)]
+pub struct YearForecast {
     /// Number of backups, if every run succeeds.
     pub backups: u64,
     /// Age of the oldest backup in days.

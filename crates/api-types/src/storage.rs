@@ -2,7 +2,7 @@
 
 use mainstay_model::{
     Secret, Time,
-    backup::{Check, LastCheck},
+    backup::{Check, LastHealthCheck},
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -43,7 +43,7 @@ pub struct Storage {
     pub read_budget: Option<u32>,
     /// Result of the last health check. `null` if there was none. If uploads of backups or WAL have
     /// failed since, it has the failed check `uploads`, and the time of that failure.
-    pub last_check: Option<LastCheck>,
+    pub last_check: Option<LastHealthCheck>,
     /// If present, the storage is read-only and shows its bucket as it was at this time, until
     /// `POST /storages/{id}/undelete`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

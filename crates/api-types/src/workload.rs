@@ -3,7 +3,9 @@
 use mainstay_model::Time;
 pub use mainstay_model::{
     browse::{DataItem, DataItems, DataRows},
-    workload::{DbSession, DbSessionState, LargeItem, Largest, PreparedTransaction, QueryStats},
+    workload::{
+        DbSession, DbSessionState, LargeItem, LargestItems, PreparedTransaction, QueryStats,
+    },
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

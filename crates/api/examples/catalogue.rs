@@ -2,16 +2,16 @@
 //! `CLUSTERS` clusters and measures API requests and background tasks.
 //!
 //! `cargo run --release -p mainstay-api --example catalogue [-- CLUSTERS EACH
-//! [STORE-URL]]`; see `bench/catalogue.sh`. No databases run: only the store, the API and the tasks
-//! are measured. The store is created in a temporary directory, or is the given PostgreSQL
-//! database.
+//! [STORE-URL_SETTING]]`; see `bench/catalogue.sh`. No databases run: only the store, the API and
+//! the tasks are measured. The store is created in a temporary directory, or is the given
+//! PostgreSQL database.
 use mainstay_control::{
-    App, Options, Parts, plan,
+    App, AppDependencies, ControlOptions, plan,
     requests::{
         backups::{retention, schedules},
         people::tokens,
     },
-    state::{people::projects, storages},
+    services::{people::projects, storages},
     tasks::{
         self,
         backups::{expire, overdue, restore_tests},
@@ -19,8 +19,8 @@ use mainstay_control::{
 };
 use mainstay_model::{
     BackupId, ClusterId, ClusterName, Result, Time,
-    backup::{Backup, BackupKind, BackupStatus, Check, Copy, Facts, Proof},
-    cluster::{Cluster, Mode, SocketAddress, Wanted},
+    backup::{Backup, BackupKind, BackupMetadata, BackupStatus, Check, StoredCopy, Verification},
+    cluster::{Cluster, ClusterMode, DesiredState, SocketAddress},
     retention::Retention,
     schedule::{Schedule, Timing},
 };
@@ -59,11 +59,14 @@ struct Scale {
 }
 
 async fn open(url: &str, dir: &std::path::Path, clock: &Arc<Hand>) -> Result<Arc<App>> {
-    let parts = Parts {
+    let parts = AppDependencies {
         store: Store::open(url, Sealer::from_key([5; 32])).await?,
-        agent: mainstay_rpc::Agent::on_socket(dir.join("nobody.sock"))?,
+        agent: mainstay_rpc::AgentClient::local(dir.join("nobody.sock"))?,
         clock: clock.clone(),
-        options: Options { default_storage: dir.join("storage"), ..Options::default() },
+        options: ControlOptions {
+            default_storage: dir.join("storage"),
+            ..ControlOptions::default()
+        },
         runner_options: RunnerOptions::default(),
         notifiers: Arc::new(mainstay_testkit::FakeNotifiers::default()),
         providers: Arc::new(mainstay_world::FakeCloud::default()),
@@ -79,8 +82,8 @@ fn cluster(app: &App, storage: &StorageRow, n: i64) -> Result<Cluster> {
         name: ClusterName::parse(&format!("shop-{n}"))?,
         engine: "memo".into(),
         version: "1".into(),
-        mode: Mode::Single,
-        wanted: Wanted::Running,
+        mode: ClusterMode::Single,
+        desired_state: DesiredState::Running,
         phase: None,
         phase_reason: None,
         primary: None,
@@ -97,7 +100,7 @@ fn cluster(app: &App, storage: &StorageRow, n: i64) -> Result<Cluster> {
         bin: None,
         setup: Default::default(),
         failover: None,
-        log: None,
+        pitr: None,
     })
 }
 
@@ -112,7 +115,7 @@ fn backup(
     let failed = n % 97 == 13;
     let status = if failed { BackupStatus::Failed } else { BackupStatus::Completed };
     let by_hand = n % 31 == 7;
-    let copy = Copy {
+    let copy = StoredCopy {
         storage: storage.id.clone(),
         storage_name: storage.name.to_string(),
         kind: storage.kind.clone(),
@@ -137,25 +140,25 @@ fn backup(
         kind: if by_hand { BackupKind::Manual } else { BackupKind::Scheduled },
         schedule: (!by_hand).then(|| schedule.id.clone()),
         status,
-        proof: if failed { Proof::None } else { Proof::Verified },
+        verification: if failed { Verification::None } else { Verification::Verified },
         description: "schedule default".into(),
         engine: "memo".into(),
         engine_version: "1".into(),
         created_at,
         finished_at: Some(created_at.plus_seconds(40)),
         expires_at: Some(created_at.plus_days(400)),
-        retention: Some(Retention::days(400)),
+        retention: Some(Retention::from_days(400)),
         pinned: false,
         deleting: None,
         data_bytes: Some(1 << 30),
-        facts: Some(Facts {
+        metadata: Some(BackupMetadata {
             engine: "memo".into(),
             engine_version: "1".into(),
             history: "7341".into(),
-            ..Facts::default()
+            ..BackupMetadata::default()
         }),
         checks: vec![Check::new("read_back", !failed, "1073741824 bytes read back and good")],
-        drill: None,
+        restore_test: None,
         error: failed.then(|| "local: it does not answer".into()),
         copies: vec![copy],
     }
@@ -207,7 +210,7 @@ fn schedule(
         name: mainstay_model::Name::parse(schedules::DEFAULT)?,
         enabled: true,
         timing: timing.clone(),
-        retention: Retention::days(400),
+        retention: Retention::from_days(400),
         storages: vec![storage.id.clone()],
         copy_retention: Default::default(),
         done_until: app.now(),

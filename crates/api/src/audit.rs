@@ -5,10 +5,10 @@ use crate::{Endpoint, problem, shared};
 use axum::{extract::Request, response::Response};
 use mainstay_control::{
     Actor, App,
-    requests::{clusters, hosts::disks, people::second_factors::Proof},
+    requests::{clusters, hosts::disks, people::second_factors::CodeKind},
 };
 use mainstay_model::{
-    AuditEntry, AuditId, AuditResult, Error, Kind, Result, error::shown, project::Project,
+    AuditEntry, AuditId, AuditResult, Error, ErrorKind, Result, error::sanitize, project::Project,
 };
 use serde_json::{Value, json};
 use std::{
@@ -28,14 +28,14 @@ pub struct Object {
 
 /// The operation that a request started: attached to the response for the audit log.
 #[derive(Debug, Clone)]
-pub struct Begun {
+pub struct StartedOperation {
     pub operation: String,
     /// Type and ID of the object that is created.
     pub made: Option<(&'static str, String)>,
 }
 
 /// One request, as far as it was processed.
-pub struct Act<'a> {
+pub struct AuditedRequest<'a> {
     pub endpoint: &'a Endpoint,
     pub peer: IpAddr,
     pub actor: Option<Actor>,
@@ -51,12 +51,12 @@ pub struct Act<'a> {
     named: Vec<String>,
 }
 
-impl<'a> Act<'a> {
+impl<'a> AuditedRequest<'a> {
     pub fn new(endpoint: &'a Endpoint, path: &str, peer: IpAddr) -> Self {
         let (kind, named) = named(endpoint.path, path);
         let object = Arc::default();
         let became = Arc::default();
-        Act {
+        AuditedRequest {
             endpoint,
             peer,
             actor: None,
@@ -77,18 +77,22 @@ impl<'a> Act<'a> {
 }
 
 /// Result and details of a request.
-pub struct Outcome {
+pub struct AuditOutcome {
     result: AuditResult,
     detail: Value,
 }
 
-impl Outcome {
-    pub fn of(act: &Act<'_>, response: &Response) -> Self {
-        Outcome { result: result(response), detail: detail(act, response) }
+impl AuditOutcome {
+    pub fn of(act: &AuditedRequest<'_>, response: &Response) -> Self {
+        AuditOutcome { result: result(response), detail: detail(act, response) }
     }
 }
 
-pub(crate) async fn write(app: &App, act: &Act<'_>, outcome: Outcome) -> Result<()> {
+pub(crate) async fn write(
+    app: &App,
+    act: &AuditedRequest<'_>,
+    outcome: AuditOutcome,
+) -> Result<()> {
     let object = known(app, act).await;
     let named = act.named.first().cloned();
     let (kind, id, name) = match object {
@@ -116,7 +120,7 @@ pub(crate) async fn write(app: &App, act: &Act<'_>, outcome: Outcome) -> Result<
     match append(app, &entry).await {
         // Only known users may use up the reserved disk space.
         Err(e)
-            if e.kind == Kind::NoSpace
+            if e.kind == ErrorKind::NoSpace
                 && act.actor.is_some()
                 && disks::release_for_request(app).await =>
         {
@@ -129,9 +133,9 @@ pub(crate) async fn write(app: &App, act: &Act<'_>, outcome: Outcome) -> Result<
 /// A request that was refused for its host name or origin, before routing and authentication.
 pub fn turned_away(app: &App, request: &Request, peer: IpAddr, why: &Error) -> AuditEntry {
     let header = |name: &str| {
-        request.headers().get(name).map(|v| shown(&String::from_utf8_lossy(v.as_bytes())))
+        request.headers().get(name).map(|v| sanitize(&String::from_utf8_lossy(v.as_bytes())))
     };
-    let path = without_token(&shown(request.uri().path()));
+    let path = without_token(&sanitize(request.uri().path()));
     let detail = json!({
         "code": why.code, "message": why.message, "method": request.method().as_str(), "path": path,
         "host": header("host"), "origin": header("origin"),
@@ -159,7 +163,7 @@ pub(crate) async fn append(app: &App, entry: &AuditEntry) -> Result<()> {
 
 /// A request may be refused before its object is looked up. Its entry should still be listed with
 /// the cluster's others.
-async fn known(app: &App, act: &Act<'_>) -> Option<Object> {
+async fn known(app: &App, act: &AuditedRequest<'_>) -> Option<Object> {
     if let Some(object) = act.object.get() {
         return Some(object.clone());
     }
@@ -177,7 +181,7 @@ async fn known(app: &App, act: &Act<'_>) -> Option<Object> {
     })
 }
 
-fn detail(act: &Act<'_>, response: &Response) -> Value {
+fn detail(act: &AuditedRequest<'_>, response: &Response) -> Value {
     let mut detail = serde_json::Map::new();
     let mut put = |name: &str, value: Value| {
         if !matches!(&value, Value::Null) && value != json!({}) {
@@ -199,15 +203,15 @@ fn detail(act: &Act<'_>, response: &Response) -> Value {
         .for_each(|(placeholder, name)| put(placeholder, json!(name)));
     put("cluster", json!(act.object.get().and_then(|o| o.cluster.as_deref())));
     put("asked", act.asked.clone());
-    if let Some(proof) = response.extensions().get::<Proof>() {
+    if let Some(proof) = response.extensions().get::<CodeKind>() {
         let used = match proof {
-            Proof::Code => "code",
-            Proof::RecoveryCode => "recovery code",
-            Proof::FirstCode => "enabled",
+            CodeKind::Code => "code",
+            CodeKind::RecoveryCode => "recovery code",
+            CodeKind::FirstCode => "enabled",
         };
         put("second_factor", json!(used));
     }
-    if let Some(begun) = response.extensions().get::<Begun>() {
+    if let Some(begun) = response.extensions().get::<StartedOperation>() {
         put("operation", json!(begun.operation));
         put("made", begun.made.as_ref().map_or(Value::Null, |(kind, id)| json!({ *kind: id })));
     }

@@ -1,16 +1,18 @@
 //! Authentication and authorization.
 
 use crate::{
-    Need, audit::Object, cookies, hosts::is_handshake, problem::Answer, rate::counted,
-    shared::Shared,
+    RouteAccess, audit::Object, cookies, hosts::is_handshake, problem::Answer, rate::counted,
+    shared::ApiState,
 };
 use axum::http::{HeaderMap, Method, header};
 use mainstay_control::{
     Actor, App, app,
     requests::people::{self, cli_logins, tokens},
-    state::people::projects,
+    services::people::projects,
 };
-use mainstay_model::{ClusterId, Error, ErrorCode, Kind, Result, project::Project, role::Role};
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, ErrorKind, Result, project::Project, role::Role,
+};
 use std::{
     net::IpAddr,
     sync::{Arc, OnceLock},
@@ -27,7 +29,7 @@ pub struct Caller {
 impl Caller {
     /// For requests whose required role depends on their body.
     pub fn require(&self, role: Role) -> Answer<()> {
-        Ok(permitted(&self.actor, Need::Role(role))?)
+        Ok(permitted(&self.actor, RouteAccess::Role(role))?)
     }
 
     /// Viewers do not see queries and keys, which can hold secrets.
@@ -69,11 +71,11 @@ impl Visitor {
     }
 
     /// The signed-in user. Fails for an API token.
-    pub fn person(&self) -> Answer<&app::Person> {
+    pub fn person(&self) -> Answer<&app::SignedInUser> {
         let why = "an API token has no profile, password or sessions; sign in as a user with `mainstay login`, or in the dashboard";
         Ok(self
             .known()?
-            .person
+            .signed_in
             .as_deref()
             .ok_or_else(|| Error::conflict(ErrorCode::NoProfile, why))?)
     }
@@ -83,14 +85,14 @@ impl Visitor {
     }
 }
 
-pub fn permitted(actor: &Actor, need: Need) -> Result<()> {
+pub fn permitted(actor: &Actor, need: RouteAccess) -> Result<()> {
     let may = match need {
-        Need::Role(role) => actor.administrator || actor.role.covers(role),
-        Need::Administrator => actor.administrator,
-        Need::Known | Need::Open => true,
+        RouteAccess::Role(role) => actor.administrator || actor.role.covers(role),
+        RouteAccess::Administrator => actor.administrator,
+        RouteAccess::Known | RouteAccess::Open => true,
     };
     let what = match need {
-        Need::Role(role) => format!("the role {}", role.as_str()),
+        RouteAccess::Role(role) => format!("the role {}", role.as_str()),
         _ => "an administrator of the installation".into(),
     };
     if may {
@@ -103,7 +105,7 @@ pub fn permitted(actor: &Actor, need: Need) -> Result<()> {
 /// A valid token is always accepted, regardless of failed attempts from the same address: several
 /// clients can share an address, and a token cannot be guessed.
 pub(crate) async fn authenticated(
-    shared: &Shared,
+    shared: &ApiState,
     method: &Method,
     headers: &HeaderMap,
     peer: IpAddr,
@@ -115,7 +117,8 @@ pub(crate) async fn authenticated(
         }
         // A missing token does not count as a failed attempt.
         Err(e)
-            if e.kind == Kind::Unauthenticated && headers.contains_key(header::AUTHORIZATION) =>
+            if e.kind == ErrorKind::Unauthenticated
+                && headers.contains_key(header::AUTHORIZATION) =>
         {
             match shared.failures.note(counted(peer)) {
                 Some(wait) => Err(too_many(wait)),
@@ -128,17 +131,17 @@ pub(crate) async fn authenticated(
 
 pub fn too_many(wait: u64) -> Error {
     let why = format!("too many failed attempts; try again in {wait} s");
-    Error::new(Kind::TooMany, ErrorCode::TooManyFailures, why).with_retry_after(wait)
+    Error::new(ErrorKind::TooMany, ErrorCode::TooManyFailures, why).with_retry_after(wait)
 }
 
 pub fn too_many_openings(wait: u64) -> Error {
     let why = format!("too many consoles opened; try again in {wait} s");
-    Error::new(Kind::TooMany, ErrorCode::TooManyTerminals, why).with_retry_after(wait)
+    Error::new(ErrorKind::TooMany, ErrorCode::TooManyTerminals, why).with_retry_after(wait)
 }
 
 fn unknown() -> Error {
     Error::new(
-        Kind::Unauthenticated,
+        ErrorKind::Unauthenticated,
         ErrorCode::Unauthenticated,
         "sign in, or send an API token as `Authorization: Bearer …`",
     )
@@ -146,7 +149,7 @@ fn unknown() -> Error {
 
 /// A token takes precedence over a cookie, which browsers send automatically.
 async fn actor(
-    shared: &Shared,
+    shared: &ApiState,
     method: &Method,
     headers: &HeaderMap,
     peer: IpAddr,
@@ -189,7 +192,7 @@ pub fn no_forgery(method: &Method, headers: &HeaderMap) -> Result<()> {
 
 /// The project of a request. A project that the caller cannot access is reported as not found.
 pub(crate) async fn project(app: &App, actor: &Actor, named: Option<&str>) -> Result<Project> {
-    let name = match (named, &actor.project, &actor.person) {
+    let name = match (named, &actor.project, &actor.signed_in) {
         (Some(n), ..) => n.to_string(),
         (None, Some(own), _) => own.to_string(),
         (None, None, Some(person)) if !actor.administrator => of_person(app, person).await?,
@@ -199,7 +202,7 @@ pub(crate) async fn project(app: &App, actor: &Actor, named: Option<&str>) -> Re
 }
 
 /// `default` if the user is a member of it, otherwise the user's oldest project.
-async fn of_person(app: &App, person: &app::Person) -> Result<String> {
+async fn of_person(app: &App, person: &app::SignedInUser) -> Result<String> {
     let default = projects::resolve(app, projects::DEFAULT).await?;
     if person.role_in(&default.id).is_some() {
         return Ok(default.id.to_string());
@@ -217,9 +220,9 @@ async fn of_person(app: &App, person: &app::Person) -> Result<String> {
 pub(crate) async fn seen(app: &App, actor: &Actor, name: &str) -> Result<Project> {
     let missing = || Error::not_found("project", name);
     match projects::resolve(app, name).await {
-        Ok(project) if actor.sees(&project.id) => Ok(project),
+        Ok(project) if actor.can_see(&project.id) => Ok(project),
         Ok(_) => Err(missing()),
-        Err(e) if e.kind == Kind::NotFound => Err(missing()),
+        Err(e) if e.kind == ErrorKind::NotFound => Err(missing()),
         Err(e) => Err(e),
     }
 }

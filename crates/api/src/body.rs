@@ -6,7 +6,7 @@ use axum::{
     extract::{FromRequest, FromRequestParts, Request},
     http::{HeaderMap, Uri, header, request::Parts},
 };
-use mainstay_model::{Error, ErrorCode, Kind, Result, Time, moment};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result, Time, time_input};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -51,7 +51,7 @@ fn is_json(headers: &HeaderMap) -> Result<()> {
         return Ok(());
     }
     Err(Error::new(
-        Kind::Invalid,
+        ErrorKind::Invalid,
         ErrorCode::UnsupportedMediaType,
         "send the request body as application/json",
     ))
@@ -60,11 +60,11 @@ fn is_json(headers: &HeaderMap) -> Result<()> {
 pub(crate) async fn read(content: Body) -> Result<Bytes> {
     let too_large = |e| {
         Error::new(
-            Kind::TooLarge,
+            ErrorKind::TooLarge,
             ErrorCode::TooLarge,
             format!("the request body is larger than {MAX_BODY} bytes"),
         )
-        .with_inside(e)
+        .with_internal_detail(e)
     };
     to_bytes(content, MAX_BODY).await.map_err(too_large)
 }
@@ -136,7 +136,7 @@ fn explain(path: &str, message: &str) -> Error {
 }
 
 fn unknown(field: &str, known: &str) -> Error {
-    let field = mainstay_model::error::shown(field);
+    let field = mainstay_model::error::sanitize(field);
     Error::invalid(&field, format!("unknown field \"{field}\": {known}"))
         .with_code(ErrorCode::UnknownField)
 }
@@ -183,7 +183,7 @@ impl Query {
     /// Unknown parameters are refused: a misspelled `dry_run` must not change anything.
     pub fn check(&self, endpoint: &Endpoint) -> Result<()> {
         for (i, (name, value)) in self.0.iter().enumerate() {
-            let shown = mainstay_model::error::shown(name);
+            let shown = mainstay_model::error::sanitize(name);
             if !endpoint.takes(name) {
                 let known: Vec<&str> = std::iter::once("project")
                     .chain(endpoint.query.iter().map(|(n, _)| *n))
@@ -216,7 +216,7 @@ impl Query {
     }
 
     pub fn time(&self, name: &str, now: Time) -> Result<Option<Time>> {
-        let read = |text: &str| moment::parse(text, now, None).map(|at| at.timestamp().into());
+        let read = |text: &str| time_input::parse(text, now, None).map(|at| at.timestamp().into());
         self.get(name)
             .map(read)
             .transpose()
@@ -265,9 +265,9 @@ mod tests {
             "\u{0}",
             "{\"name\":\"\u{1}\"}",
         ] {
-            assert_eq!(refused::<CreateCluster>(body).kind, Kind::Malformed, "{body:?}");
+            assert_eq!(refused::<CreateCluster>(body).kind, ErrorKind::Malformed, "{body:?}");
         }
-        assert_eq!(refused::<Value>(&"[".repeat(10_000)).kind, Kind::Malformed);
+        assert_eq!(refused::<Value>(&"[".repeat(10_000)).kind, ErrorKind::Malformed);
     }
 
     #[test]
@@ -289,7 +289,7 @@ mod tests {
             let e = refused::<CreateCluster>(body);
             assert_eq!(
                 (e.kind, e.code.as_str(), e.field.as_deref()),
-                (Kind::Invalid, code, Some(field)),
+                (ErrorKind::Invalid, code, Some(field)),
                 "{body}: {e}"
             );
         }

@@ -1,13 +1,13 @@
 //! The dashboard's files, embedded in the binary. A debug build reads them from `web/dist` instead.
 
-use crate::{problem::Fault, shared::Shared};
+use crate::{problem::Fault, shared::ApiState};
 use axum::{
     Router,
     http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header},
     response::{IntoResponse, Response},
 };
 use flate2::{Compression, write::GzEncoder};
-use mainstay_model::{Error, ErrorCode, Kind};
+use mainstay_model::{Error, ErrorCode, ErrorKind};
 use parking_lot::Mutex;
 use rust_embed::{EmbeddedFile, RustEmbed};
 use std::{
@@ -35,7 +35,7 @@ const BELOW: &str = "/p/";
 
 /// Serves all paths outside the API: a file of the dashboard, or its page. For an unknown path,
 /// browsers get the page with status 404, and programs an error.
-pub fn router() -> Router<Shared> {
+pub fn router() -> Router<ApiState> {
     Router::new().fallback(page)
 }
 
@@ -79,7 +79,7 @@ fn says(asked: &HeaderMap, name: header::HeaderName, what: &str) -> bool {
 
 fn missing() -> Response {
     Fault(Error::new(
-        Kind::NotFound,
+        ErrorKind::NotFound,
         ErrorCode::NoSuchRoute,
         "this route does not exist; see /api/docs",
     ))

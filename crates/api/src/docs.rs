@@ -2,12 +2,12 @@
 
 pub mod bounds;
 pub mod descriptions;
-pub mod words;
+pub mod enums;
 
 use crate::{
-    endpoint::{Endpoint, Method, Need, Noun},
+    endpoint::{Endpoint, Method, Noun, RouteAccess},
     routes,
-    shared::{BASE, Shared},
+    shared::{ApiState, BASE},
 };
 use axum::{Router, body::Bytes, http::header, routing::get};
 use std::sync::LazyLock;
@@ -29,7 +29,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
 
-pub fn router() -> Router<Shared> {
+pub fn router() -> Router<ApiState> {
     let file = |kind: &'static str, text: &'static str| {
         get(async move || ([(header::CONTENT_TYPE, kind)], text))
     };
@@ -61,7 +61,7 @@ pub fn document(nouns: &[Noun]) -> OpenApi {
         }
     }
     bounds::apply(&mut schemas);
-    words::apply(&mut schemas);
+    enums::apply(&mut schemas);
     for (name, schema) in schemas {
         components = components.schema(name, schema);
     }
@@ -87,13 +87,13 @@ const REPLACING: [&str; 2] = ["restoreGroup", "runRestore"];
 
 fn operation(noun: &str, e: &Endpoint) -> utoipa::openapi::path::Operation {
     let need = match e.need {
-        Need::Role(r) if REPLACING.contains(&e.id.as_str()) => {
+        RouteAccess::Role(r) if REPLACING.contains(&e.id.as_str()) => {
             format!("Requires the role `{}`, or `admin` to replace data.", r.as_str())
         }
-        Need::Role(r) => format!("Requires the role `{}`.", r.as_str()),
-        Need::Administrator => "Requires an administrator of the installation.".into(),
-        Need::Known => "Requires a signed-in user or an API token.".into(),
-        Need::Open => "Requires no authentication, but the header `x-mainstay-csrf`.".into(),
+        RouteAccess::Role(r) => format!("Requires the role `{}`.", r.as_str()),
+        RouteAccess::Administrator => "Requires an administrator of the installation.".into(),
+        RouteAccess::Known => "Requires a signed-in user or an API token.".into(),
+        RouteAccess::Open => "Requires no authentication, but the header `x-mainstay-csrf`.".into(),
     };
     let limited = if e.allows_copy_tokens {
         " A token that is limited to copies can also use it, within its limits."

@@ -10,7 +10,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use mainstay_api_types::Plan;
-use mainstay_model::{Error, ErrorCode, Kind, Result};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use mainstay_store::dry_run::until_effect;
 
 pub(crate) async fn answer<F>(
@@ -35,7 +35,7 @@ where
         .map_err(Error::internal)?;
     let real = until_effect(handler(Request::from_parts(parts, Body::from(body)))).await;
     let is_refusal = |e: &Error| {
-        e.kind != Kind::PreconditionRequired
+        e.kind != ErrorKind::PreconditionRequired
             && !(endpoint.has_plan && e.code == ErrorCode::OperationInProgress)
     };
     // A plan has its own warning about another operation, which may be over when the request comes.

@@ -1,6 +1,6 @@
 //! A route as the router, the authorization and the OpenAPI document see it.
 
-use crate::shared::Shared;
+use crate::shared::ApiState;
 use axum::{
     extract::{Request, State},
     handler::Handler,
@@ -18,7 +18,7 @@ use utoipa::{
 
 /// Who can use a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Need {
+pub enum RouteAccess {
     /// At least this role in the project.
     Role(Role),
     /// An administrator of the installation.
@@ -29,13 +29,13 @@ pub enum Need {
     Open,
 }
 
-pub const VIEWER: Need = Need::Role(Role::Viewer);
-pub const OPERATOR: Need = Need::Role(Role::Operator);
-pub const ADMIN: Need = Need::Role(Role::Admin);
-pub const OWNER: Need = Need::Role(Role::Owner);
-pub const ADMINISTRATOR: Need = Need::Administrator;
-pub const KNOWN: Need = Need::Known;
-pub const OPEN: Need = Need::Open;
+pub const VIEWER: RouteAccess = RouteAccess::Role(Role::Viewer);
+pub const OPERATOR: RouteAccess = RouteAccess::Role(Role::Operator);
+pub const ADMIN: RouteAccess = RouteAccess::Role(Role::Admin);
+pub const OWNER: RouteAccess = RouteAccess::Role(Role::Owner);
+pub const ADMINISTRATOR: RouteAccess = RouteAccess::Administrator;
+pub const KNOWN: RouteAccess = RouteAccess::Known;
+pub const OPEN: RouteAccess = RouteAccess::Open;
 
 #[derive(Clone)]
 pub struct Endpoint {
@@ -45,7 +45,7 @@ pub struct Endpoint {
     /// Operation ID in OpenAPI and action in the audit log.
     pub id: String,
     pub summary: &'static str,
-    pub need: Need,
+    pub need: RouteAccess,
     pub status: u16,
     pub body: Option<RefOr<Schema>>,
     pub reply: Option<RefOr<Schema>>,
@@ -85,7 +85,7 @@ impl Endpoint {
         path: &'static str,
         name: &str,
         summary: &'static str,
-        need: Need,
+        need: RouteAccess,
     ) -> Self {
         let row = Endpoint {
             method,
@@ -125,8 +125,8 @@ impl Endpoint {
         Endpoint {
             status: 101,
             ..self
-                .reply::<mainstay_api_types::ConsoleSaid>()
-                .note::<mainstay_api_types::ConsoleAsked>()
+                .reply::<mainstay_api_types::ConsoleOutput>()
+                .note::<mainstay_api_types::ConsoleInput>()
         }
     }
     pub fn file(self) -> Self {
@@ -224,13 +224,13 @@ pub struct Noun {
 }
 
 /// A handler without its type. Axum's router is then compiled once, and not for each route.
-pub type BoxHandler = Arc<dyn Fn(Request, Shared) -> BoxFuture<'static, Response> + Send + Sync>;
+pub type BoxHandler = Arc<dyn Fn(Request, ApiState) -> BoxFuture<'static, Response> + Send + Sync>;
 
-pub fn boxed<T>(handler: impl Handler<T, Shared>) -> BoxHandler {
+pub fn boxed<T>(handler: impl Handler<T, ApiState>) -> BoxHandler {
     Arc::new(move |request, shared| Box::pin(handler.clone().call(request, shared)))
 }
 
-pub fn method_router(method: Method, handler: BoxHandler) -> MethodRouter<Shared> {
+pub fn method_router(method: Method, handler: BoxHandler) -> MethodRouter<ApiState> {
     let filter = match method {
         Method::Get => MethodFilter::GET,
         Method::Post => MethodFilter::POST,
@@ -238,5 +238,5 @@ pub fn method_router(method: Method, handler: BoxHandler) -> MethodRouter<Shared
         Method::Patch => MethodFilter::PATCH,
         Method::Delete => MethodFilter::DELETE,
     };
-    on(filter, move |State(shared): State<Shared>, request: Request| handler(request, shared))
+    on(filter, move |State(shared): State<ApiState>, request: Request| handler(request, shared))
 }

@@ -10,7 +10,7 @@
 mod databases;
 mod families;
 
-use crate::{auth, problem::Answer, shared::Shared, tls::Peer};
+use crate::{auth, problem::Answer, shared::ApiState, tls::Peer};
 use axum::{
     extract::{ConnectInfo, State},
     http::{HeaderMap, Method, header},
@@ -22,7 +22,7 @@ use mainstay_control::requests::{
     people::projects,
 };
 use mainstay_model::{Result, cluster::ClusterStatus, node::NodeRole, project::Project};
-use mainstay_operations::{Filter, Status};
+use mainstay_operations::{ExecutionStatus, OperationFilter};
 use mainstay_store::{self as store, Paging, alerts::AlertFilter};
 
 const MEDIA: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -31,7 +31,7 @@ const PLAIN_MEDIA: &str = "text/plain; version=0.0.4; charset=utf-8";
 const ALL: u32 = 500;
 
 pub(crate) async fn show(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     ConnectInfo(Peer(peer)): ConnectInfo<Peer>,
     method: Method,
     headers: HeaderMap,
@@ -42,10 +42,10 @@ pub(crate) async fn show(
         || s.hosts.may_be_forwarded(&headers)
     {
         let actor = auth::authenticated(&s, &method, &headers, peer.ip()).await?;
-        if let Some(scope) = &actor.copies {
-            return Err(scope.refusal().into());
+        if let Some(scope) = &actor.copy_scope {
+            return Err(scope.out_of_scope_error().into());
         }
-        found.retain(|project| actor.sees(&project.id));
+        found.retain(|project| actor.can_see(&project.id));
     }
     let mut families = Families::default();
     families.set(
@@ -65,8 +65,8 @@ pub(crate) async fn show(
     Ok(([(header::CONTENT_TYPE, media)], families.encode(is_openmetrics)?))
 }
 
-fn of_tasks(s: &Shared, families: &mut Families) {
-    for (task, result) in s.app.tasks.all() {
+fn of_tasks(s: &ApiState, families: &mut Families) {
+    for (task, result) in s.app.task_results.all() {
         let labels = vec![("task", task.to_string())];
         families.set(
             "task_crashes",
@@ -98,10 +98,10 @@ fn of_tasks(s: &Shared, families: &mut Families) {
     }
 }
 
-async fn of_project(s: &Shared, project: &Project, families: &mut Families) -> Result<()> {
+async fn of_project(s: &ApiState, project: &Project, families: &mut Families) -> Result<()> {
     let own = || vec![("project", project.name.to_string())];
     let paging = Paging { limit: ALL, cursor: None };
-    let hosts = mainstay_control::state::hosts::all(&s.app).await?;
+    let hosts = mainstay_control::services::hosts::all(&s.app).await?;
     for view in clusters::list(&s.app, &project.id, false, &paging).await?.items {
         of_cluster(s, &own(), &view, families);
         databases::add_cluster(s, &view, &hosts, families).await?;
@@ -147,17 +147,17 @@ async fn of_project(s: &Shared, project: &Project, families: &mut Families) -> R
         );
     }
     drop(conn);
-    let stuck = Filter {
+    let stuck = OperationFilter {
         project: Some(project.id.to_string()),
-        status: Some(Status::Stuck),
-        ..Filter::default()
+        status: Some(ExecutionStatus::Stuck),
+        ..OperationFilter::default()
     };
     let stuck = s.app.runner.list(stuck, None, ALL as usize).await?.items.len();
     families.set("operations_stuck", "Stuck operations that need a decision", &own(), stuck as f64);
     Ok(())
 }
 
-fn of_cluster(s: &Shared, own: &Labels, view: &ClusterView, families: &mut Families) {
+fn of_cluster(s: &ApiState, own: &Labels, view: &ClusterView, families: &mut Families) {
     let cluster = [own.clone(), vec![("cluster", view.cluster.name.to_string())]].concat();
     let serves = matches!(view.status, ClusterStatus::Running | ClusterStatus::Degraded);
     families.set(
@@ -181,7 +181,7 @@ fn of_cluster(s: &Shared, own: &Labels, view: &ClusterView, families: &mut Famil
             "node_up",
             "Whether the database server of the node accepts connections",
             &labels,
-            f64::from(node.observed.serves()),
+            f64::from(node.observed.is_serving()),
         );
         for gauge in crate::limit_gauges::of_node(node) {
             families.set(
@@ -191,7 +191,7 @@ fn of_cluster(s: &Shared, own: &Labels, view: &ClusterView, families: &mut Famil
                 gauge.value,
             );
         }
-        for (series, value) in s.app.measures.newest(&node.node.id, s.app.now()) {
+        for (series, value) in s.app.metrics.current_values(&node.node.id, s.app.now()) {
             let (name, value) = match series.strip_suffix("_percent") {
                 Some(part) => (format!("node_{part}_ratio"), value / 100.0),
                 None => (format!("node_{series}"), value),

@@ -26,11 +26,11 @@ const KEPT: usize = 2_000;
 /// Number of events that a client may be behind.
 const BEHIND: usize = 512;
 /// How long a client waits for the task to start.
-const PATIENCE: Duration = Duration::from_secs(5);
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One event, as it is sent.
 #[derive(Debug, Clone)]
-pub struct Told {
+pub struct FeedEvent {
     /// `None` for measurements, which are not repeated after a reconnect.
     pub seq: Option<u64>,
     /// The complete data of the event.
@@ -39,8 +39,8 @@ pub struct Told {
 
 struct Channel {
     next: u64,
-    kept: VecDeque<Told>,
-    live: broadcast::Sender<Told>,
+    kept: VecDeque<FeedEvent>,
+    live: broadcast::Sender<FeedEvent>,
 }
 
 impl Default for Channel {
@@ -50,7 +50,7 @@ impl Default for Channel {
 }
 
 /// The last sent state of an object.
-struct Shown {
+struct SentObject {
     project: ProjectId,
     hash: [u8; 16],
 }
@@ -58,11 +58,11 @@ struct Shown {
 #[derive(Default)]
 struct State {
     channels: HashMap<ProjectId, Channel>,
-    shown: HashMap<(String, String), Shown>,
+    shown: HashMap<(String, String), SentObject>,
 }
 
 /// Collects events and distributes them to clients.
-pub struct Feed {
+pub struct EventFeed {
     /// Random for each start of the process, as sequence numbers restart.
     pub run: String,
     state: Mutex<State>,
@@ -72,9 +72,9 @@ pub struct Feed {
     following: watch::Sender<bool>,
 }
 
-impl Default for Feed {
+impl Default for EventFeed {
     fn default() -> Self {
-        Feed {
+        EventFeed {
             run: hex::encode(rand::random::<[u8; 6]>()),
             state: Mutex::default(),
             heard: Notify::new(),
@@ -85,15 +85,15 @@ impl Default for Feed {
 
 /// The starting point of a client.
 pub struct Subscription {
-    pub missed: Vec<Told>,
+    pub missed: Vec<FeedEvent>,
     /// Missed events are no longer available: the client must reload all objects.
     pub is_reset: bool,
     /// The number of the last event before the first live one.
     pub at: u64,
-    pub live: broadcast::Receiver<Told>,
+    pub live: broadcast::Receiver<FeedEvent>,
 }
 
-impl Feed {
+impl EventFeed {
     /// `last` is the ID of the last event that the client received.
     pub fn subscribe(&self, project: &ProjectId, last: Option<&str>) -> Subscription {
         let mut state = self.state.lock();
@@ -126,7 +126,7 @@ impl Feed {
     /// Waits for the task to follow changes, for a limited time.
     pub async fn followed(&self) {
         let mut following = self.following.subscribe();
-        let _ = tokio::time::timeout(PATIENCE, following.wait_for(|on| *on)).await;
+        let _ = tokio::time::timeout(START_TIMEOUT, following.wait_for(|on| *on)).await;
     }
 
     pub fn listeners(&self) -> usize {
@@ -152,7 +152,7 @@ impl Feed {
         if state.shown.get(&key).is_some_and(|shown| shown.hash == hash) {
             return;
         }
-        state.shown.insert(key, Shown { project: project.clone(), hash });
+        state.shown.insert(key, SentObject { project: project.clone(), hash });
         state.channels.entry(project.clone()).or_default().tell(noun, id, "put", object);
     }
 
@@ -169,7 +169,7 @@ impl Channel {
         let seq = self.next;
         self.next += 1;
         let data = serde_json::json!({ "seq": seq, "noun": noun, "id": id, "action": action, "object": object }).to_string();
-        let told = Told { seq: Some(seq), data: data.into() };
+        let told = FeedEvent { seq: Some(seq), data: data.into() };
         if self.kept.len() == KEPT {
             self.kept.pop_front();
         }
@@ -198,13 +198,13 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn seqs(told: &[Told]) -> Vec<u64> {
+    fn seqs(told: &[FeedEvent]) -> Vec<u64> {
         told.iter().filter_map(|t| t.seq).collect()
     }
 
     #[test]
     fn whoever_comes_back_hears_what_was_missed_or_to_look_anew() {
-        let feed = Feed::default();
+        let feed = EventFeed::default();
         let project = ProjectId::new();
         let mut live = feed.subscribe(&project, None).live;
         for n in 0..3 {
@@ -236,7 +236,7 @@ mod tests {
 
     #[test]
     fn another_projects_events_are_not_heard() {
-        let feed = Feed::default();
+        let feed = EventFeed::default();
         let ours = ProjectId::new();
         let theirs = ProjectId::new();
         let mut live = feed.subscribe(&ours, None).live;

@@ -2,15 +2,14 @@
 //! response headers.
 
 use crate::{
-    Endpoint, Need,
-    audit::{self, Act, Outcome},
+    Endpoint, RouteAccess,
+    audit::{self, AuditOutcome, AuditedRequest},
     auth::{self, Caller, Visitor},
     body::{self, Query},
-    dashboard, docs, dry_run, endpoint, exposition, idempotency, limited, problem,
+    dashboard, docs, dry_run, endpoint, exposition, idempotency, problem,
     rate::counted,
-    routes,
-    shared::{BASE, Shared},
-    standing,
+    redaction, revocation, routes,
+    shared::{ApiState, BASE},
     tls::Peer,
 };
 use axum::{
@@ -27,7 +26,7 @@ use mainstay_control::{
     Actor,
     requests::{hosts::disks, people::projects},
 };
-use mainstay_model::{AuditEntry, Error, ErrorCode, Kind, OperationId, Result};
+use mainstay_model::{AuditEntry, Error, ErrorCode, ErrorKind, OperationId, Result};
 use std::{
     collections::HashMap,
     net::{IpAddr, Ipv4Addr},
@@ -48,16 +47,16 @@ impl Table {
 }
 
 #[derive(Clone)]
-struct Guarded {
-    shared: Shared,
+struct GuardState {
+    shared: ApiState,
     table: Arc<Table>,
 }
 
-pub fn router(shared: Shared) -> Router {
+pub fn router(shared: ApiState) -> Router {
     let endpoints = routes::all().into_iter().flat_map(|noun| noun.endpoints);
     let table =
         Table(endpoints.map(|e| ((e.http_method(), format!("{BASE}{}", e.path)), e)).collect());
-    let guarded = Guarded { shared: shared.clone(), table: Arc::new(table) };
+    let guarded = GuardState { shared: shared.clone(), table: Arc::new(table) };
     let api = routes::router().route_layer(from_fn_with_state(guarded, guard));
     Router::new()
         .nest(BASE, api)
@@ -68,7 +67,7 @@ pub fn router(shared: Shared) -> Router {
         .merge(dashboard::router())
         .method_not_allowed_fallback(async || {
             problem::Fault(Error::new(
-                Kind::Invalid,
+                ErrorKind::Invalid,
                 ErrorCode::MethodNotAllowed,
                 "this route does not support the method; see /api/docs",
             ))
@@ -79,14 +78,14 @@ pub fn router(shared: Shared) -> Router {
 
 /// Ready when operations of the previous process are resumed and both the store and the agent
 /// respond.
-async fn ready(State(shared): State<Shared>) -> problem::Answer<&'static str> {
-    shared.app.leadership.require().map_err(|e| Error::unavailable(e.code, e.message))?;
+async fn ready(State(shared): State<ApiState>) -> problem::Answer<&'static str> {
+    shared.app.leadership.require_active().map_err(|e| Error::unavailable(e.code, e.message))?;
     if !shared.app.runner.has_recovered() {
         let why = "operations of the previous process are being resumed; try again in a moment";
         return Err(Error::unavailable(ErrorCode::Recovering, why).into());
     }
     projects::list(&shared.app).await?;
-    shared.app.agent.look(&mainstay_rpc::verbs::RouteStatuses {}).await?;
+    shared.app.agent.call(&mainstay_rpc::verbs::ListRouteStatuses {}).await?;
     Ok("ready\n")
 }
 
@@ -103,7 +102,7 @@ const FIXED: [(&str, &str); 5] = [
     ("cross-origin-resource-policy", "same-origin"),
 ];
 
-async fn outermost(State(shared): State<Shared>, request: Request, next: Next) -> Response {
+async fn outermost(State(shared): State<ApiState>, request: Request, next: Next) -> Response {
     let id = hex::encode(rand::random::<[u8; 8]>());
     let answer = match shared.hosts.check(request.method(), request.uri(), request.headers()) {
         Ok(()) => next.run(request).await,
@@ -129,7 +128,7 @@ async fn outermost(State(shared): State<Shared>, request: Request, next: Next) -
 
 /// Refused before authentication. Recorded like every refused request, but only the first ones of a
 /// flood.
-async fn turned_away(shared: &Shared, entry: Option<AuditEntry>, e: Error) -> Response {
+async fn turned_away(shared: &ApiState, entry: Option<AuditEntry>, e: Error) -> Response {
     let Some(entry) = entry else { return carried(e) };
     match audit::append(&shared.app, &entry).await {
         Ok(()) => carried(e),
@@ -151,7 +150,7 @@ fn peer_of(request: &Request) -> IpAddr {
 /// Runs in a separate task, so that a client that disconnects leaves neither a missing audit log
 /// entry nor an idempotency key in progress.
 async fn guard(
-    State(g): State<Guarded>,
+    State(g): State<GuardState>,
     matched: MatchedPath,
     request: Request,
     next: Next,
@@ -168,39 +167,39 @@ async fn guard(
         .unwrap_or_else(|e| carried(Error::internal(format!("a handler did not end well: {e}"))))
 }
 
-async fn guarded(shared: &Shared, endpoint: &Endpoint, request: Request, next: Next) -> Response {
+async fn guarded(shared: &ApiState, endpoint: &Endpoint, request: Request, next: Next) -> Response {
     let peer = peer_of(&request);
-    let mut act = Act::new(endpoint, request.uri().path(), peer);
+    let mut act = AuditedRequest::new(endpoint, request.uri().path(), peer);
     let (parts, content) = request.into_parts();
     let response = admit(shared, &mut act, parts, content, next).await.unwrap_or_else(carried);
     let response = crate::remedies::add_to_refusal(&shared.app, &act, response).await;
-    let response = standing::while_allowed(&shared.app, &act, response);
+    let response = revocation::while_allowed(&shared.app, &act, response);
     let planned = act.is_dry_run && response.status().is_success();
     // Unauthenticated clients cannot fill the audit log: only the first requests of a flood are
     // recorded.
     let is_stranger = act.actor.is_none() && act.became.get().is_none();
     let unheard = endpoint.audited && is_stranger && shared.strangers.note(counted(peer)).is_some();
     if !endpoint.audited || planned || unheard {
-        return limited::redact_refusal(act.actor.as_ref(), response);
+        return redaction::redact_refusal(act.actor.as_ref(), response);
     }
-    let outcome = Outcome::of(&act, &response);
+    let outcome = AuditOutcome::of(&act, &response);
     match audit::write(&shared.app, &act, outcome).await {
-        Ok(()) => limited::redact_refusal(act.actor.as_ref(), response),
+        Ok(()) => redaction::redact_refusal(act.actor.as_ref(), response),
         Err(e) => carried(e.context("the request could not be written to the audit log")),
     }
 }
 
 /// Adds what becomes known to `act`, so that a refusal is recorded with it.
 async fn admit(
-    shared: &Shared,
-    act: &mut Act<'_>,
+    shared: &ApiState,
+    act: &mut AuditedRequest<'_>,
     mut parts: Parts,
     content: Body,
     next: Next,
 ) -> Result<Response> {
     let endpoint = act.endpoint;
     let actor = match endpoint.need {
-        Need::Open => {
+        RouteAccess::Open => {
             auth::no_forgery(&parts.method, &parts.headers)?;
             None
         }
@@ -210,20 +209,20 @@ async fn admit(
     let query = Query::read(&parts.uri)?;
     act.is_dry_run = query.is_true("dry_run");
     let caller = match actor.clone() {
-        Some(actor) if !matches!(endpoint.need, Need::Known) => {
+        Some(actor) if !matches!(endpoint.need, RouteAccess::Known) => {
             Some(caller(shared, act, actor, &query).await?)
         }
         _ => None,
     };
     if let Some(scope) = actor
         .as_ref()
-        .and_then(|actor| actor.copies.as_deref())
+        .and_then(|actor| actor.copy_scope.as_deref())
         .filter(|_| !endpoint.allows_copy_tokens)
     {
-        return Err(scope.refusal());
+        return Err(scope.out_of_scope_error());
     }
     if !is_served_when_replaced(endpoint) {
-        shared.app.leadership.require()?;
+        shared.app.leadership.require_active()?;
     }
     query.check(endpoint)?;
     let bytes = if endpoint.method == endpoint::Method::Get {
@@ -267,14 +266,14 @@ async fn admit(
 /// A replaced control plane still lets users sign in and read.
 fn is_served_when_replaced(endpoint: &Endpoint) -> bool {
     endpoint.method == endpoint::Method::Get
-        || matches!(endpoint.need, Need::Open | Need::Known)
+        || matches!(endpoint.need, RouteAccess::Open | RouteAccess::Known)
         || ["takeOver", "acknowledgeAlert"].contains(&endpoint.id.as_str())
 }
 
 /// The caller in the project of the request, if permitted.
 async fn caller(
-    shared: &Shared,
-    act: &mut Act<'_>,
+    shared: &ApiState,
+    act: &mut AuditedRequest<'_>,
     mut actor: Actor,
     query: &Query,
 ) -> Result<Caller> {
@@ -290,7 +289,7 @@ async fn caller(
     actor.role = actor.role_in(&project.id).unwrap_or(actor.role);
     act.project = Some(project.clone());
     // A limited token has no role. `admit` keeps it to the routes that allow it.
-    if actor.copies.is_none() {
+    if actor.copy_scope.is_none() {
         auth::permitted(&actor, act.endpoint.need)?;
     }
     Ok(Caller { actor, project, object: act.object.clone() })
@@ -298,7 +297,11 @@ async fn caller(
 
 /// An operation can be requested by its ID alone, without its project. `None` if the caller cannot
 /// access it.
-async fn project_of_operation(shared: &Shared, act: &Act<'_>, actor: &Actor) -> Option<String> {
+async fn project_of_operation(
+    shared: &ApiState,
+    act: &AuditedRequest<'_>,
+    actor: &Actor,
+) -> Option<String> {
     let id = OperationId::parse(&act.named()?)?;
     let project = shared.app.runner.get(&id).await.ok()?.project?;
     auth::seen(&shared.app, actor, &project).await.ok().map(|p| p.id.to_string())
@@ -332,7 +335,7 @@ mod tests {
         for (method, path) in
             [(Method::GET, "/nothing"), (Method::PUT, "/clusters"), (Method::GET, "/clusters/abc")]
         {
-            assert_eq!(table.row(&method, path).err().map(|e| e.kind), Some(Kind::Forbidden));
+            assert_eq!(table.row(&method, path).err().map(|e| e.kind), Some(ErrorKind::Forbidden));
         }
     }
 }

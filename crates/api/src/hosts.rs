@@ -5,7 +5,7 @@
 //! and so are changes requested by pages of another origin.
 
 use axum::http::{HeaderMap, Method, Uri, header, uri::Authority};
-use mainstay_model::{Error, ErrorCode, Kind, Result};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use std::net::{IpAddr, SocketAddr};
 
 #[derive(Debug, Default)]
@@ -82,7 +82,7 @@ impl Hosts {
         let host = text(header::HOST.as_str()).or(absolute).unwrap_or_default();
         if !self.is_ours(host) || absolute.is_some_and(|a| !self.is_ours(a)) {
             let why = "this server does not accept the host name of the request; allow it with `up --public-url`";
-            return Err(Error::new(Kind::Invalid, ErrorCode::WrongHost, why));
+            return Err(Error::new(ErrorKind::Invalid, ErrorCode::WrongHost, why));
         }
         // A WebSocket can change data, although its handshake is a GET.
         let safe = matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)

@@ -8,7 +8,7 @@ use axum::{
 use mainstay_control::{Actor, App};
 use mainstay_model::{Error, ErrorCode, Result};
 use mainstay_store as store;
-use mainstay_store::idempotency::Begin;
+use mainstay_store::idempotency::IdempotencyStatus;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -23,7 +23,7 @@ pub struct Key {
 
 /// A stored response. Its status has its own column.
 #[derive(Serialize, Deserialize)]
-struct Kept {
+struct StoredResponse {
     location: Option<String>,
     body: String,
 }
@@ -35,7 +35,7 @@ pub fn key(parts: &Parts, body: &Bytes, actor: &Actor) -> Result<Option<Key>> {
     if text.is_empty() || text.len() > 200 || !text.bytes().all(|b| b.is_ascii_graphic()) {
         return Err(Error::invalid("Idempotency-Key", "1 to 200 visible ASCII characters"));
     }
-    let person = actor.person.as_ref().map(|p| p.user_id().to_string());
+    let person = actor.signed_in.as_ref().map(|p| p.user_id().to_string());
     let actor = actor
         .token
         .as_ref()
@@ -70,18 +70,18 @@ impl Key {
         .await?;
         store::commit(tx).await?;
         match begin {
-            Begin::New => Ok(None),
-            Begin::Replay { status, body } => {
+            IdempotencyStatus::New => Ok(None),
+            IdempotencyStatus::Replay { status, body } => {
                 let plain = app.store.sealer().open(&self.actor, &self.key, &body)?;
                 let kept = serde_json::from_slice(&plain)
                     .map_err(|e| Error::internal(format!("a kept answer does not read: {e}")))?;
                 Ok(Some(replay(status, kept)))
             }
-            Begin::InProgress => Err(Error::conflict(
+            IdempotencyStatus::InProgress => Err(Error::conflict(
                 ErrorCode::IdempotencyInProgress,
                 "a request with this key is still running; send it again later to get its response",
             )),
-            Begin::Mismatch => {
+            IdempotencyStatus::Mismatch => {
                 let why = "this key was used for another request; use a new key";
                 Err(Error::invalid("Idempotency-Key", why)
                     .with_code(ErrorCode::IdempotencyMismatch))
@@ -100,7 +100,7 @@ impl Key {
         }
         let (parts, body) = response.into_parts();
         let bytes = to_bytes(body, MAX_ANSWER).await.map_err(Error::internal)?;
-        let kept = Kept {
+        let kept = StoredResponse {
             location: parts
                 .headers
                 .get(header::LOCATION)
@@ -124,7 +124,7 @@ impl Key {
     }
 }
 
-fn replay(status: i64, kept: Kept) -> Response {
+fn replay(status: i64, kept: StoredResponse) -> Response {
     let status = u16::try_from(status)
         .ok()
         .and_then(|s| StatusCode::from_u16(s).ok())

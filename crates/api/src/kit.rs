@@ -2,11 +2,13 @@
 
 use mainstay_api_types as dto;
 use mainstay_control::{
-    plan::storages::place,
+    plan::storages::location,
     requests::{backups, restores::recovery_kit},
 };
-use mainstay_drivers::storage::{PASSWORD, PathStyle, Place, S3Place, StorageSpec};
-use mainstay_model::{Secret, limits, project::Project};
+use mainstay_drivers::storage::{
+    PASSWORD_PREFIX, PathStyle, S3Location, StorageLocation, StorageSpec,
+};
+use mainstay_model::{Secret, project::Project, storage_limits};
 use mainstay_store::storages::StorageRow;
 
 pub fn of(project: &Project, kit: recovery_kit::Kit) -> dto::RecoveryKit {
@@ -52,8 +54,9 @@ fn read_me() -> Vec<String> {
 /// The storage in the format for adding it again.
 fn storage(row: &StorageRow, spec: &StorageSpec) -> dto::AddStorage {
     // Earlier versions refuse a kit with fields that they do not know, so the default is left out.
-    let default_budget =
-        limits::default_read_budget(row.offsite.unwrap_or_else(|| place::is_remote(&spec.place)));
+    let default_budget = storage_limits::default_read_budget(
+        row.offsite.unwrap_or_else(|| location::is_remote(&spec.place)),
+    );
     let base = dto::AddStorage {
         name: row.name.to_string(),
         kind: row.kind.clone(),
@@ -65,36 +68,39 @@ fn storage(row: &StorageRow, spec: &StorageSpec) -> dto::AddStorage {
         ..Default::default()
     };
     match spec.place.clone() {
-        Place::Local { path } | Place::Snapshot { path } => {
+        StorageLocation::Local { path } | StorageLocation::Reflink { path } => {
             dto::AddStorage { path: Some(path.to_string_lossy().into_owned()), ..base }
         }
-        Place::S3(p) => dto::AddStorage {
+        StorageLocation::S3(p) => dto::AddStorage {
             endpoint: Some(p.endpoint),
             bucket: Some(p.bucket),
             prefix: Some(p.prefix).filter(|p| !p.is_empty()),
             access_key: Some(p.access_key),
-            secret_key: spec.secret.as_ref().map(|secret| S3Place::split_secret(secret).0),
-            session_token: spec.secret.as_ref().and_then(|secret| S3Place::split_secret(secret).1),
+            secret_key: spec.secret.as_ref().map(|secret| S3Location::split_secret(secret).0),
+            session_token: spec
+                .secret
+                .as_ref()
+                .and_then(|secret| S3Location::split_secret(secret).1),
             s3_region: p.s3_region,
             path_style: Some(path_style(p.path_style).into()),
             ca: p.ca,
             ..base
         },
-        Place::Sftp(p) => dto::AddStorage {
+        StorageLocation::Sftp(p) => dto::AddStorage {
             host: Some(p.host),
             port: Some(p.port),
             user: Some(p.user),
             path: Some(p.path),
             host_key: Some(p.host_key),
-            ssh_key: spec.secret.clone().filter(|s| !s.reveal().starts_with(PASSWORD)),
+            ssh_key: spec.secret.clone().filter(|s| !s.reveal().starts_with(PASSWORD_PREFIX)),
             password: spec
                 .secret
                 .as_ref()
-                .and_then(|s| s.reveal().strip_prefix(PASSWORD))
+                .and_then(|s| s.reveal().strip_prefix(PASSWORD_PREFIX))
                 .map(Secret::new),
             ..base
         },
-        Place::Borg(p) => dto::AddStorage {
+        StorageLocation::Borg(p) => dto::AddStorage {
             repository: Some(p.repository),
             host_key: p.host_key,
             ssh_key: spec.secret.clone(),
@@ -125,7 +131,7 @@ fn borg_key(k: recovery_kit::BorgKey) -> dto::KitBorgKey {
     }
 }
 
-fn by_hand(h: recovery_kit::ByHand) -> dto::KitCommands {
+fn by_hand(h: recovery_kit::KitRestoreGuide) -> dto::KitCommands {
     let copies = h.copies.into_iter().map(commands).collect();
     let engine = Some(h.engine);
     let engine_version = Some(h.engine_version);
@@ -139,7 +145,7 @@ fn by_hand(h: recovery_kit::ByHand) -> dto::KitCommands {
     }
 }
 
-pub fn commands(c: backups::ByHand) -> dto::CopyCommands {
+pub fn commands(c: backups::ManualRestore) -> dto::CopyCommands {
     let (commands, error) = match c.commands {
         Ok(commands) => (commands, None),
         Err(e) => (vec![], Some(e.message)),
@@ -150,7 +156,7 @@ pub fn commands(c: backups::ByHand) -> dto::CopyCommands {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use {mainstay_drivers::storage::BorgPlace, mainstay_drivers::storage::SftpPlace};
+    use {mainstay_drivers::storage::BorgLocation, mainstay_drivers::storage::SftpLocation};
     use {
         mainstay_model::Name, mainstay_model::ProjectId, mainstay_model::StorageId,
         mainstay_model::Time,
@@ -159,7 +165,7 @@ mod tests {
     /// Storages in a recovery kit can be added again and have the same location.
     #[test]
     fn a_storage_comes_back_as_it_was() {
-        let s3 = S3Place {
+        let s3 = S3Location {
             endpoint: "https://s3.example".into(),
             bucket: "b".into(),
             prefix: String::new(),
@@ -169,21 +175,21 @@ mod tests {
             ca: Some("PEM".into()),
             as_of: None,
         };
-        let sftp = SftpPlace {
+        let sftp = SftpLocation {
             host: "h".into(),
             port: 2222,
             user: "u".into(),
             path: "/p".into(),
             host_key: "ssh-ed25519 AAAA".into(),
         };
-        let borg = BorgPlace { repository: "/srv/borg".into(), host_key: None };
+        let borg = BorgLocation { repository: "/srv/borg".into(), host_key: None };
         for place in [
-            Place::Local { path: "/x".into() },
-            Place::S3(s3),
-            Place::Sftp(sftp),
-            Place::Borg(borg),
+            StorageLocation::Local { path: "/x".into() },
+            StorageLocation::S3(s3),
+            StorageLocation::Sftp(sftp),
+            StorageLocation::Borg(borg),
         ] {
-            let secret = (!matches!(place, Place::Local { .. }))
+            let secret = (!matches!(place, StorageLocation::Local { .. }))
                 .then(|| Secret::new("logs in\nwith a token"));
             let row = StorageRow {
                 id: StorageId::new(),

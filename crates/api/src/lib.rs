@@ -19,24 +19,24 @@ mod guard;
 mod hosts;
 mod idempotency;
 mod kit;
+mod last_used;
 mod limit_gauges;
-mod limited;
 mod problem;
 mod rate;
+mod redaction;
 mod remedies;
+mod revocation;
 mod routes;
 mod shared;
-mod standing;
 mod terminal;
 mod tls;
-mod touched;
 mod views;
 
-pub use endpoint::{Endpoint, Need};
+pub use endpoint::{Endpoint, RouteAccess};
 pub use routes::new_storage;
 pub use views::{found, operation};
 
-use crate::{feed::follow, rate::Rate, shared::Shared};
+use crate::{feed::follow, rate::Rate, shared::ApiState};
 use axum::{
     Router,
     extract::connect_info::Connected,
@@ -74,7 +74,7 @@ pub fn router(
     listen: Option<SocketAddr>,
     shutdown: CancellationToken,
 ) -> Router {
-    let shared = Shared {
+    let shared = ApiState {
         app,
         shutdown,
         hosts: Arc::new(hosts::Hosts::new(options.public_url.as_deref(), listen)),
@@ -138,8 +138,8 @@ async fn serve_until(
         None => run(listener, router, shutdown).await,
     };
     // The server itself does not wait for upgraded connections.
-    app.terminals.held.close();
-    let _ = tokio::time::timeout(LINGER, app.terminals.held.wait()).await;
+    app.terminals.connections.close();
+    let _ = tokio::time::timeout(LINGER, app.terminals.connections.wait()).await;
     served
 }
 

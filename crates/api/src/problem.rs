@@ -6,10 +6,10 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use mainstay_api_types::{Problem, Remedy};
-use mainstay_model::{Error, ErrorCode, Kind, remedy};
+use mainstay_model::{Error, ErrorCode, ErrorKind, remedy};
 
 pub fn fault(response: &Response) -> Option<&Error> {
-    response.extensions().get::<Carried>().map(|c| &c.0)
+    response.extensions().get::<ErrorExtension>().map(|c| &c.0)
 }
 
 /// An error to be returned. The middleware adds the request ID.
@@ -33,32 +33,34 @@ pub fn status(error: &Error) -> StatusCode {
     }
 }
 
-fn of_kind(kind: Kind) -> StatusCode {
+fn of_kind(kind: ErrorKind) -> StatusCode {
     match kind {
-        Kind::Malformed => StatusCode::BAD_REQUEST,
-        Kind::Invalid => StatusCode::UNPROCESSABLE_ENTITY,
-        Kind::Unauthenticated => StatusCode::UNAUTHORIZED,
-        Kind::Forbidden => StatusCode::FORBIDDEN,
-        Kind::NotFound => StatusCode::NOT_FOUND,
-        Kind::Conflict => StatusCode::CONFLICT,
-        Kind::Stale => StatusCode::PRECONDITION_FAILED,
-        Kind::PreconditionRequired => StatusCode::PRECONDITION_REQUIRED,
-        Kind::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
-        Kind::TooMany => StatusCode::TOO_MANY_REQUESTS,
-        Kind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
-        Kind::TimedOut => StatusCode::GATEWAY_TIMEOUT,
-        Kind::NoSpace => StatusCode::INSUFFICIENT_STORAGE,
-        Kind::Integrity | Kind::Failed | Kind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+        ErrorKind::Malformed => StatusCode::BAD_REQUEST,
+        ErrorKind::Invalid => StatusCode::UNPROCESSABLE_ENTITY,
+        ErrorKind::Unauthenticated => StatusCode::UNAUTHORIZED,
+        ErrorKind::Forbidden => StatusCode::FORBIDDEN,
+        ErrorKind::NotFound => StatusCode::NOT_FOUND,
+        ErrorKind::Conflict => StatusCode::CONFLICT,
+        ErrorKind::Stale => StatusCode::PRECONDITION_FAILED,
+        ErrorKind::PreconditionRequired => StatusCode::PRECONDITION_REQUIRED,
+        ErrorKind::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+        ErrorKind::TooMany => StatusCode::TOO_MANY_REQUESTS,
+        ErrorKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        ErrorKind::TimedOut => StatusCode::GATEWAY_TIMEOUT,
+        ErrorKind::NoSpace => StatusCode::INSUFFICIENT_STORAGE,
+        ErrorKind::Integrity | ErrorKind::Failed | ErrorKind::Internal => {
+            StatusCode::INTERNAL_SERVER_ERROR
+        }
     }
 }
 
 /// The final response: errors of handlers and of the framework become a problem document with the
 /// request ID.
 pub fn told(mut response: Response, request_id: &str) -> Response {
-    if let Some(Carried(error)) = response.extensions_mut().remove::<Carried>() {
+    if let Some(ErrorExtension(error)) = response.extensions_mut().remove::<ErrorExtension>() {
         let remedies = response
             .extensions_mut()
-            .remove::<Offered>()
+            .remove::<OfferedRemedies>()
             .map(|offered| offered.0)
             .unwrap_or_default();
         let mut problem = answer(&error, remedies, request_id);
@@ -87,7 +89,7 @@ fn answer(error: &Error, remedies: Vec<Remedy>, request_id: &str) -> Response {
         tracing::error!(
             request_id,
             code = error.code.as_str(),
-            inside = error.inside,
+            inside = error.internal_detail,
             "a request failed: {error}"
         );
     }
@@ -115,13 +117,13 @@ fn answer(error: &Error, remedies: Vec<Remedy>, request_id: &str) -> Response {
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
     match status {
         StatusCode::TOO_MANY_REQUESTS => {
-            drop(headers.insert(header::RETRY_AFTER, error.retry_after.unwrap_or(60).into()))
+            _ = headers.insert(header::RETRY_AFTER, error.retry_after.unwrap_or(60).into());
         }
         StatusCode::SERVICE_UNAVAILABLE => {
-            drop(headers.insert(header::RETRY_AFTER, error.retry_after.unwrap_or(5).into()))
+            _ = headers.insert(header::RETRY_AFTER, error.retry_after.unwrap_or(5).into());
         }
         StatusCode::UNAUTHORIZED => {
-            drop(headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer")))
+            _ = headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
         _ => {}
     }
@@ -144,17 +146,17 @@ impl IntoResponse for Fault {
     /// Passed to the middleware, which adds the request ID and creates the response.
     fn into_response(self) -> Response {
         let mut response = status(&self.0).into_response();
-        response.extensions_mut().insert(Carried(self.0));
+        response.extensions_mut().insert(ErrorExtension(self.0));
         response
     }
 }
 
 /// The remedies of a refusal, for its problem document.
 #[derive(Debug, Clone)]
-pub struct Offered(pub Vec<Remedy>);
+pub struct OfferedRemedies(pub Vec<Remedy>);
 
 #[derive(Debug, Clone)]
-pub struct Carried(pub Error);
+pub struct ErrorExtension(pub Error);
 
 #[cfg(test)]
 mod tests {
@@ -162,7 +164,7 @@ mod tests {
 
     #[test]
     fn every_kind_has_a_status_that_is_an_error() {
-        for kind in Kind::ALL {
+        for kind in ErrorKind::ALL {
             assert!(of_kind(kind).as_u16() >= 400, "{kind:?}");
         }
     }

@@ -1,7 +1,7 @@
 //! Adds remedies to responses that are about something else. They are left out if they cannot be
 //! computed, and for limited tokens.
 
-use crate::{audit::Act, problem};
+use crate::{audit::AuditedRequest, problem};
 use axum::response::Response;
 use futures::future::join_all;
 use mainstay_api_types::{self as dto, Remedy};
@@ -13,7 +13,7 @@ use mainstay_model::{
     ClusterId, ErrorCode, Result,
     alert::{Alert, AlertKind},
 };
-use mainstay_operations::{Status, View};
+use mainstay_operations::{ExecutionStatus, OperationView};
 use std::collections::BTreeMap;
 
 /// A page of alerts has the remedies of so many clusters at most.
@@ -51,33 +51,41 @@ const REFUSALS: [ErrorCode; 17] = [
 ];
 
 pub(crate) async fn of_view(app: &App, actor: &Actor, view: &ClusterView) -> Vec<Remedy> {
-    if actor.copies.is_some() { vec![] } else { or_none(remedies::find(app, view).await) }
+    if actor.copy_scope.is_some() { vec![] } else { or_none(remedies::find(app, view).await) }
 }
 
-pub(crate) async fn add_to_refusal(app: &App, act: &Act<'_>, mut response: Response) -> Response {
+pub(crate) async fn add_to_refusal(
+    app: &App,
+    act: &AuditedRequest<'_>,
+    mut response: Response,
+) -> Response {
     let is_about_health =
         problem::fault(&response).is_some_and(|error| REFUSALS.contains(&error.code));
-    let is_allowed = act.actor.as_ref().is_some_and(|actor| actor.copies.is_none());
+    let is_allowed = act.actor.as_ref().is_some_and(|actor| actor.copy_scope.is_none());
     let cluster = act
         .object
         .get()
         .and_then(|object| ClusterId::parse(object.cluster.as_ref().unwrap_or(&object.id)));
     if let Some(cluster) = cluster.filter(|_| is_about_health && is_allowed) {
-        response.extensions_mut().insert(problem::Offered(of_cluster(app, &cluster).await));
+        response.extensions_mut().insert(problem::OfferedRemedies(of_cluster(app, &cluster).await));
     }
     response
 }
 
-pub(crate) async fn of_operation(app: &App, actor: &Actor, operation: &View) -> Vec<Remedy> {
+pub(crate) async fn of_operation(
+    app: &App,
+    actor: &Actor,
+    operation: &OperationView,
+) -> Vec<Remedy> {
     let is_recent =
         operation.finished_at.is_some_and(|at| app.now().seconds_since(at) < RECENT_SECONDS);
-    let has_failed =
-        operation.status == Status::Stuck || operation.status == Status::Failed && is_recent;
+    let has_failed = operation.status == ExecutionStatus::Stuck
+        || operation.status == ExecutionStatus::Failed && is_recent;
     let Some(id) = operation
         .cluster_key
         .as_deref()
         .and_then(ClusterId::parse)
-        .filter(|_| has_failed && actor.copies.is_none())
+        .filter(|_| has_failed && actor.copy_scope.is_none())
     else {
         return vec![];
     };

@@ -1,6 +1,6 @@
 //! What handlers and guards share.
 
-use crate::{feed, hosts, rate::Rate, touched};
+use crate::{feed, hosts, last_used, rate::Rate};
 use mainstay_control::App;
 use std::{net::IpAddr, sync::Arc};
 use tokio_util::sync::CancellationToken;
@@ -10,7 +10,7 @@ pub const BASE: &str = "/api/v1";
 
 /// Shared state of handlers and middleware.
 #[derive(Clone)]
-pub struct Shared {
+pub struct ApiState {
     pub app: Arc<App>,
     pub(crate) shutdown: CancellationToken,
     pub(crate) hosts: Arc<hosts::Hosts>,
@@ -25,8 +25,8 @@ pub struct Shared {
     pub(crate) sso_requests: Arc<Rate<IpAddr>>,
     /// Opened consoles, by user or token.
     pub(crate) openings: Arc<Rate<String>>,
-    pub(crate) touched: Arc<touched::Touched>,
-    pub(crate) feed: Arc<feed::Feed>,
+    pub(crate) touched: Arc<last_used::LastUsedCache>,
+    pub(crate) feed: Arc<feed::EventFeed>,
     /// Whether browsers connect with HTTPS.
     pub(crate) secure: bool,
 }

@@ -13,7 +13,7 @@ use mainstay_control::{
 use mainstay_model::{
     AuditEntry, AuditId, AuditResult, Error, ErrorCode, Role,
     cluster::Cluster,
-    console::{ConsoleAsked, ConsoleEnded, ConsoleSaid, STATEMENT_SECONDS},
+    console::{ConsoleEnded, ConsoleInput, ConsoleOutput, STATEMENT_TIMEOUT_SECONDS},
 };
 use serde_json::json;
 use std::{
@@ -35,13 +35,13 @@ const PING: Duration = Duration::from_secs(20);
 /// A client that sends nothing for this long, not even a pong, is disconnected.
 const SILENCE: Duration = Duration::from_secs(70);
 /// Timeout for sending one message.
-const PATIENCE: Duration = Duration::from_secs(30);
+const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// The same for results in full: what reads the output of a script may pause, such as a pager.
-const LONG_PATIENCE: Duration = Duration::from_secs(STATEMENT_SECONDS);
+const FULL_SEND_TIMEOUT: Duration = Duration::from_secs(STATEMENT_TIMEOUT_SECONDS);
 /// Maximum number of lines per second. Further lines wait.
 const LINES: u32 = 50;
 
-pub struct Held {
+pub struct TerminalSession {
     pub app: Arc<App>,
     pub shutdown: CancellationToken,
     pub caller: Caller,
@@ -52,15 +52,15 @@ pub struct Held {
     pub terminal: Terminal,
 }
 
-pub(crate) async fn hold(mut held: Held, mut socket: WebSocket) {
+pub(crate) async fn hold(mut held: TerminalSession, mut socket: WebSocket) {
     let begun = Instant::now();
-    let mut counted = Counted::default();
+    let mut counted = TerminalStats::default();
     let shutdown = held.shutdown.clone();
     let ended = tokio::select! {
         ended = serve(&mut held, &mut socket, &mut counted) => ended,
         () = shutdown.cancelled() => ConsoleEnded::new(ErrorCode::ServerStops, "Mainstay is stopping; the databases keep running"),
     };
-    let Held { app, caller, cluster, peer, terminal, .. } = held;
+    let TerminalSession { app, caller, cluster, peer, terminal, .. } = held;
     let entry = entry(
         &app,
         &caller,
@@ -78,7 +78,7 @@ pub(crate) async fn hold(mut held: Held, mut socket: WebSocket) {
     }
     let code = if ended.code == ErrorCode::ServerStops { 1001 } else { 1000 };
     let last = async {
-        send(&mut socket, &ConsoleSaid::Ended(ended.clone())).await?;
+        send(&mut socket, &ConsoleOutput::Ended(ended.clone())).await?;
         let frame = CloseFrame { code, reason: ended.code.as_str().into() };
         socket.send(Message::Close(Some(frame))).await.map_err(|_| gone())
     };
@@ -86,7 +86,7 @@ pub(crate) async fn hold(mut held: Held, mut socket: WebSocket) {
 }
 
 #[derive(Default)]
-struct Counted {
+struct TerminalStats {
     statements: u64,
 }
 
@@ -122,16 +122,16 @@ fn gone() -> ConsoleEnded {
 }
 
 /// Rate limit for lines.
-struct Pace {
+struct LineRateLimit {
     since: Instant,
     lines: u32,
 }
 
-impl Pace {
+impl LineRateLimit {
     async fn wait(&mut self) {
         let second = Duration::from_secs(1);
         if self.since.elapsed() >= second {
-            *self = Pace { since: Instant::now(), lines: 0 };
+            *self = LineRateLimit { since: Instant::now(), lines: 0 };
         }
         self.lines += 1;
         if self.lines > LINES {
@@ -146,8 +146,12 @@ fn every(period: Duration) -> Interval {
     ticks
 }
 
-async fn serve(held: &mut Held, socket: &mut WebSocket, counted: &mut Counted) -> ConsoleEnded {
-    let first = ConsoleSaid::Opened(held.terminal.opened.clone());
+async fn serve(
+    held: &mut TerminalSession,
+    socket: &mut WebSocket,
+    counted: &mut TerminalStats,
+) -> ConsoleEnded {
+    let first = ConsoleOutput::Opened(held.terminal.opened.clone());
     if let Err(ended) = send(socket, &first).await {
         return ended;
     }
@@ -155,12 +159,12 @@ async fn serve(held: &mut Held, socket: &mut WebSocket, counted: &mut Counted) -
     let mut pings = every(PING);
     let (troubles, mut trouble) = mpsc::channel(4);
     let mut heard = Instant::now();
-    let mut pace = Pace { since: Instant::now(), lines: 0 };
-    let patience = if held.full { LONG_PATIENCE } else { PATIENCE };
+    let mut pace = LineRateLimit { since: Instant::now(), lines: 0 };
+    let patience = if held.full { FULL_SEND_TIMEOUT } else { SEND_TIMEOUT };
     loop {
         let step = tokio::select! {
             said = held.terminal.next() => match said {
-                Ok(Some(ConsoleSaid::Ended(ended))) => Err(ended),
+                Ok(Some(ConsoleOutput::Ended(ended))) => Err(ended),
                 Ok(Some(said)) => {
                     counted.statements += u64::from(said.ends_statement());
                     let sent = send_within(socket, &said, patience).await;
@@ -175,14 +179,14 @@ async fn serve(held: &mut Held, socket: &mut WebSocket, counted: &mut Counted) -
                 heard = Instant::now();
                 told(held, socket, &mut pace, &troubles, message).await
             }
-            Some(e) = trouble.recv() => send(socket, &ConsoleSaid::notice(format!("not interrupted: {e}"))).await,
+            Some(e) = trouble.recv() => send(socket, &ConsoleOutput::notice(format!("not interrupted: {e}"))).await,
             _ = looks.tick() => match may(held).await {
                 Ok(false) => Err(not_allowed()),
                 // If access cannot be checked now, it is checked with the next line.
                 Ok(true) | Err(_) => Ok(()),
             },
             _ = pings.tick() => match heard.elapsed() < SILENCE {
-                true => timeout(PATIENCE, socket.send(Message::Ping(Default::default()))).await.map(drop).map_err(|_| gone()),
+                true => timeout(SEND_TIMEOUT, socket.send(Message::Ping(Default::default()))).await.map(drop).map_err(|_| gone()),
                 false => Err(ConsoleEnded::new(ErrorCode::Failed, "the client stopped responding")),
             },
         };
@@ -199,17 +203,17 @@ fn not_allowed() -> ConsoleEnded {
     )
 }
 
-async fn may(held: &mut Held) -> Result<bool, Error> {
+async fn may(held: &mut TerminalSession) -> Result<bool, Error> {
     people::stays(&held.app, &held.caller.actor, &held.caller.project.id, Role::Admin).await
 }
 
-async fn send(socket: &mut WebSocket, said: &ConsoleSaid) -> Result<(), ConsoleEnded> {
-    send_within(socket, said, PATIENCE).await
+async fn send(socket: &mut WebSocket, said: &ConsoleOutput) -> Result<(), ConsoleEnded> {
+    send_within(socket, said, SEND_TIMEOUT).await
 }
 
 async fn send_within(
     socket: &mut WebSocket,
-    said: &ConsoleSaid,
+    said: &ConsoleOutput,
     patience: Duration,
 ) -> Result<(), ConsoleEnded> {
     let text = serde_json::to_string(said)
@@ -223,9 +227,9 @@ async fn send_within(
 
 /// Handles one message from the client.
 async fn told(
-    held: &mut Held,
+    held: &mut TerminalSession,
     socket: &mut WebSocket,
-    pace: &mut Pace,
+    pace: &mut LineRateLimit,
     troubles: &mpsc::Sender<Error>,
     message: Option<Result<Message, axum::Error>>,
 ) -> Result<(), ConsoleEnded> {
@@ -233,7 +237,7 @@ async fn told(
         Some(Ok(Message::Text(text))) => text,
         Some(Ok(Message::Ping(_) | Message::Pong(_))) => return Ok(()),
         Some(Ok(Message::Binary(_))) => {
-            return send(socket, &ConsoleSaid::refused("send messages as JSON in text frames"))
+            return send(socket, &ConsoleOutput::refused("send messages as JSON in text frames"))
                 .await;
         }
         Some(Ok(Message::Close(_))) | None => return Err(gone()),
@@ -250,17 +254,17 @@ async fn told(
             });
         }
     };
-    let Ok(asked) = serde_json::from_str::<ConsoleAsked>(&text) else {
+    let Ok(asked) = serde_json::from_str::<ConsoleInput>(&text) else {
         return send(
             socket,
-            &ConsoleSaid::refused(
+            &ConsoleOutput::refused(
                 "expected {\"type\": \"line\", \"text\": …} or {\"type\": \"cancel\"}",
             ),
         )
         .await;
     };
     match asked {
-        ConsoleAsked::Cancel => {
+        ConsoleInput::Cancel => {
             let line = held.terminal.line.clone();
             let troubles = troubles.clone();
             // In the background, as the output of the interrupted statement must still be read.
@@ -271,7 +275,7 @@ async fn told(
             });
             Ok(())
         }
-        ConsoleAsked::Line { text } => {
+        ConsoleInput::Line { text } => {
             pace.wait().await;
             match may(held).await {
                 Ok(true) => {}
@@ -279,7 +283,7 @@ async fn told(
                 Err(_) => {
                     return send(
                         socket,
-                        &ConsoleSaid::refused(
+                        &ConsoleOutput::refused(
                             "your permissions could not be checked; enter the line again",
                         ),
                     )
@@ -290,7 +294,7 @@ async fn told(
                 Ok(()) => Ok(()),
                 // The end of the console is reported separately.
                 Err(e) if e.code == ErrorCode::ConsoleEnded => Ok(()),
-                Err(e) => send(socket, &ConsoleSaid::refused(e.message)).await,
+                Err(e) => send(socket, &ConsoleOutput::refused(e.message)).await,
             }
         }
     }

@@ -7,31 +7,31 @@ use mainstay_api_types as dto;
 use mainstay_control::{
     plan::{
         backups::{damage, suspicious},
-        storages::place,
+        storages::location,
     },
     requests::{
-        backups::{groups::GroupView, retention::Explained},
-        restores::Planned,
+        backups::{groups::GroupView, retention::RetentionExplanation},
+        restores::PlannedRestore,
     },
-    state::backups::group_backups::GroupBackupView,
+    services::backups::group_backups::GroupBackupView,
 };
-use mainstay_drivers::storage::{FoundBackup, FoundRepository, Place};
+use mainstay_drivers::storage::{DiscoveredBackup, DiscoveredRepository, StorageLocation};
 use mainstay_model::{
     AuditEntry, BackupId, StorageId,
     backup::{Backup, BackupKind},
-    build::{plain, split},
-    group::Part,
+    build::{plain_version, split_version},
+    group::MemberBackup,
     project::Project,
     restore::Restore,
 };
-use mainstay_operations::{Status, View, operation::CANCELLED};
+use mainstay_operations::{ExecutionStatus, OperationView, operation::CANCELLED};
 use mainstay_store::{storages::StorageRow, tokens::TokenRow};
 use std::collections::BTreeMap;
 
-pub fn backup(b: Backup, why: Explained) -> dto::Backup {
-    let data_as_of = b.facts.is_some().then(|| b.data_as_of());
+pub fn backup(b: Backup, why: RetentionExplanation) -> dto::Backup {
+    let data_as_of = b.metadata.is_some().then(|| b.data_as_of());
     dto::Backup {
-        shards: b.shards(),
+        shards: b.shard_count(),
         id: b.id.to_string(),
         cluster: b.cluster_name.to_string(),
         cluster_id: b.cluster.to_string(),
@@ -40,7 +40,7 @@ pub fn backup(b: Backup, why: Explained) -> dto::Backup {
         schedule: b.schedule.as_ref().map(ToString::to_string),
         status: b.status,
         cancelled: b.error.as_deref() == Some(CANCELLED),
-        proof: b.proof,
+        proof: b.verification,
         keep_reason: why.keep_reason,
         deleting_until: why.deleting_until,
         description: b.description,
@@ -49,14 +49,14 @@ pub fn backup(b: Backup, why: Explained) -> dto::Backup {
         finished_at: b.finished_at,
         expires_at: why.expires_at,
         engine: b.engine,
-        engine_version: plain(&b.engine_version).into(),
-        engine_build: split(&b.engine_version).1.map(Into::into),
-        contents: b.facts.as_ref().and_then(|f| f.contents.clone()),
-        left_out: b.facts.as_ref().and_then(damage::left_out),
-        position: b.facts.and_then(|f| f.stop).map(|p| p.text),
+        engine_version: plain_version(&b.engine_version).into(),
+        engine_build: split_version(&b.engine_version).1.map(Into::into),
+        contents: b.metadata.as_ref().and_then(|f| f.contents.clone()),
+        left_out: b.metadata.as_ref().and_then(damage::left_out),
+        position: b.metadata.and_then(|f| f.stop).map(|p| p.text),
         data_bytes: b.data_bytes,
         checks: b.checks,
-        drill: b.drill,
+        drill: b.restore_test,
         pinned: b.pinned,
         group_backup: b.part_of.map(|g| g.to_string()),
         error: b.error,
@@ -64,7 +64,10 @@ pub fn backup(b: Backup, why: Explained) -> dto::Backup {
     }
 }
 
-fn copy(c: mainstay_model::backup::Copy, why: &BTreeMap<StorageId, String>) -> dto::BackupCopy {
+fn copy(
+    c: mainstay_model::backup::StoredCopy,
+    why: &BTreeMap<StorageId, String>,
+) -> dto::BackupCopy {
     dto::BackupCopy {
         expires_at: c.expires_at,
         deleting_until: c.deleting_until,
@@ -81,7 +84,7 @@ fn copy(c: mainstay_model::backup::Copy, why: &BTreeMap<StorageId, String>) -> d
 }
 
 /// Label with the trigger and the storage kinds. Everything that no user started is automated.
-fn method(kind: BackupKind, copies: &[mainstay_model::backup::Copy]) -> String {
+fn method(kind: BackupKind, copies: &[mainstay_model::backup::StoredCopy]) -> String {
     let by = match kind {
         BackupKind::Manual => "Manual",
         BackupKind::Scheduled
@@ -118,11 +121,11 @@ pub fn group(g: GroupView) -> dto::Group {
 
 pub fn group_backup(v: GroupBackupView) -> dto::GroupBackup {
     let restorable = v.is_restorable();
-    let part = |(part, found): (Part, Option<Backup>)| dto::GroupPart {
+    let part = |(part, found): (MemberBackup, Option<Backup>)| dto::GroupPart {
         cluster: part.cluster_name,
         backup_id: part.backup.to_string(),
         backup: found.map(|b| {
-            let why = Explained::alone(&b);
+            let why = RetentionExplanation::alone(&b);
             backup(b, why)
         }),
     };
@@ -160,7 +163,7 @@ pub fn restore(r: Restore) -> dto::Restore {
     }
 }
 
-pub fn plan(p: Planned) -> dto::RestorePlan {
+pub fn plan(p: PlannedRestore) -> dto::RestorePlan {
     let action = serde_json::to_value(p.plan.action)
         .ok()
         .and_then(|v| v.as_str().map(String::from))
@@ -172,7 +175,7 @@ pub fn plan(p: Planned) -> dto::RestorePlan {
         target: p.plan.target,
         action,
         engine: p.plan.engine,
-        engine_version: plain(&p.plan.engine_version).into(),
+        engine_version: plain_version(&p.plan.engine_version).into(),
         loses: p.plan.loses,
         steps: p.plan.steps,
         recovery_point: p.plan.recovery_point,
@@ -187,9 +190,9 @@ pub fn plan(p: Planned) -> dto::RestorePlan {
     }
 }
 
-pub fn operation(v: View) -> dto::Operation {
+pub fn operation(v: OperationView) -> dto::Operation {
     dto::Operation {
-        failure: v.failure(),
+        failure: v.failure_message(),
         id: v.id.to_string(),
         kind: v.kind,
         cluster: v.cluster,
@@ -230,28 +233,28 @@ fn step(s: mainstay_operations::StepView) -> dto::Step {
     }
 }
 
-fn status(s: Status) -> dto::OperationStatus {
+fn status(s: ExecutionStatus) -> dto::OperationStatus {
     match s {
-        Status::Queued => dto::OperationStatus::Queued,
-        Status::Running => dto::OperationStatus::Running,
-        Status::Unwinding => dto::OperationStatus::Unwinding,
-        Status::Succeeded => dto::OperationStatus::Succeeded,
-        Status::Failed => dto::OperationStatus::Failed,
-        Status::Stuck => dto::OperationStatus::Stuck,
-        Status::Cancelled => dto::OperationStatus::Cancelled,
+        ExecutionStatus::Queued => dto::OperationStatus::Queued,
+        ExecutionStatus::Running => dto::OperationStatus::Running,
+        ExecutionStatus::Unwinding => dto::OperationStatus::Unwinding,
+        ExecutionStatus::Succeeded => dto::OperationStatus::Succeeded,
+        ExecutionStatus::Failed => dto::OperationStatus::Failed,
+        ExecutionStatus::Stuck => dto::OperationStatus::Stuck,
+        ExecutionStatus::Cancelled => dto::OperationStatus::Cancelled,
     }
 }
 
 pub fn storage(row: &StorageRow) -> dto::Storage {
     // A location written by a newer version may be unreadable.
-    let location = place::place_of(row).map_or_else(|_| "unknown".into(), |p| location(&p));
+    let location = location::place_of(row).map_or_else(|_| "unknown".into(), |p| location(&p));
     dto::Storage {
         id: row.id.to_string(),
         name: row.name.to_string(),
         kind: row.kind.clone(),
         region: row.region.clone(),
         location,
-        offsite: place::is_offsite(row),
+        offsite: location::is_offsite(row),
         created_at: row.created_at,
         edition: row.edition,
         rekeyed: row.followed_by.is_some(),
@@ -259,20 +262,22 @@ pub fn storage(row: &StorageRow) -> dto::Storage {
         parallel: row.limits.parallel,
         read_budget: row.limits.read_budget,
         last_check: row.last_check.clone(),
-        as_of: place::as_of(row),
+        as_of: location::as_of(row),
         traffic: None,
         reads: None,
     }
 }
 
 /// Location of the storage in the notation of restic and borg, without secrets.
-fn location(place: &Place) -> String {
+fn location(place: &StorageLocation) -> String {
     match place {
-        Place::Local { path } | Place::Snapshot { path } => path.display().to_string(),
-        Place::S3(p) if p.prefix.is_empty() => format!("s3:{}/{}", p.endpoint, p.bucket),
-        Place::S3(p) => format!("s3:{}/{}/{}", p.endpoint, p.bucket, p.prefix),
-        Place::Sftp(p) => format!("sftp://{}@{}:{}/{}", p.user, p.host, p.port, p.path),
-        Place::Borg(p) => p.repository.clone(),
+        StorageLocation::Local { path } | StorageLocation::Reflink { path } => {
+            path.display().to_string()
+        }
+        StorageLocation::S3(p) if p.prefix.is_empty() => format!("s3:{}/{}", p.endpoint, p.bucket),
+        StorageLocation::S3(p) => format!("s3:{}/{}/{}", p.endpoint, p.bucket, p.prefix),
+        StorageLocation::Sftp(p) => format!("sftp://{}@{}:{}/{}", p.user, p.host, p.port, p.path),
+        StorageLocation::Borg(p) => p.repository.clone(),
     }
 }
 
@@ -287,7 +292,7 @@ pub fn token(row: TokenRow, projects: &[Project]) -> dto::Token {
             prefix: Some(scope.prefix),
             plan: scope.plan,
             latest: scope.latest,
-            max_expires: Some(mainstay_model::amount::write_duration(
+            max_expires: Some(mainstay_model::amount::format_duration(
                 scope.lifetime_seconds.unsigned_abs() * 1000,
             )),
             max_copies: Some(scope.max_copies),
@@ -351,11 +356,11 @@ fn in_words(detail: &serde_json::Value) -> String {
     messages.into_iter().chain(others).filter_map(part).collect::<Vec<_>>().join("; ")
 }
 
-pub fn found(r: FoundRepository) -> dto::Found {
+pub fn found(r: DiscoveredRepository) -> dto::FoundRepositoryView {
     let newest = r.backups.iter().rev().find(|b| b.error.is_none());
     let mut doubts = suspicious::doubts(&r.backups);
     let word = serde_json::to_value(r.holds).ok().and_then(|v| v.as_str().map(String::from));
-    dto::Found {
+    dto::FoundRepositoryView {
         holds: word.unwrap_or_default(),
         cluster: Some(r.name).filter(|n| !n.is_empty()),
         cluster_id: r.cluster.to_string(),
@@ -371,7 +376,7 @@ pub fn found(r: FoundRepository) -> dto::Found {
     }
 }
 
-fn found_backup(b: FoundBackup, doubts: &mut BTreeMap<BackupId, String>) -> dto::FoundBackup {
+fn found_backup(b: DiscoveredBackup, doubts: &mut BTreeMap<BackupId, String>) -> dto::FoundBackup {
     dto::FoundBackup {
         doubt: doubts.remove(&b.backup),
         id: b.backup.to_string(),

@@ -73,11 +73,11 @@ fn box_future(
         ReturnType::Default => parse_quote!(()),
         ReturnType::Type(_, output) => (**output).clone(),
     };
-    Borrows.visit_type_mut(&mut output);
+    BorrowRewriter.visit_type_mut(&mut output);
     let send = is_send.then(|| quote!(+ ::core::marker::Send));
     signature.generics = parse_quote!(<'future>);
     signature.output = parse_quote!(-> ::core::pin::Pin<Box<dyn ::core::future::Future<Output = #output> #send + 'future>>);
-    signature.inputs.iter_mut().for_each(|input| Borrows.visit_fn_arg_mut(input));
+    signature.inputs.iter_mut().for_each(|input| BorrowRewriter.visit_fn_arg_mut(input));
     if let Some(body) = body {
         let moves = signature
             .inputs
@@ -117,9 +117,9 @@ fn move_into_future(position: usize, input: &mut FnArg) -> Vec<Stmt> {
 
 /// Gives the outermost borrows of a type the lifetime of the future. What they refer to outlives
 /// them anyway.
-struct Borrows;
+struct BorrowRewriter;
 
-impl VisitMut for Borrows {
+impl VisitMut for BorrowRewriter {
     fn visit_receiver_kind_mut(&mut self, receiver: &mut ReceiverKind) {
         if let ReceiverKind::Reference(_, lifetime, _) = receiver {
             *lifetime = Some(parse_quote!('future));

@@ -1,7 +1,7 @@
 //! Vulnerabilities and other serious faults of packages that were known when Mainstay was released.
 
 use crate::releases::releases;
-use mainstay_model::build::{Build, order};
+use mainstay_model::build::{Build, compare_versions};
 use serde::Deserialize;
 
 #[derive(Debug, Clone, Deserialize)]
@@ -19,7 +19,8 @@ pub(crate) fn about(build: &Build, advisories: &[Advisory]) -> Vec<String> {
     let applies = |advisory: &&Advisory| {
         let version = packages.get(advisory.package.as_str()).map(|release| release.version);
         version.is_some_and(|version| {
-            order(version, &advisory.from).is_ge() && order(version, &advisory.fixed).is_lt()
+            compare_versions(version, &advisory.from).is_ge()
+                && compare_versions(version, &advisory.fixed).is_lt()
         })
     };
     advisories

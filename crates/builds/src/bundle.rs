@@ -9,7 +9,7 @@ use crate::{
     catalogue::{self, ARCH},
     tree::{decompressed, inside, unreadable},
 };
-use mainstay_drivers::engine::Info;
+use mainstay_drivers::engine::EngineInfo;
 use mainstay_model::{
     Error, Result,
     build::{Build, Package},
@@ -50,7 +50,7 @@ fn packages(builds: &[Build]) -> BTreeMap<&str, &Package> {
 }
 
 /// Takes the builds of a bundle or an archive into the cache. `file` may be moved there.
-pub fn import(file: &Path, engines: &[Info], cache: &Cache) -> Result<Vec<Build>> {
+pub fn import(file: &Path, engines: &[EngineInfo], cache: &Cache) -> Result<Vec<Build>> {
     let mut tar = tar::Archive::new(decompressed(File::open(file)?)?);
     let mut entries = tar.entries().map_err(unreadable)?;
     let builds = loop {
@@ -102,8 +102,13 @@ fn import_packages(
     Ok(builds)
 }
 
-fn import_archive(file: &Path, folder: &str, engines: &[Info], cache: &Cache) -> Result<Build> {
-    let read = |info: &Info| {
+fn import_archive(
+    file: &Path,
+    folder: &str,
+    engines: &[EngineInfo],
+    cache: &Cache,
+) -> Result<Build> {
+    let read = |info: &EngineInfo| {
         let rest = folder.strip_prefix(info.archive?.folder)?;
         let version = rest
             .split(|c: char| !c.is_ascii_digit() && c != '.')
@@ -128,7 +133,7 @@ fn import_archive(file: &Path, folder: &str, engines: &[Info], cache: &Cache) ->
     })
 }
 
-fn unknown(engines: &[Info]) -> Error {
+fn unknown(engines: &[EngineInfo]) -> Error {
     let titles: Vec<&str> =
         engines.iter().filter(|info| info.archive.is_some()).map(|info| info.title).collect();
     let sentence = format!(

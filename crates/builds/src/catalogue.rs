@@ -9,7 +9,7 @@ use crate::{
 use mainstay_model::{
     Error, Result,
     build::{Build, EngineBuild, ID_LENGTH},
-    error::shown,
+    error::sanitize,
 };
 use sha2::{Digest, Sha256};
 
@@ -45,7 +45,7 @@ impl Catalogue {
         EngineBuild {
             replaced_by,
             advisories: advisories::about(build, &self.advisories),
-            ..build.entry(installed, download_bytes)
+            ..build.to_engine_build(installed, download_bytes)
         }
     }
 
@@ -105,8 +105,8 @@ pub(crate) fn checked(build: Build) -> Result<Build> {
         "catalogue",
         format!(
             "the entry of {} {} is invalid: {fault}",
-            shown(&build.name),
-            shown(&build.version)
+            sanitize(&build.name),
+            sanitize(&build.version)
         ),
     ))
 }

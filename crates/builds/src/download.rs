@@ -39,8 +39,8 @@ pub async fn download(
         );
         return Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence));
     }
-    progress.say(&format!("downloading {}", build.label()));
-    progress.total(cache.missing_bytes(build));
+    progress.start_phase(&format!("downloading {}", build.label()));
+    progress.set_total(cache.missing_bytes(build));
     let source = Source::new(mirror, progress)?;
     let downloads: Vec<_> =
         missing.into_iter().map(|package| source.fetch(package, cache)).collect();

@@ -8,12 +8,12 @@ use crate::{
     conda, manifest,
     tree::{Tree, decompressed, unsafe_entry},
 };
-use mainstay_drivers::{install::Archive, progress::Progress};
-use mainstay_model::{Error, ErrorCode, Kind, Result, build::Build};
+use mainstay_drivers::{install::VendorArchive, progress::Progress};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result, build::Build};
 use rustix::fs::{StatVfsMountFlags, statvfs, syncfs};
 use std::{
     fs::{self, File},
-    io::ErrorKind,
+    io,
     os::unix::{ffi::OsStrExt, fs::PermissionsExt},
     path::{Path, PathBuf},
 };
@@ -97,7 +97,7 @@ impl Installs {
             mib(needed),
             mib(free)
         );
-        Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, sentence))
+        Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, sentence))
     }
 
     /// Puts the files in place of those that may be there, without the marker. The cache must have
@@ -105,7 +105,7 @@ impl Installs {
     pub fn unpack(
         &self,
         build: &Build,
-        archive: Option<&Archive>,
+        archive: Option<&VendorArchive>,
         progress: &Progress,
     ) -> Result<()> {
         unpack_to(build, archive, &self.cache, &self.home(build), progress)
@@ -136,7 +136,7 @@ impl Installs {
         let home = self.home(build);
         remove_tree(&beside(&home))?;
         match fs::rename(&home, beside(&home)) {
-            Err(e) if e.kind() != ErrorKind::NotFound => Err(at(&home, e)),
+            Err(e) if e.kind() != io::ErrorKind::NotFound => Err(at(&home, e)),
             _ => remove_tree(&beside(&home)),
         }
     }
@@ -169,13 +169,13 @@ pub fn refuse_unsupported(build: &Build, dir: &Path) -> Result<()> {
 /// Unpacks beside `home`, which is replaced only when all files are there.
 pub fn unpack_to(
     build: &Build,
-    archive: Option<&Archive>,
+    archive: Option<&VendorArchive>,
     cache: &Cache,
     home: &Path,
     progress: &Progress,
 ) -> Result<()> {
-    progress.say(&format!("unpacking {}", build.label()));
-    progress.total(build.disk_bytes);
+    progress.start_phase(&format!("unpacking {}", build.label()));
+    progress.set_total(build.disk_bytes);
     let new = beside(home);
     let unpack = || {
         remove_tree(&new)?;
@@ -207,7 +207,7 @@ pub fn unpack_to(
 }
 
 /// Where an entry of the makers' archive goes.
-fn place(archive: &Archive, path: &Path) -> Result<Option<PathBuf>> {
+fn place(archive: &VendorArchive, path: &Path) -> Result<Option<PathBuf>> {
     let mut parts = path.components();
     let top = parts.next().map(|top| top.as_os_str().as_bytes()).unwrap_or_default();
     // What macOS adds when it packs a folder.
@@ -231,7 +231,7 @@ fn beside(home: &Path) -> PathBuf {
 
 fn remove_tree(path: &Path) -> Result<()> {
     match fs::remove_dir_all(path) {
-        Err(e) if e.kind() != ErrorKind::NotFound => Err(at(path, e)),
+        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(at(path, e)),
         _ => Ok(()),
     }
 }

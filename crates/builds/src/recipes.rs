@@ -2,7 +2,7 @@
 //! `scripts/catalogue.py` reads the same recipes.
 
 use crate::releases::{Release, releases, series};
-use mainstay_model::build::{Build, Wanted, order};
+use mainstay_model::build::{Build, VersionRequirement, compare_versions};
 use serde::Deserialize;
 use std::{cmp::Ordering, collections::BTreeMap};
 
@@ -52,7 +52,7 @@ impl Recipe {
         let is_same =
             self.name == build.name && self.extensions == build.extensions && !build.is_archive;
         is_same
-            && Wanted::parse(version).has_version(&build.version)
+            && VersionRequirement::parse(version).matches_version(&build.version)
             && releases(build).contains_key(self.package())
     }
 }
@@ -75,10 +75,11 @@ impl Recipes {
     /// The newest of `builds` that replaces `build`.
     pub fn replacement<'a>(&self, build: &Build, builds: &'a [Build]) -> Option<&'a Build> {
         let base = self.base(build)?;
-        let is_later = |next: &Build, best: &Build| match order(&next.version, &best.version) {
-            Ordering::Equal => !self.base(next).is_some_and(|next| next.is_replaced_by(best)),
-            other => other.is_gt(),
-        };
+        let is_later =
+            |next: &Build, best: &Build| match compare_versions(&next.version, &best.version) {
+                Ordering::Equal => !self.base(next).is_some_and(|next| next.is_replaced_by(best)),
+                other => other.is_gt(),
+            };
         builds
             .iter()
             .filter(|other| base.is_replaced_by(other))

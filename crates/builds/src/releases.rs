@@ -1,6 +1,6 @@
 //! Parses the file names of packages, and compares their versions.
 
-use mainstay_model::build::{Build, numbers};
+use mainstay_model::build::{Build, version_numbers};
 use rattler_conda_types::Version;
 use std::{cmp::Ordering, collections::BTreeMap};
 
@@ -67,7 +67,7 @@ pub(crate) fn releases(build: &Build) -> BTreeMap<&str, Release<'_>> {
 
 /// The numbers that a patch release keeps: 18 of 18.6, and 9.1 of 9.1.0.
 pub(crate) fn series(version: &str) -> Vec<u64> {
-    let mut numbers = numbers(version);
+    let mut numbers = version_numbers(version);
     numbers.truncate(if numbers.len() > 2 { 2 } else { 1 });
     numbers
 }

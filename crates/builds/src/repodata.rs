@@ -6,7 +6,7 @@ use crate::{
     installs::Installs,
     releases::Release,
 };
-use mainstay_model::{Error, ErrorCode, Result, error::shown};
+use mainstay_model::{Error, ErrorCode, Result, error::sanitize};
 use memchr::memmem;
 use rattler_conda_types::{PackageRecord, RepoDataRecord};
 use reqwest::Url;
@@ -157,7 +157,7 @@ fn scan(json: impl Read, is_wanted: Filter<'_>, take: Take<'_>) -> Result<(), St
             let Some(rest) = after.trim_ascii_start().strip_prefix(b":") else { continue };
             match serde_json::Deserializer::from_slice(rest).into_iter::<Value>().next() {
                 Some(Ok(value)) => take(name, value)?,
-                _ => return Err(format!("the record of {} is not JSON", shown(name))),
+                _ => return Err(format!("the record of {} is not JSON", sanitize(name))),
             }
         }
         if is_last {
@@ -184,7 +184,7 @@ fn record(folder: &str, file: &str, value: Value) -> Option<RepoDataRecord> {
         is_plain && is_as_named && record.sha256.is_some() && record.size.is_some()
     };
     let Some(found) = serde_json::from_value::<PackageRecord>(value).ok().filter(is_usable) else {
-        tracing::warn!("the channel's record of {} is invalid, and is ignored", shown(file));
+        tracing::warn!("the channel's record of {} is invalid, and is ignored", sanitize(file));
         return None;
     };
     Some(RepoDataRecord {

@@ -8,9 +8,9 @@ use crate::{
 };
 use mainstay_model::{
     Error, ErrorCode, Result,
-    build::{Build, Package, order},
+    build::{Build, Package, compare_versions},
     build_search::SearchOutcome,
-    error::shown,
+    error::sanitize,
 };
 use rattler_conda_types::{
     GenericVirtualPackage, MatchSpec, PackageName, ParseMatchSpecOptions, RepoDataRecord, Version,
@@ -37,7 +37,7 @@ pub(crate) fn newest(
         .map(|record| &record.package_record)
         .filter(|own| own.name.as_normalized() == base.recipe.package());
     let mut versions: Vec<String> = own.map(|own| own.version.as_str().into_owned()).collect();
-    versions.sort_by(|a, b| order(b, a));
+    versions.sort_by(|a, b| compare_versions(b, a));
     versions.dedup();
     let mut held_back = None;
     for version in versions {
@@ -139,7 +139,7 @@ pub(crate) fn listed(base: &Base<'_>, paths: &[String], repodata: &Repodata) -> 
     if let Some(path) =
         paths.iter().find(|path| records.iter().all(|record| path_of(record) != **path))
     {
-        return Err(refusal(format!("the channel does not list {}", shown(path))));
+        return Err(refusal(format!("the channel does not list {}", sanitize(path))));
     }
     let version = wanted
         .iter()
@@ -149,7 +149,7 @@ pub(crate) fn listed(base: &Base<'_>, paths: &[String], repodata: &Repodata) -> 
     match wanted.iter().find(|release| !unused.remove(release.name)) {
         Some(release) => Err(refusal(format!(
             "it lists a package {} that {} does not need",
-            shown(release.name),
+            sanitize(release.name),
             base.recipe.title
         ))),
         None => build_of(base, records, version),
@@ -240,7 +240,7 @@ fn build_of(base: &Base<'_>, mut records: Vec<RepoDataRecord>, version: &str) ->
         version: version.into(),
         arch: base.build.arch.clone(),
         extensions: base.recipe.extensions.clone(),
-        license: own.and_then(|own| own.license.as_deref()).map(shown).unwrap_or_default(),
+        license: own.and_then(|own| own.license.as_deref()).map(sanitize).unwrap_or_default(),
         disk_bytes: (base.build.disk_bytes as f64 * bytes(&files) / bytes(&base.build.files))
             as u64,
         check: base.recipe.check.clone(),

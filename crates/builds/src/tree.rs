@@ -8,7 +8,7 @@ use cap_std::{
     fs::{Dir, OpenOptions, Permissions, PermissionsExt},
 };
 use mainstay_drivers::progress::Progress;
-use mainstay_model::{Error, ErrorCode, Kind, Result, error::shown};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result, error::sanitize};
 use std::{
     fs::File,
     io::{self, BufRead, BufReader, Read},
@@ -71,7 +71,7 @@ impl<'a> Tree<'a> {
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
                 let mut file =
                     self.dir.open_with(path, OpenOptions::new().write(true).create_new(true))?;
-                let written = crate::cache::each_chunk(Checked(entry), |chunk| {
+                let written = crate::cache::each_chunk(ErrorMarkingReader(entry), |chunk| {
                     self.progress.add(chunk.len() as u64);
                     io::Write::write_all(&mut file, chunk)
                 });
@@ -146,9 +146,9 @@ impl<'a> Tree<'a> {
 }
 
 /// Marks errors of reading, to tell them from those of writing.
-struct Checked<R>(R);
+struct ErrorMarkingReader<R>(R);
 
-impl<R: Read> Read for Checked<R> {
+impl<R: Read> Read for ErrorMarkingReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.0.read(buffer).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
     }
@@ -191,9 +191,9 @@ fn stays_inside(link: &Path, target: &Path) -> bool {
 
 pub(crate) fn unsafe_entry(path: &Path, why: &str) -> Error {
     Error::new(
-        Kind::Invalid,
+        ErrorKind::Invalid,
         ErrorCode::UnsafeArchive,
-        format!("the archive is refused: {} {why}", shown(&path.to_string_lossy())),
+        format!("the archive is refused: {} {why}", sanitize(&path.to_string_lossy())),
     )
 }
 

@@ -56,7 +56,7 @@ impl<'a> Channel<'a> {
         let mut searches = vec![];
         for old in builds {
             self.source.refuse_cancelled()?;
-            self.source.progress.say(&format!("searching for updates of {}", old.label()));
+            self.source.progress.start_phase(&format!("searching for updates of {}", old.label()));
             let recipes = self.catalogue.recipes.clone();
             let same = old.clone();
             let repodata = repodata.clone();
@@ -65,8 +65,9 @@ impl<'a> Channel<'a> {
                 _ => Ok((SearchOutcome::NotFromChannel, None)),
             });
             let (outcome, held_back) = solving.await.map_err(|e| self.unreadable(e))?;
-            let mut search = BuildSearch { label: old.entry(false, 0).label(), outcome, held_back };
-            if let Some(new) = search.found().filter(|_| checks_packages).cloned() {
+            let mut search =
+                BuildSearch { label: old.to_engine_build(false, 0).label(), outcome, held_back };
+            if let Some(new) = search.newer_build().filter(|_| checks_packages).cloned() {
                 match self.check_packages(&new, old).await {
                     Ok(()) => {}
                     Err(e) if e.code == ErrorCode::Cancelled => return Err(e),
@@ -115,7 +116,7 @@ impl<'a> Channel<'a> {
     }
 
     async fn index(&self, arch: &str) -> Result<Repodata> {
-        self.source.progress.say("downloading the channel's index");
+        self.source.progress.start_phase("downloading the channel's index");
         let download = tokio::time::timeout(
             INDEX_TIMEOUT,
             Repodata::download(&self.source, arch, self.installs),

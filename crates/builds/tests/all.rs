@@ -1,7 +1,7 @@
 //! Downloads, unpacking and bundles, with small packages. Real ones are in the binary's tests.
 
 use mainstay_builds::{Catalogue, Installs, download, import};
-use mainstay_drivers::{engine::Info, install::Archive, progress::Progress};
+use mainstay_drivers::{engine::EngineInfo, install::VendorArchive, progress::Progress};
 use mainstay_model::{ErrorCode, Result, build::Build};
 use mainstay_testkit::builds::{
     Fault, Item, Item::*, Mirror, PLACEHOLDER, build, bundle, cached, package, tar,
@@ -9,8 +9,12 @@ use mainstay_testkit::builds::{
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 use tempfile::TempDir;
 
-const ARCHIVE: Archive =
-    Archive { folder: "memo-v", home: "opt/memo", unused: &["tests"], ..Archive::DEFAULT };
+const ARCHIVE: VendorArchive = VendorArchive {
+    folder: "memo-v",
+    home: "opt/memo",
+    unused: &["tests"],
+    ..VendorArchive::DEFAULT
+};
 
 fn open() -> (TempDir, Installs) {
     let dir = tempfile::tempdir().unwrap();
@@ -48,7 +52,12 @@ fn imported(installs: &Installs, file: &[u8]) -> Result<Vec<Build>> {
     fs::write(&upload, file).unwrap();
     let builds = import(
         &upload,
-        &[Info { name: "memo", title: "Memo", archive: Some(ARCHIVE), ..Info::DEFAULT }],
+        &[EngineInfo {
+            name: "memo",
+            title: "Memo",
+            archive: Some(ARCHIVE),
+            ..EngineInfo::DEFAULT
+        }],
         &installs.cache,
     );
     let _ = fs::remove_file(upload);

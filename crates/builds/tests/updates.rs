@@ -50,7 +50,7 @@ async fn search(catalogue: &Catalogue) -> mainstay_model::Result<BuildSearch> {
 #[tokio::test]
 async fn a_found_build_replaces_the_old_one_and_is_resolved_for_a_backup() {
     let (_mirror, catalogue) = channel(&tool(), &tool());
-    let new = search(&catalogue).await.unwrap().found().unwrap().clone();
+    let new = search(&catalogue).await.unwrap().newer_build().unwrap().clone();
     let known = [catalogue.builds[0].clone(), new.clone()];
     let [old_entry, new_entry] = [0, 1].map(|at| catalogue.entry(&known[at], &known, false, 0));
     assert_eq!(
@@ -89,7 +89,7 @@ async fn wrong_checksums_and_install_scripts_are_refused() {
         let (_mirror, catalogue) = channel(&listed, &served);
         let search = search(&catalogue).await.unwrap();
         assert!(search.is_failed(), "{search:?}");
-        assert!(search.sentence().contains(why), "{search:?}");
+        assert!(search.describe().contains(why), "{search:?}");
     }
 }
 

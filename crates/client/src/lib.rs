@@ -18,7 +18,7 @@ use mainstay_api_types::{
     request::{self, RawRequest, Request},
     routes,
 };
-use mainstay_model::{Error, ErrorCode, Result, error::shown};
+use mainstay_model::{Error, ErrorCode, Result, error::sanitize};
 use parking_lot::Mutex;
 use reqwest::{Method, RequestBuilder, Response};
 use serde::de::DeserializeOwned;
@@ -60,7 +60,7 @@ impl Client {
         let Some(url) = url.filter(|u| u.query().is_none() && u.fragment().is_none()) else {
             return Err(Error::invalid(
                 "server",
-                format!("\"{}\" is not an address such as http://127.0.0.1:8420", shown(server)),
+                format!("\"{}\" is not an address such as http://127.0.0.1:8420", sanitize(server)),
             ));
         };
         if token.is_some_and(|t| !t.bytes().all(|b| b.is_ascii_graphic())) {
@@ -81,7 +81,8 @@ impl Client {
         }
         if let Some(pem) = ca {
             let broken = |e| {
-                Error::invalid("server_ca", "the file contains no PEM certificates").with_inside(e)
+                Error::invalid("server_ca", "the file contains no PEM certificates")
+                    .with_internal_detail(e)
             };
             http =
                 http.tls_certs_merge(reqwest::Certificate::from_pem_bundle(pem).map_err(broken)?);
@@ -174,7 +175,7 @@ impl Client {
                 ErrorCode::DownloadCut,
                 "the download was interrupted before its end",
             )
-            .with_inside(e)
+            .with_internal_detail(e)
         };
         Ok((Box::pin(response.bytes_stream().map_err(cut)), size, name))
     }
@@ -211,7 +212,7 @@ impl Client {
              before you repeat it, check `mainstay operation list` and `mainstay audit list`",
             self.server
         );
-        Error::unavailable(ErrorCode::ServerUnreachable, why).with_inside(e.without_url())
+        Error::unavailable(ErrorCode::ServerUnreachable, why).with_internal_detail(e.without_url())
     }
 
     fn request(&self, raw: &RawRequest) -> RequestBuilder {
@@ -265,7 +266,7 @@ fn unreachable(e: reqwest::Error) -> Error {
         return Error::unavailable(ErrorCode::ServerNotTrusted, why);
     }
     let why = format!("no answer from {place}{}", silence(&e));
-    Error::unavailable(ErrorCode::ServerUnreachable, why).with_inside(e.without_url())
+    Error::unavailable(ErrorCode::ServerUnreachable, why).with_internal_detail(e.without_url())
 }
 
 /// What kind of silence it was, and what to check.

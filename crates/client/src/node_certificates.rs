@@ -3,7 +3,7 @@
 //! API's, so they could pose as the API.
 
 use hyper_util::client::legacy::connect::Connection;
-use mainstay_model::fleet::NODE_MARK;
+use mainstay_model::fleet::NODE_MARKER_NAME;
 use reqwest::{ClientBuilder, tls::TlsInfo};
 use tower::{BoxError, util::MapResultLayer};
 
@@ -18,7 +18,7 @@ fn unless_node<C: Connection>(connected: Result<C, BoxError>) -> Result<C, BoxEr
     let certificate =
         extras.get::<TlsInfo>().and_then(TlsInfo::peer_certificate).unwrap_or_default();
     // The CA has signed these bytes, so the mark cannot be written in another way.
-    if certificate.windows(NODE_MARK.len()).any(|part| part == NODE_MARK.as_bytes()) {
+    if certificate.windows(NODE_MARKER_NAME.len()).any(|part| part == NODE_MARKER_NAME.as_bytes()) {
         return Err("its certificate belongs to a database node, not to Mainstay".into());
     }
     Ok(connection)

@@ -2,7 +2,7 @@
 //! errors to HTTP statuses.
 
 use mainstay_api_types::Problem;
-use mainstay_model::{Error, ErrorCode, Kind, Result};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use reqwest::Response;
 
 pub async fn check(response: Response) -> Result<Response> {
@@ -32,24 +32,24 @@ fn error(status: u16, body: &[u8]) -> Error {
 }
 
 /// A few kinds share a status and are told apart by their code.
-fn kind(status: u16, code: &str) -> Kind {
+fn kind(status: u16, code: &str) -> ErrorKind {
     match (status, code) {
-        (_, "integrity" | "backup_damaged") => Kind::Integrity,
-        (_, "timed_out") => Kind::TimedOut,
-        (400, _) => Kind::Malformed,
-        (401, _) => Kind::Unauthenticated,
-        (403, _) => Kind::Forbidden,
-        (404, _) => Kind::NotFound,
-        (409, _) => Kind::Conflict,
-        (412, _) => Kind::Stale,
-        (413, _) => Kind::TooLarge,
-        (405 | 415 | 421 | 422, _) => Kind::Invalid,
-        (428, _) => Kind::PreconditionRequired,
-        (429, _) => Kind::TooMany,
-        (502..=504, _) => Kind::Unavailable,
-        (507, _) => Kind::NoSpace,
-        (_, "internal") => Kind::Internal,
-        _ => Kind::Failed,
+        (_, "integrity" | "backup_damaged") => ErrorKind::Integrity,
+        (_, "timed_out") => ErrorKind::TimedOut,
+        (400, _) => ErrorKind::Malformed,
+        (401, _) => ErrorKind::Unauthenticated,
+        (403, _) => ErrorKind::Forbidden,
+        (404, _) => ErrorKind::NotFound,
+        (409, _) => ErrorKind::Conflict,
+        (412, _) => ErrorKind::Stale,
+        (413, _) => ErrorKind::TooLarge,
+        (405 | 415 | 421 | 422, _) => ErrorKind::Invalid,
+        (428, _) => ErrorKind::PreconditionRequired,
+        (429, _) => ErrorKind::TooMany,
+        (502..=504, _) => ErrorKind::Unavailable,
+        (507, _) => ErrorKind::NoSpace,
+        (_, "internal") => ErrorKind::Internal,
+        _ => ErrorKind::Failed,
     }
 }
 
@@ -63,7 +63,7 @@ mod tests {
         let e = error(409, body);
         assert_eq!(
             (e.kind, e.code.as_str(), e.operation.as_deref()),
-            (Kind::Conflict, "operation_in_progress", Some("op_1"))
+            (ErrorKind::Conflict, "operation_in_progress", Some("op_1"))
         );
     }
 

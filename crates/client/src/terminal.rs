@@ -3,7 +3,7 @@
 use crate::{Client, problem, unreachable};
 use futures::{SinkExt, StreamExt};
 use mainstay_api_types::{
-    ConsoleAsked, ConsoleSaid,
+    ConsoleInput, ConsoleOutput,
     request::{ConsoleSocket, Request},
 };
 use mainstay_model::{Error, ErrorCode, Result};
@@ -71,13 +71,13 @@ fn cut() -> Error {
 }
 
 impl Terminal {
-    pub async fn tell(&mut self, asked: &ConsoleAsked) -> Result<()> {
+    pub async fn tell(&mut self, asked: &ConsoleInput) -> Result<()> {
         let text = serde_json::to_string(asked).map_err(Error::internal)?;
         self.socket.send(Message::text(text)).await.map_err(|_| cut())
     }
 
     /// What it says next; `None` after its last word. May be dropped while it waits.
-    pub async fn next(&mut self) -> Result<Option<ConsoleSaid>> {
+    pub async fn next(&mut self) -> Result<Option<ConsoleOutput>> {
         loop {
             match tokio::time::timeout(SILENCE, self.socket.next()).await {
                 Ok(Some(Ok(Message::Text(text)))) => {

@@ -2,7 +2,7 @@
 //!
 //! `cargo run --release -p mainstay-control --example retention`
 use mainstay_control::plan::backups::retention::{
-    Class, Clock, Item, Lane, Pins, Policy, Rules, ScheduleFacts, plan,
+    Class, Clock, Pins, Policy, RetentionItem, RetentionStatus, Rules, ScheduleFacts, plan,
 };
 use mainstay_model::{
     BackupId, ScheduleId, StorageId, Time,
@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, time::Instant};
 const CLUSTERS: usize = 10_000;
 const EACH: i64 = 100;
 
-fn cluster(now: Time, storage: &StorageId) -> (Policy, Vec<Item>) {
+fn cluster(now: Time, storage: &StorageId) -> (Policy, Vec<RetentionItem>) {
     let schedule = ScheduleId::new();
     let facts =
         ScheduleFacts { name: "default".into(), time_zone: "Europe/Berlin".into(), enabled: true };
@@ -22,17 +22,17 @@ fn cluster(now: Time, storage: &StorageId) -> (Policy, Vec<Item>) {
     let item = |n: i64| {
         let created_at = now.plus_days(-n);
         let manual = n % 10 == 0;
-        Item {
+        RetentionItem {
             id: BackupId::new(),
             class: if manual { Class::Manual } else { Class::Schedule(schedule.clone()) },
-            lane: if n % 17 == 0 { Lane::Failed } else { Lane::Good },
+            lane: if n % 17 == 0 { RetentionStatus::Failed } else { RetentionStatus::Good },
             drilled: n % 7 == 0,
             created_at,
             bytes: 1 << 30,
             parent: None,
             group: None,
             rules: if manual {
-                Rules::of(&Retention::days(7), created_at)
+                Rules::of(&Retention::from_days(7), created_at)
             } else {
                 Rules::of(&rules, created_at)
             },

@@ -1,52 +1,52 @@
-//! The services that requests, operations and tasks share, and what they keep in memory.
+//! The dependencies that requests, operations and tasks share, and what they keep in memory.
 
 pub mod agents;
-pub mod busy;
-pub mod census;
 pub mod cli_logins;
+pub mod cluster_cache;
 mod cluster_locks;
 pub mod dirty;
 pub mod disks;
 mod dry_run_guard;
-pub mod latest;
-pub mod leaders;
+pub mod failover_state;
+pub mod host_usage;
 pub mod leadership;
-pub mod machine;
-pub mod measures;
 pub mod probes;
+pub mod recent_metrics;
+pub mod shared_map;
 pub(crate) mod shutdowns;
 pub mod task_results;
 pub mod terminals;
+pub mod wal_uploads;
 pub mod write_queue;
 
 use crate::plan::{
     clusters::certificates::NodeCertificate,
     monitoring::{certificate, public_certificate::PublicCertificate},
 };
-use dry_run_guard::Guarded;
-use latest::Latest;
+use dry_run_guard::DryRunGuard;
 use mainstay_drivers::{
-    notifier::Notifiers,
-    provider::{FirewallRule, Providers},
-    ssh::Ssh,
+    notifier::NotifierFactory,
+    provider::{FirewallRule, ProviderFactory},
+    ssh::SshClient,
 };
 use mainstay_model::{
     ClusterId, Error, ErrorCode, HostId, NodeId, OperationId, ProjectId, ProviderId, Result,
     Secret, SessionId, Time, TokenId, UserId,
     build::EngineBuild,
     db_user::ReplicationSlot,
-    node::Observed,
+    node::NodeObservation,
     provider::MachinePlan,
     role::Role,
-    user::{Session, User},
+    user::{User, UserSession},
 };
-use mainstay_operations::{Clock, Cx, Runner, RunnerOptions};
+use mainstay_operations::{Clock, OperationRunner, RunnerOptions, StepContext};
 use mainstay_rpc::{
-    Agent, Verb,
-    verbs::{Description, Polled, RouteState},
+    AgentClient, Verb,
+    verbs::{AgentDescription, Polled, RouteState},
 };
 use mainstay_store::Store;
 use parking_lot::Mutex;
+use shared_map::SharedMap;
 use std::{
     collections::HashMap,
     net::{IpAddr, SocketAddr},
@@ -58,7 +58,7 @@ use tokio::sync::Notify;
 /// The control plane's configuration: limits, intervals, addresses and paths. The names give the
 /// units.
 #[derive(Debug, Clone)]
-pub struct Options {
+pub struct ControlOptions {
     /// How long new connections wait at the endpoint while no primary is writable.
     pub hold_ms: u64,
     /// How far a node may be behind and still be promoted, in bytes.
@@ -67,9 +67,9 @@ pub struct Options {
     pub catch_up_ms: u64,
     /// How long nodes may take to run again after they were started. Other waits for nodes are
     /// parts or multiples of it.
-    pub settle: Duration,
+    pub node_start_timeout: Duration,
     /// How long the data that a restore replaced is kept.
-    pub previous_days: i64,
+    pub replaced_data_days: i64,
     /// How long the final backup of a deleted cluster is kept, and the safety backups that
     /// operations make.
     pub final_backup_days: i64,
@@ -80,19 +80,19 @@ pub struct Options {
     /// The longest pause. After it, the backup reads from the primary.
     pub backup_pause_seconds: u64,
     /// How far apart the members of a group may start their backups.
-    pub group_gather_ms: u64,
+    pub group_barrier_ms: u64,
     /// How late a scheduled backup may start. After a longer downtime it is skipped.
     pub schedule_catch_up_seconds: i64,
     /// Scheduled backups of the same hour start spread over this time.
     pub schedule_jitter_seconds: i64,
     /// The days between restore tests of each cluster's latest good backup; 0 is never.
-    pub drill_interval_days: i64,
+    pub restore_test_interval_days: i64,
     /// How old a backup must be for an automatic restore test.
-    pub drill_quiet_seconds: i64,
+    pub restore_test_delay_seconds: i64,
     /// The days between scrubs, which read all data in the storages again; 0 is never.
-    pub reread_interval_days: i64,
+    pub scrub_interval_days: i64,
     /// How long after a failed copy the first retry starts.
-    pub copy_again_seconds: i64,
+    pub copy_retry_seconds: i64,
     /// The lease of primaries, if not the default. Read only when etcd is first set up; later it is
     /// changed with `coordination set`.
     pub lease_ms: Option<u64>,
@@ -101,7 +101,7 @@ pub struct Options {
     pub machine_timeout: Duration,
     /// How much WAL may wait on its host while the storage does not respond. Beyond it, the oldest
     /// is deleted.
-    pub log_spool_bytes: u64,
+    pub wal_spool_bytes: u64,
     /// The address on which endpoints listen for clients on other machines. Without it, they use
     /// loopback addresses.
     pub endpoint_address: Option<IpAddr>,
@@ -109,9 +109,9 @@ pub struct Options {
     pub shared_address: mainstay_model::fleet::SharedAddress,
     /// A directory below the agent's data directory, for copies of Mainstay's own database on their
     /// way to a storage. Without it, Mainstay does not back itself up.
-    pub control_plane_copies: Option<std::path::PathBuf>,
+    pub self_backup_dir: Option<std::path::PathBuf>,
     /// Mainstay backs itself up after this many seconds without a change.
-    pub control_plane_quiet_seconds: f64,
+    pub self_backup_delay_seconds: f64,
     /// The addresses of the control plane itself: notifications are not sent there.
     pub own_addresses: Vec<SocketAddr>,
     /// For links in notifications.
@@ -130,164 +130,164 @@ pub struct Options {
     pub storage_roots: Vec<std::path::PathBuf>,
     /// The secret that standbys need to take over: access to the store, the CA and the flags.
     /// Without it, there can be no standby.
-    pub for_standbys: Option<Secret>,
+    pub standby_secret: Option<Secret>,
     /// The members of the user's own etcd, and the login there. Without it, Mainstay runs etcd on
     /// three hosts.
     pub external_etcd: Option<(Vec<String>, mainstay_model::leader::EtcdLogin)>,
 }
 
-impl Default for Options {
+impl Default for ControlOptions {
     fn default() -> Self {
-        Options {
+        ControlOptions {
             hold_ms: 8_000,
             promote_max_lag_bytes: 64 * 1024 * 1024,
             catch_up_ms: 30_000,
-            settle: Duration::from_secs(60),
-            previous_days: 3,
+            node_start_timeout: Duration::from_secs(60),
+            replaced_data_days: 3,
             dashboard_url: None,
             final_backup_days: 15,
             backup_lag_bytes: 256 << 20,
             backup_lag_seconds: 60.0,
             backup_pause_seconds: 600,
-            group_gather_ms: 60_000,
+            group_barrier_ms: 60_000,
             schedule_catch_up_seconds: 6 * 3600,
             schedule_jitter_seconds: 30,
-            drill_interval_days: 7,
-            drill_quiet_seconds: 3600,
-            reread_interval_days: 7,
-            copy_again_seconds: 600,
+            restore_test_interval_days: 7,
+            restore_test_delay_seconds: 3600,
+            scrub_interval_days: 7,
+            copy_retry_seconds: 600,
             lease_ms: None,
             machine_timeout: Duration::from_secs(300),
-            log_spool_bytes: 4 << 30,
+            wal_spool_bytes: 4 << 30,
             endpoint_address: None,
             shared_address: Default::default(),
             own_addresses: vec![],
             certificate: None,
             ca_certificate: None,
-            control_plane_copies: None,
-            control_plane_quiet_seconds: 30.0,
+            self_backup_dir: None,
+            self_backup_delay_seconds: 30.0,
             default_storage: "/var/lib/mainstay/storages/local".into(),
             plans_file: None,
             storage_roots: vec![],
             external_etcd: None,
-            for_standbys: None,
+            standby_secret: None,
         }
     }
 }
 
 /// The dependencies from which an `App` is built.
-pub struct Parts {
+pub struct AppDependencies {
     pub store: Store,
     /// The client of the first host's agent.
-    pub agent: Agent,
+    pub agent: AgentClient,
     pub clock: Arc<dyn Clock>,
-    pub options: Options,
+    pub options: ControlOptions,
     pub runner_options: RunnerOptions,
-    pub notifiers: Arc<dyn Notifiers>,
-    pub providers: Arc<dyn Providers>,
-    pub ssh: Arc<dyn Ssh>,
+    pub notifiers: Arc<dyn NotifierFactory>,
+    pub providers: Arc<dyn ProviderFactory>,
+    pub ssh: Arc<dyn SshClient>,
 }
 
 /// The running control plane: its services and its in-memory state.
 pub struct App {
     pub store: Store,
-    pub runner: Runner<App>,
+    pub runner: OperationRunner<App>,
     /// The clients of the agents of all hosts.
-    pub agent: agents::Agents,
+    pub agent: agents::AgentRouter,
     pub clock: Arc<dyn Clock>,
-    pub options: Options,
-    pub notifiers: Arc<dyn Notifiers>,
-    pub providers: Arc<dyn Providers>,
-    pub ssh: Arc<dyn Ssh>,
-    pub signals: Signals,
+    pub options: ControlOptions,
+    pub notifiers: Arc<dyn NotifierFactory>,
+    pub providers: Arc<dyn ProviderFactory>,
+    pub ssh: Arc<dyn SshClient>,
+    pub signals: TaskSignals,
     /// The rules last sent to each provider region's firewall. Locked during an update, so that
     /// older rules never overwrite newer ones.
-    pub(crate) firewalls: tokio::sync::Mutex<HashMap<Region, Firewall>>,
+    pub(crate) firewalls: tokio::sync::Mutex<HashMap<RegionKey, FirewallUpdate>>,
     /// A cache of the machine types that each provider region offers, with the time when they were
     /// fetched.
-    pub(crate) machine_plans: Latest<Region, (Time, Vec<MachinePlan>)>,
+    pub(crate) machine_plans: SharedMap<RegionKey, (Time, Vec<MachinePlan>)>,
     /// Clusters whose backups changed. Retention checks them next.
-    pub dirty: dirty::DirtySet,
+    pub dirty: dirty::DirtyClusters,
     /// Broadcasts a cluster when a probe finds a change in it, or when one of its alerts changes.
-    pub looks: tokio::sync::broadcast::Sender<(ClusterId, ProjectId)>,
+    pub probe_changes: tokio::sync::broadcast::Sender<(ClusterId, ProjectId)>,
     /// The WAL uploads in progress, by cluster and storage.
-    pub storing_logs: busy::Busy,
+    pub wal_uploads: wal_uploads::WalUploads,
     /// Held while a cluster's WAL archive is pointed at its primary.
     pub(crate) archive_locks: cluster_locks::ClusterLocks,
     /// Addresses reserved for endpoints, with their cluster. An operation stores them and listens
     /// on them only some steps later.
-    pub(crate) claims:
+    pub(crate) reserved_addresses:
         tokio::sync::Mutex<HashMap<mainstay_model::cluster::SocketAddress, ClusterId>>,
     /// Held while the stored engine builds are sent to the agent, so that an older list never
     /// overwrites a newer one.
-    pub(crate) sharing_builds: tokio::sync::Mutex<()>,
+    pub(crate) share_builds_lock: tokio::sync::Mutex<()>,
     /// The builds that the first host knew after that list was last sent. Unlike `description`, it
     /// includes non-engines such as Java.
     pub(crate) known_builds: Mutex<Vec<EngineBuild>>,
     /// The state of failover between hosts: which node is each cluster's primary.
-    pub leaders: leaders::Leaders,
+    pub failover: failover_state::FailoverState,
     /// Whether this control plane is the active one of its installation.
     pub leadership: Arc<leadership::Leadership>,
-    pub(crate) shutdowns: shutdowns::Shutdowns,
+    pub(crate) shutdowns: shutdowns::HostShutdowns,
     /// The cache of all clusters, with the sequence number of the last change that it includes.
-    pub(crate) census: tokio::sync::Mutex<Option<(i64, Arc<census::Census>)>>,
+    pub(crate) cluster_cache: tokio::sync::Mutex<Option<(i64, Arc<cluster_cache::ClusterCache>)>>,
     /// The sequence number at which the census last found a change of each cluster, its backups or
     /// its restore tests. Data that was read after getting the number is valid as long as the
     /// number is unchanged.
-    pub(crate) last_changes: Latest<ClusterId, i64>,
+    pub(crate) last_changes: SharedMap<ClusterId, i64>,
     /// The value of `last_changes` up to which each cluster's restore test results were written to
     /// the storages.
-    pub(crate) test_results_stored: Latest<ClusterId, i64>,
+    pub(crate) test_results_stored: SharedMap<ClusterId, i64>,
     /// The routes that each host last reported; `None` is the first host. Used only after the host
     /// has confirmed their digest.
-    pub(crate) routes: Latest<Option<HostId>, Arc<Polled<RouteState>>>,
+    pub(crate) routes: SharedMap<Option<HostId>, Arc<Polled<RouteState>>>,
     /// The problem of each cluster's connection poolers at the last check, if any.
-    pub(crate) pooler_problems: Latest<ClusterId, Option<String>>,
+    pub(crate) pooler_problems: SharedMap<ClusterId, Option<String>>,
     /// Why the CPU and memory limits of a cluster's plan could not be applied to a node, if so. No
     /// entry means unknown.
-    pub(crate) limit_problems: Latest<ClusterId, Option<String>>,
+    pub(crate) limit_problems: SharedMap<ClusterId, Option<String>>,
     /// The certificate that each node has confirmed since Mainstay started, or why it did not take
     /// one.
-    pub(crate) node_certificates: Latest<NodeId, Result<NodeCertificate, String>>,
+    pub(crate) node_certificates: SharedMap<NodeId, Result<NodeCertificate, String>>,
     /// The replication slots of each cluster whose primary answered at the last check.
-    pub slots: Latest<ClusterId, Vec<ReplicationSlot>>,
+    pub slots: SharedMap<ClusterId, Vec<ReplicationSlot>>,
     /// When each stuck operation was last resumed automatically. Two tasks do that.
-    pub(crate) resumed_at: Latest<OperationId, Time>,
+    pub(crate) resumed_at: SharedMap<OperationId, Time>,
     /// The state of the certificate that `--acme` obtains. `None` without that flag.
     pub(crate) public_certificate: Mutex<Option<PublicCertificate>>,
     /// Why the identity provider with this issuer could not be reached at the last attempt.
-    pub(crate) sso_failures: Latest<String, String>,
-    pub disks: disks::Disks,
+    pub(crate) sso_failures: SharedMap<String, String>,
+    pub disks: disks::DiskHistories,
     /// The CPU and memory use of each host.
-    pub machines: machine::Machines,
+    pub host_usage: host_usage::HostUsageHistory,
     /// The node metrics of the last hour.
-    pub measures: measures::Measures,
+    pub metrics: recent_metrics::RecentMetrics,
     pub write_queue: write_queue::WriteQueue,
-    pub terminals: terminals::Terminals,
+    pub terminals: terminals::OpenTerminals,
     pub cli_logins: cli_logins::CliLogins,
-    pub tasks: task_results::TaskResults,
-    pub probes: probes::Probes,
-    description: Mutex<Option<Description>>,
+    pub task_results: task_results::TaskResults,
+    pub probes: probes::ProbeResults,
+    description: Mutex<Option<AgentDescription>>,
 }
 
 /// Notifications that wake a background task before its next period.
 #[derive(Default)]
-pub struct Signals {
+pub struct TaskSignals {
     pub schedules_changed: Notify,
     /// Wakes the task that backs up the control plane.
     pub control_plane_changed: Notify,
     /// Wakes the task that starts restore tests.
-    pub drill_ended: Notify,
+    pub restore_test_ended: Notify,
     /// Wakes the task for backup alerts, for example after an operation has ended.
-    pub something_ended: Notify,
+    pub backup_alerts_due: Notify,
     /// The first host got its first address, so its port can be opened.
     pub host_address_set: Notify,
 }
 
-type Region = (ProviderId, String);
+type RegionKey = (ProviderId, String);
 
 /// The last update of a provider's firewall in one region.
-pub(crate) struct Firewall {
+pub(crate) struct FirewallUpdate {
     pub rules: Vec<FirewallRule>,
     pub at: Time,
     /// The firewall's ID at the provider, or the error of the update.
@@ -307,11 +307,11 @@ pub struct Actor {
     /// The role in the requested project.
     pub role: Role,
     /// The client's IP address.
-    pub from: Option<IpAddr>,
+    pub client_ip: Option<IpAddr>,
     /// Set for a user with a session, not for a token.
-    pub person: Option<Box<Person>>,
+    pub signed_in: Option<Box<SignedInUser>>,
     /// Set for a token that is limited to copies of one cluster.
-    pub copies: Option<Box<mainstay_model::copy::CopyScope>>,
+    pub copy_scope: Option<Box<mainstay_model::cluster_copy::CopyScope>>,
 }
 
 impl Actor {
@@ -323,31 +323,31 @@ impl Actor {
             administrator: true,
             project: None,
             role: Role::Owner,
-            from: None,
-            person: None,
-            copies: None,
+            client_ip: None,
+            signed_in: None,
+            copy_scope: None,
         }
     }
 
     /// `None` if the caller cannot see the project.
     pub fn role_in(&self, project: &mainstay_model::ProjectId) -> Option<Role> {
-        match &self.person {
+        match &self.signed_in {
             _ if self.administrator => Some(Role::Owner),
             Some(person) => person.role_in(project),
             None => self.project.as_ref().is_none_or(|own| own == project).then_some(self.role),
         }
     }
 
-    pub fn sees(&self, project: &mainstay_model::ProjectId) -> bool {
+    pub fn can_see(&self, project: &mainstay_model::ProjectId) -> bool {
         self.role_in(project).is_some()
     }
 }
 
 impl App {
-    pub(crate) fn new(parts: Parts, runner: Runner<App>) -> Self {
+    pub(crate) fn new(parts: AppDependencies, runner: OperationRunner<App>) -> Self {
         let leadership = Arc::<leadership::Leadership>::default();
         App {
-            agent: agents::Agents::new(
+            agent: agents::AgentRouter::new(
                 parts.agent,
                 parts.store.clone(),
                 parts.clock.clone(),
@@ -359,38 +359,38 @@ impl App {
             clock: parts.clock,
             options: parts.options,
             notifiers: parts.notifiers,
-            providers: Arc::new(Guarded(parts.providers)),
-            ssh: Arc::new(Guarded(parts.ssh)),
-            signals: Signals::default(),
+            providers: Arc::new(DryRunGuard(parts.providers)),
+            ssh: Arc::new(DryRunGuard(parts.ssh)),
+            signals: TaskSignals::default(),
             firewalls: Default::default(),
-            machine_plans: Latest::new(),
+            machine_plans: SharedMap::new(),
             dirty: Default::default(),
-            looks: tokio::sync::broadcast::channel(1024).0,
-            storing_logs: Default::default(),
+            probe_changes: tokio::sync::broadcast::channel(1024).0,
+            wal_uploads: Default::default(),
             archive_locks: Default::default(),
-            claims: Default::default(),
-            sharing_builds: Default::default(),
+            reserved_addresses: Default::default(),
+            share_builds_lock: Default::default(),
             known_builds: Default::default(),
-            leaders: Default::default(),
+            failover: Default::default(),
             shutdowns: Default::default(),
-            census: Default::default(),
-            last_changes: Latest::new(),
-            test_results_stored: Latest::new(),
-            routes: Latest::new(),
-            pooler_problems: Latest::new(),
-            limit_problems: Latest::new(),
-            node_certificates: Latest::new(),
-            slots: Latest::new(),
-            resumed_at: Latest::new(),
+            cluster_cache: Default::default(),
+            last_changes: SharedMap::new(),
+            test_results_stored: SharedMap::new(),
+            routes: SharedMap::new(),
+            pooler_problems: SharedMap::new(),
+            limit_problems: SharedMap::new(),
+            node_certificates: SharedMap::new(),
+            slots: SharedMap::new(),
+            resumed_at: SharedMap::new(),
             public_certificate: Default::default(),
-            sso_failures: Latest::new(),
+            sso_failures: SharedMap::new(),
             disks: Default::default(),
-            machines: Default::default(),
-            measures: Default::default(),
+            host_usage: Default::default(),
+            metrics: Default::default(),
             write_queue: Default::default(),
             terminals: Default::default(),
             cli_logins: Default::default(),
-            tasks: Default::default(),
+            task_results: Default::default(),
             probes: Default::default(),
             description: Default::default(),
         }
@@ -402,17 +402,17 @@ impl App {
 
     /// The first host's description, including its engines. Cached until
     /// [`App::forget_description`].
-    pub async fn description(&self) -> Result<Description> {
+    pub async fn first_host_description(&self) -> Result<AgentDescription> {
         if let Some(d) = self.description.lock().clone() {
             return Ok(d);
         }
-        let fresh = self.agent.look(&mainstay_rpc::verbs::Describe {}).await?;
+        let fresh = self.agent.call(&mainstay_rpc::verbs::DescribeAgent {}).await?;
         *self.description.lock() = Some(fresh.clone());
         Ok(fresh)
     }
 
-    pub(crate) async fn engine_can(&self, engine: &str, capability: &str) -> Result<bool> {
-        let can = |d: &Description| {
+    pub(crate) async fn engine_supports(&self, engine: &str, capability: &str) -> Result<bool> {
+        let can = |d: &AgentDescription| {
             d.engines
                 .iter()
                 .any(|e| e.name == engine && e.capabilities.iter().any(|c| c == capability))
@@ -420,49 +420,59 @@ impl App {
         let known = self.description.lock().as_ref().map(can);
         match known {
             Some(known) => Ok(known),
-            None => Ok(can(&self.description().await?)),
+            None => Ok(can(&self.first_host_description().await?)),
         }
     }
 
     /// Call this after an engine was installed: the next [`App::description`] asks the agent again.
-    pub fn forget_description(&self) {
+    pub fn invalidate_description(&self) {
         *self.description.lock() = None;
     }
 
     /// The result of the latest probe of a node.
-    pub fn observed(&self, node: &NodeId) -> Observed {
-        self.with_observed(node, Observed::clone)
+    pub fn observed(&self, node: &NodeId) -> NodeObservation {
+        self.with_observed(node, NodeObservation::clone)
     }
 
     /// Like `observed`, without a clone. The results of all nodes are locked while `read` runs.
-    pub(crate) fn with_observed<T>(&self, node: &NodeId, read: impl Fn(&Observed) -> T) -> T {
+    pub(crate) fn with_observed<T>(
+        &self,
+        node: &NodeId,
+        read: impl Fn(&NodeObservation) -> T,
+    ) -> T {
         self.probes
             .with_latest(node, &read)
-            .unwrap_or_else(|| read(&Observed::unknown(self.now(), "not checked yet")))
+            .unwrap_or_else(|| read(&NodeObservation::unknown(self.now(), "not checked yet")))
     }
 }
 
 /// Sends a verb (an RPC request) to the responsible agent with the step's operation ID and
 /// generation, and reports its progress.
-pub(crate) async fn act<V: Verb>(cx: &Cx<App>, verb: V) -> Result<V::Reply> {
-    cx.world.agent.perform(cx.operation.as_str(), cx.generation, &verb, |p| report(cx, &p)).await
+pub(crate) async fn call_agent<V: Verb>(cx: &StepContext<App>, verb: V) -> Result<V::Reply> {
+    cx.app
+        .agent
+        .perform(cx.operation.as_str(), cx.generation, &verb, |p| report_progress(cx, &p))
+        .await
 }
 
 /// Like `act`, but on the given host. `None` is the first host.
-pub(crate) async fn act_on<V: Verb>(
-    cx: &Cx<App>,
+pub(crate) async fn call_agent_on<V: Verb>(
+    cx: &StepContext<App>,
     host: Option<&HostId>,
     verb: V,
 ) -> Result<V::Reply> {
-    cx.world
+    cx.app
         .agent
         .on(host)
-        .perform(cx.operation.as_str(), cx.generation, &verb, |p| report(cx, &p))
+        .perform(cx.operation.as_str(), cx.generation, &verb, |p| report_progress(cx, &p))
         .await
 }
 
 /// Reports an agent's progress as that of the running step.
-pub(crate) fn report(cx: &Cx<App>, p: &mainstay_drivers::progress::Snapshot) {
+pub(crate) fn report_progress(
+    cx: &StepContext<App>,
+    p: &mainstay_drivers::progress::ProgressSample,
+) {
     cx.progress((p.total > 0).then(|| (p.done as f64 / p.total as f64).min(1.0)), &p.sentence);
 }
 
@@ -472,7 +482,7 @@ pub fn new_password() -> Secret {
 }
 
 /// An error unless the user typed this name to confirm. A dry run needs no confirmation.
-pub(crate) fn confirmed(typed: Option<&str>, name: &str) -> Result<()> {
+pub(crate) fn require_confirmation(typed: Option<&str>, name: &str) -> Result<()> {
     if typed == Some(name) || mainstay_store::dry_run::is_active() {
         return Ok(());
     }
@@ -482,14 +492,14 @@ pub(crate) fn confirmed(typed: Option<&str>, name: &str) -> Result<()> {
 
 /// The user behind a request.
 #[derive(Debug, Clone)]
-pub struct Person {
+pub struct SignedInUser {
     pub user: User,
-    pub session: Session,
+    pub session: UserSession,
     /// The current role in each project.
     pub memberships: Vec<(ProjectId, Role)>,
 }
 
-impl Person {
+impl SignedInUser {
     pub fn role_in(&self, project: &ProjectId) -> Option<Role> {
         self.memberships.iter().find(|(p, _)| p == project).map(|(_, role)| *role)
     }

@@ -3,8 +3,8 @@
 //! Each layer uses only those before it:
 //!
 //! 1. `plan`: pure decisions, in a crate of their own.
-//! 2. `app`: the services, and what is kept in memory.
-//! 3. `state/`: what operations, requests and tasks share.
+//! 2. `app`: the store, the clients of agents, and what is kept in memory.
+//! 3. `services/`: what operations, requests and tasks share.
 //! 4. `ops/`: durable operations, one a file.
 //! 5. `requests/`: what the API calls, a file a noun.
 //! 6. `tasks/`: what is kept true in the background.
@@ -15,9 +15,9 @@
 pub mod app;
 pub mod ops;
 pub mod requests;
+pub mod services;
 mod start;
-pub mod state;
 pub mod tasks;
 
-pub use app::{Actor, App, Options, Parts};
+pub use app::{Actor, App, AppDependencies, ControlOptions};
 pub use mainstay_plan as plan;

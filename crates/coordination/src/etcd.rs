@@ -5,7 +5,7 @@
 
 use mainstay_model::{
     ClusterId, Error, ErrorCode, Result,
-    leader::{Key, Versioned, etcd_flaw},
+    leader::{LeaderRecord, VersionedRecord, etcd_version_problem},
 };
 use std::{
     sync::atomic::{AtomicI64, AtomicUsize, Ordering},
@@ -45,11 +45,11 @@ impl Etcd {
 
     /// The keys that were written after this revision, and the revision now. An etcd that is behind
     /// it was set back to a copy, and counts as one that does not answer.
-    pub async fn since(&self, revision: i64) -> Result<(i64, Vec<(ClusterId, Versioned)>)> {
+    pub async fn since(&self, revision: i64) -> Result<(i64, Vec<(ClusterId, VersionedRecord)>)> {
         // `0` follows `/`.
         let [key, range_end] = ["/", "0"].map(|end| format!("{}{end}", self.folder).into());
         let range = Range { key, range_end, min_mod_revision: revision + 1 };
-        let found: Found = self.call("/etcdserverpb.KV/Range", range).await?;
+        let found: RangeResponse = self.call("/etcdserverpb.KV/Range", range).await?;
         let now = found.header.map_or(0, |header| header.revision);
         if now < self.highest.fetch_max(now, Ordering::Relaxed).max(revision) {
             return Err(set_back());
@@ -57,8 +57,8 @@ impl Etcd {
         Ok((now, found.pairs.into_iter().filter_map(read).collect()))
     }
 
-    pub async fn get(&self, cluster: &ClusterId) -> Result<Option<Versioned>> {
-        let found: Found = self
+    pub async fn get(&self, cluster: &ClusterId) -> Result<Option<VersionedRecord>> {
+        let found: RangeResponse = self
             .call("/etcdserverpb.KV/Range", Range { key: self.name(cluster), ..Range::default() })
             .await?;
         let unreadable =
@@ -77,7 +77,7 @@ impl Etcd {
         &self,
         cluster: &ClusterId,
         revision: i64,
-        key: &Key,
+        key: &LeaderRecord,
     ) -> Result<Option<i64>> {
         let compare = vec![Compare {
             target: MOD_REVISION,
@@ -88,7 +88,7 @@ impl Etcd {
             key: self.name(cluster),
             value: serde_json::to_vec(key).map_err(Error::internal)?,
         };
-        let done: Done = self
+        let done: TxnResponse = self
             .call("/etcdserverpb.KV/Txn", Txn { compare, success: vec![Op { put: Some(put) }] })
             .await?;
         Ok(done.header.filter(|_| done.succeeded).map(|header| header.revision))
@@ -98,7 +98,7 @@ impl Etcd {
     pub async fn health(&self, member: usize) -> Result<()> {
         let had = self.highest.load(Ordering::Relaxed);
         let range = Range { key: self.folder.clone().into(), ..Range::default() };
-        let found: Found = self.ask(member, "/etcdserverpb.KV/Range", range).await?;
+        let found: RangeResponse = self.ask(member, "/etcdserverpb.KV/Range", range).await?;
         if found.header.is_some_and(|header| header.revision >= had) {
             Ok(())
         } else {
@@ -164,7 +164,7 @@ fn set_back() -> Error {
 fn silent(why: impl std::fmt::Display) -> Error {
     let sentence =
         "etcd does not answer, so the primary cannot be changed; see `mainstay coordination show`";
-    Error::unavailable(ErrorCode::EtcdUnreachable, sentence).with_inside(why)
+    Error::unavailable(ErrorCode::EtcdUnreachable, sentence).with_internal_detail(why)
 }
 
 fn failure(status: tonic::Status) -> Error {
@@ -204,14 +204,17 @@ fn doubt(version: &str, members: usize) -> Option<String> {
             "etcd has only {members} of the three members that it needs to survive the loss of one"
         )
     };
-    etcd_flaw(version).or_else(|| (members < 3).then(too_few))
+    etcd_version_problem(version).or_else(|| (members < 3).then(too_few))
 }
 
-fn read(pair: Pair) -> Option<(ClusterId, Versioned)> {
+fn read(pair: Pair) -> Option<(ClusterId, VersionedRecord)> {
     let cluster = ClusterId::parse(str::from_utf8(&pair.key).ok()?.rsplit('/').next()?)?;
     Some((
         cluster,
-        Versioned { revision: pair.mod_revision, key: serde_json::from_slice(&pair.value).ok()? },
+        VersionedRecord {
+            revision: pair.mod_revision,
+            record: serde_json::from_slice(&pair.value).ok()?,
+        },
     ))
 }
 
@@ -244,7 +247,7 @@ struct Pair {
 }
 
 #[derive(prost::Message)]
-struct Found {
+struct RangeResponse {
     #[prost(message, optional, tag = "1")]
     header: Option<Header>,
     #[prost(message, repeated, tag = "2")]
@@ -299,7 +302,7 @@ struct Txn {
 }
 
 #[derive(prost::Message)]
-struct Done {
+struct TxnResponse {
     #[prost(message, optional, tag = "1")]
     header: Option<Header>,
     #[prost(bool, tag = "2")]

@@ -1,18 +1,19 @@
 //! The failover state machine of one node, driven by its cluster's leader key. It does no I/O: it
 //! is given events and the time, in milliseconds of a monotonic clock, and returns actions.
 //!
-//! After every call, the runner first saves [`Lead::kept`], then applies [`Lead::own_gate`] and
-//! [`Kept::cut_off_from`], and only then performs the actions or passes an answer on.
+//! After every call, the runner first saves [`FailoverMachine::kept`], then applies
+//! [`FailoverMachine::own_gate`] and [`DurableState::cut_off_from`], and only then performs the
+//! actions or passes an answer on.
 
-mod heirs;
+mod candidates;
 mod primary;
+mod sync_replicas;
 mod takeover;
-mod unled;
 
 use mainstay_model::{
     NodeId,
-    leader::{Key, Members, Phase, Sealed, Versioned},
-    node::Position,
+    leader::{ClusterMembers, ElectionReply, LeaderPhase, LeaderRecord, VersionedRecord},
+    node::WalPosition,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,13 +63,14 @@ const PAUSED: u64 = 2000;
 
 /// What must survive a restart of the agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Kept {
+pub struct DurableState {
     /// The epoch in which this node took the role. Set until the node is fenced, or the control
     /// plane decides again.
     pub led: Option<u64>,
     pub gave_up: bool,
     /// Everybody who may be an heir of this primary, by a write of unknown outcome too.
-    pub heirs: BTreeSet<NodeId>,
+    #[serde(rename = "heirs")]
+    pub candidates: BTreeSet<NodeId>,
     /// The highest epoch that this node was sealed for, and the primaries that it is cut off from:
     /// one whose clock is broken may still run.
     pub sealed: u64,
@@ -90,16 +92,16 @@ pub enum Engine {
 }
 
 #[derive(Debug, Clone, Default)]
-pub struct Look {
+pub struct EngineObservation {
     pub engine: Engine,
-    pub position: Option<Position>,
+    pub position: Option<WalPosition>,
     /// Connected to a primary, with how much each has on its disk where that is known.
     pub replicas: BTreeMap<NodeId, Option<u64>>,
 }
 
 /// Whether clients may reach the node itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Own {
+pub enum OwnGate {
     Open,
     Until(u64),
     /// As before the agent started.
@@ -108,20 +110,20 @@ pub enum Own {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
-    /// Answered by [`Lead::wrote`]. One at a time.
-    Write { revision: i64, key: Key },
-    /// A yes is passed to [`Lead::promised`].
+    /// Answered by [`FailoverMachine::wrote`]. One at a time.
+    Write { revision: i64, key: LeaderRecord },
+    /// A yes is passed to [`FailoverMachine::promised`].
     Promise { to: NodeId, epoch: u64, round: u64 },
-    /// An answer is passed to [`Lead::answered`].
+    /// An answer is passed to [`FailoverMachine::answered`].
     Seal { to: NodeId, epoch: u64, primary: NodeId },
     /// Without `has_lost`, it is unknown whether another node has taken over.
     Kill { has_lost: bool },
-    /// Answered by [`Lead::worked`]. One at a time.
-    Work(Work),
+    /// Answered by [`FailoverMachine::worked`]. One at a time.
+    Work(EngineAction),
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub enum Work {
+pub enum EngineAction {
     /// Unless it was stopped on purpose.
     Start,
     Promote,
@@ -135,7 +137,7 @@ pub enum Work {
 
 /// Tells an engine that hangs from one that answers slowly, or at once with an error.
 #[derive(Debug, Default)]
-pub struct Silence {
+pub struct HangDetector {
     since: Option<u64>,
 }
 
@@ -149,7 +151,7 @@ pub enum Sign {
     Alive,
 }
 
-impl Silence {
+impl HangDetector {
     /// A look that took so long without a result got no answer.
     const UNANSWERED: u64 = 2_000;
     const BUSY_HANGS_AFTER: u64 = 60_000;
@@ -158,11 +160,11 @@ impl Silence {
     /// again.
     pub fn judge(
         &mut self,
-        look: Look,
+        look: EngineObservation,
         sign: Sign,
         timing: Timing,
         (asked_at, now): (u64, u64),
-    ) -> Look {
+    ) -> EngineObservation {
         let is_silent = look.engine == Engine::Unknown
             && sign != Sign::Alive
             && now >= asked_at + Self::UNANSWERED;
@@ -171,27 +173,27 @@ impl Silence {
         self.since = is_silent.then(|| self.since.unwrap_or_else(|| now - Self::UNANSWERED));
         let limit = if sign == Sign::Busy { Self::BUSY_HANGS_AFTER } else { timing.restart };
         let hangs = self.since.is_some_and(|since| now >= since + limit);
-        if hangs { Look { engine: Engine::Starting, ..look } } else { look }
+        if hangs { EngineObservation { engine: Engine::Starting, ..look } } else { look }
     }
 }
 
-pub struct Lead {
+pub struct FailoverMachine {
     me: NodeId,
     timing: Timing,
-    pub kept: Kept,
+    pub kept: DurableState,
     started: u64,
     /// When it last ran, and when it went on after its last pause.
     ran_at: u64,
     resumed_at: Option<u64>,
-    seen: Option<Versioned>,
+    seen: Option<VersionedRecord>,
     seen_at: u64,
     etcd_at: Option<u64>,
     /// Since when it has answered without a break.
     etcd_since: u64,
-    look: Look,
+    look: EngineObservation,
     /// The write under way, and when it was sent.
-    writing: Option<(Key, u64)>,
-    working: Option<Work>,
+    writing: Option<(LeaderRecord, u64)>,
+    working: Option<EngineAction>,
     /// No work before then.
     rest_until: u64,
     /// No question to others, and no kill, before then.
@@ -200,9 +202,9 @@ pub struct Lead {
     takeover: takeover::State,
 }
 
-impl Lead {
-    pub fn new(me: NodeId, kept: Kept, timing: Timing, now: u64) -> Lead {
-        Lead {
+impl FailoverMachine {
+    pub fn new(me: NodeId, kept: DurableState, timing: Timing, now: u64) -> FailoverMachine {
+        FailoverMachine {
             me,
             timing,
             kept,
@@ -213,7 +215,7 @@ impl Lead {
             seen_at: now,
             etcd_at: None,
             etcd_since: now,
-            look: Look::default(),
+            look: EngineObservation::default(),
             writing: None,
             working: None,
             rest_until: 0,
@@ -224,51 +226,56 @@ impl Lead {
         }
     }
 
-    fn key(&self) -> Option<&Key> {
-        self.seen.as_ref().map(|seen| &seen.key)
+    fn key(&self) -> Option<&LeaderRecord> {
+        self.seen.as_ref().map(|seen| &seen.record)
     }
 
     /// In any order, and from anywhere.
-    pub fn saw(&mut self, value: &Versioned, now: u64) {
+    pub fn saw(&mut self, value: &VersionedRecord, now: u64) {
         if self.seen.as_ref().is_some_and(|seen| seen.revision >= value.revision) {
             return;
         }
         (self.seen, self.seen_at) = (Some(value.clone()), now);
-        let key = &value.key;
+        let key = &value.record;
         self.takeover.claimed = false;
-        if key.epoch >= self.kept.sealed && (key.paused || key.is_led()) {
+        if key.epoch >= self.kept.sealed && (key.paused || key.has_leader()) {
             self.kept.cut_off_from.retain(|old| {
-                *old != key.by && key.replaced.iter().any(|replaced| replaced.node == *old)
+                *old != key.last_primary
+                    && key.replaced.iter().any(|replaced| replaced.node == *old)
             });
         }
-        if key.by != self.me || self.kept.led.is_some_and(|led| led > key.epoch) {
+        if key.last_primary != self.me || self.kept.led.is_some_and(|led| led > key.epoch) {
             return;
         }
-        let is_new_epoch = key.is_led() && self.kept.led != Some(key.epoch);
+        let is_new_epoch = key.has_leader() && self.kept.led != Some(key.epoch);
         if is_new_epoch {
             (self.kept.led, self.kept.gave_up) = (Some(key.epoch), false);
             self.primary.reset();
         }
-        if is_new_epoch || key.is_led() && self.primary.has_written() {
+        if is_new_epoch || key.has_leader() && self.primary.has_written() {
             // No write that was sent on an earlier revision can succeed any more.
-            self.kept.heirs = key.heirs.clone();
-        } else if key.is_led() {
+            self.kept.candidates = key.candidates.clone();
+        } else if key.has_leader() {
             // After a restart, the value may be older than what this node wrote before.
-            self.kept.heirs.extend(key.heirs.iter().cloned());
-        } else if key.paused && key.phase == Phase::Open {
+            self.kept.candidates.extend(key.candidates.iter().cloned());
+        } else if key.paused && key.phase == LeaderPhase::Open {
             self.release();
         }
     }
 
     /// The node is not started again with the data that it has.
     pub fn fenced(&mut self) {
-        if !self.key().is_some_and(|key| key.is_led() && key.by == self.me) {
+        if !self.key().is_some_and(|key| key.has_leader() && key.last_primary == self.me) {
             self.release();
         }
     }
 
     fn release(&mut self) {
-        self.kept = Kept { waits: self.kept.waits, sealed: self.kept.sealed, ..Kept::default() };
+        self.kept = DurableState {
+            waits: self.kept.waits,
+            sealed: self.kept.sealed,
+            ..DurableState::default()
+        };
         self.primary.reset();
     }
 
@@ -279,7 +286,7 @@ impl Lead {
         }
     }
 
-    pub fn looked(&mut self, look: Look, now: u64) {
+    pub fn looked(&mut self, look: EngineObservation, now: u64) {
         self.note_time(now);
         self.note_look(&look, now);
         self.look = look;
@@ -297,10 +304,12 @@ impl Lead {
 
     /// With the new revision, if the write is known to have succeeded.
     pub fn wrote(&mut self, revision: Option<i64>, now: u64) {
-        let (Some((key, sent)), Some(revision)) = (self.writing.take(), revision) else { return };
-        let value = Versioned { revision, key };
+        let (Some((record, sent)), Some(revision)) = (self.writing.take(), revision) else {
+            return;
+        };
+        let value = VersionedRecord { revision, record };
         self.saw(&value, now);
-        if value.key.is_led() && self.kept.led == Some(value.key.epoch) {
+        if value.record.has_leader() && self.kept.led == Some(value.record.epoch) {
             self.primary.confirm(sent);
         }
     }
@@ -309,19 +318,23 @@ impl Lead {
     pub fn worked(&mut self, outcome: Option<u64>, now: u64) {
         self.rest_until = if outcome.is_some() { now } else { now + AGAIN };
         match (self.working.take(), outcome) {
-            (Some(Work::Promote), Some(_)) => self.primary.is_promoted = self.primary.is_promoting,
-            (Some(Work::Fence), Some(_)) => self.release(),
-            (Some(Work::WaitFor(nodes)), Some(position)) => {
+            (Some(EngineAction::Promote), Some(_)) => {
+                self.primary.is_promoted = self.primary.is_promoting
+            }
+            (Some(EngineAction::Fence), Some(_)) => self.release(),
+            (Some(EngineAction::WaitFor(nodes)), Some(position)) => {
                 self.kept.waits = !nodes.is_empty();
                 self.primary.waits_for =
                     Some((nodes, position)).filter(|_| self.primary.is_telling);
             }
-            (Some(Work::Start | Work::Follow(_)), _) => self.rest_until = now + 2 * AGAIN,
+            (Some(EngineAction::Start | EngineAction::Follow(_)), _) => {
+                self.rest_until = now + 2 * AGAIN
+            }
             _ => {}
         }
     }
 
-    pub fn step(&mut self, members: &Members, now: u64) -> Vec<Action> {
+    pub fn step(&mut self, members: &ClusterMembers, now: u64) -> Vec<Action> {
         let mut actions = vec![];
         self.note_time(now);
         match self.kept.led {
@@ -332,14 +345,16 @@ impl Lead {
         actions
     }
 
-    fn as_other(&mut self, members: &Members, now: u64, actions: &mut Vec<Action>) {
+    fn as_other(&mut self, members: &ClusterMembers, now: u64, actions: &mut Vec<Action>) {
         let key = self.key().filter(|key| !key.paused);
         let work = match (self.look.engine, key) {
             (Engine::Primary, _) => return self.keep_mode(members, now, actions),
             (Engine::Replica { .. }, _) if self.kept.waits => return self.kept.waits = false,
-            (Engine::Down, Some(_)) => Work::Start,
-            (Engine::Replica { is_connected: false }, Some(key)) if key.phase == Phase::Open => {
-                Work::Follow(key.node.clone())
+            (Engine::Down, Some(_)) => EngineAction::Start,
+            (Engine::Replica { is_connected: false }, Some(key))
+                if key.phase == LeaderPhase::Open =>
+            {
+                EngineAction::Follow(key.node.clone())
             }
             _ => return,
         };
@@ -347,7 +362,7 @@ impl Lead {
     }
 
     /// Whether it was begun.
-    fn work(&mut self, work: Work, now: u64, actions: &mut Vec<Action>) -> bool {
+    fn work(&mut self, work: EngineAction, now: u64, actions: &mut Vec<Action>) -> bool {
         let is_free = self.working.is_none() && now >= self.rest_until;
         if is_free {
             actions.push(Action::Work(self.working.insert(work).clone()));
@@ -355,7 +370,7 @@ impl Lead {
         is_free
     }
 
-    fn write(&mut self, key: Key, now: u64, actions: &mut Vec<Action>) {
+    fn write(&mut self, key: LeaderRecord, now: u64, actions: &mut Vec<Action>) {
         if let (None, Some(seen)) = (&self.writing, &self.seen) {
             actions.push(Action::Write { revision: seen.revision, key: key.clone() });
             self.writing = Some((key, now));
@@ -363,8 +378,8 @@ impl Lead {
     }
 
     /// What a node that was sealed answers without looking at its engine.
-    pub fn as_sealed_primary(&self) -> Option<Sealed> {
-        self.kept.led.map(|_| Sealed::Primary)
+    pub fn as_sealed_primary(&self) -> Option<ElectionReply> {
+        self.kept.led.map(|_| ElectionReply::Primary)
     }
 }
 
@@ -390,13 +405,13 @@ mod tests {
             (&[(Unknown, 3_000); 200], Sign::Alive, Unknown),
         ];
         for (looks, sign, judged) in rows {
-            let mut silence = Silence::default();
+            let mut silence = HangDetector::default();
             let mut now = 0;
             let mut last = Unknown;
             for (engine, took) in looks {
                 last = silence
                     .judge(
-                        Look { engine: *engine, ..Look::default() },
+                        EngineObservation { engine: *engine, ..EngineObservation::default() },
                         sign,
                         Timing::default(),
                         (now, now + took),

@@ -1,11 +1,14 @@
 //! Decides which node is the primary of a cluster that spans several hosts.
 //!
-//! etcd has one leader [`Key`](mainstay_model::leader::Key) for each cluster. [`Lead`] is one
-//! node's failover logic: a pure state machine, run by the node's agent and by the simulation in
-//! `tests/`. [`Etcd`] reads and replaces keys.
+//! etcd has one leader [`Key`](mainstay_model::leader::Key) for each cluster. [`FailoverMachine`]
+//! is one node's failover logic: a pure state machine, run by the node's agent and by the
+//! simulation in `tests/`. [`Etcd`] reads and replaces keys.
 
 mod etcd;
 mod lead;
 
 pub use etcd::Etcd;
-pub use lead::{Action, Engine, Kept, Lead, Look, Own, Sign, Silence, Timing, Work};
+pub use lead::{
+    Action, DurableState, Engine, EngineAction, EngineObservation, FailoverMachine, HangDetector,
+    OwnGate, Sign, Timing,
+};

@@ -6,11 +6,16 @@
 //! each new primary has every acknowledged write; healed, there is a primary again. A failure names
 //! its seed.
 
-use mainstay_coordination::{Action, Engine, Kept, Lead, Look, Own, Timing, Work};
+use mainstay_coordination::{
+    Action, DurableState, Engine, EngineAction, EngineObservation, FailoverMachine, OwnGate, Timing,
+};
 use mainstay_model::{
     ClusterId, HostId, NodeId,
-    leader::{Key, MemberNode, Members, Phase, Replication, Sealed, Versioned},
-    node::Position,
+    leader::{
+        ClusterMembers, ElectionReply, LeaderPhase, LeaderRecord, MemberNode, ReplicationMode,
+        VersionedRecord,
+    },
+    node::WalPosition,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use std::collections::BTreeSet;
@@ -33,18 +38,18 @@ enum Flaw {
 }
 
 enum Message {
-    Write(i64, Key),
-    Value(Versioned),
+    Write(i64, LeaderRecord),
+    Value(VersionedRecord),
     Wrote(u64, Option<i64>),
     Promise(u64, u64),
     Promised(u64),
     Seal(u64, NodeId),
-    Answer(u64, Sealed),
-    Done(u64, Work),
+    Answer(u64, ElectionReply),
+    Done(u64, EngineAction),
 }
 
 struct Node {
-    lead: Lead,
+    lead: FailoverMachine,
     /// Grows with each restart and each write: answers to earlier ones are not heard.
     life: u64,
     write: (u64, Option<u64>),
@@ -64,9 +69,9 @@ struct World {
     random: StdRng,
     flaw: Flaw,
     ids: Vec<NodeId>,
-    members: Members,
+    members: ClusterMembers,
     nodes: Vec<Node>,
-    value: Versioned,
+    value: VersionedRecord,
     links: [[bool; 4]; 4],
     under_way: Vec<(u64, usize, usize, Message)>,
     acknowledged: Vec<(usize, u64)>,
@@ -91,17 +96,20 @@ impl World {
                 },
             )
         };
-        let replication =
-            [Replication::Async, Replication::Sync, Replication::Sync, Replication::Strict]
-                [random.random_range(0..4)];
-        let members = Members {
+        let replication = [
+            ReplicationMode::Async,
+            ReplicationMode::Sync,
+            ReplicationMode::Sync,
+            ReplicationMode::Strict,
+        ][random.random_range(0..4)];
+        let members = ClusterMembers {
             cluster: ClusterId::new(),
             nodes: ids.iter().map(member).collect(),
             replication,
             leaving: BTreeSet::new(),
         };
         let node = |n: usize| Node {
-            lead: Lead::new(ids[n].clone(), Kept::default(), timing(flaw), 0),
+            lead: FailoverMachine::new(ids[n].clone(), DurableState::default(), timing(flaw), 0),
             life: 0,
             write: (0, None),
             rate: if flaw == Flaw::BrokenClock && n == 0 {
@@ -119,7 +127,8 @@ impl World {
             log: vec![],
         };
         let nodes = (0..3).map(node).collect();
-        let value = Versioned { revision: 1, key: Key::led_by(&ids[0], 1, replication) };
+        let value =
+            VersionedRecord { revision: 1, record: LeaderRecord::led_by(&ids[0], 1, replication) };
         let (under_way, acknowledged) = Default::default();
         World {
             random,
@@ -159,7 +168,7 @@ impl World {
     }
 
     fn disturb(&mut self) {
-        let n = self.number(&self.value.key.by);
+        let n = self.number(&self.value.record.last_primary);
         let other = self.random.random_range(0..4);
         let n = if self.random.random_bool(0.5) { n } else { self.random.random_range(0..3) };
         match self.random.random_range(0..250) {
@@ -173,11 +182,16 @@ impl World {
             7 => self.nodes[n].stopped_until = self.now + self.random.random_range(0..9000),
             8 => {
                 let kept = if self.flaw == Flaw::ForgetsAtRestart {
-                    Kept::default()
+                    DurableState::default()
                 } else {
                     self.nodes[n].lead.kept.clone()
                 };
-                let lead = Lead::new(self.ids[n].clone(), kept, timing(self.flaw), self.clock(n));
+                let lead = FailoverMachine::new(
+                    self.ids[n].clone(),
+                    kept,
+                    timing(self.flaw),
+                    self.clock(n),
+                );
                 let node = &mut self.nodes[n];
                 (node.lead, node.life, node.write) =
                     (lead, node.life + 1, (node.write.0 + 1, None));
@@ -213,13 +227,15 @@ impl World {
             && is_prefix
     }
 
-    fn position(&self, n: usize) -> Position {
-        Position::in_bytes("one", String::new(), self.nodes[n].log.len() as u64)
+    fn position(&self, n: usize) -> WalPosition {
+        WalPosition::from_bytes("one", String::new(), self.nodes[n].log.len() as u64)
     }
 
-    fn look(&self, n: usize) -> Look {
+    fn look(&self, n: usize) -> EngineObservation {
         let engine = match self.nodes[n].follows {
-            _ if !self.nodes[n].is_up => return Look { engine: Engine::Down, ..Look::default() },
+            _ if !self.nodes[n].is_up => {
+                return EngineObservation { engine: Engine::Down, ..EngineObservation::default() };
+            }
             Some(primary) => Engine::Replica { is_connected: self.streams(n, primary) },
             None => Engine::Primary,
         };
@@ -227,15 +243,15 @@ impl World {
             .filter(|r| self.streams(*r, n))
             .map(|r| (self.ids[r].clone(), Some(self.position(r).bytes)))
             .collect();
-        Look { engine, position: Some(self.position(n)), replicas }
+        EngineObservation { engine, position: Some(self.position(n)), replicas }
     }
 
     fn set_gate(&mut self, n: usize) {
         let node = &mut self.nodes[n];
         node.gate = match node.lead.own_gate() {
-            Own::Open => u64::MAX,
-            Own::Until(end) => end,
-            Own::Unchanged => node.gate,
+            OwnGate::Open => u64::MAX,
+            OwnGate::Until(end) => end,
+            OwnGate::Unchanged => node.gate,
         };
     }
 
@@ -274,21 +290,22 @@ impl World {
         }
     }
 
-    fn work(&mut self, n: usize, work: Work) -> Result<Option<u64>, String> {
-        let upstream = if let Work::Follow(id) = &work { Some(self.number(id)) } else { None };
-        let is_sync = self.value.key.replication != Replication::Async;
+    fn work(&mut self, n: usize, work: EngineAction) -> Result<Option<u64>, String> {
+        let upstream =
+            if let EngineAction::Follow(id) = &work { Some(self.number(id)) } else { None };
+        let is_sync = self.value.record.replication != ReplicationMode::Async;
         let may_run = self.nodes[n].lead.may_run(self.clock(n));
         let node = &mut self.nodes[n];
         match work {
-            Work::Start => {
+            EngineAction::Start => {
                 node.is_up |=
                     may_run && !node.is_fenced && (self.is_healed || self.random.random_bool(0.15))
             }
-            Work::Fence => (node.is_up, node.is_fenced) = (false, true),
+            EngineAction::Fence => (node.is_up, node.is_fenced) = (false, true),
             _ if !node.is_up => return Ok(None),
-            Work::Follow(_) => node.follows = node.follows.and(upstream),
-            Work::WaitFor(nodes) => node.waits_for = nodes,
-            Work::Promote => {
+            EngineAction::Follow(_) => node.follows = node.follows.and(upstream),
+            EngineAction::WaitFor(nodes) => node.waits_for = nodes,
+            EngineAction::Promote => {
                 self.promotions += usize::from(node.follows.take().is_some());
                 if is_sync
                     && self.acknowledged.iter().any(|(at, write)| node.log.get(*at) != Some(write))
@@ -301,10 +318,10 @@ impl World {
     }
 
     fn receive(&mut self, from: usize, to: usize, message: Message) -> Result<(), String> {
-        if let Message::Write(numbers, key) = message {
+        if let Message::Write(numbers, record) = message {
             let is_current = numbers / 1_000_000 == self.value.revision;
             if is_current {
-                self.value = Versioned { revision: self.value.revision + 1, key };
+                self.value = VersionedRecord { revision: self.value.revision + 1, record };
             }
             self.send(
                 ETCD,
@@ -338,10 +355,8 @@ impl World {
             Message::Promised(round) => node.lead.promised(&id.unwrap(), round),
             Message::Seal(epoch, primary) if node.lead.seal(epoch, &primary, now) => {
                 let answer =
-                    node.lead
-                        .as_sealed_primary()
-                        .or((node.is_up && node.follows.is_some())
-                            .then_some(Sealed::Replica(position)));
+                    node.lead.as_sealed_primary().or((node.is_up && node.follows.is_some())
+                        .then_some(ElectionReply::Replica(position)));
                 answer
                     .into_iter()
                     .for_each(|answer| self.send(to, from, Message::Answer(epoch, answer)));
@@ -398,16 +413,16 @@ impl World {
                 self.acknowledged.retain(|(_, write)| write % 4 != n as u64);
                 self.acknowledged.push((log.len() - 1, log[log.len() - 1]));
                 is_served = true;
-                let key = &self.value.key;
-                if key.replication == Replication::Strict
+                let key = &self.value.record;
+                if key.replication == ReplicationMode::Strict
                     && key.epoch > 1
-                    && key.phase == Phase::Open
+                    && key.phase == LeaderPhase::Open
                     && have.is_empty()
                 {
                     return Err("a strict primary acknowledges alone".into());
                 }
-                if n != self.number(&self.value.key.by)
-                    && self.value.key.replication != Replication::Async
+                if n != self.number(&self.value.record.last_primary)
+                    && self.value.record.replication != ReplicationMode::Async
                 {
                     return Err("an old primary acknowledges".into());
                 }
@@ -453,7 +468,7 @@ fn walk(seed: u64, flaw: Flaw) -> Result<usize, String> {
             |world: &World| (0..3).any(|n| world.nodes[n].follows.is_none() && world.is_reached(n));
         if world.tick()?
             || flaw != Flaw::None
-            || world.value.key.replication == Replication::Strict && has_primary(&world)
+            || world.value.record.replication == ReplicationMode::Strict && has_primary(&world)
         {
             return Ok(world.promotions);
         }
@@ -483,7 +498,7 @@ fn never_two_primaries_and_no_acknowledged_write_lost() {
 fn settled(seed: u64) -> World {
     let mut world = World { is_healed: true, ..World::new(seed, Flaw::None) };
     (0..50).for_each(|_| _ = world.tick().unwrap());
-    assert!(world.value.key.can_be_taken(), "seed {seed}");
+    assert!(world.value.record.allows_takeover(), "seed {seed}");
     world
 }
 
@@ -525,25 +540,25 @@ fn the_mode_holds_while_the_key_is_paused() {
     for seed in 0..40 {
         let mut world = settled(seed);
         let mode = world.members.replication;
-        world.value = Versioned {
+        world.value = VersionedRecord {
             revision: world.value.revision + 1,
-            key: Key { paused: true, ..Key::led_by(&world.ids[0], 1, mode) },
+            record: LeaderRecord { paused: true, ..LeaderRecord::led_by(&world.ids[0], 1, mode) },
         };
         let waits = |world: &mut World, ticks| -> Vec<bool> {
             (0..ticks)
                 .map(|_| world.tick().map(|_| !world.nodes[0].waits_for.is_empty()).unwrap())
                 .collect()
         };
-        assert_eq!(waits(&mut world, 100), [mode != Replication::Async; 100], "seed {seed}");
+        assert_eq!(waits(&mut world, 100), [mode != ReplicationMode::Async; 100], "seed {seed}");
         (world.links[0][1], world.links[0][2]) = (false, false);
         let alone = waits(&mut world, 40);
         assert_eq!(
             (alone[15], alone[39]),
-            (mode != Replication::Async, mode == Replication::Strict),
+            (mode != ReplicationMode::Async, mode == ReplicationMode::Strict),
             "seed {seed}"
         );
         world.links = [[true; 4]; 4];
-        assert_eq!(waits(&mut world, 20)[19], mode != Replication::Async, "seed {seed}");
+        assert_eq!(waits(&mut world, 20)[19], mode != ReplicationMode::Async, "seed {seed}");
     }
 }
 
@@ -551,14 +566,14 @@ fn the_mode_holds_while_the_key_is_paused() {
 fn no_write_waits_for_replicas_that_have_announced_their_shutdown() {
     for (seed, leaving) in (0..80).zip([1..2, 1..3].into_iter().cycle()) {
         let mut world = settled(seed);
-        let keeps_last = world.members.replication == Replication::Strict && leaving.len() == 2;
+        let keeps_last = world.members.replication == ReplicationMode::Strict && leaving.len() == 2;
         world.members.leaving = world.ids[leaving].iter().cloned().collect();
         (0..25).for_each(|_| _ = world.tick().unwrap_or_else(|why| panic!("seed {seed}: {why}")));
-        let relied_on = &world.value.key.heirs | &world.nodes[0].waits_for;
+        let relied_on = &world.value.record.candidates | &world.nodes[0].waits_for;
         assert_eq!(relied_on.is_disjoint(&world.members.leaving), !keeps_last, "seed {seed}");
         world.members.leaving.clear();
         (0..50).for_each(|_| _ = world.tick().unwrap_or_else(|why| panic!("seed {seed}: {why}")));
-        assert_eq!(world.value.key.heirs.len(), 2, "seed {seed}");
+        assert_eq!(world.value.record.candidates.len(), 2, "seed {seed}");
     }
 }
 

@@ -1,41 +1,41 @@
 //! Attached clusters: they run without Mainstay, which only backs them up. Such a cluster has one
 //! node, no process and no endpoint. Its settings hold its location, with the main address in
-//! [`URL`]. Its user is the login that Mainstay was given, if any.
+//! [`URL_SETTING`]. Its user is the login that Mainstay was given, if any.
 //!
 //! Its engine implements backups but no [`Server`](crate::engine::Server). The node's directory
 //! holds only the engine's own state, and [`Engine::started`](crate::engine::Engine::started)
 //! cleans up after an interrupted backup.
 
-use crate::{Result, node::Node, place::S3Place};
+use crate::{Result, location::S3Location, node::Node};
 use async_trait::async_trait;
 use mainstay_model::{
     Secret,
-    backup::{Facts, RestoreStep},
+    backup::{BackupMetadata, RestoreStep},
 };
 use std::{collections::BTreeMap, io::Read, sync::Arc, time::Duration};
 
 /// The name of the setting that holds an attached cluster's main address.
-pub const URL: &str = "url";
+pub const URL_SETTING: &str = "url";
 
 #[async_trait]
-pub trait Attached: Send + Sync {
+pub trait AttachedBackups: Send + Sync {
     /// Checks that a backup could be made, and changes nothing. The error names the setting at
     /// fault.
-    async fn examine(&self, node: &Node) -> Result<()>;
+    async fn check_ready(&self, node: &Node) -> Result<()>;
 
     /// The manual steps that restore this backup, after its files were unpacked to `$DIR`.
-    fn restore_steps(&self, facts: &Facts) -> Vec<RestoreStep>;
+    fn restore_steps(&self, facts: &BackupMetadata) -> Vec<RestoreStep>;
 
     /// How many completed and how many failed backups a new cluster keeps, where the vendor's own
     /// service has such a limit. `Some` also limits manual backups to one an hour.
-    fn keeps(&self) -> Option<u32> {
+    fn retention_count(&self) -> Option<u32> {
         None
     }
 }
 
 /// Read access to the S3 prefix to which an attached cluster writes its own backups. Calls block,
 /// as those of a [`Source`](crate::storage::Source) do.
-pub trait Bucket: Send + Sync {
+pub trait BucketReader: Send + Sync {
     /// Returns the size of each object, by its key without the prefix.
     fn list(&self) -> Result<BTreeMap<String, u64>>;
 
@@ -45,4 +45,4 @@ pub trait Bucket: Send + Sync {
 
 /// Opens a bucket, given the secret access key and how long the server may go without a successful
 /// response.
-pub type OpenBucket = fn(&S3Place, &Secret, Duration) -> Result<Arc<dyn Bucket>>;
+pub type OpenBucket = fn(&S3Location, &Secret, Duration) -> Result<Arc<dyn BucketReader>>;

@@ -19,7 +19,7 @@ pub fn use_normal_priority() {
 /// Removes one CPU, if there are several, from the affinity of the calling thread and of all
 /// threads and processes that it starts later. Call it only on threads that do nothing but
 /// background work. Failures are ignored.
-pub fn leave_a_processor() {
+pub fn exclude_one_cpu() {
     if !LOW_PRIORITY.load(Ordering::Relaxed) {
         return;
     }
@@ -33,15 +33,15 @@ pub fn leave_a_processor() {
 }
 
 /// The CPU that [`leave_a_processor`] excluded.
-pub struct SpareProcessor(CpuSet);
+pub struct SpareCpu(CpuSet);
 
-impl SpareProcessor {
+impl SpareCpu {
     /// `None` if the calling thread may use all processors of its process.
-    pub fn find() -> Option<SpareProcessor> {
+    pub fn find() -> Option<SpareCpu> {
         let mine = sched_getaffinity(None).ok()?;
         let mut spare = sched_getaffinity(Some(rustix::process::getpid())).ok()?;
         (0..CpuSet::MAX_CPU).filter(|n| mine.is_set(*n)).for_each(|n| spare.unset(n));
-        (spare.count() > 0).then_some(SpareProcessor(spare))
+        (spare.count() > 0).then_some(SpareCpu(spare))
     }
 
     /// Moves the calling thread to this CPU with idle priority (`SCHED_IDLE`). On a busy machine
@@ -69,7 +69,7 @@ mod tests {
     fn a_thread_and_what_it_starts_leave_a_processor_and_nobody_else() {
         let before = now();
         let of_a_child = std::thread::spawn(|| {
-            leave_a_processor();
+            exclude_one_cpu();
             std::thread::spawn(now).join().unwrap()
         });
         assert_eq!(of_a_child.join().unwrap(), (before.0, before.1.saturating_sub(1).max(1)));
@@ -79,10 +79,10 @@ mod tests {
     #[test]
     fn the_processor_that_was_left_is_used_only_while_it_is_idle() {
         const SCHED_IDLE: &str = "5";
-        assert!(SpareProcessor::find().is_none());
+        assert!(SpareCpu::find().is_none());
         let on_spare = std::thread::spawn(|| {
-            leave_a_processor();
-            assert!(SpareProcessor::find()?.use_while_idle());
+            exclude_one_cpu();
+            assert!(SpareCpu::find()?.use_while_idle());
             let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
             let policy = stat.rsplit_once(") ").unwrap().1.split(' ').nth(38).unwrap();
             Some((policy == SCHED_IDLE, now().1))

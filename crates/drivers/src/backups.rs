@@ -3,12 +3,12 @@
 use crate::{
     Result,
     delta::{DeltaMethod, ReplicasFromBackups},
-    node::{Node, NodePlan, Target, Upstream},
+    node::{ClusterPeer, Node, NodePlan, TargetCluster},
     progress::Progress,
-    storage::{FileSink, Source},
+    storage::{FileSink, SnapshotSource},
 };
 use async_trait::async_trait;
-use mainstay_model::backup::{Check, Facts};
+use mainstay_model::backup::{BackupMetadata, Check};
 use std::{
     io,
     path::{Path, PathBuf},
@@ -21,26 +21,30 @@ pub trait Backups: Send + Sync {
     /// Starts a backup: returns a source that reads the running `node` at one consistent point.
     /// Entries come in path order. Late entries (WAL, backup label) may block until earlier ones
     /// were read to their end. Dropping the source releases everything that it holds on the server.
-    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>>;
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>>;
 
     /// A caveat for users, in whole sentences, if backups do not contain all data.
-    fn note(&self) -> Option<&'static str> {
+    fn caveat(&self) -> Option<&'static str> {
         None
     }
 
     /// Checks, before any data moves, that the backup can be restored to a cluster with these names
     /// and settings. Returns warnings about the effect on the data.
-    fn check_restore_target(&self, _facts: &Facts, _target: &Target<'_>) -> Result<Vec<String>> {
+    fn check_restore_target(
+        &self,
+        _facts: &BackupMetadata,
+        _target: &TargetCluster<'_>,
+    ) -> Result<Vec<String>> {
         Ok(vec![])
     }
 
     /// `None` if a stopped node cannot be backed up.
-    fn while_stopped(&self) -> Option<&dyn StoppedBackups> {
+    fn cold_backups(&self) -> Option<&dyn ColdBackups> {
         None
     }
 
     /// `Some` if a replica on another host than its primary must be initialized from a capture.
-    fn seeds(&self, _plan: &NodePlan) -> Option<&dyn Seeds> {
+    fn replica_seeding(&self, _plan: &NodePlan) -> Option<&dyn ReplicaSeeding> {
         None
     }
 
@@ -51,7 +55,7 @@ pub trait Backups: Send + Sync {
 
     /// Fails if [`Self::prepare`] would refuse the backup because of the node's binaries. Called
     /// before any file is overwritten.
-    async fn check_compatible(&self, _node: &Node, _facts: &Facts) -> Result<()> {
+    async fn check_compatible(&self, _node: &Node, _facts: &BackupMetadata) -> Result<()> {
         Ok(())
     }
 
@@ -61,36 +65,36 @@ pub trait Backups: Send + Sync {
 
     /// Returns hooks for one restore, if the engine can do part of [`Self::prepare`] and
     /// [`Self::settle`] while the files are written.
-    fn begin_restore(&self, _node: &Node) -> Option<Arc<dyn Restore>> {
+    fn begin_restore(&self, _node: &Node) -> Option<Arc<dyn RestoreHooks>> {
         None
     }
 
     /// Turns the snapshot's files in `paths.data` into a data directory that the isolated instance
     /// can start from, and checks them against the snapshot's file list, if it has one.
     /// `node.exposure` is `Isolated`.
-    async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>>;
+    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>>;
 
     /// Finishes a restore on the running isolated instance: ends recovery, sets the accounts'
     /// passwords, renames database and role from `facts.names` to the plan's, runs the engine's
     /// integrity checks and compares the counts in `facts`, if any. An error means that a check
     /// could not run; a check that ran and failed is in the list with `ok: false`.
-    async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>>;
+    async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>>;
 
     /// Runs the further checks of a restore test with the engine's own tools, after [`Self::check`]
     /// and with the same `facts`. Only for a throw-away instance, as the tools may write to it. A
-    /// tool that is not installed gives a `Check::absent`, not an error.
-    async fn prove(&self, _node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
+    /// tool that is not installed gives a `Check::skipped`, not an error.
+    async fn run_test_checks(&self, _node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
         Ok(vec![])
     }
 
     /// Whether this line of the server log reports damaged data or a crash.
-    fn is_alarm(&self, _line: &str) -> bool {
+    fn is_damage_report(&self, _line: &str) -> bool {
         false
     }
 
     /// Removes recovery settings and the isolated configuration, so that the next normal start is
     /// as a primary. Called after the isolated instance has stopped cleanly.
-    async fn settle(&self, node: &Node) -> Result<()>;
+    async fn finish_restore(&self, node: &Node) -> Result<()>;
 
     /// The path in the snapshot of the one file that `backup download` delivers. With `None`, it
     /// delivers a tar archive laid out by `restored_path`.
@@ -109,31 +113,31 @@ pub trait Backups: Send + Sync {
 /// Hooks for one restore into `paths.data`. They see the files while they are written, and so need
 /// not read them again.
 #[async_trait]
-pub trait Restore: Send + Sync {
+pub trait RestoreHooks: Send + Sync {
     /// Wraps `out`, the sink of the file `path` in `paths.data`. The file's bytes are written to
     /// the returned sink.
-    fn file(&self, path: &Path, out: Box<dyn FileSink>) -> io::Result<Box<dyn FileSink>>;
+    fn wrap_file(&self, path: &Path, out: Box<dyn FileSink>) -> io::Result<Box<dyn FileSink>>;
 
     /// Called instead of [`Backups::prepare`].
-    async fn prepare(&self, facts: &Facts) -> Result<Vec<Check>>;
+    async fn prepare_restore(&self, facts: &BackupMetadata) -> Result<Vec<Check>>;
 
     /// Called instead of [`Backups::settle`].
-    async fn settle(&self) -> Result<()>;
+    async fn finish_restore(&self) -> Result<()>;
 }
 
 /// Initializes a replica from a capture of its primary, for engines whose own way to copy a primary
 /// works only on the same host.
 #[async_trait]
-pub trait Seeds: Send + Sync {
+pub trait ReplicaSeeding: Send + Sync {
     /// Does the rest of [`Replicas::join`](crate::engine::Replicas::join), after
     /// [`Backups::prepare`] ran on a capture of `upstream` in `paths.data`.
-    async fn make_replica(&self, node: &Node, upstream: &Upstream) -> Result<()>;
+    async fn make_replica(&self, node: &Node, upstream: &ClusterPeer) -> Result<()>;
 }
 
 /// Cold backups, for data that can be read consistently only while no server has it open.
 #[async_trait]
-pub trait StoppedBackups: Send + Sync {
+pub trait ColdBackups: Send + Sync {
     /// [`Backups::capture`] of a node that a user has stopped. The source fails if the node starts
     /// meanwhile.
-    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>>;
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>>;
 }

@@ -1,8 +1,8 @@
 //! Source-side deduplication: a source on another host splits its files into chunks, and omits
 //! those that the repository has.
 //!
-//! The reader of such a file yields a [`ChunkHead`] for each chunk, followed by the content unless
-//! that is omitted.
+//! The reader of such a file yields a [`ChunkHeader`] for each chunk, followed by the content
+//! unless that is omitted.
 
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read};
@@ -10,7 +10,7 @@ use std::io::{self, Read};
 /// A repository's chunker parameters, with sizes in bytes. Chunks made with other parameters would
 /// not match the stored ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ChunkRule {
+pub struct ChunkerParams {
     pub min: usize,
     pub average: usize,
     pub max: usize,
@@ -23,24 +23,24 @@ pub type ChunkId = [u8; 32];
 
 /// The stored chunks that one new snapshot may reference without sending their content.
 pub trait ChunkIndex: Send + Sync {
-    fn has(&self, id: &ChunkId) -> bool;
+    fn contains(&self, id: &ChunkId) -> bool;
 }
 
 /// The header of a chunk, as the source sends it. The storage verifies all of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ChunkHead {
+pub struct ChunkHeader {
     pub id: ChunkId,
     pub size: u32,
     pub has_content: bool,
 }
 
-impl ChunkHead {
+impl ChunkHeader {
     pub fn to_bytes(self) -> Vec<u8> {
         [&[u8::from(self.has_content)][..], &self.size.to_be_bytes(), &self.id].concat()
     }
 
     /// Returns `None` at the end of the reader. A truncated header is an error.
-    pub fn read(reader: &mut impl Read) -> io::Result<Option<ChunkHead>> {
+    pub fn read(reader: &mut impl Read) -> io::Result<Option<ChunkHeader>> {
         let mut flag = vec![];
         if reader.by_ref().take(1).read_to_end(&mut flag)? == 0 {
             return Ok(None);
@@ -49,6 +49,6 @@ impl ChunkHead {
         reader.read_exact(&mut size)?;
         let mut id = ChunkId::default();
         reader.read_exact(&mut id)?;
-        Ok(Some(ChunkHead { id, size: u32::from_be_bytes(size), has_content: flag != [0] }))
+        Ok(Some(ChunkHeader { id, size: u32::from_be_bytes(size), has_content: flag != [0] }))
     }
 }

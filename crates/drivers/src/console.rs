@@ -7,63 +7,63 @@
 
 use crate::{Result, node::Node};
 use async_trait::async_trait;
-use mainstay_model::console::{ConsoleOpened, ConsolePrompt, ConsoleSaid, Language};
+use mainstay_model::console::{ConsoleLanguage, ConsoleOpened, ConsoleOutput, ConsolePrompt};
 use std::sync::Arc;
 
 #[async_trait]
 pub trait Console: Send + Sync {
-    fn language(&self) -> Language;
+    fn language(&self) -> ConsoleLanguage;
 
     /// Opens a session as the cluster's user. It keeps one connection, so a transaction can span
     /// statements. Dropping the session aborts its open transaction.
-    async fn open(&self, node: &Node) -> Result<Box<dyn Conversation>>;
+    async fn open(&self, node: &Node) -> Result<Box<dyn ConsoleSession>>;
 }
 
 /// One console session.
 #[async_trait]
-pub trait Conversation: Send {
-    fn opened(&self) -> ConsoleOpened;
+pub trait ConsoleSession: Send {
+    fn greeting(&self) -> ConsoleOpened;
 
     fn prompt(&self) -> ConsolePrompt;
 
     /// Adds a line of input, and returns the statements that are now complete, in order. An error
     /// concerns only this line, and discards the unfinished statement; the session stays usable.
-    fn take(&mut self, line: &str) -> Result<Vec<String>>;
+    fn push_line(&mut self, line: &str) -> Result<Vec<String>>;
 
     /// Discards the unfinished statement.
-    fn clear(&mut self);
+    fn clear_input(&mut self);
 
     /// Whether the statement deletes data immediately and permanently, so that the user must
     /// confirm it.
-    fn deletes(&self, _statement: &str) -> bool {
+    fn is_destructive(&self, _statement: &str) -> bool {
         false
     }
 
     /// Runs one statement and sends its output to `to`, ending with one `Done` or `Error`. The
     /// listener limits the total output; this method limits each message, and reports what it
     /// omitted in `cut`. An `Err` means that the session is over.
-    async fn run(&mut self, statement: &str, to: &mut dyn Listener) -> Result<()>;
+    async fn run(&mut self, statement: &str, output: &mut dyn ConsoleSink) -> Result<()>;
 
     /// Waits for a message that the server sends unasked between statements, possibly forever. An
     /// error means that the connection has ended. The future may be dropped at any time.
-    async fn idle(&mut self) -> Result<ConsoleSaid>;
+    async fn wait_for_message(&mut self) -> Result<ConsoleOutput>;
 
     fn interrupter(&self) -> Arc<dyn Interrupter>;
 }
 
 /// Receives the output of a console statement.
 #[async_trait]
-pub trait Listener: Send {
+pub trait ConsoleSink: Send {
     /// Delivers one message. Fails if the reader is gone.
-    async fn say(&mut self, said: ConsoleSaid) -> Result<()>;
+    async fn send(&mut self, message: ConsoleOutput) -> Result<()>;
 
     /// Raw output, such as that of `COPY … TO STDOUT`: one row, or a part of a very large one.
-    async fn data(&mut self, bytes: &[u8]) -> Result<()> {
-        self.say(ConsoleSaid::text(bytes)).await
+    async fn send_raw(&mut self, bytes: &[u8]) -> Result<()> {
+        self.send(ConsoleOutput::text(bytes)).await
     }
 
     /// Whether the output is wanted in full, as by a script, and not shortened for a screen.
-    fn is_full(&self) -> bool {
+    fn wants_full_output(&self) -> bool {
         false
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     Result,
-    node::{Node, Upstream},
+    node::{ClusterPeer, Node},
 };
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
@@ -24,36 +24,36 @@ pub enum DeltaMethod {
 #[async_trait]
 pub trait ReplicasFromBackups: Send + Sync {
     /// Makes `upstream` retain its WAL for `node` from now on. Call it before the backup is made.
-    async fn reserve_log(&self, node: &Node, upstream: &Upstream) -> Result<()>;
+    async fn reserve_wal(&self, node: &Node, upstream: &ClusterPeer) -> Result<()>;
 
     /// Turns the prepared backup in `paths.data` into the data of a replica of `upstream`.
-    async fn make_replica(&self, node: &Node, upstream: &Upstream) -> Result<()>;
+    async fn make_replica(&self, node: &Node, upstream: &ClusterPeer) -> Result<()>;
 }
 
 /// What a storage returns in place of the whole content of a snapshot's files. Entries still have
 /// the size of the whole file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Selection {
-    /// The content of each file is the list of its [`ChunkSum`]s.
+pub enum ContentSelection {
+    /// The content of each file is the list of its [`ChunkChecksum`]s.
     ChunkSums,
     /// Only these byte ranges of these files. The ranges are in order and consist of whole chunks.
     Ranges(BTreeMap<PathBuf, Vec<Range<u64>>>),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ChunkSum {
+pub struct ChunkChecksum {
     pub size: u32,
     pub sha256: [u8; 32],
 }
 
-impl ChunkSum {
+impl ChunkChecksum {
     pub fn append_to(&self, list: &mut Vec<u8>) {
         list.extend(self.size.to_be_bytes());
         list.extend(self.sha256);
     }
 
-    pub fn parse_list(list: &[u8]) -> Vec<ChunkSum> {
-        let parse = |&[a, b, c, d, sha256 @ ..]: &[u8; 36]| ChunkSum {
+    pub fn parse_list(list: &[u8]) -> Vec<ChunkChecksum> {
+        let parse = |&[a, b, c, d, sha256 @ ..]: &[u8; 36]| ChunkChecksum {
             size: u32::from_be_bytes([a, b, c, d]),
             sha256,
         };

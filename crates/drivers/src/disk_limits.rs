@@ -3,8 +3,8 @@
 
 use crate::{
     Result, files,
-    node::{Node, Paths},
-    runtime::HostFacts,
+    node::{Node, NodePaths},
+    runtime::HostResources,
 };
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
@@ -15,23 +15,24 @@ const MB: u64 = 1 << 20;
 #[async_trait]
 pub trait DiskLimits: Send + Sync {
     /// The size of the node's WAL, or of its binary and relay logs.
-    fn log_bytes(&self, paths: &Paths) -> u64;
+    fn wal_bytes(&self, paths: &NodePaths) -> u64;
 
     /// The size of the node's temporary files, without unlinked ones.
-    fn temporary_bytes(&self, paths: &Paths) -> u64;
+    fn temporary_bytes(&self, paths: &NodePaths) -> u64;
 
     /// Sets the limits on the running node, and deletes WAL beyond them. Returns a message if a
     /// reader lost WAL that it needs.
-    async fn limit(&self, node: &Node, request: &LimitRequest<'_>) -> Result<Option<String>>;
+    async fn apply_limits(&self, node: &Node, request: &LimitRequest<'_>)
+    -> Result<Option<String>>;
 
     /// Cancels one query of the running node that writes temporary files. `false` if there is none.
-    async fn cancel_temporary(&self, node: &Node) -> Result<bool>;
+    async fn cancel_spilling_query(&self, node: &Node) -> Result<bool>;
 }
 
 pub struct LimitRequest<'a> {
-    pub space: Space,
-    pub goal: LimitGoal,
-    pub readers: &'a [LogReader],
+    pub space: DiskSpace,
+    pub goal: CleanupLevel,
+    pub readers: &'a [WalConsumer],
     /// The directory in which this node's WAL is buffered for the WAL archive.
     pub spool: Option<&'a Path>,
     /// The current size of the node's temporary files.
@@ -41,21 +42,21 @@ pub struct LimitRequest<'a> {
 /// How aggressively WAL is deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum LimitGoal {
-    /// WAL that no reader needs is limited to [`Space::for_spare_log`].
+pub enum CleanupLevel {
+    /// WAL that no reader needs is limited to [`DiskSpace::for_spare_log`].
     Routine,
     /// All WAL that no reader needs is deleted.
     DeleteSpare,
-    /// WAL that a reader needs is deleted too, down to [`Space::room`].
+    /// WAL that a reader needs is deleted too, down to [`DiskSpace::room`].
     Emergency,
 }
 
 /// A replica, the WAL archive, or another consumer of a node's WAL.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogReader {
+pub struct WalConsumer {
     /// The name that messages show.
     pub name: String,
-    /// The position, as `Position::bytes`, up to which the reader has the WAL. Zero if unknown.
+    /// The position, as `WalPosition::bytes`, up to which the reader has the WAL. Zero if unknown.
     pub reached: u64,
     /// Whether the reader is the WAL archive, for which the WAL in the spool also counts as read.
     pub is_archive: bool,
@@ -63,18 +64,18 @@ pub struct LogReader {
 
 /// The size of a disk, and how much of it is free.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Space {
+pub struct DiskSpace {
     pub total_bytes: u64,
     pub free_bytes: u64,
 }
 
-impl From<&HostFacts> for Space {
-    fn from(host: &HostFacts) -> Space {
-        Space { total_bytes: host.disk_total_bytes, free_bytes: host.disk_free_bytes }
+impl From<&HostResources> for DiskSpace {
+    fn from(host: &HostResources) -> DiskSpace {
+        DiskSpace { total_bytes: host.disk_total_bytes, free_bytes: host.disk_free_bytes }
     }
 }
 
-impl Space {
+impl DiskSpace {
     /// The bytes that stay free for the databases.
     pub fn margin(self) -> u64 {
         (self.total_bytes / 20).clamp(128 * MB, 2048 * MB).min(self.total_bytes / 4)
@@ -82,7 +83,7 @@ impl Space {
 
     /// The bytes that WAL and temporary files may always use. Ordinary work needs some, and less
     /// would not save the disk.
-    pub fn allowance(self) -> u64 {
+    pub fn min_limit(self) -> u64 {
         self.margin() / 4
     }
 
@@ -97,34 +98,34 @@ impl Space {
 
     /// The size to which files that now take `used` bytes may grow, so that the margin stays free.
     /// At least the allowance.
-    pub fn room(self, used: u64) -> u64 {
-        (used + self.free_bytes).saturating_sub(self.margin()).max(self.allowance())
+    pub fn max_size(self, used: u64) -> u64 {
+        (used + self.free_bytes).saturating_sub(self.margin()).max(self.min_limit())
     }
 
     /// The limit for WAL that no reader needs.
-    pub fn for_spare_log(self, used: u64) -> u64 {
+    pub fn spare_wal_limit(self, used: u64) -> u64 {
         ((used + self.free_bytes).saturating_sub(self.margin()) / 2).min(self.total_bytes / 10)
     }
 
     /// The limit for temporary files.
-    pub fn for_temporary_files(self, used: u64) -> u64 {
-        in_steps(self.room(used) / 2)
+    pub fn temporary_files_limit(self, used: u64) -> u64 {
+        round_down_to_step(self.max_size(used) / 2)
     }
 }
 
 /// Rounds down by at most an eighth and to whole megabytes, so that a setting does not change with
 /// every write to the disk.
-pub fn in_steps(bytes: u64) -> u64 {
+pub fn round_down_to_step(bytes: u64) -> u64 {
     let megabytes = (bytes / MB).max(1);
     let step = 1u64 << megabytes.ilog2().saturating_sub(3);
     megabytes / step * step * MB
 }
 
 /// The size of the entries of `dir` whose names begin with `prefix`, with all that is below them.
-pub fn bytes_in(dir: &Path, prefix: &str) -> u64 {
+pub fn size_of_entries(dir: &Path, prefix: &str) -> u64 {
     let entries = files::read_dir(dir).into_iter().flatten().flatten();
     let size = |entry: files::DirEntry| match entry.metadata() {
-        Ok(found) if found.is_dir() => bytes_in(&entry.path(), ""),
+        Ok(found) if found.is_dir() => size_of_entries(&entry.path(), ""),
         Ok(found) => found.len(),
         Err(_) => 0,
     };
@@ -148,11 +149,11 @@ mod tests {
             ((1 << 20, 1 << 19, 2048), (false, 1 << 19, 104_857, 1 << 18)),
         ] {
             let (total, free, used): (u64, u64, u64) = given;
-            let space = Space { total_bytes: total * MB, free_bytes: free * MB };
+            let space = DiskSpace { total_bytes: total * MB, free_bytes: free * MB };
             let [room, spare, temporary] = [
-                space.room(used * MB),
-                space.for_spare_log(used * MB),
-                space.for_temporary_files(used * MB),
+                space.max_size(used * MB),
+                space.spare_wal_limit(used * MB),
+                space.temporary_files_limit(used * MB),
             ]
             .map(|bytes| bytes / MB);
             assert_eq!((space.is_almost_full(), room, spare, temporary), expected, "{given:?}");
@@ -161,7 +162,7 @@ mod tests {
 
     #[test]
     fn a_disk_without_a_size_is_not_full() {
-        let unknown = Space { total_bytes: 0, free_bytes: 0 };
+        let unknown = DiskSpace { total_bytes: 0, free_bytes: 0 };
         assert!(!unknown.is_full());
         assert!(!unknown.is_almost_full());
     }

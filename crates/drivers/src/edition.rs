@@ -24,7 +24,7 @@ pub fn parse_directory(name: &str) -> Option<(ClusterId, u32)> {
 }
 
 /// Identifies a repository within a storage: project, cluster and edition.
-pub type Spot = (ProjectId, ClusterId, u32);
+pub type RepositoryId = (ProjectId, ClusterId, u32);
 
 #[cfg(test)]
 mod tests {

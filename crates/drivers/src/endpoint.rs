@@ -9,21 +9,21 @@ use async_trait::async_trait;
 use mainstay_model::{
     ClusterId, NodeId,
     connection::ConnectionReport,
-    fleet::{TunnelProblems, Tunnels},
+    fleet::{TunnelConfig, TunnelProblems},
     gateway::GatewayState,
-    leader::Gate,
-    route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
+    leader::LeaseGate,
+    route::{ClusterRoute, MovedSessions, PasswordVerifiers, RouteStatus},
 };
 use std::{collections::BTreeMap, net::SocketAddr};
 
 #[async_trait]
-pub trait Endpoint: Send + Sync {
+pub trait GatewayControl: Send + Sync {
     /// Replaces a cluster's route. A lower generation than the applied one is refused; the same
     /// generation changes nothing.
-    async fn set(&self, route: &ClusterRoute) -> Result<RouteStatus>;
+    async fn set_route(&self, route: &ClusterRoute) -> Result<RouteStatus>;
 
     /// Closes the cluster's listeners and sessions. Succeeds if the cluster has no route.
-    async fn remove(&self, cluster: &ClusterId) -> Result<()>;
+    async fn remove_route(&self, cluster: &ClusterId) -> Result<()>;
 
     /// Pauses the open `read_write` sessions where possible, so that they continue at the route's
     /// next target. Call it while new connections are held. Returns when no more sessions are
@@ -31,7 +31,7 @@ pub trait Endpoint: Send + Sync {
     async fn pause_sessions(
         &self,
         cluster: &ClusterId,
-        verifiers: Verifiers,
+        verifiers: PasswordVerifiers,
         within_ms: u64,
     ) -> Result<()>;
 
@@ -39,14 +39,14 @@ pub trait Endpoint: Send + Sync {
     async fn moved_sessions(&self, cluster: &ClusterId) -> Result<Option<MovedSessions>>;
 
     /// The status of every applied route, by cluster ID.
-    async fn statuses(&self) -> Result<BTreeMap<String, RouteStatus>>;
+    async fn route_statuses(&self) -> Result<BTreeMap<String, RouteStatus>>;
 
     /// Reports the cluster's connections, even if it has no route. A gateway that is too old for
     /// this, and so also for requiring TLS, answers `Malformed`.
     async fn connections(&self, cluster: &ClusterId) -> Result<ConnectionReport>;
 
     /// Replaces the table of tunnels to nodes on other hosts.
-    async fn set_tunnels(&self, tunnels: &Tunnels) -> Result<TunnelProblems>;
+    async fn set_tunnels(&self, tunnels: &TunnelConfig) -> Result<TunnelProblems>;
 
     /// Whether an older version of Mainstay started the gateway. Fails if the gateway does not
     /// answer.
@@ -71,11 +71,11 @@ pub trait Endpoint: Send + Sync {
 
     /// Replaces the gates that were set on behalf of this node. A gate lets connections through to
     /// a node until its lease ends.
-    async fn set_gates(&self, node: &NodeId, gates: &[Gate]) -> Result<()>;
+    async fn set_gates(&self, node: &NodeId, gates: &[LeaseGate]) -> Result<()>;
 
     /// The pid and name of the process that listens on exactly `address`, unless it is the pid
     /// `expected` or a child of it.
-    async fn stranger_at(
+    async fn foreign_listener(
         &self,
         address: SocketAddr,
         expected: Option<i32>,

@@ -6,120 +6,120 @@
 
 use crate::{
     Result,
-    attached::Attached,
-    browse::Browse,
+    attached::AttachedBackups,
+    browse::DataBrowser,
     console::Console,
     disk_limits::DiskLimits,
-    extract::Extract,
+    extract::Extractor,
     health::HealthChecks,
-    migration::Migration,
+    maintenance::ServerMaintenance,
+    migration::Migrator,
     multi_primary::MultiPrimary,
     pooler::Pooler,
-    rewind::Rewind,
+    rewind::Rewinder,
     runtime::Runtime,
-    script::Scripts,
+    script::ScriptRunner,
     server_log::LogFormat,
-    sessions::Sessions,
+    sessions::SessionHandover,
     sharding::Sharding,
-    synchronous::Synchronous,
+    synchronous::SyncReplication,
     upgrade::Upgrades,
-    upkeep::Upkeep,
-    users::{Databases, Slots, Users},
-    wal_archive::WalArchive,
-    workload::Workload,
+    users::{DatabaseManager, SlotManager, UserManager},
+    wal_archive::WalArchiver,
+    workload::WorkloadInspector,
 };
 pub use crate::{
-    abilities::{
-        ANSWER_BYTES, AccountKeeper, AssertionQueries, Certificates, Consistency, Extensions, Held,
-        Incremental, NOT_THERE,
+    backups::{Backups, ColdBackups, ReplicaSeeding, RestoreHooks},
+    capabilities::{
+        AccountManager, AssertionQueries, Extensions, IncrementalBackups, MAX_RESULT_BYTES,
+        NOT_THERE, NodeCertificates, WriteBarrier, WriteHold,
     },
-    backups::{Backups, Restore, Seeds, StoppedBackups},
-    failover::{Failover, LogTaken, WritesStopped},
-    info::{Chunking, Clients, Info, WireProtocol},
+    failover::{FailoverControl, SalvagedWal, WritesStopped},
+    info::{Chunking, ClientRouting, EngineInfo, WireProtocol},
     node::{
-        Exposure, Installed, Isolation, Node, NodePlan, PROBE_TIMEOUT, Paths, Service, ShardPlan,
-        Target, Upstream,
+        ClusterPeer, Exposure, InstalledEngine, Isolation, Node, NodePaths, NodePlan,
+        PROBE_TIMEOUT, ServiceSpec, ShardPlan, TargetCluster,
     },
-    server::{Replicas, Server},
-    settings::{Configured, Need, Resource, Settings, Share},
+    server::{ManagedServer, Replicas},
+    settings::{ConfigureOutcome, Resource, ResourceNeed, ResourceShare, SettingsManager},
 };
 use async_trait::async_trait;
-use mainstay_model::{Error, ErrorCode, Time, node::Observed};
+use mainstay_model::{Error, ErrorCode, Time, node::NodeObservation};
 use std::path::PathBuf;
 
 #[async_trait]
-pub trait Engine: Settings {
-    fn info(&self) -> Info;
+pub trait Engine: SettingsManager {
+    fn info(&self) -> EngineInfo;
 
     /// Finds the versions installed on this machine, newest first. Searches well-known paths and
     /// the directories in `extra` (unpacked packages). An empty list is not an error.
-    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed>;
+    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine>;
 
     /// Observes the running instance. Never fails: what cannot be determined is reported as
     /// unknown. Ends within [`PROBE_TIMEOUT`].
-    async fn probe(&self, node: &Node, now: Time) -> Observed;
+    async fn probe(&self, node: &Node, now: Time) -> NodeObservation;
 
     /// Applies state that exists only at run time, such as a Redis replica's `masterauth`. Called
     /// as soon as a started primary or replica is ready, and again while a probe reports `trouble`.
-    async fn started(&self, _node: &Node) -> Result<()> {
+    async fn after_start(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
 
-    fn abilities(&self) -> Abilities<'_>;
+    fn capabilities(&self) -> Capabilities<'_>;
 }
 
 /// The optional capabilities of an engine; `None` means unsupported. The capabilities in the API
 /// are derived from it.
 #[derive(Default)]
-pub struct Abilities<'a> {
+pub struct Capabilities<'a> {
     /// `None` for a cluster that is [`attached`](Self::attached).
-    pub server: Option<&'a dyn Server>,
+    pub server: Option<&'a dyn ManagedServer>,
     pub replicas: Option<&'a dyn Replicas>,
-    pub failover: Option<&'a dyn Failover>,
-    pub rewind: Option<&'a dyn Rewind>,
+    pub failover: Option<&'a dyn FailoverControl>,
+    pub rewind: Option<&'a dyn Rewinder>,
     pub backups: Option<&'a dyn Backups>,
-    pub accounts: Option<&'a dyn AccountKeeper>,
-    pub certificates: Option<&'a dyn Certificates>,
-    pub incremental: Option<&'a dyn Incremental>,
-    pub consistency: Option<&'a dyn Consistency>,
+    pub accounts: Option<&'a dyn AccountManager>,
+    pub certificates: Option<&'a dyn NodeCertificates>,
+    pub incremental: Option<&'a dyn IncrementalBackups>,
+    pub write_barrier: Option<&'a dyn WriteBarrier>,
     pub assertion_queries: Option<&'a dyn AssertionQueries>,
-    pub wal_archive: Option<&'a dyn WalArchive>,
+    pub wal_archive: Option<&'a dyn WalArchiver>,
     pub disk_limits: Option<&'a dyn DiskLimits>,
     pub console: Option<&'a dyn Console>,
     pub extensions: Option<&'a dyn Extensions>,
-    pub extract: Option<&'a dyn Extract>,
+    pub extract: Option<&'a dyn Extractor>,
     pub upgrades: Option<&'a dyn Upgrades>,
-    pub upkeep: Option<&'a dyn Upkeep>,
-    pub scripts: Option<&'a dyn Scripts>,
-    pub migration: Option<&'a dyn Migration>,
-    pub synchronous: Option<&'a dyn Synchronous>,
+    pub maintenance: Option<&'a dyn ServerMaintenance>,
+    pub scripts: Option<&'a dyn ScriptRunner>,
+    pub migration: Option<&'a dyn Migrator>,
+    pub synchronous: Option<&'a dyn SyncReplication>,
     pub pooler: Option<&'a dyn Pooler>,
-    pub sessions: Option<&'a dyn Sessions>,
-    pub attached: Option<&'a dyn Attached>,
+    pub sessions: Option<&'a dyn SessionHandover>,
+    pub attached: Option<&'a dyn AttachedBackups>,
     pub multi_primary: Option<&'a dyn MultiPrimary>,
     pub sharding: Option<&'a dyn Sharding>,
-    pub users: Option<&'a dyn Users>,
-    pub databases: Option<&'a dyn Databases>,
-    pub slots: Option<&'a dyn Slots>,
-    pub workload: Option<&'a dyn Workload>,
+    pub users: Option<&'a dyn UserManager>,
+    pub databases: Option<&'a dyn DatabaseManager>,
+    pub slots: Option<&'a dyn SlotManager>,
+    pub workload: Option<&'a dyn WorkloadInspector>,
     pub health: Option<&'a dyn HealthChecks>,
-    pub browse: Option<&'a dyn Browse>,
+    pub browse: Option<&'a dyn DataBrowser>,
     pub log_format: Option<&'a dyn LogFormat>,
 }
 
 impl dyn Engine + '_ {
-    pub fn server(&self) -> Result<&dyn Server> {
+    pub fn server(&self) -> Result<&dyn ManagedServer> {
         let sentence = || {
             format!(
                 "Mainstay does not run {}; `mainstay restore steps` leads through a restore",
                 self.info().title
             )
         };
-        self.abilities().server.ok_or_else(|| Error::conflict(ErrorCode::Attached, sentence()))
+        self.capabilities().server.ok_or_else(|| Error::conflict(ErrorCode::Attached, sentence()))
     }
 
     pub fn replicas(&self) -> Result<&dyn Replicas> {
-        self.abilities().replicas.ok_or_else(|| {
+        self.capabilities().replicas.ok_or_else(|| {
             Error::conflict(
                 ErrorCode::NoReplicas,
                 format!("{} has no replicas in Mainstay", self.info().title),
@@ -128,8 +128,8 @@ impl dyn Engine + '_ {
     }
 
     /// Returns the files and the process with which the node can start now.
-    pub async fn service_for(&self, node: &Node) -> Result<Service> {
+    pub async fn service_for(&self, node: &Node) -> Result<ServiceSpec> {
         let server = self.server()?;
-        Ok(server.service(&server.startable(node).await?))
+        Ok(server.service(&server.prepare_start(node).await?))
     }
 }

@@ -4,20 +4,20 @@
 //! The copy is written under a staging name and renamed atomically, so that clients never see half
 //! of it. The object that it replaces is kept until the whole operation has succeeded.
 
-pub use mainstay_model::output::Copied;
+pub use mainstay_model::output::CopiedItem;
 
 use crate::{Result, node::Node, partial::PartialRestores, progress::Progress};
 use async_trait::async_trait;
 use mainstay_model::{
-    backup::Facts,
-    contents::{BackupContents, ExportFormat},
+    backup::BackupMetadata,
+    backup_contents::{BackupContents, ExportFormat},
 };
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 
 /// The table, keys or database to copy, and the name of the copy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Part {
+pub struct ExtractSpec {
     /// The database; `None` is the cluster's own.
     pub database: Option<String>,
     /// A table or a key pattern, as the user typed it. `None` is the whole database.
@@ -33,7 +33,7 @@ pub struct Part {
 
 /// What to do with a finished copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Placing {
+pub enum ExtractAction {
     /// Gives the copy its final name. An object that had this name is kept aside.
     Publish,
     /// Deletes the copy, published or not, and gives the replaced object its name back.
@@ -43,10 +43,15 @@ pub enum Placing {
 }
 
 #[async_trait]
-pub trait Extract: Send + Sync {
+pub trait Extractor: Send + Sync {
     /// Fails if the running primary `target` cannot accept the part, for example because its name
     /// is in use. Returns the part's row count, if the backup's `facts` have it.
-    async fn check(&self, target: &Node, facts: &Facts, part: &Part) -> Result<Option<u64>>;
+    async fn check(
+        &self,
+        target: &Node,
+        facts: &BackupMetadata,
+        part: &ExtractSpec,
+    ) -> Result<Option<u64>>;
 
     /// Copies the part from the isolated `source` to the running primary `target`, and compares the
     /// rows. Replaces the leftovers of an interrupted call. `source` may be modified, as it is
@@ -55,16 +60,21 @@ pub trait Extract: Send + Sync {
         &self,
         source: &Node,
         target: &Node,
-        part: &Part,
+        part: &ExtractSpec,
         progress: &Progress,
-    ) -> Result<Copied>;
+    ) -> Result<CopiedItem>;
 
     /// Publishes, withdraws or finishes the copy, in one transaction. Idempotent.
-    async fn place(&self, target: &Node, part: &Part, placing: Placing) -> Result<()>;
+    async fn apply_action(
+        &self,
+        target: &Node,
+        part: &ExtractSpec,
+        action: ExtractAction,
+    ) -> Result<()>;
 
     /// Lists the contents of the plan's database in the isolated `source`. The queries in the
     /// result are meant for [`AssertionQueries`](crate::engine::AssertionQueries).
-    async fn contents(&self, source: &Node) -> Result<BackupContents>;
+    async fn list_contents(&self, source: &Node) -> Result<BackupContents>;
 
     /// Writes the table `name` of the plan's database to `output`.
     async fn export(

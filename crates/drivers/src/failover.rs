@@ -2,19 +2,19 @@
 
 use crate::{
     Result,
-    node::{Node, Upstream},
-    stored::{LogEnd, Stored},
+    disk_state::{NodeDiskState, WalEnd},
+    node::{ClusterPeer, Node},
 };
 use async_trait::async_trait;
-use mainstay_model::{backup::UnloggedTable, node::Position};
+use mainstay_model::{backup::UnloggedTable, node::WalPosition};
 use serde::{Deserialize, Serialize};
 use std::{path::Path, time::Duration};
 
 /// The steps of a promotion. In a planned switchover the control plane calls `stop_writes(old)`,
 /// `position(old)`, `wait_for(new, position)`, `promote(new)` and `follow(…)`, in this order.
 #[async_trait]
-pub trait Failover: Send + Sync {
-    async fn position(&self, node: &Node) -> Result<Position>;
+pub trait FailoverControl: Send + Sync {
+    async fn position(&self, node: &Node) -> Result<WalPosition>;
     /// Does work in advance that shortens a following `stop_writes`. Clients are not interrupted,
     /// and nothing has to be undone.
     async fn prepare_stop(&self, _node: &Node) -> Result<()> {
@@ -27,24 +27,29 @@ pub trait Failover: Send + Sync {
     /// Undoes `stop_writes` on a node that still runs. (A stopped one is started by the agent.)
     async fn resume_writes(&self, node: &Node) -> Result<()>;
     /// Waits until the replica has reached `position`. The error says how many bytes are missing.
-    async fn wait_for(&self, node: &Node, position: &Position, timeout: Duration) -> Result<()>;
+    async fn wait_for_position(
+        &self,
+        node: &Node,
+        position: &WalPosition,
+        timeout: Duration,
+    ) -> Result<()>;
     /// Makes the replica a writable primary. `replicas` are the nodes that will follow it, so that
     /// their slots exist before they connect. Succeeds if the node is already primary.
-    async fn promote(&self, node: &Node, replicas: &[Upstream]) -> Result<()>;
+    async fn promote(&self, node: &Node, replicas: &[ClusterPeer]) -> Result<()>;
     /// Makes the node replicate from `upstream`, keeping its data if their histories allow it.
     /// Works on a running replica, a running former primary (Redis family) and a cleanly stopped
     /// former primary (PostgreSQL: writes the files, and the agent then starts it). Idempotent.
-    async fn follow(&self, node: &Node, upstream: &Upstream) -> Result<()>;
+    async fn follow(&self, node: &Node, upstream: &ClusterPeer) -> Result<()>;
     /// Replays on the running replica the WAL that it lacks from `lost`, the data directory of its
     /// former primary, which will not run again. Returns after the replay. `None` if the engine has
     /// no such WAL, or the WAL is of another history. Idempotent.
-    async fn take_log(&self, _node: &Node, _lost: &Path) -> Result<Option<LogTaken>> {
+    async fn salvage_wal(&self, _node: &Node, _lost: &Path) -> Result<Option<SalvagedWal>> {
         Ok(None)
     }
 
     /// Reads from the node's files the role and position that it would start with. Changes nothing,
     /// and works whether the server runs or not. `None` if that cannot be determined.
-    async fn stored(&self, _node: &Node) -> Result<Option<Stored>> {
+    async fn read_disk_state(&self, _node: &Node) -> Result<Option<NodeDiskState>> {
         Ok(None)
     }
 
@@ -56,20 +61,20 @@ pub trait Failover: Send + Sync {
     }
 
     /// How far the replica is ahead of `end`, the end of the WAL in the primary's files.
-    fn lacks(&self, end: &LogEnd, replica: &Position) -> u64 {
-        end.lacks(replica)
+    fn missing_bytes(&self, end: &WalEnd, replica: &WalPosition) -> u64 {
+        end.missing_bytes(replica)
     }
 
     /// Lists the tables of the running primary whose rows only this node has. They are empty after
     /// a promotion or a restore.
-    async fn unlogged(&self, _node: &Node) -> Result<Vec<UnloggedTable>> {
+    async fn unlogged_tables(&self, _node: &Node) -> Result<Vec<UnloggedTable>> {
         Ok(vec![])
     }
 }
 
 /// The result of replaying a lost primary's remaining WAL.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogTaken {
+pub struct SalvagedWal {
     /// The bytes of WAL that were written after the last readable record.
     pub unreadable: u64,
 }
@@ -77,7 +82,7 @@ pub struct LogTaken {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct WritesStopped {
     /// The last position of the old primary, which the new primary must have reached.
-    pub position: Position,
+    pub position: WalPosition,
     /// Whether the server process has stopped. If so, `follow` only writes files, and the agent
     /// then starts the node.
     pub stopped: bool,

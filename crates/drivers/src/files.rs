@@ -66,11 +66,11 @@ pub fn open(path: impl AsRef<Path>) -> Result<File> {
 }
 
 /// Opens an existing file for reading and writing.
-pub fn edit(path: impl AsRef<Path>) -> Result<File> {
+pub fn open_rw(path: impl AsRef<Path>) -> Result<File> {
     open_with(path.as_ref(), OFlags::RDWR)
 }
 
-pub fn edit_or_create(path: impl AsRef<Path>) -> Result<File> {
+pub fn open_or_create(path: impl AsRef<Path>) -> Result<File> {
     open_with(path.as_ref(), OFlags::RDWR | OFlags::CREATE)
 }
 
@@ -229,8 +229,8 @@ mod tests {
         for name in ["dir/secret", "file", "pipe", "../../outside/secret"] {
             let path = node.join(name);
             assert!(read(&path).is_err(), "{name}");
-            assert!(edit(&path).is_err(), "{name}");
-            assert!(edit_or_create(&path).is_err(), "{name}");
+            assert!(open_rw(&path).is_err(), "{name}");
+            assert!(open_or_create(&path).is_err(), "{name}");
             assert!(!is_file(&path), "{name}");
         }
         assert!(read_dir(node.join("dir")).is_err());

@@ -7,10 +7,10 @@ use crate::Result;
 /// its point and reports that; when all have, writes resume.
 ///
 /// Synchronous, like the [`Source`](crate::storage::Source) that calls it on a storage's thread.
-pub trait Gate: Send + Sync {
+pub trait CaptureGate: Send + Sync {
     /// Blocks until the capture may fix its point. An error (a member did not arrive, a hold
     /// failed, the backup was cancelled) ends the capture.
-    fn pass(&self) -> Result<()>;
+    fn wait_until_open(&self) -> Result<()>;
     /// Reports that the point is fixed: later writes are not in the backup.
-    fn passed(&self);
+    fn report_point_fixed(&self);
 }

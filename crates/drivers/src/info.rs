@@ -1,18 +1,19 @@
 //! The static properties of an engine.
 
 use crate::{
-    install::{Archive, Distribution, Packages},
+    install::{Distribution, DistroPackages, VendorArchive},
     peers::PeerPorts,
     upgrade::same_series,
 };
 use mainstay_model::{
-    build::plain, cluster::Mode, engine::EngineCategory, node::PositionUnit, route::ClientTls,
+    build::plain_version, cluster::ClusterMode, engine::EngineCategory, node::PositionUnit,
+    route::ClientTls,
 };
 use serde::{Deserialize, Serialize};
 
 /// The static properties of an engine.
 #[derive(Debug, Clone)]
-pub struct Info {
+pub struct EngineInfo {
     /// As written in `--engine`.
     pub name: &'static str,
     pub title: &'static str,
@@ -21,12 +22,12 @@ pub struct Info {
     /// One sentence: what people choose it for.
     pub purpose: &'static str,
     pub default_port: u16,
-    pub modes: &'static [Mode],
+    pub modes: &'static [ClusterMode],
     /// One line on how to get the engine from its vendor. With an `archive`, it says which file to
     /// download.
     pub install_hint: &'static str,
-    pub packages: Packages,
-    pub archive: Option<Archive>,
+    pub packages: DistroPackages,
+    pub archive: Option<VendorArchive>,
     /// How storages should split this engine's data into chunks.
     pub chunking: Chunking,
     /// URL scheme of `cluster credentials`: `postgresql`, `redis`.
@@ -59,7 +60,7 @@ pub struct Info {
     /// Settings that must have the same value on all nodes of a cluster, whatever their size.
     pub shared_settings: &'static [&'static str],
     /// Whether a backup can be restored only with exactly the version that made it.
-    pub is_pinned: bool,
+    pub needs_exact_version: bool,
     /// The oldest supported version, if people are likely to ask for an older one.
     pub oldest_version: Option<&'static str>,
     /// The engine's term for tables whose rows are in no backup, such as `unlogged tables`.
@@ -71,7 +72,7 @@ pub struct Info {
     /// Whether a second server, with its own OS user, runs beside the primary, as Keycloak's
     /// database does.
     pub has_companion: bool,
-    pub clients: Clients,
+    pub clients: ClientRouting,
     /// The ports between nodes. With `None`, a multi-primary cluster, or one whose `clients` is not
     /// `ByRole`, must be on one host.
     pub peer_ports: Option<PeerPorts>,
@@ -93,20 +94,20 @@ pub struct Info {
     /// `redis`.
     pub client_family: &'static str,
     /// Describes for users what `backup download` writes.
-    pub download: &'static str,
+    pub download_description: &'static str,
 }
 
-impl Info {
+impl EngineInfo {
     /// Defaults for the fields that an engine does not set.
-    pub const DEFAULT: Info = Info {
+    pub const DEFAULT: EngineInfo = EngineInfo {
         name: "",
         title: "",
         category: EngineCategory::Infrastructure,
         purpose: "",
         default_port: 0,
-        modes: &[Mode::Single],
+        modes: &[ClusterMode::Single],
         install_hint: "",
-        packages: Packages::NONE,
+        packages: DistroPackages::NONE,
         archive: None,
         chunking: Chunking::ContentDefined,
         url_scheme: "http",
@@ -120,13 +121,13 @@ impl Info {
         multi_host_options: None,
         other_parameters: None,
         shared_settings: &[],
-        is_pinned: false,
+        needs_exact_version: false,
         oldest_version: None,
         volatile_tables: None,
         logs_whole_seconds: false,
         reads_backups_of: &[],
         has_companion: false,
-        clients: Clients::ByRole,
+        clients: ClientRouting::ByRole,
         peer_ports: None,
         partitions_data: false,
         sorts_by_locale: false,
@@ -136,14 +137,19 @@ impl Info {
         position_unit: PositionUnit::Bytes,
         wire: WireProtocol::PLAIN,
         client_family: "",
-        download: "one .tar.zst file of the data directory",
+        download_description: "one .tar.zst file of the data directory",
     };
 
     /// How to install the engine on this distribution. `has_builds` says whether Mainstay has
     /// builds of it.
-    pub fn advice(&self, here: Option<Distribution>, has_builds: bool) -> Advice {
+    pub fn install_advice(
+        &self,
+        distribution: Option<Distribution>,
+        has_builds: bool,
+    ) -> InstallAdvice {
         let own = has_builds.then(|| format!("mainstay engine install {}", self.name));
-        let commands: Vec<String> = own.into_iter().chain(self.packages.command(here)).collect();
+        let commands: Vec<String> =
+            own.into_iter().chain(self.packages.install_command(distribution)).collect();
         let hint = match (commands.is_empty(), self.archive) {
             (false, _) => format!("run `{}`", commands.join("` or `")),
             (true, Some(_)) => {
@@ -151,14 +157,14 @@ impl Info {
             }
             (true, None) => self.install_hint.into(),
         };
-        Advice { command: commands.into_iter().next().unwrap_or_default(), hint }
+        InstallAdvice { command: commands.into_iter().next().unwrap_or_default(), hint }
     }
 
     /// Whether version `to` runs on the unchanged data of version `from`, so that the upgrade is
     /// only a restart.
-    pub fn serves_data_of(&self, from: &str, to: &str) -> bool {
-        if self.is_pinned {
-            plain(from) == plain(to)
+    pub fn is_data_compatible(&self, from: &str, to: &str) -> bool {
+        if self.needs_exact_version {
+            plain_version(from) == plain_version(to)
         } else {
             same_series(from, to, self.series_numbers)
         }
@@ -167,7 +173,7 @@ impl Info {
 
 /// How to install an engine on one machine.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Advice {
+pub struct InstallAdvice {
     /// A command that can be pasted into a shell, or empty.
     pub command: String,
     pub hint: String,
@@ -197,13 +203,13 @@ impl WireProtocol {
         client_tls: ClientTls::default,
     };
     pub const HTTP: WireProtocol = WireProtocol {
-        plain_text_refusal: forbidden,
+        plain_text_refusal: http_forbidden,
         client_tls: || ClientTls { protocols: vec!["http/1.1".into()], ..ClientTls::default() },
         ..Self::PLAIN
     };
 }
 
-fn forbidden(why: &str) -> Vec<u8> {
+fn http_forbidden(why: &str) -> Vec<u8> {
     format!("HTTP/1.1 403 Forbidden\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{why}\n", why.len() + 1)
         .into()
 }
@@ -219,7 +225,7 @@ pub enum Chunking {
 
 /// Which nodes clients connect to. Except with `ByRole`, a cluster has no read-only endpoint.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Clients {
+pub enum ClientRouting {
     /// The read-write endpoint leads to the primary, the read-only one to the others.
     #[default]
     ByRole,
@@ -235,15 +241,18 @@ mod tests {
 
     #[test]
     fn a_package_is_named_only_where_it_fits() {
-        let packages = Packages { names: "memo-server", on: &[Distribution::Debian13] };
-        let info = Info {
+        let packages =
+            DistroPackages { names: "memo-server", distributions: &[Distribution::Debian13] };
+        let info = EngineInfo {
             name: "memo",
             install_hint: "download it",
             packages,
-            archive: Some(Archive::DEFAULT),
-            ..Info::DEFAULT
+            archive: Some(VendorArchive::DEFAULT),
+            ..EngineInfo::DEFAULT
         };
-        let on = |os_release, has_builds| info.advice(Distribution::read(os_release), has_builds);
+        let on = |os_release, has_builds| {
+            info.install_advice(Distribution::from_os_release(os_release), has_builds)
+        };
         let debian13 = "NAME=\"Debian GNU/Linux\"\nVERSION_ID=\"13\"\nID=debian\n";
         assert_eq!(on(debian13, false).command, "sudo apt install memo-server");
         assert_eq!(
@@ -258,7 +267,7 @@ mod tests {
         ] {
             assert_eq!(
                 on(other, false),
-                Advice {
+                InstallAdvice {
                     command: String::new(),
                     hint: "download it, and run `mainstay engine install --from FILE`".into()
                 }

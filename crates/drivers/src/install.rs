@@ -1,6 +1,6 @@
 //! Where an engine comes from, besides the builds in Mainstay's catalogue.
 
-use crate::runtime::Exec;
+use crate::runtime::ToolCommand;
 use std::path::{Path, PathBuf};
 
 /// The distributions whose packages are known.
@@ -16,7 +16,7 @@ impl Distribution {
         &[Distribution::Debian12, Distribution::Debian13, Distribution::Ubuntu2404];
 
     /// Parses the text of `/etc/os-release`.
-    pub fn read(os_release: &str) -> Option<Distribution> {
+    pub fn from_os_release(os_release: &str) -> Option<Distribution> {
         let value = |key| {
             os_release
                 .lines()
@@ -31,24 +31,25 @@ impl Distribution {
         }
     }
 
-    pub fn of_this_machine() -> Option<Distribution> {
-        Distribution::read(&std::fs::read_to_string("/etc/os-release").ok()?)
+    pub fn detect() -> Option<Distribution> {
+        Distribution::from_os_release(&std::fs::read_to_string("/etc/os-release").ok()?)
     }
 }
 
 /// The distribution packages that provide a supported version of an engine.
 #[derive(Debug, Clone, Copy)]
-pub struct Packages {
+pub struct DistroPackages {
     pub names: &'static str,
-    pub on: &'static [Distribution],
+    pub distributions: &'static [Distribution],
 }
 
-impl Packages {
-    pub const NONE: Packages = Packages { names: "", on: &[] };
+impl DistroPackages {
+    pub const NONE: DistroPackages = DistroPackages { names: "", distributions: &[] };
 
     /// The command that installs the packages; `None` if the distribution `here` lacks them.
-    pub fn command(&self, here: Option<Distribution>) -> Option<String> {
-        here.filter(|here| self.on.contains(here))
+    pub fn install_command(&self, distribution: Option<Distribution>) -> Option<String> {
+        distribution
+            .filter(|distribution| self.distributions.contains(distribution))
             .map(|_| format!("sudo apt install {}", self.names))
     }
 }
@@ -56,7 +57,7 @@ impl Packages {
 /// The `.tar.gz` that an engine's vendor publishes. The functions get the directories in which
 /// engines are searched.
 #[derive(Debug, Clone, Copy)]
-pub struct Archive {
+pub struct VendorArchive {
     /// The name of the archive's single top-level directory, without the version at its end.
     pub folder: &'static str,
     /// Where that directory goes below the build's directory, so that `discover` finds it.
@@ -66,18 +67,18 @@ pub struct Archive {
     /// As [`mainstay_model::build::Build::check`].
     pub check: &'static [&'static str],
     /// Returns the names of the builds that must be installed first.
-    pub lacks: fn(&[PathBuf]) -> Vec<&'static str>,
+    pub missing_builds: fn(&[PathBuf]) -> Vec<&'static str>,
     /// Returns a command to run once in the unpacked directory.
-    pub prepare: fn(&Path, &[PathBuf]) -> Option<Exec>,
+    pub prepare: fn(&Path, &[PathBuf]) -> Option<ToolCommand>,
 }
 
-impl Archive {
-    pub const DEFAULT: Archive = Archive {
+impl VendorArchive {
+    pub const DEFAULT: VendorArchive = VendorArchive {
         folder: "",
         home: "",
         unused: &[],
         check: &[],
-        lacks: |_| vec![],
+        missing_builds: |_| vec![],
         prepare: |_, _| None,
     };
 }

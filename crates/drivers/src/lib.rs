@@ -5,39 +5,42 @@
 //! `providers`.
 //!
 //! Methods are idempotent: a second call with the same arguments changes nothing. An optional
-//! capability is a narrow trait in `Abilities`, which is present only if the implementation
+//! capability is a narrow trait in `Capabilities`, which is present only if the implementation
 //! supports it.
 
-mod abilities;
 pub mod attached;
 pub mod background;
 mod backups;
 pub mod browse;
+mod capabilities;
 pub mod chunks;
 pub mod claims;
 pub mod console;
 pub mod delta;
 pub mod direct_reader;
+mod discovery;
 pub mod disk_limits;
+pub mod disk_state;
 mod edition;
+pub mod egress;
 pub mod endpoint;
 pub mod engine;
 pub mod extract;
 mod failover;
 pub mod files;
-mod found;
 pub mod gate;
 pub mod health;
 mod info;
 pub mod install;
+mod location;
+pub mod maintenance;
 pub mod migration;
 pub mod multi_primary;
 mod node;
 pub mod notifier;
-pub mod outgoing;
+pub mod object_versions;
 pub mod partial;
 pub mod peers;
-mod place;
 pub mod pooler;
 pub mod progress;
 pub mod provider;
@@ -54,14 +57,11 @@ pub mod sharding;
 mod source;
 pub mod ssh;
 pub mod storage;
-pub mod stored;
 pub mod synchronous;
-pub mod tested;
+pub mod test_results;
 pub mod traffic;
 pub mod upgrade;
-pub mod upkeep;
 pub mod users;
-pub mod versions;
 pub mod wal_archive;
 pub mod workload;
 

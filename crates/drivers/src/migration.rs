@@ -15,7 +15,7 @@ use std::{net::IpAddr, path::Path};
 
 /// The external database, and the login for it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Source {
+pub struct SourceDatabase {
     /// The host name as the user typed it. The server's certificate must be for this name.
     pub host: String,
     /// The address that `host` resolved to when it was checked. No other address is connected to.
@@ -35,13 +35,13 @@ pub struct Source {
 
 /// The result of checking source and target before a migration.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Survey {
+pub struct MigrationPreflight {
     pub checks: Vec<MigrationCheck>,
     /// Size of the source; 0 where it is not known.
     pub bytes: u64,
     pub tables: u64,
-    /// The source's original state, which [`Migration::allow_writes`] and [`Live`] need to restore
-    /// it. Opaque to the caller.
+    /// The source's original state, which [`Migrator::allow_writes`] and [`LiveMigration`] need to
+    /// restore it. Opaque to the caller.
     pub before: Option<String>,
     /// Whether a live migration is possible: the target can replicate from the source while that
     /// takes writes.
@@ -50,7 +50,7 @@ pub struct Survey {
 
 /// The contents of the target after a copy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Arrived {
+pub struct MigratedData {
     pub tables: u64,
     /// Rows or keys; `None` if they were not counted.
     #[serde(default)]
@@ -63,63 +63,83 @@ pub struct Arrived {
 /// The result of finding that a replicating target matched its source at one position of the
 /// source's WAL.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Verified {
-    pub arrived: Arrived,
-    /// An opaque marker with which [`Live::hand_over`] detects later changes that the WAL does not
-    /// carry.
+pub struct LiveVerification {
+    pub arrived: MigratedData,
+    /// An opaque marker with which [`LiveMigration::hand_over`] detects later changes that the WAL
+    /// does not carry.
     pub mark: String,
 }
 
 /// The result of finding that source and target have the same rows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Compared {
+pub struct MigrationComparison {
     #[serde(flatten)]
-    pub arrived: Arrived,
+    pub arrived: MigratedData,
     /// The command that a user runs at the source to allow writes there again.
     pub to_allow_writes: String,
 }
 
 #[async_trait]
-pub trait Migration: Send + Sync {
+pub trait Migrator: Send + Sync {
     /// Checks source and target, and changes nothing. An obstacle is a failed check, not an error.
     /// Without a source, as for a dump, only the target is checked.
-    async fn check(&self, node: &Node, source: Option<&Source>) -> Result<Survey>;
+    async fn check(
+        &self,
+        node: &Node,
+        source: Option<&SourceDatabase>,
+    ) -> Result<MigrationPreflight>;
 
     /// Makes the source read-only, also after a restart, and ends its clients' sessions. Returns a
     /// marker for [`Self::compare`].
-    async fn stop_writes(&self, node: &Node, source: &Source) -> Result<String>;
+    async fn stop_writes(&self, node: &Node, source: &SourceDatabase) -> Result<String>;
 
-    /// Undoes [`Self::stop_writes`]. `before` is `Survey::before`.
-    async fn allow_writes(&self, node: &Node, source: &Source, before: Option<&str>) -> Result<()>;
+    /// Undoes [`Self::stop_writes`]. `before` is `MigrationPreflight::before`.
+    async fn allow_writes(
+        &self,
+        node: &Node,
+        source: &SourceDatabase,
+        before: Option<&str>,
+    ) -> Result<()>;
 
     /// Returns the command with which a user does `allow_writes` by hand at the source.
-    fn to_allow_writes(&self, node: &Node, source: &Source, before: Option<&str>) -> String;
+    fn allow_writes_command(
+        &self,
+        node: &Node,
+        source: &SourceDatabase,
+        before: Option<&str>,
+    ) -> String;
 
     /// Copies the source's data to the target, replacing the leftovers of an earlier call. Returns
     /// one sentence for each thing that was left out.
-    async fn copy(&self, node: &Node, source: &Source, progress: &Progress) -> Result<Vec<String>>;
+    async fn copy(
+        &self,
+        node: &Node,
+        source: &SourceDatabase,
+        progress: &Progress,
+    ) -> Result<Vec<String>>;
 
     /// Like `copy`, from a dump that the engine's own tools made, compressed or not.
-    async fn load(&self, node: &Node, dump: &Path, progress: &Progress) -> Result<Vec<String>>;
+    async fn load_dump(&self, node: &Node, dump: &Path, progress: &Progress)
+    -> Result<Vec<String>>;
 
     /// Counts the target's contents after [`Self::load`].
-    async fn count(&self, node: &Node) -> Result<Arrived>;
+    async fn count_target(&self, node: &Node) -> Result<MigratedData>;
 
     /// Deletes all data in the target's database.
-    async fn empty(&self, node: &Node) -> Result<()>;
+    async fn clear_target(&self, node: &Node) -> Result<()>;
 
     /// Fails if the content of a table differs, or if the source was written to since `mark`.
-    /// `quickly` is for a cutover, when applications wait and [`Live::verify`] has just compared
-    /// the content.
+    /// `quickly` is for a cutover, when applications wait and [`LiveMigration::verify`] has just
+    /// compared the content.
     async fn compare(
         &self,
         node: &Node,
-        source: &Source,
+        source: &SourceDatabase,
         mark: &str,
         quickly: bool,
-    ) -> Result<Arrived>;
+    ) -> Result<MigratedData>;
 
-    fn live(&self) -> Option<&dyn Live> {
+    fn live(&self) -> Option<&dyn LiveMigration> {
         None
     }
 }
@@ -128,13 +148,13 @@ pub trait Migration: Send + Sync {
 /// objects that this creates on both sides are called `name`, which has only lower-case letters,
 /// digits and underscores.
 #[async_trait]
-pub trait Live: Send + Sync {
+pub trait LiveMigration: Send + Sync {
     /// Copies the source's data to the target, and starts replicating its changes. Returns what was
     /// left out.
     async fn follow(
         &self,
         node: &Node,
-        source: &Source,
+        source: &SourceDatabase,
         name: &str,
         before: Option<&str>,
         progress: &Progress,
@@ -142,24 +162,24 @@ pub trait Live: Send + Sync {
 
     /// The replication lag in bytes. The source retains these changes until the target has them. A
     /// transient error says what blocks replication.
-    async fn lag(&self, node: &Node, source: &Source, name: &str) -> Result<u64>;
+    async fn lag(&self, node: &Node, source: &SourceDatabase, name: &str) -> Result<u64>;
 
     /// Compares both sides at one position of the source's WAL, while the source takes writes. Runs
     /// before each cutover. Replication continues afterwards, even if this fails or is interrupted.
     async fn verify(
         &self,
         node: &Node,
-        source: &Source,
+        source: &SourceDatabase,
         name: &str,
         progress: &Progress,
-    ) -> Result<Verified>;
+    ) -> Result<LiveVerification>;
 
-    /// The cutover: like [`Migration::stop_writes`], and the target also gets the last changes.
-    /// Writers wait briefly before they are refused. `verified` is [`Verified::mark`].
-    async fn hand_over(
+    /// The cutover: like [`Migrator::stop_writes`], and the target also gets the last changes.
+    /// Writers wait briefly before they are refused. `verified` is [`LiveVerification::mark`].
+    async fn cut_over(
         &self,
         node: &Node,
-        source: &Source,
+        source: &SourceDatabase,
         name: &str,
         verified: &str,
     ) -> Result<String>;
@@ -168,10 +188,10 @@ pub trait Live: Send + Sync {
     async fn detach(&self, node: &Node, name: &str) -> Result<()>;
 
     /// Removes everything that the migration created at the source.
-    async fn clean(
+    async fn clean_up_source(
         &self,
         node: &Node,
-        source: &Source,
+        source: &SourceDatabase,
         name: &str,
         before: Option<&str>,
     ) -> Result<()>;

@@ -3,18 +3,18 @@
 //!
 //! One node bootstraps the cluster with its data, and the others join it. A restarted node finds
 //! the others by itself. After all nodes were down, engines recover in one of two ways. Either the
-//! node with the newest data must bootstrap the cluster again ([`Bootstrap`]). Or the nodes
+//! node with the newest data must bootstrap the cluster again ([`ClusterBootstrap`]). Or the nodes
 //! **vote**: their data lists the members, none serves until a majority runs, and they find the
 //! newest data themselves.
 
 use crate::{
     Result,
-    node::{Node, Service, Upstream},
+    node::{ClusterPeer, Node, ServiceSpec},
     progress::Progress,
-    storage::Source,
+    storage::SnapshotSource,
 };
 use async_trait::async_trait;
-use mainstay_model::{Error, node::Position};
+use mainstay_model::{Error, node::WalPosition};
 use serde::{Deserialize, Serialize};
 
 #[async_trait]
@@ -24,27 +24,27 @@ pub trait MultiPrimary: Send + Sync {
     fn notes(&self) -> &'static [&'static str];
 
     /// `None` if the nodes vote, and so need no bootstrap after all were down.
-    fn bootstrap(&self) -> Option<&dyn Bootstrap>;
+    fn bootstrap(&self) -> Option<&dyn ClusterBootstrap>;
 
     /// Prepares `paths.data` (empty or absent) so that the node can join the cluster of the running
     /// `member`. After an interrupted call it starts over.
-    async fn join(&self, node: &Node, member: &Upstream, progress: &Progress) -> Result<()>;
+    async fn join(&self, node: &Node, member: &ClusterPeer, progress: &Progress) -> Result<()>;
 
     /// Makes a joining node a full member, for example by promoting an etcd learner. Called
     /// repeatedly for a started node until it serves. A call that comes too early is not an error.
-    async fn admit(&self, _node: &Node) -> Result<()> {
+    async fn admit_member(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
 
     /// Fails if stopping the serving `node` would make data unavailable although a majority of the
     /// nodes runs, or if data would be lost with the node's own data.
-    async fn may_stop(&self, _node: &Node, _purpose: StopFor) -> Result<()> {
+    async fn check_can_stop(&self, _node: &Node, _purpose: StopReason) -> Result<()> {
         Ok(())
     }
 
     /// Asks the serving `node` which data exists only on `absent`, a node that does not serve.
     /// Returns a description for users.
-    async fn sole_copies(&self, _node: &Node, _absent: &Upstream) -> Result<Option<String>> {
+    async fn sole_copies(&self, _node: &Node, _absent: &ClusterPeer) -> Result<Option<String>> {
         Ok(None)
     }
 
@@ -62,35 +62,35 @@ pub trait MultiPrimary: Send + Sync {
     /// Removes `leaving` from the quorum, through the running `node`. If the nodes vote, `leaving`
     /// may still be running. Idempotent. Nodes that do not vote notice by themselves that a node
     /// has left.
-    async fn leave(&self, _node: &Node, _leaving: &Upstream) -> Result<()> {
+    async fn remove_member(&self, _node: &Node, _leaving: &ClusterPeer) -> Result<()> {
         Ok(())
     }
 
     /// Serves the files of `node` that a node on another host requests through
-    /// [`FarFiles`](crate::peers::FarFiles). The name is input from that host.
-    async fn lend(&self, node: &Node, _name: &str) -> Result<Box<dyn Source>> {
+    /// [`RemoteFiles`](crate::peers::FarFiles). The name is input from that host.
+    async fn serve_files(&self, node: &Node, _name: &str) -> Result<Box<dyn SnapshotSource>> {
         Err(Error::forbidden(format!("{} has no files for other nodes", node.plan.name)))
     }
 
     /// The running node's view of its membership in the cluster.
-    async fn membership(&self, node: &Node) -> Result<Membership>;
+    async fn membership(&self, node: &Node) -> Result<QuorumStatus>;
 }
 
 /// For engines in which one node must bootstrap the cluster after all nodes were down.
 #[async_trait]
-pub trait Bootstrap: Send + Sync {
+pub trait ClusterBootstrap: Send + Sync {
     /// Like `Server::service`, for the node that bootstraps the cluster: it looks for no other
     /// nodes. Its process is not restarted automatically, as it would bootstrap a second cluster.
-    fn first_service(&self, node: &Node) -> Service;
+    fn bootstrap_service(&self, node: &Node) -> ServiceSpec;
 
     /// The last position in the data of the stopped `node`. Positions of the same history are
     /// comparable across nodes.
-    async fn last_position(&self, node: &Node) -> Result<Position>;
+    async fn last_position(&self, node: &Node) -> Result<WalPosition>;
 }
 
 /// Why a node is about to be stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum StopFor {
+pub enum StopReason {
     Restart,
     /// The node rejoins without its data.
     Resync,
@@ -100,12 +100,12 @@ pub enum StopFor {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct Membership {
+pub struct QuorumStatus {
     /// Whether the node belongs to the majority and accepts writes.
     pub serves: bool,
     /// The names of the other nodes that this node is connected to.
     pub others: Vec<String>,
-    pub position: Option<Position>,
+    pub position: Option<WalPosition>,
     /// One sentence that describes a problem, if there is one.
     pub detail: Option<String>,
 }

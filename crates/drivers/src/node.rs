@@ -2,12 +2,12 @@
 
 use crate::{
     Result,
-    peers::FarFiles,
-    runtime::{Exec, FileSpec, InstanceSpec, Limits, Runtime, Sandbox, Signal},
+    peers::RemoteFiles,
+    runtime::{FileSpec, InstanceSpec, ResourceLimits, Runtime, Sandbox, Signal, ToolCommand},
 };
 use mainstay_model::{
     AllowEntry, ClusterId, ClusterName, HostId, NodeId, cluster::SocketAddress,
-    credentials::Accounts, engine::Tuning,
+    credentials::Accounts, engine::EngineConfig,
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -20,7 +20,7 @@ use std::{
 
 /// One installed version of an engine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Installed {
+pub struct InstalledEngine {
     /// The full version as the server reports it: `15.18`, `7.0.15`.
     pub version: String,
     pub bin_dir: PathBuf,
@@ -41,7 +41,7 @@ pub struct NodePlan {
     pub cluster_name: ClusterName,
     pub engine: String,
     /// As chosen at deploy, with its [builds](mainstay_model::build); matched against
-    /// [`Installed::version`] by prefix.
+    /// [`InstalledEngine::version`] by prefix.
     pub version: String,
     pub address: IpAddr,
     pub port: u16,
@@ -58,22 +58,24 @@ pub struct NodePlan {
     /// Whether WAL archiving is enabled. A node that becomes the primary then retains its WAL from
     /// the first byte.
     #[serde(default)]
-    pub keeps_log: bool,
+    #[serde(rename = "keeps_log")]
+    pub archives_wal: bool,
     /// The other nodes of a multi-primary cluster. `None` in every other mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub peers: Option<Vec<Upstream>>,
+    pub peers: Option<Vec<ClusterPeer>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard: Option<ShardPlan>,
     /// The host of each of the cluster's nodes that is on another host. Set only if the engine
     /// fails over by itself.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub far: BTreeMap<NodeId, HostId>,
+    #[serde(rename = "far")]
+    pub remote_nodes: BTreeMap<NodeId, HostId>,
     /// Where clients reach this node, in a sharded cluster and with [`Clients::EveryNode`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<SocketAddress>,
     /// The CPU and memory limits for the node's first start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub limits: Option<Limits>,
+    pub limits: Option<ResourceLimits>,
     /// Who may connect to the node until its cluster has a route. Empty after that, as the list may
     /// be long.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -81,12 +83,12 @@ pub struct NodePlan {
 }
 
 impl NodePlan {
-    pub fn tuning(&self) -> Tuning {
-        Tuning { settings: self.settings.clone(), server_defaults: self.server_defaults }
+    pub fn tuning(&self) -> EngineConfig {
+        EngineConfig { settings: self.settings.clone(), server_defaults: self.server_defaults }
     }
 
     /// A copy of this plan with other settings.
-    pub fn tuned(&self, tuning: &Tuning) -> NodePlan {
+    pub fn with_tuning(&self, tuning: &EngineConfig) -> NodePlan {
         NodePlan {
             settings: tuning.settings.clone(),
             server_defaults: tuning.server_defaults,
@@ -97,7 +99,7 @@ impl NodePlan {
 
 /// Another node of the cluster, such as one to replicate from.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Upstream {
+pub struct ClusterPeer {
     pub node: NodeId,
     pub name: String,
     pub address: IpAddr,
@@ -110,12 +112,12 @@ pub struct ShardPlan {
     /// The number of the node's shard.
     pub number: u32,
     /// The other nodes, of all shards.
-    pub others: Vec<Upstream>,
+    pub others: Vec<ClusterPeer>,
 }
 
 /// Where a node's files are. All below `root`, which is 0700 and owned by the engine's user.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Paths {
+pub struct NodePaths {
     pub root: PathBuf,
     /// The data directory to work on: `root/data`, or a sibling while a restore is checked beside
     /// the live data.
@@ -142,16 +144,16 @@ pub enum Exposure {
 #[derive(Clone)]
 pub struct Node {
     pub plan: NodePlan,
-    pub paths: Paths,
-    pub installed: Installed,
+    pub paths: NodePaths,
+    pub installed: InstalledEngine,
     pub exposure: Exposure,
     pub runtime: Arc<dyn Runtime>,
     pub isolation: Isolation,
     /// Access to the files of nodes on other hosts. `None` if `plan.far` is empty.
-    pub far_files: Option<Arc<dyn FarFiles>>,
+    pub remote_files: Option<Arc<dyn RemoteFiles>>,
 }
 
-/// How a node's processes are isolated from others, besides by [`Installed::user`].
+/// How a node's processes are isolated from others, besides by [`InstalledEngine::user`].
 #[derive(Debug, Clone, Default)]
 pub struct Isolation {
     /// Used if the agent is not root. Its writable paths are the directories of the cluster's
@@ -167,7 +169,7 @@ pub struct Isolation {
 impl Node {
     /// Builds the spec of a server process of this node. `program` is relative to `bin_dir` unless
     /// absolute, and `log` to `paths.log`.
-    pub fn instance(
+    pub fn instance_spec(
         &self,
         program: impl AsRef<Path>,
         args: impl Into<Vec<String>>,
@@ -194,19 +196,23 @@ impl Node {
 
     /// Builds the command for an engine tool that works on this node. `program` is relative to
     /// `bin_dir` unless absolute.
-    pub fn tool(&self, program: impl AsRef<Path>, args: impl IntoIterator<Item: ToString>) -> Exec {
+    pub fn tool_command(
+        &self,
+        program: impl AsRef<Path>,
+        args: impl IntoIterator<Item: ToString>,
+    ) -> ToolCommand {
         let mut sandbox = self.isolation.sandbox.clone();
         sandbox.iter_mut().for_each(|sandbox| {
             sandbox.writable.extend([self.paths.root.clone(), self.paths.sockets.clone()])
         });
-        let Installed { env, user, bin_dir, .. } = self.installed.clone();
-        Exec {
+        let InstalledEngine { env, user, bin_dir, .. } = self.installed.clone();
+        ToolCommand {
             env,
             working_dir: self.paths.root.clone(),
             user,
             timeout: Duration::from_secs(600),
             sandbox,
-            ..Exec::new(bin_dir.join(program), args)
+            ..ToolCommand::new(bin_dir.join(program), args)
         }
     }
 
@@ -227,7 +233,7 @@ pub const PROBE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30
 
 /// The files to write and the process to start for a node.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Service {
+pub struct ServiceSpec {
     /// Written before the start.
     pub files: Vec<FileSpec>,
     pub spec: InstanceSpec,
@@ -236,7 +242,7 @@ pub struct Service {
 }
 
 /// The names and settings of the cluster that a backup is to be restored to.
-pub struct Target<'a> {
+pub struct TargetCluster<'a> {
     pub user: &'a str,
     pub database: Option<&'a str>,
     pub settings: &'a BTreeMap<String, String>,

@@ -6,7 +6,7 @@
 
 use crate::Result;
 use async_trait::async_trait;
-use mainstay_model::{Secret, Time, notice::Notice};
+use mainstay_model::{Secret, Time, notification::Notification};
 use serde::{Deserialize, Serialize};
 use std::{net::SocketAddr, sync::Arc};
 
@@ -15,20 +15,20 @@ use std::{net::SocketAddr, sync::Arc};
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NotifierSpec {
     pub name: String,
-    pub channel: Channel,
+    pub channel: NotificationChannel,
     /// The password of `email`, the signing secret of `webhook`, or the access token of `ntfy`.
     pub secret: Option<Secret>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-pub enum Channel {
-    Email(Email),
-    Webhook(Webhook),
+pub enum NotificationChannel {
+    Email(EmailChannel),
+    Webhook(WebhookChannel),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Email {
+pub struct EmailChannel {
     /// `smtps://host[:port]` for TLS from the first byte, `smtp://host[:port]` for STARTTLS.
     pub smtp: String,
     pub from: String,
@@ -39,53 +39,56 @@ pub struct Email {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Webhook {
+pub struct WebhookChannel {
     /// `http(s)://…`
     pub url: String,
     /// PEM certificates to trust beside the system's.
     pub ca: Option<String>,
     /// `None` is Mainstay's own signed JSON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub chat: Option<Chat>,
+    pub chat: Option<ChatService>,
 }
 
 /// A chat service whose message format a webhook uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Chat {
+pub enum ChatService {
     Slack,
     Discord,
     Teams,
     Ntfy,
 }
 
-impl Chat {
-    pub const ALL: [Chat; 4] = [Chat::Slack, Chat::Discord, Chat::Teams, Chat::Ntfy];
+impl ChatService {
+    pub const ALL: [ChatService; 4] =
+        [ChatService::Slack, ChatService::Discord, ChatService::Teams, ChatService::Ntfy];
 
     pub fn as_str(self) -> &'static str {
         match self {
-            Chat::Slack => "slack",
-            Chat::Discord => "discord",
-            Chat::Teams => "teams",
-            Chat::Ntfy => "ntfy",
+            ChatService::Slack => "slack",
+            ChatService::Discord => "discord",
+            ChatService::Teams => "teams",
+            ChatService::Ntfy => "ntfy",
         }
     }
 }
 
-impl Channel {
+impl NotificationChannel {
     pub fn kind(&self) -> &'static str {
         match self {
-            Channel::Email(_) => "email",
-            Channel::Webhook(webhook) => webhook.chat.map_or("webhook", Chat::as_str),
+            NotificationChannel::Email(_) => "email",
+            NotificationChannel::Webhook(webhook) => {
+                webhook.chat.map_or("webhook", ChatService::as_str)
+            }
         }
     }
 }
 
 /// The result of a message that the server accepted for at least one recipient.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Sent {
+pub struct SendReceipt {
     /// The server's response.
-    pub answer: String,
+    pub response: String,
     /// For each recipient that does not get the message: its address and the reason.
     pub refusals: Vec<String>,
 }
@@ -98,16 +101,16 @@ pub trait Notifier: Send + Sync {
     fn target(&self) -> String;
 
     /// Checks that a message could be sent now, and sends nothing. A blocked address is an error of
-    /// the kind [`mainstay_model::Kind::Invalid`].
+    /// the kind [`mainstay_model::ErrorKind::Invalid`].
     async fn check(&self) -> Result<()>;
 
     /// Sends one message and returns the server's response. A second call sends it again, with the
     /// same ID. Ends within 30 seconds. Retrying helps only after a transient error.
-    async fn send(&self, notice: &Notice, now: Time) -> Result<Sent>;
+    async fn send(&self, notice: &Notification, now: Time) -> Result<SendReceipt>;
 }
 
 /// Opens notifiers.
-pub trait Notifiers: Send + Sync {
+pub trait NotifierFactory: Send + Sync {
     /// The supported kinds of channel.
     fn kinds(&self) -> Vec<&'static str>;
 

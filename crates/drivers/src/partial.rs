@@ -2,7 +2,7 @@
 
 use crate::{Result, node::Node};
 use async_trait::async_trait;
-use mainstay_model::backup::Facts;
+use mainstay_model::backup::BackupMetadata;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +11,7 @@ use std::{
 
 /// The database or table that will be read from the restored data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Subset {
+pub struct RestoreSubset {
     /// `None` is the cluster's own database.
     pub database: Option<String>,
     /// The table as the user typed it. `None` is the whole database.
@@ -20,7 +20,7 @@ pub struct Subset {
 
 /// The files of a backup that were not fetched, with their sizes. Paths are relative to the data
 /// directory.
-pub type Omitted = BTreeMap<PathBuf, u64>;
+pub type OmittedFiles = BTreeMap<PathBuf, u64>;
 
 /// The steps of a partial restore. They are called in this order, on an isolated node that is
 /// discarded afterwards.
@@ -28,30 +28,30 @@ pub type Omitted = BTreeMap<PathBuf, u64>;
 pub trait PartialRestores: Send + Sync {
     /// Guesses from the files fetched so far which omitted files are needed too. Called repeatedly
     /// until it returns none.
-    async fn choose(
+    async fn choose_files(
         &self,
         node: &Node,
-        facts: &Facts,
-        subset: &Subset,
-        omitted: &Omitted,
+        facts: &BackupMetadata,
+        subset: &RestoreSubset,
+        omitted: &OmittedFiles,
     ) -> Result<BTreeSet<PathBuf>>;
 
     /// Removes the omitted files from the backup's file list, before the fetched files are checked
     /// against it.
-    async fn unlist(&self, node: &Node, omitted: &Omitted) -> Result<()>;
+    async fn remove_from_manifest(&self, node: &Node, omitted: &OmittedFiles) -> Result<()>;
 
     /// Creates placeholders, so that the server can recover without the omitted files.
-    async fn add_placeholders(&self, node: &Node, omitted: &Omitted) -> Result<()>;
+    async fn add_placeholders(&self, node: &Node, omitted: &OmittedFiles) -> Result<()>;
 
     /// Removes the placeholders after the server has recovered and stopped, so that reading omitted
     /// data is an error. Fails if it cannot guarantee that.
-    async fn remove_placeholders(&self, node: &Node, omitted: &Omitted) -> Result<()>;
+    async fn remove_placeholders(&self, node: &Node, omitted: &OmittedFiles) -> Result<()>;
 
     /// Asks the running server which of the omitted files the subset needs.
-    async fn missing(
+    async fn missing_files(
         &self,
         node: &Node,
-        subset: &Subset,
-        omitted: &Omitted,
+        subset: &RestoreSubset,
+        omitted: &OmittedFiles,
     ) -> Result<BTreeSet<PathBuf>>;
 }

@@ -11,25 +11,25 @@ use std::{net::SocketAddr, path::Path};
 pub struct PeerPorts {
     /// Returns the peer addresses of the node with this ID and client address. No two nodes may
     /// share one.
-    pub of: fn(&NodeId, SocketAddr) -> Vec<SocketAddr>,
+    pub addresses: fn(&NodeId, SocketAddr) -> Vec<SocketAddr>,
     /// Whether all these ports require authentication. If not, they are closed to other users of
     /// the host.
-    pub have_login: bool,
+    pub require_auth: bool,
 }
 
 impl PeerPorts {
     /// For nodes that talk to each other on the client port.
-    pub const NONE: PeerPorts = PeerPorts { of: |_, _| vec![], have_login: true };
+    pub const NONE: PeerPorts = PeerPorts { addresses: |_, _| vec![], require_auth: true };
 
     /// Combines each port with the IP of `address`.
-    pub fn at(address: SocketAddr, ports: impl IntoIterator<Item = u16>) -> Vec<SocketAddr> {
+    pub fn on_ip_of(address: SocketAddr, ports: impl IntoIterator<Item = u16>) -> Vec<SocketAddr> {
         ports.into_iter().map(|port| SocketAddr::new(address.ip(), port)).collect()
     }
 }
 
 /// Access to the files of nodes on other hosts.
 #[async_trait]
-pub trait FarFiles: Send + Sync {
+pub trait RemoteFiles: Send + Sync {
     /// Copies the files that [`MultiPrimary::lend`](crate::multi_primary::MultiPrimary::lend)
     /// serves on `peer` as `name` into the empty directory `into`.
     async fn fetch(&self, peer: &NodeId, name: &str, into: &Path) -> Result<()>;

@@ -14,17 +14,17 @@ use std::path::{Path, PathBuf};
 pub trait Pooler: Send + Sync {
     /// Finds the pooler's binary. The error says how to install it. `extra` are directories of
     /// unpacked packages.
-    fn program(&self, extra: &[PathBuf]) -> Result<PathBuf>;
+    fn find_program(&self, extra: &[PathBuf]) -> Result<PathBuf>;
 
     /// Reads the logins from the running primary, and returns them in the format of the pooler's
     /// user file.
-    async fn users(&self, node: &Node) -> Result<Secret>;
+    async fn read_users(&self, node: &Node) -> Result<Secret>;
 
     /// The pooler's configuration files in `dir`, which it rereads at a reload. Without `users`,
     /// the user file is left out.
-    fn files(&self, dir: &Path, pooling: &Pooling, users: Option<&Secret>) -> Vec<FileSpec>;
+    fn config_files(&self, dir: &Path, pooling: &Pooling, users: Option<&Secret>) -> Vec<FileSpec>;
 
-    fn spec(
+    fn instance_spec(
         &self,
         program: PathBuf,
         dir: &Path,

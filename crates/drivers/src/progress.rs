@@ -15,7 +15,7 @@ struct Inner {
     done: AtomicU64,
     total: AtomicU64,
     cancelled: AtomicBool,
-    quiet: AtomicBool,
+    background: AtomicBool,
     sentence: Mutex<String>,
     /// Shown instead of the sentence while it is set.
     note: Mutex<Option<String>>,
@@ -25,7 +25,7 @@ struct Inner {
 
 /// One sample of a [`Progress`]: bytes done, total bytes (0 if unknown) and the current activity.
 #[derive(Debug, Clone, Default, PartialEq, serde::Serialize, serde::Deserialize)]
-pub struct Snapshot {
+pub struct ProgressSample {
     pub done: u64,
     pub total: u64,
     pub sentence: String,
@@ -33,21 +33,21 @@ pub struct Snapshot {
 
 impl Progress {
     /// Sets the total of the current phase.
-    pub fn total(&self, bytes: u64) {
+    pub fn set_total(&self, bytes: u64) {
         self.0.total.store(bytes, Ordering::Relaxed);
     }
     pub fn add(&self, bytes: u64) {
         self.0.done.fetch_add(bytes, Ordering::Relaxed);
     }
     /// Starts a new phase with this description, and resets both counts.
-    pub fn say(&self, sentence: &str) {
+    pub fn start_phase(&self, sentence: &str) {
         self.0.done.store(0, Ordering::Relaxed);
         self.0.total.store(0, Ordering::Relaxed);
         *self.0.sentence.lock() = sentence.into();
     }
     /// Returns the current state.
-    pub fn look(&self) -> Snapshot {
-        Snapshot {
+    pub fn sample(&self) -> ProgressSample {
+        ProgressSample {
             done: self.0.done.load(Ordering::Relaxed),
             total: self.0.total.load(Ordering::Relaxed),
             sentence: self.note().unwrap_or_else(|| self.0.sentence.lock().clone()),
@@ -68,22 +68,22 @@ impl Progress {
     }
     /// Overwrites the description and counts with a sample of another `Progress`, to mirror work
     /// that is done elsewhere.
-    pub fn show(&self, said: &Snapshot) {
-        *self.0.sentence.lock() = said.sentence.clone();
-        self.0.total.store(said.total, Ordering::Relaxed);
-        self.0.done.store(said.done, Ordering::Relaxed);
+    pub fn mirror(&self, sample: &ProgressSample) {
+        *self.0.sentence.lock() = sample.sentence.clone();
+        self.0.total.store(sample.total, Ordering::Relaxed);
+        self.0.done.store(sample.done, Ordering::Relaxed);
     }
     /// Marks the work as background work that nobody waits for, so that storages leave a CPU to
     /// other work.
-    pub fn quiet(self) -> Self {
-        self.set_quiet();
+    pub fn into_background(self) -> Self {
+        self.set_background();
         self
     }
-    pub fn set_quiet(&self) {
-        self.0.quiet.store(true, Ordering::Relaxed);
+    pub fn set_background(&self) {
+        self.0.background.store(true, Ordering::Relaxed);
     }
-    pub fn is_quiet(&self) -> bool {
-        self.0.quiet.load(Ordering::Relaxed)
+    pub fn is_background(&self) -> bool {
+        self.0.background.load(Ordering::Relaxed)
     }
     /// Asks the work to stop when it next checks `is_cancelled`.
     pub fn cancel(&self) {
@@ -101,15 +101,15 @@ mod tests {
     #[test]
     fn a_note_hides_the_traffic_and_neither_removes_the_other() {
         let progress = Progress::default();
-        progress.say("reading");
+        progress.start_phase("reading");
         progress.set_note(Some("paused".into()));
         for traffic in [None, Some("1 MB".into())] {
             progress.set_traffic(traffic);
-            assert_eq!(progress.look().sentence, "paused");
+            assert_eq!(progress.sample().sentence, "paused");
         }
         progress.set_note(None);
-        assert_eq!(progress.look().sentence, "1 MB");
+        assert_eq!(progress.sample().sentence, "1 MB");
         progress.set_traffic(None);
-        assert_eq!(progress.look().sentence, "reading");
+        assert_eq!(progress.sample().sentence, "reading");
     }
 }

@@ -7,7 +7,7 @@ use crate::Result;
 use async_trait::async_trait;
 use mainstay_model::{
     MachineId, Secret,
-    provider::{Account, MachinePlan, ProviderRegion},
+    provider::{MachinePlan, ProviderAccount, ProviderRegion},
 };
 use std::{
     net::{IpAddr, SocketAddr},
@@ -22,7 +22,7 @@ pub const MACHINE_LABEL: &str = "mainstay-machine";
 
 #[derive(Debug, Clone)]
 pub struct ProviderSpec {
-    pub account: Account,
+    pub account: ProviderAccount,
     /// The token, or the secret key that belongs to the access key.
     pub secret: Secret,
     /// Identifies this installation of Mainstay, in lower-case letters and digits.
@@ -45,7 +45,7 @@ pub struct NewMachine {
     pub firewall: String,
     /// A cloud-config.
     pub user_data: Secret,
-    /// The machine's placement group or zone; see [`Spread`].
+    /// The machine's placement group or zone; see [`SpreadStrategy`].
     pub placement: Option<String>,
     /// A public key whose private key nobody has. Some providers give root an expired password
     /// unless the order names a key.
@@ -62,7 +62,7 @@ pub struct AcceptedOrder {
 
 /// How a provider keeps machines on different physical servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Spread {
+pub enum SpreadStrategy {
     /// Placement groups of at most this many machines, each on a different server. A group is
     /// created with its first machine.
     Groups(usize),
@@ -107,16 +107,16 @@ pub trait Provider: Send + Sync {
     async fn image(&self, region: &str, architecture: &str) -> Result<String>;
 
     /// Lists this installation's existing machines, in one region or in all.
-    async fn find(&self, region: Option<&str>) -> Result<Vec<FoundMachine>>;
+    async fn list_machines(&self, region: Option<&str>) -> Result<Vec<FoundMachine>>;
 
     /// One machine, whatever its labels are. `None` if it is gone.
-    async fn get(&self, region: &str, remote_id: &str) -> Result<Option<FoundMachine>>;
+    async fn get_machine(&self, region: &str, remote_id: &str) -> Result<Option<FoundMachine>>;
 
     /// Lists the disks and addresses in all regions that have this installation's label but belong
     /// to no machine, such as `volume 17`.
-    async fn leftovers(&self) -> Result<Vec<String>>;
+    async fn orphaned_resources(&self) -> Result<Vec<String>>;
 
-    async fn spread(&self, region: &str, plan: &str) -> Result<Spread>;
+    async fn spread_strategy(&self, region: &str, plan: &str) -> Result<SpreadStrategy>;
 
     /// Fails if ordering this many machines is known not to work while the firewall has these
     /// rules; each machine adds one source to them. Possible obstacles are returned as warnings.
@@ -151,7 +151,7 @@ pub trait Provider: Send + Sync {
     async fn has_firewall(&self, region: &str) -> Result<bool>;
 }
 
-pub trait Providers: Send + Sync {
+pub trait ProviderFactory: Send + Sync {
     /// Fails if the spec is malformed. Sends no request.
     fn open(&self, spec: &ProviderSpec) -> Result<Arc<dyn Provider>>;
 }

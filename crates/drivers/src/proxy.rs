@@ -16,7 +16,7 @@ pub struct Proxies {
 
 impl Proxies {
     /// Reads `http_proxy`, `https_proxy` and `no_proxy`, or the same names in upper case.
-    pub fn read(variable: impl Fn(&str) -> Option<String>) -> Self {
+    pub fn from_env(variable: impl Fn(&str) -> Option<String>) -> Self {
         let value = |name: &str| {
             [name.to_owned(), name.to_uppercase()]
                 .iter()
@@ -76,7 +76,7 @@ pub fn for_host(scheme: &str, host: &str, port: u16) -> Option<&'static Secret> 
 }
 
 /// The error for an invalid proxy URL. It does not quote the URL, which may contain a password.
-pub fn unusable(scheme: &str) -> Error {
+pub fn invalid_url_error(scheme: &str) -> Error {
     Error::failed(
         ErrorCode::ProxyInvalid,
         format!("{scheme}_proxy of Mainstay's process must be a URL such as http://host:port"),
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn exceptions_and_loopback_are_reached_directly() {
-        let proxies = Proxies::read(|name| match name {
+        let proxies = Proxies::from_env(|name| match name {
             "https_proxy" => Some(" ".into()),
             "HTTPS_PROXY" => Some("proxy:3128".into()),
             "no_proxy" => Some(".Corp.example, 10.0.0.0/8,minio:9000,[fd00::1],*.lan".into()),

@@ -3,9 +3,9 @@
 
 use crate::{
     Result,
-    node::{Node, Upstream},
+    disk_state::{DataOnDisk, NodeDiskState, WalEnd},
+    node::{ClusterPeer, Node},
     progress::Progress,
-    stored::{LogEnd, Stored, StoredData},
 };
 use async_trait::async_trait;
 use mainstay_model::{Error, ErrorCode, node::NodeRole, output::RebuildMethod};
@@ -13,17 +13,17 @@ use std::path::Path;
 
 /// If any method fails, the node gets a full copy, and the error's message is shown as the reason.
 #[async_trait]
-pub trait Rewind: Send + Sync {
+pub trait Rewinder: Send + Sync {
     /// Grants or revokes the access to the running primary that other nodes need for a rewind.
-    async fn allow(&self, _primary: &Node, _is_allowed: bool) -> Result<()> {
+    async fn set_access(&self, _primary: &Node, _is_allowed: bool) -> Result<()> {
         Ok(())
     }
 
     /// Plans the rewind by comparing the stopped node's files with `upstream`. Changes no files.
-    async fn examine(
+    async fn plan(
         &self,
         old: &Node,
-        upstream: &Upstream,
+        upstream: &ClusterPeer,
         progress: &Progress,
     ) -> Result<Box<dyn RewindPlan>>;
 
@@ -42,16 +42,16 @@ pub trait RewindPlan: Send + Sync {
         &self,
         old: &Node,
         into: &Path,
-        upstream: &Upstream,
+        upstream: &ClusterPeer,
         progress: &Progress,
     ) -> Result<RebuildMethod>;
 }
 
 /// Returns the end of the WAL. Fails unless the files are a primary's and include WAL.
-pub fn log_of_primary(stored: Option<Stored>) -> Result<LogEnd> {
+pub fn primary_wal_end(stored: Option<NodeDiskState>) -> Result<WalEnd> {
     match stored {
-        Some(Stored { role: NodeRole::Primary, data: StoredData::Log(end) }) => Ok(end),
-        Some(Stored { role: NodeRole::Replica, .. }) => {
+        Some(NodeDiskState { role: NodeRole::Primary, data: DataOnDisk::Wal(end) }) => Ok(end),
+        Some(NodeDiskState { role: NodeRole::Replica, .. }) => {
             Err(Error::conflict(ErrorCode::NotAPrimary, "it is not a former primary"))
         }
         _ => Err(Error::failed(ErrorCode::LogMissing, "its log or its data files are missing")),

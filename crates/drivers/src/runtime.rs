@@ -91,13 +91,13 @@ pub struct Sandbox {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Limits {
+pub struct ResourceLimits {
     pub cpus: u64,
     pub memory_bytes: u64,
 }
 
-impl Limits {
-    pub const NONE: Limits = Limits { cpus: u64::MAX, memory_bytes: u64::MAX };
+impl ResourceLimits {
+    pub const NONE: ResourceLimits = ResourceLimits { cpus: u64::MAX, memory_bytes: u64::MAX };
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -128,7 +128,7 @@ pub enum InstanceState {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Instance {
+pub struct InstanceStatus {
     pub id: InstanceId,
     pub state: InstanceState,
     pub pid: Option<i32>,
@@ -164,7 +164,7 @@ pub enum StopMode {
 /// One run of a tool to completion, in its own process group, which is killed if the future is
 /// dropped or the tool stalls.
 #[derive(Debug, Clone)]
-pub struct Exec {
+pub struct ToolCommand {
     pub program: PathBuf,
     pub args: Vec<String>,
     pub env: BTreeMap<String, String>,
@@ -181,12 +181,12 @@ pub struct Exec {
     pub sandbox: Option<Sandbox>,
 }
 
-impl Exec {
+impl ToolCommand {
     /// A short run as Mainstay's own user, with an empty environment.
-    pub fn new(program: PathBuf, args: impl IntoIterator<Item: ToString>) -> Exec {
+    pub fn new(program: PathBuf, args: impl IntoIterator<Item: ToString>) -> ToolCommand {
         let args = args.into_iter().map(|arg| arg.to_string()).collect();
         let timeout = Duration::from_secs(10);
-        Exec {
+        ToolCommand {
             program,
             args,
             env: BTreeMap::new(),
@@ -202,13 +202,13 @@ impl Exec {
 
 /// Open files or pipe ends to use as a tool's standard input and output.
 #[derive(Debug, Default)]
-pub struct Streams {
+pub struct ToolStreams {
     pub input: Option<File>,
     pub output: Option<File>,
 }
 
 #[derive(Debug, Clone)]
-pub struct ExecOutput {
+pub struct ToolOutput {
     /// Exit code, or -signal.
     pub status: i32,
     pub stdout: Vec<u8>,
@@ -226,7 +226,7 @@ pub struct FileSpec {
 
 /// The resource usage of an instance. CPU time is counted since its start.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Usage {
+pub struct ResourceUsage {
     pub cpu_seconds: f64,
     pub memory_bytes: u64,
     pub open_files: Option<u64>,
@@ -238,7 +238,7 @@ pub struct Usage {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct HostFacts {
+pub struct HostResources {
     pub cpus: u32,
     pub memory_bytes: u64,
     pub disk_total_bytes: u64,
@@ -249,12 +249,12 @@ pub struct HostFacts {
     #[serde(default)]
     pub memory_used_bytes: Option<u64>,
     #[serde(default)]
-    pub processors: Option<ProcessorTime>,
+    pub processors: Option<CpuTime>,
 }
 
 /// The CPU time of all processors together since boot, in the kernel's ticks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProcessorTime {
+pub struct CpuTime {
     pub busy: u64,
     pub total: u64,
 }
@@ -264,7 +264,7 @@ pub struct ProcessorTime {
 pub trait RestartGuard: Send + Sync {
     /// Returns why the instance must not restart. It then stays crashed, with this text as the
     /// detail.
-    async fn objection(&self, instance: &InstanceId) -> Option<String>;
+    async fn veto_reason(&self, instance: &InstanceId) -> Option<String>;
 }
 
 #[async_trait]
@@ -273,7 +273,7 @@ pub trait Runtime: Send + Sync {
 
     /// Starts the instance, unless it already runs with the same spec. A recorded process that is
     /// still alive is adopted; a pid that was reused by another process is never touched.
-    async fn ensure(&self, id: &InstanceId, spec: &InstanceSpec) -> Result<Instance>;
+    async fn ensure_running(&self, id: &InstanceId, spec: &InstanceSpec) -> Result<InstanceStatus>;
 
     /// Stops the instance, and returns when the last process of its group is gone. Succeeds if the
     /// instance is unknown or stopped.
@@ -284,7 +284,7 @@ pub trait Runtime: Send + Sync {
 
     /// Applies these limits to all processes of the instance, at each start until it is removed.
     /// The error says why this host cannot.
-    async fn limit(&self, _id: &InstanceId, _limits: Limits) -> Result<()> {
+    async fn set_limits(&self, _id: &InstanceId, _limits: ResourceLimits) -> Result<()> {
         Err(crate::Error::conflict(
             ErrorCode::NoLimits,
             format!("the runtime {} has no limits", self.name()),
@@ -301,23 +301,23 @@ pub trait Runtime: Send + Sync {
     async fn remove(&self, id: &InstanceId) -> Result<()>;
 
     /// Returns the instance's current state, not a cached one.
-    async fn inspect(&self, id: &InstanceId) -> Result<Instance>;
+    async fn inspect(&self, id: &InstanceId) -> Result<InstanceStatus>;
 
     /// Lists all recorded instances. Called when the agent starts, to adopt them.
-    async fn list(&self) -> Result<Vec<Instance>>;
+    async fn list(&self) -> Result<Vec<InstanceStatus>>;
 
-    fn watch(&self) -> broadcast::Receiver<InstanceEvent>;
+    fn subscribe(&self) -> broadcast::Receiver<InstanceEvent>;
 
     /// Registers the guard to ask before each automatic restart. Only for runtimes that restart
     /// instances themselves.
-    fn guard_restarts(&self, _guard: Weak<dyn RestartGuard>) {}
+    fn set_restart_guard(&self, _guard: Weak<dyn RestartGuard>) {}
 
     /// Runs a tool to completion. `Ok` means only that it ran: check `status`.
-    async fn exec(&self, exec: Exec) -> Result<ExecOutput>;
+    async fn exec(&self, exec: ToolCommand) -> Result<ToolOutput>;
 
     /// Like `exec`, for data of any size: the tool reads from `files.input` and writes to
     /// `files.output`, where they are given, and `stdin` and `stdout` stay empty.
-    async fn exec_on(&self, exec: Exec, files: Streams) -> Result<ExecOutput>;
+    async fn exec_with_streams(&self, exec: ToolCommand, files: ToolStreams) -> Result<ToolOutput>;
 
     /// Writes files atomically (tmp, fsync, rename) as `user`.
     async fn put_files(&self, user: Option<&str>, files: Vec<FileSpec>) -> Result<()>;
@@ -328,7 +328,7 @@ pub trait Runtime: Send + Sync {
     /// The last `lines` lines of the instance's log file. The caller must strip control characters.
     async fn logs(&self, id: &InstanceId, lines: usize) -> Result<Vec<String>>;
 
-    async fn usage(&self, id: &InstanceId) -> Result<Usage>;
+    async fn usage(&self, id: &InstanceId) -> Result<ResourceUsage>;
 
     /// The programs and libraries that the instance's main process runs, and that were replaced on
     /// disk since it started.
@@ -337,5 +337,5 @@ pub trait Runtime: Send + Sync {
     }
 
     /// Returns the host's resources. The disk figures are for the file system of `data_dir`.
-    async fn host(&self, data_dir: &std::path::Path) -> Result<HostFacts>;
+    async fn host_resources(&self, data_dir: &std::path::Path) -> Result<HostResources>;
 }

@@ -4,7 +4,7 @@ use crate::{Result, node::Node};
 use async_trait::async_trait;
 
 #[async_trait]
-pub trait Scripts: Send + Sync {
+pub trait ScriptRunner: Send + Sync {
     /// Runs the statements on the isolated instance `node`, as the cluster's user in its database.
     /// After an error the data must not be used.
     async fn run(&self, node: &Node, script: &str) -> Result<()>;

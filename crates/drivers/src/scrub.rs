@@ -5,13 +5,13 @@ use crate::{
     progress::Progress,
     storage::{Snapshot, Storage},
 };
-use mainstay_model::{Error, Kind};
+use mainstay_model::{Error, ErrorKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// How much of a snapshot a check reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Depth {
+pub enum ScrubDepth {
     /// Checks the snapshot record, its trees, the index, and the presence and size of every pack
     /// that it needs.
     Structure,
@@ -22,7 +22,7 @@ pub enum Depth {
     Unread,
 }
 
-pub struct Listing {
+pub struct SnapshotListing {
     pub snapshots: Vec<Snapshot>,
     /// An error for each record that cannot be decrypted.
     pub damaged: Vec<Error>,
@@ -30,7 +30,7 @@ pub struct Listing {
 
 /// The result of a check of several snapshots.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Scrubbed {
+pub struct ScrubReport {
     /// Bytes that were read and found good.
     pub bytes: u64,
     /// The snapshots that are damaged or missing, each with the reason.
@@ -39,20 +39,20 @@ pub struct Scrubbed {
     pub damaged_files: Vec<String>,
 }
 
-impl Scrubbed {
+impl ScrubReport {
     /// Scrubs by calling `Storage::verify` for each snapshot.
-    pub async fn one_by_one(
+    pub async fn verify_each(
         storage: &(impl Storage + ?Sized),
         snapshots: &[String],
-        depth: Depth,
+        depth: ScrubDepth,
         progress: &Progress,
     ) -> Result<Self> {
-        let mut scrubbed = Scrubbed::default();
+        let mut scrubbed = ScrubReport::default();
         for snapshot in snapshots {
             match storage.verify(snapshot, depth, progress).await {
                 Ok(bytes) => scrubbed.bytes += bytes,
-                Err(e) if matches!(e.kind, Kind::Integrity | Kind::NotFound) => {
-                    drop(scrubbed.damaged.insert(snapshot.clone(), e.message))
+                Err(e) if matches!(e.kind, ErrorKind::Integrity | ErrorKind::NotFound) => {
+                    _ = scrubbed.damaged.insert(snapshot.clone(), e.message);
                 }
                 Err(e) => return Err(e),
             }

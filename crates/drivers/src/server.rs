@@ -2,17 +2,17 @@
 
 use crate::{
     Result,
-    node::{Node, Service, Upstream},
+    node::{ClusterPeer, Node, ServiceSpec},
     progress::Progress,
 };
 use async_trait::async_trait;
 
 #[async_trait]
-pub trait Server: Send + Sync {
+pub trait ManagedServer: Send + Sync {
     /// Returns the node with its settings raised to what its data requires, for
-    /// [`Server::service`]. Called before each start, and may also update the node's configuration
-    /// files.
-    async fn startable(&self, node: &Node) -> Result<Node> {
+    /// [`ManagedServer::service`]. Called before each start, and may also update the node's
+    /// configuration files.
+    async fn prepare_start(&self, node: &Node) -> Result<Node> {
         Ok(node.clone())
     }
 
@@ -25,7 +25,7 @@ pub trait Server: Send + Sync {
     /// Returns the files to write and the process to run, as a pure function of the plan. It does
     /// not decide whether the node is primary or replica: the data directory holds that, so that it
     /// survives restarts.
-    fn service(&self, node: &Node) -> Service;
+    fn service(&self, node: &Node) -> ServiceSpec;
 
     /// Initializes `paths.data` as a new, empty primary with the plan's admin account. Runs before
     /// the first start. After an interrupted call it starts over; a complete directory is left
@@ -35,7 +35,7 @@ pub trait Server: Send + Sync {
     /// Does work that would make clients wait during a planned stop, such as a checkpoint. Called
     /// right before the stop, while clients are still served. The node is stopped even if this
     /// fails.
-    async fn stopping(&self, _node: &Node) -> Result<()> {
+    async fn before_stop(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
 }
@@ -44,10 +44,10 @@ pub trait Server: Send + Sync {
 pub trait Replicas: Send + Sync {
     /// Prepares `paths.data` (empty or absent) to start as a replica of `upstream`, and copies the
     /// data that is needed before the start. After an interrupted call it starts over.
-    async fn join(&self, node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()>;
+    async fn join(&self, node: &Node, upstream: &ClusterPeer, progress: &Progress) -> Result<()>;
 
     /// Removes the slots and ACLs of the replica `leaving` from the primary `node`. Idempotent.
-    async fn leave(&self, _node: &Node, _leaving: &Upstream) -> Result<()> {
+    async fn remove_replica(&self, _node: &Node, _leaving: &ClusterPeer) -> Result<()> {
         Ok(())
     }
 }

@@ -10,9 +10,9 @@ use mainstay_model::{
 
 #[async_trait]
 pub trait LogFormat: Send + Sync {
-    fn read_line(&self, line: &str) -> LogLine;
+    fn parse_line(&self, line: &str) -> LogLine;
     /// Redacts queries and their values from the text of an entry.
-    fn without_queries(&self, text: &str) -> String;
+    fn redact_queries(&self, text: &str) -> String;
     /// Reads the slow log that the running server keeps in memory, oldest first. The entries'
     /// numbers grow until the server restarts.
     async fn slow_entries(&self, _node: &Node) -> Result<Vec<(u64, LogEntry)>> {
@@ -33,4 +33,4 @@ pub enum LogLine {
 }
 
 /// The placeholder for a redacted query.
-pub const HIDDEN: &str = "[hidden]";
+pub const REDACTED: &str = "[hidden]";

@@ -1,47 +1,47 @@
 //! Moving open client sessions to the new primary in a planned promotion.
 //!
-//! The gateway passes all bytes of a session through a [`Follower`]. When sessions are paused, the
-//! gateway holds the client as soon as its session is idle, calls `leave` on the old primary, and
-//! later `arrive` on the new one. No statement of the client is ever sent twice, and any failure
-//! ends the session.
+//! The gateway passes all bytes of a session through a [`SessionTracker`]. When sessions are
+//! paused, the gateway holds the client as soon as its session is idle, calls `leave` on the old
+//! primary, and later `arrive` on the new one. No statement of the client is ever sent twice, and
+//! any failure ends the session.
 
 use crate::{Result, node::Node};
 use async_trait::async_trait;
-use mainstay_model::route::Verifiers;
+use mainstay_model::route::PasswordVerifiers;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 #[async_trait]
-pub trait Sessions: Send + Sync {
+pub trait SessionHandover: Send + Sync {
     /// Returns the factory for one cluster's followers. State that they share stays within that
     /// cluster.
-    fn followers(&self) -> Followers;
+    fn tracker_factory(&self) -> TrackerFactory;
 
     /// Reads the password verifiers that followers need to repeat a login from the running primary.
     /// They alone must not allow a login.
-    async fn verifiers(&self, _node: &Node) -> Result<Verifiers> {
-        Ok(Verifiers::new())
+    async fn verifiers(&self, _node: &Node) -> Result<PasswordVerifiers> {
+        Ok(PasswordVerifiers::new())
     }
 }
 
 /// Creates the follower for a new client, before the client has sent anything.
-pub type Followers = Box<dyn Fn() -> Box<dyn Follower> + Send + Sync>;
+pub type TrackerFactory = Box<dyn Fn() -> Box<dyn SessionTracker> + Send + Sync>;
 
 /// Why a session cannot move, as a noun: `temporary tables`.
-pub type Obstacle = &'static str;
+pub type PinReason = &'static str;
 
-pub const UNKNOWN_PROTOCOL: Obstacle = "unknown protocol";
-pub const NO_ANSWER: Obstacle = "no answer from the node";
-pub const LOGIN_REFUSED: Obstacle = "login no longer valid";
+pub const UNKNOWN_PROTOCOL: PinReason = "unknown protocol";
+pub const NO_ANSWER: PinReason = "no answer from the node";
+pub const LOGIN_REFUSED: PinReason = "login no longer valid";
 
 /// Whether a session can move to another node now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum SessionMobility {
     /// In a login, a statement or a transaction. The session can move when that has ended.
     Busy,
     /// Idle: the session can move now.
-    AtRest,
+    Idle,
     /// Tied to its node by this obstacle, so a pause does not wait for the session.
-    Bound(Obstacle),
+    Pinned(PinReason),
 }
 
 pub trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -50,7 +50,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Duplex for T {}
 
 /// Tracks the protocol state of one client session, so that it can be recreated on another node.
 #[async_trait]
-pub trait Follower: Send {
+pub trait SessionTracker: Send {
     /// Called when the session has connected to a node. `epoch` grows whenever the cluster's
     /// primary may have become another process, even without a promotion.
     fn connected(&mut self, _epoch: u64) {}
@@ -61,18 +61,18 @@ pub trait Follower: Send {
 
     fn node_sent(&mut self, bytes: &[u8]);
 
-    fn standing(&self) -> Standing;
+    fn mobility(&self) -> SessionMobility;
 
     /// Reads the state that the session needs on the new primary from the old one. Called only
-    /// while the session is `AtRest`.
-    async fn leave(
+    /// while the session is `Idle`.
+    async fn save_state(
         &mut self,
         _node: &mut dyn Duplex,
-        _verifiers: &Verifiers,
-    ) -> Result<(), Obstacle> {
+        _verifiers: &PasswordVerifiers,
+    ) -> Result<(), PinReason> {
         Ok(())
     }
 
     /// Recreates the session on a new connection, unnoticed by the client.
-    async fn arrive(&mut self, node: &mut dyn Duplex) -> Result<(), Obstacle>;
+    async fn restore_state(&mut self, node: &mut dyn Duplex) -> Result<(), PinReason>;
 }

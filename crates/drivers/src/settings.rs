@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 /// The memory or disk space that some settings need, as soon as the server starts or one session
 /// uses them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Need {
+pub struct ResourceNeed {
     pub bytes: u64,
-    pub of: Resource,
+    pub resource: Resource,
     /// The settings that cause the need, the largest contributor first.
     pub settings: Vec<&'static str>,
 }
@@ -24,7 +24,7 @@ pub enum Resource {
 
 /// The share of a machine's resources that one node may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Share {
+pub struct ResourceShare {
     pub memory_bytes: u64,
     pub disk_bytes: u64,
     pub cpus: u32,
@@ -32,7 +32,7 @@ pub struct Share {
 
 /// The result of applying settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Configured {
+pub enum ConfigureOutcome {
     Unchanged,
     Reloaded,
     /// Written; takes effect at the next start.
@@ -40,17 +40,21 @@ pub enum Configured {
 }
 
 #[async_trait]
-pub trait Settings: Send + Sync {
+pub trait SettingsManager: Send + Sync {
     /// The parameters that a user may set for `version`. All others are refused.
     fn parameters(&self, version: &str) -> Vec<Parameter>;
 
     /// The resources that these settings need. Negligible needs are left out.
-    fn needs(&self, _version: &str, _settings: &BTreeMap<String, String>) -> Vec<Need> {
+    fn resource_needs(
+        &self,
+        _version: &str,
+        _settings: &BTreeMap<String, String>,
+    ) -> Vec<ResourceNeed> {
         vec![]
     }
 
     /// Settings that suit a node with this share of a machine.
-    fn recommended(&self, _version: &str, _share: &Share) -> Vec<RecommendedSetting> {
+    fn recommended(&self, _version: &str, _share: &ResourceShare) -> Vec<RecommendedSetting> {
         vec![]
     }
 
@@ -68,8 +72,8 @@ pub trait Settings: Send + Sync {
         Ok(None)
     }
     /// Applies `node.plan.settings` (already validated) to the running instance.
-    async fn configure(&self, node: &Node) -> Result<Configured>;
+    async fn configure(&self, node: &Node) -> Result<ConfigureOutcome>;
 
     /// Reads the current value, with its unit, of every listed parameter from the running instance.
-    async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>>;
+    async fn current_settings(&self, node: &Node) -> Result<BTreeMap<String, String>>;
 }

@@ -3,21 +3,21 @@
 
 use crate::{
     Result,
-    node::{Node, Upstream},
+    node::{ClusterPeer, Node},
     progress::Progress,
 };
 use async_trait::async_trait;
 use mainstay_model::{
-    backup::{Check, Facts},
+    backup::{BackupMetadata, Check},
     shard::HashSlots,
 };
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
 /// The restored files of one shard, or of an unsharded cluster.
-pub struct RestoredPart {
+pub struct RestoredShard {
     pub directory: PathBuf,
-    pub facts: Facts,
+    pub facts: BackupMetadata,
 }
 
 /// Keys so large that moving them blocks the clients of both shards.
@@ -46,27 +46,27 @@ pub trait Sharding: Send + Sync {
     async fn prepare_conversion(&self, node: &Node) -> Result<()>;
 
     /// Assigns these hash slots to a primary that no other node knows yet.
-    async fn claim(&self, node: &Node, slots: &HashSlots) -> Result<()>;
+    async fn assign_slots(&self, node: &Node, slots: &HashSlots) -> Result<()>;
     /// Introduces the node to the other nodes. Those that are not running meet it later.
     async fn meet(&self, node: &Node) -> Result<()>;
     /// Makes a new, empty node a replica. A node that already has a role in its shard keeps it.
-    async fn follow(&self, node: &Node, primary: &Upstream) -> Result<()>;
+    async fn follow(&self, node: &Node, primary: &ClusterPeer) -> Result<()>;
     /// Promotes the replica to primary of its shard. Without `force`, no acknowledged write is
     /// lost. With it, neither the primary nor a majority is needed, so the caller must know that no
     /// other shard owns one of the node's slots.
     async fn take_over(&self, node: &Node, force: bool) -> Result<()>;
     /// Makes the node forget `leaving`, and nodes that were removed or rebuilt earlier.
-    async fn forget(&self, node: &Node, leaving: &[Upstream]) -> Result<()>;
+    async fn forget(&self, node: &Node, leaving: &[ClusterPeer]) -> Result<()>;
 
     /// The slots of other shards that the primary is importing or has keys of.
-    async fn incoming(&self, node: &Node) -> Result<HashSlots>;
+    async fn incoming_slots(&self, node: &Node) -> Result<HashSlots>;
     /// Moves slots with their keys from the primary `node` to the primary `target`, while clients
     /// are served. It can be interrupted at any time, and resumes an interrupted move. The error
     /// `KeysInDoubt` names keys that a user must check; another call continues.
     async fn move_slots(
         &self,
         node: &Node,
-        target: &Upstream,
+        target: &ClusterPeer,
         slots: &HashSlots,
         progress: &Progress,
     ) -> Result<()>;
@@ -88,10 +88,10 @@ pub trait Sharding: Send + Sync {
     async fn merge(
         &self,
         node: &Node,
-        parts: &[RestoredPart],
+        parts: &[RestoredShard],
         slots: Option<&HashSlots>,
     ) -> Result<Vec<Check>>;
     /// The hash slot of the key in an assertion query. `None` if the query names no key. `node` may
     /// be isolated.
-    async fn slot_of(&self, node: &Node, question: &str) -> Result<Option<u16>>;
+    async fn query_slot(&self, node: &Node, query: &str) -> Result<Option<u16>>;
 }

@@ -1,7 +1,7 @@
 //! The stream of files that an engine hands to a storage for a backup.
 
 use crate::{Result, chunks::ChunkIndex};
-use mainstay_model::{Time, backup::Facts};
+use mainstay_model::{Time, backup::BackupMetadata};
 use serde::{Deserialize, Serialize};
 use std::{
     fs::File,
@@ -13,14 +13,14 @@ use std::{
 
 /// One entry of a source. Paths are relative and come in path order (`a`, `a/b`, `b`), directories
 /// before their contents.
-pub struct Entry {
+pub struct SourceEntry {
     pub path: PathBuf,
     pub mode: u32,
     pub mtime: Time,
-    pub kind: EntryKind,
+    pub kind: SourceEntryKind,
 }
 
-pub enum EntryKind {
+pub enum SourceEntryKind {
     Dir,
     Symlink {
         target: PathBuf,
@@ -31,8 +31,8 @@ pub enum EntryKind {
         /// If set, a file that is gone when opened is skipped instead of failing the backup. Only
         /// for files whose absence WAL replay repairs.
         may_vanish: bool,
-        open: Opener,
-        keep: Keep,
+        open: FileOpener,
+        reuse: BaseReuse,
     },
 }
 
@@ -41,7 +41,7 @@ pub enum EntryKind {
 /// bytes, in order. Otherwise it yields the whole file, and the agent passes to each storage what
 /// that storage lacks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Keep {
+pub enum BaseReuse {
     #[default]
     Nothing,
     Whole,
@@ -51,13 +51,13 @@ pub enum Keep {
     Except(Vec<Range<u64>>),
 }
 
-impl Keep {
+impl BaseReuse {
     /// Bytes of a file of `size` that come from the base.
-    pub fn bytes(&self, size: u64) -> u64 {
+    pub fn reused_bytes(&self, size: u64) -> u64 {
         match self {
-            Keep::Nothing => 0,
-            Keep::Whole => size,
-            Keep::Except(changed) => {
+            BaseReuse::Nothing => 0,
+            BaseReuse::Whole => size,
+            BaseReuse::Except(changed) => {
                 size.saturating_sub(changed.iter().map(|r| r.end - r.start).sum())
             }
         }
@@ -65,42 +65,42 @@ impl Keep {
 }
 
 /// Opens the content of a file entry.
-pub type Opener = Box<dyn FnOnce() -> io::Result<Box<dyn Read + Send>> + Send>;
+pub type FileOpener = Box<dyn FnOnce() -> io::Result<Box<dyn Read + Send>> + Send>;
 
 /// Stores plain files as reflinks, instantly and without reading them. A storage offers it to a
 /// source.
-pub trait Keeper: Send + Sync {
+pub trait Reflinker: Send + Sync {
     /// Clones the just-opened `file` as the entry `path`, truncated or zero-padded to `size` bytes.
     /// Returns the file to read from then on: the clone, so that what is read equals what is
     /// stored. If cloning fails, it returns `file` itself; that failure concerns only this storage.
-    fn keep(&self, path: &Path, file: File, size: u64) -> File;
+    fn reflink(&self, path: &Path, file: File, size: u64) -> File;
 }
 
 /// The input of a backup. Synchronous: it runs on the storage's own threads.
 ///
 /// The storage counts the bytes of every reader, and records every error of `next` and of every
 /// reader: one error fails the backup, even if the underlying library ignores it.
-pub trait Source: Send {
+pub trait SnapshotSource: Send {
     /// The next entry, or `None` at the end. May block until earlier files were read and dropped.
-    fn next(&mut self) -> Option<Result<Entry>>;
+    fn next(&mut self) -> Option<Result<SourceEntry>>;
     /// Returns the backup's metadata. Called once, after the last entry was read to its end. Waits
     /// for child processes and checks footers; an error fails the backup.
-    fn finish(&mut self) -> Result<Facts>;
+    fn finish(&mut self) -> Result<BackupMetadata>;
     /// Bytes expected, where known, for the progress bar.
     fn expected_bytes(&self) -> Option<u64>;
-    /// Offers a reflink `Keeper`, before the first entry is taken. A source that reads plain files
-    /// passes each through it when opening it. Other sources ignore it, and are read and stored as
-    /// usual.
-    fn offer(&mut self, keeper: Arc<dyn Keeper>) {
-        drop(keeper);
+    /// Offers a reflink `Reflinker`, before the first entry is taken. A source that reads plain
+    /// files passes each through it when opening it. Other sources ignore it, and are read and
+    /// stored as usual.
+    fn offer_reflinker(&mut self, reflinker: Arc<dyn Reflinker>) {
+        drop(reflinker);
     }
-    /// The ID, in the target storage, of the base snapshot that [`Keep`] refers to.
-    fn base(&self) -> Option<&str> {
+    /// The ID, in the target storage, of the base snapshot that [`BaseReuse`] refers to.
+    fn base_snapshot(&self) -> Option<&str> {
         None
     }
-    /// Offers source-side deduplication. A storage with a `ChunkRule` calls this before it takes an
-    /// entry. If it returns `true`, readers yield [chunks](crate::chunks).
-    fn deduplicate(&mut self, _index: Arc<dyn ChunkIndex>) -> bool {
+    /// Offers source-side deduplication. A storage with a `ChunkerParams` calls this before it
+    /// takes an entry. If it returns `true`, readers yield [chunks](crate::chunks).
+    fn offer_chunk_index(&mut self, _index: Arc<dyn ChunkIndex>) -> bool {
         false
     }
 }

@@ -6,14 +6,14 @@ use mainstay_model::{HostId, Secret, fleet::SshLogin};
 use std::net::{IpAddr, SocketAddr};
 
 #[derive(Debug, Clone)]
-pub enum SignIn {
+pub enum SshCredential {
     /// A private key.
     Key(Secret),
     Password(Secret),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PublicKey {
+pub struct SshPublicKey {
     /// As in `authorized_keys`.
     pub line: String,
     pub fingerprint: String,
@@ -21,7 +21,7 @@ pub struct PublicKey {
 
 /// The state of a machine, as read over SSH.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct MachineFacts {
+pub struct MachineInspection {
     /// The output of `uname -m`.
     pub architecture: String,
     /// The glibc version; `None` with another C library.
@@ -52,7 +52,7 @@ pub struct MachineEtcd {
 
 /// The arguments with which a machine joins an installation.
 #[derive(Debug, Clone)]
-pub struct Joining {
+pub struct JoinArguments {
     pub server: IpAddr,
     pub token: Secret,
     pub name: String,
@@ -61,11 +61,11 @@ pub struct Joining {
 }
 
 #[async_trait]
-pub trait Ssh: Send + Sync {
+pub trait SshClient: Send + Sync {
     /// Generates a private key.
-    fn new_key(&self) -> Result<Secret>;
+    fn generate_key(&self) -> Result<Secret>;
 
-    fn public_key(&self, private: &Secret) -> Result<PublicKey>;
+    fn public_key(&self, private: &Secret) -> Result<SshPublicKey>;
 
     /// Signs in only if the machine presents the host key of `to`. The errors `HostKeyUnknown` and
     /// `HostKeyChanged` carry the fingerprint of the machine's key as their choice. `SshRefused`
@@ -73,43 +73,43 @@ pub trait Ssh: Send + Sync {
     async fn connect(
         &self,
         to: &SshLogin,
-        with: &SignIn,
+        credential: &SshCredential,
         own: Vec<SocketAddr>,
-    ) -> Result<Box<dyn Remote>>;
+    ) -> Result<Box<dyn RemoteMachine>>;
 }
 
 /// An SSH connection to a machine. All methods but `authorize` and `revoke` need root there, or
 /// `sudo` without a password.
 #[async_trait]
-pub trait Remote: Send + Sync {
+pub trait RemoteMachine: Send + Sync {
     /// The local and the remote address of the connection.
     fn addresses(&self) -> (IpAddr, IpAddr);
 
-    async fn facts(&self) -> Result<MachineFacts>;
+    async fn inspect(&self) -> Result<MachineInspection>;
 
-    async fn etcd(&self) -> Result<MachineEtcd>;
+    async fn inspect_etcd(&self) -> Result<MachineEtcd>;
 
     /// Adds the key to the user's `authorized_keys`.
-    async fn authorize(&self, key: &PublicKey) -> Result<()>;
+    async fn authorize(&self, key: &SshPublicKey) -> Result<()>;
 
     /// Removes the lines with this key from the user's `authorized_keys`, and no other line.
-    async fn revoke(&self, key: &PublicKey) -> Result<()>;
+    async fn revoke(&self, key: &SshPublicKey) -> Result<()>;
 
     async fn replace_host_key(&self, private: &Secret) -> Result<()>;
 
     /// Copies the binary of this process to the machine, and adds its service. The previous binary
-    /// is kept for [`Remote::roll_back`].
+    /// is kept for [`RemoteMachine::roll_back`].
     async fn install(&self, progress: &Progress) -> Result<()>;
 
     async fn roll_back(&self) -> Result<()>;
 
-    async fn join(&self, joining: &Joining) -> Result<()>;
+    async fn join(&self, joining: &JoinArguments) -> Result<()>;
 
     /// Starts or restarts the service.
     async fn restart(&self) -> Result<()>;
 
     /// The last error in the service's log, or else its last line.
-    async fn log(&self) -> Result<String>;
+    async fn last_log_message(&self) -> Result<String>;
 
     /// Stops Mainstay permanently, if the machine has joined as this host.
     async fn leave(&self, host: &HostId) -> Result<()>;

@@ -6,24 +6,27 @@
 
 use crate::{
     Result,
-    chunks::ChunkRule,
-    delta::Selection,
+    chunks::ChunkerParams,
+    delta::ContentSelection,
     info::Chunking,
+    object_versions::{ExpectedRepository, ForeignDeletion, UndeleteReport},
     progress::Progress,
-    versions::{Deletion, Expected, Undeleted},
 };
 pub use crate::{
-    edition::{Spot, directory_name, first, parse_directory},
-    found::{FoundBackup, FoundRepository, Holds, not_opened, refuse_unread_successor},
-    place::{BorgPlace, PathStyle, Place, S3Place, SNAPSHOT, SftpPlace},
-    scrub::{Depth, Listing, Scrubbed},
-    source::{Entry, EntryKind, Keep, Keeper, Opener, Source},
+    discovery::{
+        DiscoveredBackup, DiscoveredRepository, RepositoryContent, check_later_editions,
+        describe_unopened,
+    },
+    edition::{RepositoryId, directory_name, first, parse_directory},
+    location::{BorgLocation, PathStyle, REFLINK_KIND, S3Location, SftpLocation, StorageLocation},
+    scrub::{ScrubDepth, ScrubReport, SnapshotListing},
+    source::{BaseReuse, FileOpener, Reflinker, SnapshotSource, SourceEntry, SourceEntryKind},
 };
 use async_trait::async_trait;
 use mainstay_model::{
-    BackupId, ClusterId, Error, ErrorCode, Kind, ProjectId, Secret, StorageId, Time,
-    backup::{Check, Facts},
-    limits::Limits,
+    BackupId, ClusterId, Error, ErrorCode, ErrorKind, ProjectId, Secret, StorageId, Time,
+    backup::{BackupMetadata, Check},
+    storage_limits::StorageLimits,
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -40,7 +43,7 @@ use std::{
 pub struct StorageSpec {
     pub id: StorageId,
     pub name: String,
-    pub place: Place,
+    pub place: StorageLocation,
     /// The credential: the secret access key of `s3`, or the private key (OpenSSH, PEM) of `sftp`
     /// and of `borg` over SSH. The control plane stores it encrypted. The agent keeps it only in
     /// memory, or in a file of mode 0600 while a child process needs it.
@@ -49,7 +52,7 @@ pub struct StorageSpec {
     /// The rate limits. They are not part of the storage's identity: after a change, open
     /// repositories stay open and use the new limits.
     #[serde(default)]
-    pub limits: Limits,
+    pub limits: StorageLimits,
     /// Selects among a cluster's repositories in this storage: 1 is the original, and each new
     /// master key has its own number.
     #[serde(default = "first")]
@@ -74,11 +77,11 @@ pub fn refuses_deletion(e: &Error) -> bool {
             | ErrorCode::ObjectLocked
             | ErrorCode::RepositoryInUse
             | STORAGE_EMPTY
-    ) || e.kind == Kind::Forbidden && e.code == ErrorCode::Forbidden
+    ) || e.kind == ErrorKind::Forbidden && e.code == ErrorCode::Forbidden
 }
 
 /// The prefix that marks the secret of an SFTP storage as a password instead of a private key.
-pub const PASSWORD: &str = "password:";
+pub const PASSWORD_PREFIX: &str = "password:";
 
 /// One repository: `<prefix>/<project id>/<cluster id>/`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -92,7 +95,7 @@ pub struct RepositoryRef {
 
 impl RepositoryRef {
     /// The repository's path relative to the storage: `<project>/<directory>`.
-    pub fn below(&self) -> String {
+    pub fn relative_path(&self) -> String {
         format!("{}/{}", self.project, directory_name(&self.cluster, self.storage.edition))
     }
 }
@@ -109,31 +112,33 @@ pub struct RepositoryKeys {
 
 /// An earlier snapshot in one storage, as the base of an incremental backup.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Base {
-    pub facts: Facts,
+pub struct BaseSnapshot {
+    pub facts: BackupMetadata,
     /// The files whose content can be reused, because all their chunks are in the storage now.
-    pub files: HashMap<PathBuf, Held>,
-    /// The full content of the files that `Incremental::lists` names.
-    pub lists: HashMap<PathBuf, Vec<u8>>,
+    pub files: HashMap<PathBuf, BaseFile>,
+    /// The full content of the files that `IncrementalBackups::lists` names.
+    #[serde(rename = "lists")]
+    pub manifests: HashMap<PathBuf, Vec<u8>>,
 }
 
 /// A file of a base snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Held {
+pub struct BaseFile {
     pub size: u64,
     pub mtime: Time,
     /// The size of all the file's chunks but the last, if parts of the file can be reused.
-    pub piece: Option<u64>,
+    #[serde(rename = "piece")]
+    pub chunk_size: Option<u64>,
 }
 
 /// The base backup of an incremental capture, reduced to what all storages that have it agree on.
 #[derive(Debug, Clone)]
-pub struct Known {
+pub struct BaseBackup {
     pub backup: BackupId,
-    pub base: Base,
+    pub base: BaseSnapshot,
     /// Whether every storage of this capture has the base. If so, the source's readers leave out
     /// the reused bytes.
-    pub everywhere: bool,
+    pub is_in_all_storages: bool,
 }
 
 /// The identity of a snapshot, recorded in its tags and in its last file, `mainstay.json`, so that
@@ -159,23 +164,23 @@ pub struct Snapshot {
 /// A snapshot's own metadata. Anybody with a key could have written it, so it must be validated
 /// before use.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Described {
+pub struct SnapshotDescription {
     pub label: SnapshotLabel,
-    pub facts: Facts,
+    pub facts: BackupMetadata,
     pub data_bytes: u64,
 }
 
 /// The kind of the snapshots that hold a part of a cluster's WAL archive. They are not backups.
-pub const LOG: &str = "log";
+pub const WAL_KIND: &str = "log";
 
 /// The kind of the control plane's backups of itself.
-pub const CONTROL_PLANE: &str = "control_plane";
+pub const CONTROL_PLANE_KIND: &str = "control_plane";
 
 /// The result of `Storage::put`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Stored {
+pub struct StoredSnapshot {
     pub snapshot: String,
-    pub facts: Facts,
+    pub facts: BackupMetadata,
     /// Bytes read from the source.
     pub data_bytes: u64,
     /// Bytes this backup added to the storage.
@@ -202,17 +207,17 @@ pub enum SnapshotEntryKind {
 
 /// The destination of `Storage::get`. Called from several threads; a directory comes before its
 /// entries.
-pub trait Sink: Send + Sync {
+pub trait SnapshotSink: Send + Sync {
     /// `false` leaves the entry out.
     fn wants(&self, entry: &SnapshotEntry) -> bool {
         let _ = entry;
         true
     }
-    fn dir(&self, entry: &SnapshotEntry) -> io::Result<()>;
-    fn symlink(&self, entry: &SnapshotEntry, target: &Path) -> io::Result<()>;
+    fn create_dir(&self, entry: &SnapshotEntry) -> io::Result<()>;
+    fn create_symlink(&self, entry: &SnapshotEntry, target: &Path) -> io::Result<()>;
     /// Returns a writer for one file. Bytes are written in order, and the writer is dropped after
     /// `finish`.
-    fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>>;
+    fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>>;
 }
 
 pub trait FileSink: Send {
@@ -220,7 +225,7 @@ pub trait FileSink: Send {
     /// Takes the whole content as a reflink of `file`, and returns the file to read for
     /// verification. `None` if that is not possible here: write the bytes instead. Called before
     /// any `write`.
-    fn share(&mut self, file: &File) -> io::Result<Option<File>> {
+    fn reflink_from(&mut self, file: &File) -> io::Result<Option<File>> {
         let _ = file;
         Ok(None)
     }
@@ -249,23 +254,28 @@ pub trait Storage: Send + Sync {
     async fn put(
         &self,
         label: &SnapshotLabel,
-        source: Box<dyn Source>,
+        source: Box<dyn SnapshotSource>,
         progress: &Progress,
-    ) -> Result<Stored>;
+    ) -> Result<StoredSnapshot>;
 
     /// The snapshot's entries, in path order.
     async fn entries(&self, snapshot: &str) -> Result<Vec<SnapshotEntry>>;
 
     /// Streams every wanted entry into `sink`; every byte's hash is checked on the way.
-    async fn get(&self, snapshot: &str, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()>;
+    async fn get(
+        &self,
+        snapshot: &str,
+        sink: Arc<dyn SnapshotSink>,
+        progress: &Progress,
+    ) -> Result<()>;
 
     /// Like [`Self::get`], for a part of the files' content. The error [`ErrorCode::NotSupported`]
     /// comes before any entry.
     async fn get_selection(
         &self,
         _snapshot: &str,
-        _selection: Selection,
-        _sink: Arc<dyn Sink>,
+        _selection: ContentSelection,
+        _sink: Arc<dyn SnapshotSink>,
         _progress: &Progress,
     ) -> Result<()> {
         Err(Error::conflict(ErrorCode::NotSupported, "this kind of storage gives only whole files"))
@@ -277,46 +287,46 @@ pub trait Storage: Send + Sync {
         &self,
         snapshot: &str,
         _skipped: Vec<PathBuf>,
-        sink: Arc<dyn Sink>,
+        sink: Arc<dyn SnapshotSink>,
         progress: &Progress,
     ) -> Result<()> {
         self.get(snapshot, sink, progress).await
     }
 
     /// Reads the snapshot's label and backup metadata.
-    async fn facts(&self, snapshot: &str) -> Result<(SnapshotLabel, Facts)>;
+    async fn metadata(&self, snapshot: &str) -> Result<(SnapshotLabel, BackupMetadata)>;
 
     /// Reads all that is needed to add an unknown snapshot to the catalogue.
-    async fn describe(&self, snapshot: &str) -> Result<Described> {
-        let (label, facts) = self.facts(snapshot).await?;
+    async fn describe(&self, snapshot: &str) -> Result<SnapshotDescription> {
+        let (label, facts) = self.metadata(snapshot).await?;
         let size = |e: &SnapshotEntry| {
             if let SnapshotEntryKind::File { size } = e.kind { size } else { 0 }
         };
         let data_bytes = self.entries(snapshot).await?.iter().map(size).sum();
-        Ok(Described { label, facts, data_bytes })
+        Ok(SnapshotDescription { label, facts, data_bytes })
     }
 
     /// Lists the published snapshots, oldest first, without those whose record is damaged.
     async fn list(&self) -> Result<Vec<Snapshot>>;
 
     /// Like `list`, and also reports the damaged records.
-    async fn listing(&self) -> Result<Listing> {
-        Ok(Listing { snapshots: self.list().await?, damaged: vec![] })
+    async fn list_with_damage(&self) -> Result<SnapshotListing> {
+        Ok(SnapshotListing { snapshots: self.list().await?, damaged: vec![] })
     }
 
     /// Checks one snapshot, and returns how many bytes were read and found good. An
-    /// [`Kind::Integrity`] error names the damage.
-    async fn verify(&self, snapshot: &str, depth: Depth, progress: &Progress) -> Result<u64>;
+    /// [`ErrorKind::Integrity`] error names the damage.
+    async fn verify(&self, snapshot: &str, depth: ScrubDepth, progress: &Progress) -> Result<u64>;
 
     /// Checks these snapshots, and whatever else in the repository can be checked with them. Damage
     /// is in the result; an error means that the check could not run.
     async fn scrub(
         &self,
         snapshots: &[String],
-        depth: Depth,
+        depth: ScrubDepth,
         progress: &Progress,
-    ) -> Result<Scrubbed> {
-        Scrubbed::one_by_one(self, snapshots, depth, progress).await
+    ) -> Result<ScrubReport> {
+        ScrubReport::verify_each(self, snapshots, depth, progress).await
     }
 
     /// Repairs known damage as far as the repository's own data allows. Nothing that a snapshot
@@ -340,23 +350,23 @@ pub trait Storage: Send + Sync {
     async fn usage(&self) -> Result<StorageUsage>;
 
     /// The free space in bytes; `None` if the storage does not report it.
-    async fn free(&self) -> Result<Option<u64>> {
+    async fn free_bytes(&self) -> Result<Option<u64>> {
         Ok(None)
     }
 
     /// The bytes that this process has transferred to and from the storage, over all calls. While
     /// the number grows, the storage is alive, however slow.
-    fn moved(&self) -> u64 {
+    fn transferred_bytes(&self) -> u64 {
         0
     }
 
-    /// Whether `put` offers a [`Keeper`] to its source before it takes the first entry.
-    fn keeps_files(&self) -> bool {
+    /// Whether `put` offers a [`Reflinker`] to its source before it takes the first entry.
+    fn uses_reflinks(&self) -> bool {
         false
     }
 
     /// The chunker parameters for source-side deduplication; `None` if `put` needs all bytes.
-    fn chunk_rule(&self) -> Option<ChunkRule> {
+    fn chunker_params(&self) -> Option<ChunkerParams> {
         None
     }
 
@@ -364,24 +374,24 @@ pub trait Storage: Send + Sync {
     fn manual_commands(&self, snapshot: &str, key_file: &str, target: &str) -> Vec<String>;
 
     /// Key management; `None` if the storage is not encrypted.
-    fn keys(&self) -> Option<&dyn Keys> {
+    fn keys(&self) -> Option<&dyn KeyManager> {
         None
     }
 
     /// Support for incremental backups; `None` if every backup reads all data.
-    fn bases(&self) -> Option<&dyn Bases> {
+    fn bases(&self) -> Option<&dyn BaseSnapshots> {
         None
     }
 
     /// Locks against deletion; `None` if this kind of storage never has them.
-    fn locks(&self) -> Option<&dyn Locks> {
+    fn locks(&self) -> Option<&dyn ObjectLocks> {
         None
     }
 }
 
 /// The keys that open a repository.
 #[async_trait]
-pub trait Keys: Send + Sync {
+pub trait KeyManager: Send + Sync {
     /// Adds and removes keys, so that exactly these open the repository.
     async fn ensure_keys(&self, keys: &RepositoryKeys) -> Result<()>;
 
@@ -393,31 +403,31 @@ pub trait Keys: Send + Sync {
 
     /// Exports what is needed besides a key if the repository's own copy is lost: Borg's key
     /// export. `None` if a key is enough.
-    async fn key_export(&self) -> Result<Option<Secret>> {
+    async fn export_key(&self) -> Result<Option<Secret>> {
         Ok(None)
     }
 
     /// Like `key_export`, for the WAL archive if it has a repository of its own.
-    async fn log_key_export(&self) -> Result<Option<Secret>> {
+    async fn export_wal_key(&self) -> Result<Option<Secret>> {
         Ok(None)
     }
 }
 
 /// Provides the bases of incremental backups.
 #[async_trait]
-pub trait Bases: Send + Sync {
+pub trait BaseSnapshots: Send + Sync {
     /// Returns what a new snapshot can reuse from this one, and the content of the files in
     /// `lists`. After an error the backup only has to read all data.
-    async fn base(&self, snapshot: &str, lists: &[&str]) -> Result<Base>;
+    async fn load_base(&self, snapshot: &str, manifest_paths: &[&str]) -> Result<BaseSnapshot>;
 }
 
 /// Object locks, which keep anybody from deleting a snapshot before a time.
 #[async_trait]
-pub trait Locks: Send + Sync {
+pub trait ObjectLocks: Send + Sync {
     /// Locks the snapshot and all data that it needs for `keep`, by the storage's own clock, and
     /// returns when the lock ends. `None` if the storage cannot lock. Another call can extend the
     /// lock, but never shortens it.
-    async fn lock(&self, snapshot: &str, keep: Duration) -> Result<Option<Time>>;
+    async fn lock(&self, snapshot: &str, duration: Duration) -> Result<Option<Time>>;
 }
 
 /// Opens storages. One per process; keeps opened repositories.
@@ -430,7 +440,7 @@ pub trait Storages: Send + Sync {
     async fn check(&self, spec: &StorageSpec) -> Result<StorageReport>;
     /// Lists the storage's repositories by their paths alone. Only opening one shows whether it is
     /// valid and the key fits.
-    async fn discover(&self, spec: &StorageSpec) -> Result<Vec<Spot>> {
+    async fn discover(&self, spec: &StorageSpec) -> Result<Vec<RepositoryId>> {
         let kind = spec.place.kind();
         Err(Error::conflict(
             ErrorCode::NotListable,
@@ -446,19 +456,19 @@ pub trait Storages: Send + Sync {
         self.open(repository, create).await
     }
     /// Applies the rate limits of `spec` to the storage, including to running transfers.
-    fn limit(&self, spec: &StorageSpec) {
+    fn set_limits(&self, spec: &StorageSpec) {
         let _ = spec;
     }
     /// The repositories in which damage was noticed since they were last scrubbed with
-    /// [`Depth::Structure`]. Contacts no storage.
-    fn with_new_damage(&self) -> Vec<(StorageId, ClusterId)> {
+    /// [`ScrubDepth::Structure`]. Contacts no storage.
+    fn newly_damaged(&self) -> Vec<(StorageId, ClusterId)> {
         vec![]
     }
     /// The traffic counters of each storage that this process has used.
     fn traffic(&self) -> Vec<crate::traffic::MeterReading> {
         vec![]
     }
-    fn versions(&self) -> Option<&dyn Versions> {
+    fn versions(&self) -> Option<&dyn ObjectVersions> {
         None
     }
     /// Deletes a whole repository, with all its backups. Succeeds if it does not exist.
@@ -467,14 +477,14 @@ pub trait Storages: Send + Sync {
 
 /// Finds and undoes deletions in versioned buckets.
 #[async_trait]
-pub trait Versions: Send + Sync {
+pub trait ObjectVersions: Send + Sync {
     /// Searches for foreign deletions and overwrites: briefly in the `expected` repositories, or
     /// with `None` thoroughly in all. Returns `None` if the storage keeps no versions.
-    async fn deletions(
+    async fn find_deletions(
         &self,
         spec: &StorageSpec,
-        expected: Option<Vec<Expected>>,
-    ) -> Result<Option<Vec<Deletion>>>;
+        expected: Option<Vec<ExpectedRepository>>,
+    ) -> Result<Option<Vec<ForeignDeletion>>>;
 
     /// Makes the object versions of `as_of` current again, in all repositories of the storage.
     /// Newer objects stay. Idempotent.
@@ -483,5 +493,5 @@ pub trait Versions: Send + Sync {
         spec: &StorageSpec,
         as_of: Time,
         progress: &Progress,
-    ) -> Result<Undeleted>;
+    ) -> Result<UndeleteReport>;
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// Bytes sent and received, and numbers of requests. Requests are counted for S3 only.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Traffic {
+pub struct TrafficCounters {
     pub sent: u64,
     pub received: u64,
     /// Requests that write or list.
@@ -14,17 +14,17 @@ pub struct Traffic {
     pub deletes: u64,
 }
 
-impl Traffic {
-    pub fn plus(self, other: Traffic) -> Traffic {
+impl TrafficCounters {
+    pub fn plus(self, other: TrafficCounters) -> TrafficCounters {
         self.combine(other, u64::saturating_add)
     }
 
-    pub fn minus(self, other: Traffic) -> Traffic {
+    pub fn minus(self, other: TrafficCounters) -> TrafficCounters {
         self.combine(other, u64::saturating_sub)
     }
 
-    fn combine(self, other: Traffic, with: fn(u64, u64) -> u64) -> Traffic {
-        Traffic {
+    fn combine(self, other: TrafficCounters, with: fn(u64, u64) -> u64) -> TrafficCounters {
+        TrafficCounters {
             sent: with(self.sent, other.sent),
             received: with(self.received, other.received),
             writes: with(self.writes, other.writes),
@@ -40,5 +40,5 @@ pub struct MeterReading {
     pub storage: StorageId,
     /// The meter's ID, which distinguishes it from the meters of earlier processes.
     pub meter: u64,
-    pub total: Traffic,
+    pub total: TrafficCounters,
 }

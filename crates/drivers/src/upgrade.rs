@@ -2,8 +2,8 @@
 
 use crate::{Result, node::Node, progress::Progress};
 use async_trait::async_trait;
-pub use mainstay_model::build::order;
-use mainstay_model::{backup::Check, build::numbers};
+pub use mainstay_model::build::compare_versions;
+use mainstay_model::{backup::Check, build::version_numbers};
 use serde::{Deserialize, Serialize};
 use std::{cmp::Ordering, collections::BTreeMap};
 
@@ -20,7 +20,7 @@ pub struct UpgradePlan {
 }
 
 /// The name of a check that found something which works only with the old version.
-pub const BROKEN: &str = "broken_by_upgrade";
+pub const BROKEN_BY_UPGRADE: &str = "broken_by_upgrade";
 
 /// Upgrades that convert the data. They work on a copy and only read the old data, so that the old
 /// version can serve it again.
@@ -38,12 +38,12 @@ pub trait Upgrades: Send + Sync {
     async fn convert(&self, old: &Node, new: &Node, progress: &Progress) -> Result<()>;
 
     /// Finishes the upgrade and gathers statistics, on the running isolated instance of the new
-    /// version. Each `Check::absent` in the result is a warning for the user.
+    /// version. Each `Check::skipped` in the result is a warning for the user.
     async fn finish(&self, node: &Node, progress: &Progress) -> Result<Vec<Check>>;
 
     /// The last step of a trial upgrade: tests what may break with the new version, and may change
-    /// the data to do so. Each failure is a `Check::absent` named [`BROKEN`].
-    async fn rehearse(&self, _node: &Node) -> Result<Vec<Check>> {
+    /// the data to do so. Each failure is a `Check::skipped` named [`BROKEN_BY_UPGRADE`].
+    async fn test_compatibility(&self, _node: &Node) -> Result<Vec<Check>> {
         Ok(vec![])
     }
 }
@@ -51,8 +51,9 @@ pub trait Upgrades: Send + Sync {
 /// Whether both versions begin with the same `count` numbers, and `to` is not older than `from`. A
 /// `count` of 0 checks only the order.
 pub fn same_series(from: &str, to: &str, count: usize) -> bool {
-    let series = |version: &str| numbers(version).into_iter().take(count).collect::<Vec<_>>();
-    series(from) == series(to) && order(from, to) != Ordering::Greater
+    let series =
+        |version: &str| version_numbers(version).into_iter().take(count).collect::<Vec<_>>();
+    series(from) == series(to) && compare_versions(from, to) != Ordering::Greater
 }
 
 #[cfg(test)]

@@ -5,10 +5,10 @@ use async_trait::async_trait;
 use mainstay_model::db_user::{Database, DbUser, ReplicationSlot};
 
 /// Manages the database users in the plan's accounts.
-/// [`AccountKeeper::ensure`](crate::engine::AccountKeeper::ensure) applies all of them to a served
+/// [`AccountManager::ensure`](crate::engine::AccountKeeper::ensure) applies all of them to a served
 /// node.
 #[async_trait]
-pub trait Users: Send + Sync {
+pub trait UserManager: Send + Sync {
     /// Whether users are stored with the data, so that replicas and backups have them.
     fn are_in_data(&self) -> bool {
         true
@@ -52,7 +52,7 @@ pub trait Users: Send + Sync {
 
 /// Manages the databases of a running primary.
 #[async_trait]
-pub trait Databases: Send + Sync {
+pub trait DatabaseManager: Send + Sync {
     /// Lists the databases, without the server's system databases.
     async fn list(&self, node: &Node) -> Result<Vec<Database>>;
     /// An error unless a new database can have this name.
@@ -65,18 +65,18 @@ pub trait Databases: Send + Sync {
 
 /// Manages the replication slots of change data capture consumers.
 #[async_trait]
-pub trait Slots: Send + Sync {
+pub trait SlotManager: Send + Sync {
     /// The settings that a replication user needs.
-    fn settings(&self) -> &'static [(&'static str, &'static str)];
+    fn required_settings(&self) -> &'static [(&'static str, &'static str)];
     /// Lists the slots. `failover` says only that a slot is marked to be synced to replicas. A
     /// replica lists its fully synced slots.
     async fn list(&self, node: &Node) -> Result<Vec<ReplicationSlot>>;
     /// Marks the running primary's slots for failover, so that they survive a promotion, if the
     /// version supports that.
-    async fn keep(&self, node: &Node) -> Result<()>;
+    async fn enable_failover(&self, node: &Node) -> Result<()>;
     /// Drops the slot on the running primary. Succeeds if it does not exist.
     async fn remove(&self, node: &Node, name: &str) -> Result<()>;
     /// Lists the slots that the running node has synced from a primary, also after its promotion.
     /// Prompts a replica to sync the others.
-    async fn synced(&self, node: &Node) -> Result<Vec<String>>;
+    async fn list_synced(&self, node: &Node) -> Result<Vec<String>>;
 }

@@ -6,52 +6,56 @@
 //! fetches them for a restore. A WAL position is a number that only grows within one history,
 //! whatever the engine counts: bytes, or files and offsets in them.
 
-pub use crate::found::FoundLog;
+pub use crate::discovery::DiscoveredWalPart;
 use crate::{
     Result,
     node::Node,
     progress::Progress,
     runtime::{FileSpec, InstanceSpec},
-    storage::{Depth, Described, LOG, Snapshot, Storage},
+    storage::{ScrubDepth, Snapshot, SnapshotDescription, Storage, WAL_KIND},
 };
 use async_trait::async_trait;
-use mainstay_model::{BackupId, ClusterId, Time, backup::Check, node::Position};
+use mainstay_model::{BackupId, ClusterId, Time, backup::Check, node::WalPosition};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
 /// The directory that holds the segments, in a part's snapshot and in its fetched copy.
-pub const PIECES: &str = "log";
+pub const SEGMENTS_DIR: &str = "log";
 
 /// The keys in a part's facts: its start position, the time up to which it is complete, its first
 /// and last segment, its WAL chain, and its number of segments.
-pub const FROM: &str = "from";
-pub const UNTIL: &str = "until";
-pub const FIRST: &str = "first";
-pub const LAST: &str = "last";
-pub const LINE: &str = "line";
-pub const COUNT: &str = "pieces";
+pub const KEY_FROM: &str = "from";
+pub const KEY_UNTIL: &str = "until";
+pub const KEY_FIRST_SEGMENT: &str = "first";
+pub const KEY_LAST_SEGMENT: &str = "last";
+pub const KEY_CHAIN: &str = "line";
+pub const KEY_SEGMENT_COUNT: &str = "pieces";
 
-impl FoundLog {
+impl DiscoveredWalPart {
     /// Parses a part's metadata. `None` if it is incomplete or inconsistent.
-    pub fn of(snapshot: &Snapshot, d: &Described, cluster: &ClusterId) -> Option<FoundLog> {
+    pub fn from_snapshot(
+        snapshot: &Snapshot,
+        d: &SnapshotDescription,
+        cluster: &ClusterId,
+    ) -> Option<DiscoveredWalPart> {
         let names = &d.facts.names;
         let to = d.facts.stop.as_ref()?;
         let believable = d.label == snapshot.label
-            && d.label.kind == LOG
+            && d.label.kind == WAL_KIND
             && &d.label.cluster == cluster
             && d.facts.history == to.history;
-        let found = FoundLog {
+        let found = DiscoveredWalPart {
             snapshot: snapshot.id.clone(),
             part: d.label.backup.clone(),
-            line: BackupId::parse(names.get(LINE)?)?,
+            chain: BackupId::parse(names.get(KEY_CHAIN)?)?,
             history: to.history.clone(),
-            from: names.get(FROM)?.parse().ok()?,
+            from: names.get(KEY_FROM)?.parse().ok()?,
             to: to.bytes,
-            until: Time::parse(names.get(UNTIL)?)?,
+            until: Time::parse(names.get(KEY_UNTIL)?)?,
             stored_at: d.label.created_at,
-            first: names.get(FIRST)?.clone(),
-            last: names.get(LAST)?.clone(),
-            pieces: *d.facts.exact.get(COUNT)?,
+            first: names.get(KEY_FIRST_SEGMENT)?.clone(),
+            last: names.get(KEY_LAST_SEGMENT)?.clone(),
+            segments: *d.facts.exact.get(KEY_SEGMENT_COUNT)?,
             bytes: d.data_bytes,
         };
         (believable && found.from <= found.to).then_some(found)
@@ -60,22 +64,29 @@ impl FoundLog {
 
 /// Lists the parts of the cluster's WAL archive in its repository, without invalid parts and those
 /// known to be damaged.
-pub async fn found_in(storage: &dyn Storage, cluster: &ClusterId) -> Result<Vec<FoundLog>> {
-    found_with_damage(storage, cluster).await.map(|(found, _)| found)
+pub async fn list_wal_parts(
+    storage: &dyn Storage,
+    cluster: &ClusterId,
+) -> Result<Vec<DiscoveredWalPart>> {
+    scan_wal_parts(storage, cluster).await.map(|(found, _)| found)
 }
 
 /// Like `found_in`, and also returns when each damaged part was stored and what is wrong with it.
-pub async fn found_with_damage(
+pub async fn scan_wal_parts(
     storage: &dyn Storage,
     cluster: &ClusterId,
-) -> Result<(Vec<FoundLog>, Vec<(Time, String)>)> {
+) -> Result<(Vec<DiscoveredWalPart>, Vec<(Time, String)>)> {
     let parts: Vec<Snapshot> =
-        storage.list().await?.into_iter().filter(|s| s.label.kind == LOG).collect();
+        storage.list().await?.into_iter().filter(|s| s.label.kind == WAL_KIND).collect();
     let ids: Vec<String> = parts.iter().map(|part| part.id.clone()).collect();
-    let damaged = storage.scrub(&ids, Depth::Structure, &Progress::default()).await?.damaged;
+    let damaged = storage.scrub(&ids, ScrubDepth::Structure, &Progress::default()).await?.damaged;
     let mut all = vec![];
     for snapshot in parts.iter().filter(|part| !damaged.contains_key(&part.id)) {
-        all.extend(FoundLog::of(snapshot, &storage.describe(&snapshot.id).await?, cluster));
+        all.extend(DiscoveredWalPart::from_snapshot(
+            snapshot,
+            &storage.describe(&snapshot.id).await?,
+            cluster,
+        ));
     }
     Ok((
         all,
@@ -88,77 +99,82 @@ pub async fn found_with_damage(
 
 /// The recovery target of a WAL replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ReplayGoal {
+pub struct ReplayTarget {
     pub until: Time,
     /// Whether the target is the end of the archive. `until` is then just some time after that end.
     pub is_end: bool,
 }
 
-impl std::fmt::Display for ReplayGoal {
+impl std::fmt::Display for ReplayTarget {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if self.is_end { f.write_str("the end of the archive") } else { self.until.fmt(f) }
     }
 }
 
 #[async_trait]
-pub trait WalArchive: Send + Sync {
+pub trait WalArchiver: Send + Sync {
     /// Makes the running primary retain its WAL until it is in `spool`, and returns the receiver
     /// process for the agent to run; `None` if the engine needs none. Called repeatedly, also after
     /// another node became primary. `fresh` discards the earlier state.
-    async fn keep(&self, node: &Node, spool: &Path, fresh: bool) -> Result<Option<Keeper>>;
+    async fn ensure_archiving(
+        &self,
+        node: &Node,
+        spool: &Path,
+        fresh: bool,
+    ) -> Result<Option<WalReceiver>>;
 
     /// Reports how far the WAL in `spool` reaches. Asks the running primary, and briefly waits for
     /// the spool to catch up.
-    async fn reach(&self, node: &Node, spool: &Path) -> Result<Reach>;
+    async fn spool_end(&self, node: &Node, spool: &Path) -> Result<SpoolEnd>;
 
     /// Lists the segments in `spool` that hold any WAL after `from` and up to `to`, oldest first.
-    fn pieces(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<Piece>>;
+    fn list_segments(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<WalSegment>>;
 
     /// Makes the running replica retain its WAL from this position, in case it is promoted. Most
     /// engines keep it long enough anyway.
-    async fn retain(&self, _node: &Node, _from: u64) -> Result<()> {
+    async fn retain_wal(&self, _node: &Node, _from: u64) -> Result<()> {
         Ok(())
     }
 
     /// Prepares the empty `spool`, so that this new primary's WAL continues the archive of an
-    /// earlier primary. Returns the reason if that is not possible; [`WalArchive::reach`] may also
+    /// earlier primary. Returns the reason if that is not possible; [`WalArchiver::reach`] may also
     /// detect that later.
-    async fn resume(
+    async fn resume_archiving(
         &self,
         _node: &Node,
         _spool: &Path,
-        _after: &Archived,
+        _after: &WalArchiveEnd,
     ) -> Result<Option<String>> {
         Ok(Some("this engine cannot continue its archive from another node".into()))
     }
 
     /// Stops the running node from retaining WAL for the archive. The node need not be a primary.
-    async fn release(&self, node: &Node) -> Result<()>;
+    async fn release_wal(&self, node: &Node) -> Result<()>;
 
     /// Sets up the replay, after [`crate::engine::Backups::prepare`] and before the isolated
     /// instance starts. `fetched` has one directory per part (`0`, `1`, ..., oldest first), and is
     /// removed. The instance will replay all writes acknowledged up to `until` and no later ones,
     /// and then end recovery. A WAL with timestamps in whole seconds is replayed to the next full
     /// second.
-    async fn replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()>;
+    async fn prepare_replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()>;
 
     /// Runs the replay on the running isolated instance, or waits for it to finish, and reports
     /// where it stopped.
-    async fn replayed(&self, node: &Node, goal: ReplayGoal) -> Result<Check>;
+    async fn finish_replay(&self, node: &Node, target: ReplayTarget) -> Result<Check>;
 }
 
 /// The end of a WAL archive.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Archived {
+pub struct WalArchiveEnd {
     /// Its `text` is empty if an earlier version of Mainstay stored the last part.
-    pub position: Position,
+    pub position: WalPosition,
     /// The name of the last segment.
     pub last: String,
 }
 
 /// The WAL receiver: the process that writes the primary's WAL to the spool.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Keeper {
+pub struct WalReceiver {
     /// Written before the start.
     pub files: Vec<FileSpec>,
     pub spec: InstanceSpec,
@@ -166,9 +182,9 @@ pub struct Keeper {
 
 /// How far the WAL in a spool reaches.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Reach {
+pub struct SpoolEnd {
     /// All WAL up to this position is on disk in the spool.
-    pub position: Position,
+    pub position: WalPosition,
     /// Every write acknowledged up to this time is before `position`. `None` if the spool lags
     /// behind.
     pub at: Option<Time>,
@@ -178,7 +194,7 @@ pub struct Reach {
 
 /// One WAL segment, or another file in the spool.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Piece {
+pub struct WalSegment {
     pub name: String,
     pub path: PathBuf,
     /// The path to which a partial segment is renamed if it is completed in the meantime.
@@ -188,7 +204,7 @@ pub struct Piece {
     pub range: Option<(u64, u64)>,
     /// How many bytes of the file are valid WAL. It is stored at its full `size`, with zeros for
     /// the rest.
-    pub valid: u64,
+    pub valid_bytes: u64,
     pub size: u64,
 }
 
@@ -196,7 +212,7 @@ pub struct Piece {
 mod tests {
     use super::*;
     use crate::storage::SnapshotLabel;
-    use mainstay_model::backup::Facts;
+    use mainstay_model::backup::BackupMetadata;
 
     #[test]
     fn a_part_is_believed_when_it_says_all_of_itself_and_nothing_else() {
@@ -206,42 +222,43 @@ mod tests {
             backup: BackupId::new(),
             cluster: cluster.clone(),
             cluster_name: "shop".into(),
-            kind: LOG.into(),
+            kind: WAL_KIND.into(),
             description: String::new(),
             created_at: Time(7),
         };
-        let stop = Position::in_bytes("sys/1", "0/30", 48);
+        let stop = WalPosition::from_bytes("sys/1", "0/30", 48);
         let names = [
-            (FROM, "16"),
-            (UNTIL, "2026-11-30T10:00:00Z"),
-            (FIRST, "a"),
-            (LAST, "b"),
-            (LINE, line.as_str()),
+            (KEY_FROM, "16"),
+            (KEY_UNTIL, "2026-11-30T10:00:00Z"),
+            (KEY_FIRST_SEGMENT, "a"),
+            (KEY_LAST_SEGMENT, "b"),
+            (KEY_CHAIN, line.as_str()),
         ];
-        let facts = Facts {
+        let facts = BackupMetadata {
             history: stop.history.clone(),
             stop: Some(stop),
-            exact: [(COUNT.to_string(), 2)].into(),
+            exact: [(KEY_SEGMENT_COUNT.to_string(), 2)].into(),
             names: names.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect(),
-            ..Facts::default()
+            ..BackupMetadata::default()
         };
         let snapshot = Snapshot { id: "s".into(), label: label.clone(), time: Time(8) };
-        let said = |change: &dyn Fn(&mut Described)| {
-            let mut d = Described { label: label.clone(), facts: facts.clone(), data_bytes: 32 };
+        let said = |change: &dyn Fn(&mut SnapshotDescription)| {
+            let mut d =
+                SnapshotDescription { label: label.clone(), facts: facts.clone(), data_bytes: 32 };
             change(&mut d);
-            FoundLog::of(&snapshot, &d, &cluster)
+            DiscoveredWalPart::from_snapshot(&snapshot, &d, &cluster)
         };
         let found = said(&|_| {}).unwrap();
         assert_eq!(
-            (found.from, found.to, found.pieces, found.bytes, found.line),
+            (found.from, found.to, found.segments, found.bytes, found.chain),
             (16, 48, 2, 32, line)
         );
-        let lies: [&dyn Fn(&mut Described); 6] = [
+        let lies: [&dyn Fn(&mut SnapshotDescription); 6] = [
             &|d| d.label.cluster = ClusterId::new(),
             &|d| d.label.kind = "manual".into(),
-            &|d| drop(d.facts.names.remove(UNTIL)),
-            &|d| drop(d.facts.names.insert(FROM.into(), "49".into())),
-            &|d| drop(d.facts.names.insert(LINE.into(), "../x".into())),
+            &|d| drop(d.facts.names.remove(KEY_UNTIL)),
+            &|d| drop(d.facts.names.insert(KEY_FROM.into(), "49".into())),
+            &|d| drop(d.facts.names.insert(KEY_CHAIN.into(), "../x".into())),
             &|d| d.facts.history = "other/1".into(),
         ];
         for (n, lie) in lies.iter().enumerate() {

@@ -2,27 +2,27 @@
 
 use crate::{Result, node::Node};
 use async_trait::async_trait;
-use mainstay_model::workload::{DbSession, Largest, QueryStats};
+use mainstay_model::workload::{DbSession, LargestItems, QueryStats};
 
-pub use mainstay_model::workload::Counters;
+pub use mainstay_model::workload::ActivityCounters;
 
 #[async_trait]
-pub trait Workload: Send + Sync {
+pub trait WorkloadInspector: Send + Sync {
     /// Lists the client sessions, without those of Mainstay or of other nodes.
     async fn sessions(&self, node: &Node) -> Result<Vec<DbSession>>;
     /// Cancels a client session's query, or with `terminates` ends the session. Returns `false` if
     /// there is no such session.
     async fn end_session(&self, node: &Node, id: u64, terminates: bool) -> Result<bool>;
-    async fn statements(&self, node: &Node) -> Result<Statements>;
+    async fn statement_stats(&self, node: &Node) -> Result<StatementStats>;
     /// Lists the largest tables or keys.
-    async fn largest(&self, node: &Node) -> Result<Largest>;
-    async fn counters(&self, node: &Node) -> Result<Counters>;
+    async fn largest(&self, node: &Node) -> Result<LargestItems>;
+    async fn counters(&self, node: &Node) -> Result<ActivityCounters>;
     /// The size of all databases, without the server's logs.
     async fn data_bytes(&self, node: &Node) -> Result<u64>;
 }
 
 /// A server's statistics for each statement.
-pub enum Statements {
+pub enum StatementStats {
     /// Cumulative totals, which only grow until the server discards them.
     Recorded { all: Vec<QueryStats>, uptime_seconds: f64 },
     /// Recording is off. It needs this `NAME=VALUE` setting and a restart.

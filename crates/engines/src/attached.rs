@@ -4,18 +4,21 @@
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    attached::Attached,
-    engine::{Abilities, Backups, Configured, Engine, Info, Installed, Node, Settings},
+    attached::AttachedBackups,
+    engine::{
+        Backups, Capabilities, ConfigureOutcome, Engine, EngineInfo, InstalledEngine, Node,
+        SettingsManager,
+    },
     progress::Progress,
     runtime::Runtime,
-    storage::Source,
+    storage::SnapshotSource,
 };
-use mainstay_engine_support::summed::{Item, SUMS, Summed};
+use mainstay_engine_support::checksummed_source::{ChecksummedItem, ChecksummedSource, SUMS};
 use mainstay_model::{
     Error, ErrorCode, Time,
-    backup::{Check, Facts, RestoreStep},
+    backup::{BackupMetadata, Check, RestoreStep},
     engine::Parameter,
-    node::{EngineState, NodeRole, Observed},
+    node::{EngineState, NodeObservation, NodeRole},
 };
 use std::{
     collections::BTreeMap,
@@ -25,20 +28,20 @@ use std::{
 const STEPS: &str = "restore-steps.txt";
 
 pub(crate) struct Captured {
-    pub items: BTreeMap<PathBuf, Item>,
-    pub facts: Facts,
+    pub items: BTreeMap<PathBuf, ChecksummedItem>,
+    pub facts: BackupMetadata,
     /// Called after the files were read, and kept until then.
     pub finish: Box<dyn FnMut() -> Result<()> + Send>,
 }
 
 #[async_trait]
-pub(crate) trait BackupSource: Attached {
-    const INFO: Info;
+pub(crate) trait BackupSource: AttachedBackups {
+    const INFO: EngineInfo;
     const TESTED: &'static str;
     /// What a backup lacks.
     const NOTE: &'static str;
 
-    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed>;
+    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine>;
     fn parameters(&self) -> Vec<Parameter>;
     /// An error if the cluster does not answer, else what is wrong with it.
     async fn trouble(&self, node: &Node) -> Result<Option<String>>;
@@ -51,7 +54,7 @@ pub(crate) trait BackupSource: Attached {
 
 /// What the plan says, or the default.
 pub(crate) fn setting(all: &[Parameter], node: &Node, name: &str) -> String {
-    mainstay_engine_support::at_start::wanted(all, node)
+    mainstay_engine_support::start_parameters::wanted(all, node)
         .find(|(parameter, _)| parameter.name == name)
         .map(|(_, value)| value.clone())
         .unwrap_or_default()
@@ -60,7 +63,7 @@ pub(crate) fn setting(all: &[Parameter], node: &Node, name: &str) -> String {
 pub(crate) fn text_parameter(name: &str, default: &str, description: &str) -> Parameter {
     Parameter {
         needs_restart: false,
-        ..mainstay_engine_support::at_start::parameter(
+        ..mainstay_engine_support::start_parameters::parameter(
             name,
             mainstay_model::engine::ParameterKind::Text { form: None },
             default,
@@ -86,47 +89,47 @@ pub(super) struct AttachedEngine<E>(pub E);
 
 #[async_trait]
 impl<E: BackupSource> Engine for AttachedEngine<E> {
-    fn info(&self) -> Info {
-        Info { experimental: Some(E::TESTED), ..E::INFO }
+    fn info(&self) -> EngineInfo {
+        EngineInfo { experimental: Some(E::TESTED), ..E::INFO }
     }
 
-    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
         self.0.discover(runtime, extra).await
     }
 
-    async fn probe(&self, node: &Node, now: Time) -> Observed {
+    async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
         match self.0.trouble(node).await {
-            Ok(trouble) => Observed {
+            Ok(post_start_problem) => NodeObservation {
                 state: EngineState::Ready,
                 role: Some(NodeRole::Primary),
                 detail: None,
-                trouble,
-                ..Observed::unknown(now, "")
+                post_start_problem,
+                ..NodeObservation::unknown(now, "")
             },
-            Err(e) => Observed::unknown(now, e.message),
+            Err(e) => NodeObservation::unknown(now, e.message),
         }
     }
 
-    async fn started(&self, node: &Node) -> Result<()> {
+    async fn after_start(&self, node: &Node) -> Result<()> {
         self.0.mend(node).await
     }
 
-    fn abilities(&self) -> Abilities<'_> {
-        Abilities { backups: Some(self), attached: Some(&self.0), ..Abilities::default() }
+    fn capabilities(&self) -> Capabilities<'_> {
+        Capabilities { backups: Some(self), attached: Some(&self.0), ..Capabilities::default() }
     }
 }
 
 #[async_trait]
-impl<E: BackupSource> Settings for AttachedEngine<E> {
+impl<E: BackupSource> SettingsManager for AttachedEngine<E> {
     fn parameters(&self, _version: &str) -> Vec<Parameter> {
         self.0.parameters()
     }
 
-    async fn configure(&self, _node: &Node) -> Result<Configured> {
-        Ok(Configured::Unchanged)
+    async fn configure(&self, _node: &Node) -> Result<ConfigureOutcome> {
+        Ok(ConfigureOutcome::Unchanged)
     }
 
-    async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+    async fn current_settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
         let all = self.0.parameters();
         Ok(all
             .iter()
@@ -147,7 +150,7 @@ impl<E: BackupSource> AttachedEngine<E> {
 
 #[async_trait]
 impl<E: BackupSource> Backups for AttachedEngine<E> {
-    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         let Captured { mut items, facts, mut finish } = self.0.capture(node, progress).await?;
         let text = |(at, step): (usize, &RestoreStep)| {
             format!(
@@ -161,24 +164,26 @@ impl<E: BackupSource> Backups for AttachedEngine<E> {
         let steps: String = self.0.restore_steps(&facts).iter().enumerate().map(text).collect();
         items.insert(
             STEPS.into(),
-            Item::Bytes(format!("# Set DIR to the folder of this file.\n{steps}").into()),
+            ChecksummedItem::Bytes(
+                format!("# Set DIR to the folder of this file.\n{steps}").into(),
+            ),
         );
-        Ok(Box::new(Summed::new(items, move || finish().map(|()| facts.clone()))))
+        Ok(Box::new(ChecksummedSource::new(items, move || finish().map(|()| facts.clone()))))
     }
 
-    fn note(&self) -> Option<&'static str> {
+    fn caveat(&self) -> Option<&'static str> {
         Some(E::NOTE)
     }
 
-    async fn prepare(&self, _node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
+    async fn prepare_restore(&self, _node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
         Err(self.not_run())
     }
 
-    async fn check(&self, _node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
+    async fn check_restore(&self, _node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
         Err(self.not_run())
     }
 
-    async fn settle(&self, _node: &Node) -> Result<()> {
+    async fn finish_restore(&self, _node: &Node) -> Result<()> {
         Err(self.not_run())
     }
 

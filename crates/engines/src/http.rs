@@ -3,7 +3,7 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{
     Result,
-    outgoing::{Outgoing, host_and_port},
+    egress::{EgressPolicy, host_and_port},
 };
 use mainstay_engine_support::netns::in_network_of;
 use mainstay_model::{Error, ErrorCode};
@@ -17,10 +17,10 @@ use std::{net::SocketAddr, path::PathBuf, time::Duration};
 const SILENCE: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
-pub(crate) enum At {
+pub(crate) enum HttpTarget {
     Tcp(SocketAddr),
     Socket(PathBuf),
-    Enclosed(Enclosed),
+    Enclosed(IsolatedServer),
     /// An isolated server that asks for a password, in the network of this process.
     Within(SocketAddr, u32),
     /// A URL that a user has typed, and the PEM of a CA to trust beside the system's.
@@ -30,7 +30,7 @@ pub(crate) enum At {
 /// An isolated server that cannot listen on a Unix socket. It is called from within the network of
 /// its process; where that is ours, only mutual TLS keeps others out.
 #[derive(Clone)]
-pub(crate) struct Enclosed {
+pub(crate) struct IsolatedServer {
     pub address: SocketAddr,
     pub pid: u32,
     /// In PEM: its CA, and our certificate with its key.
@@ -42,20 +42,20 @@ pub(crate) struct Enclosed {
 pub(crate) struct Api {
     /// Of the node, for errors.
     pub name: String,
-    pub at: At,
+    pub at: HttpTarget,
     pub authorization: String,
     /// How long it may send nothing.
     pub silence: Duration,
 }
 
-pub(crate) struct Answer {
+pub(crate) struct JsonResponse {
     pub status: StatusCode,
     /// A string unless it is JSON.
     pub body: Value,
 }
 
 impl Api {
-    pub fn new(name: &str, at: At, authorization: String) -> Api {
+    pub fn new(name: &str, at: HttpTarget, authorization: String) -> Api {
         Api { name: name.into(), at, authorization, silence: SILENCE }
     }
 
@@ -68,17 +68,17 @@ impl Api {
         let client =
             Client::builder().no_proxy().redirect(Policy::none()).read_timeout(self.silence);
         let (client, server) = match &self.at {
-            At::Tcp(address) | At::Within(address, _) => {
+            HttpTarget::Tcp(address) | HttpTarget::Within(address, _) => {
                 (client.tls_certs_only([]), format!("http://{address}"))
             }
-            At::Socket(path) => {
+            HttpTarget::Socket(path) => {
                 (client.tls_certs_only([]).unix_socket(path.clone()), "http://localhost".into())
             }
-            At::Remote(url, ca) => {
+            HttpTarget::Remote(url, ca) => {
                 let (host, port) = host_and_port("url", url)?;
                 let client = client.resolve_to_addrs(
                     &host,
-                    &Outgoing::default().resolve("url", &host, port).await?,
+                    &EgressPolicy::default().resolve("url", &host, port).await?,
                 );
                 let ca = Certificate::from_pem_bundle(ca.as_deref().unwrap_or_default())
                     .map_err(|_| Error::invalid("ca", "is not in PEM"))?;
@@ -89,7 +89,7 @@ impl Api {
                 };
                 (client, url.trim_end_matches('/').into())
             }
-            At::Enclosed(Enclosed { address, ca, identity, .. }) => {
+            HttpTarget::Enclosed(IsolatedServer { address, ca, identity, .. }) => {
                 let ca = Certificate::from_pem(ca.as_bytes());
                 let identity = Identity::from_pem(identity.as_bytes());
                 let client = client
@@ -114,8 +114,15 @@ impl Api {
     }
 
     /// Whatever its status is.
-    pub async fn answer(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Answer> {
-        let (At::Enclosed(Enclosed { pid, .. }) | At::Within(_, pid)) = self.at else {
+    pub async fn answer(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<JsonResponse> {
+        let (HttpTarget::Enclosed(IsolatedServer { pid, .. }) | HttpTarget::Within(_, pid)) =
+            self.at
+        else {
             return self.answer_here(method, path, body).await;
         };
         let api = self.clone();
@@ -135,11 +142,11 @@ impl Api {
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<Answer> {
+    ) -> Result<JsonResponse> {
         let response = self.send(method, path, body).await?;
         let status = response.status();
         let bytes = response.bytes().await.map_err(|e| self.broken(&e))?;
-        Ok(Answer {
+        Ok(JsonResponse {
             status,
             body: serde_json::from_slice(&bytes)
                 .unwrap_or_else(|_| String::from_utf8_lossy(&bytes).trim().into()),
@@ -158,7 +165,7 @@ impl Api {
         if answer.status.is_success() { Ok(answer.body) } else { Err(self.refused(doing, &answer)) }
     }
 
-    pub fn refused(&self, doing: &str, answer: &Answer) -> Error {
+    pub fn refused(&self, doing: &str, answer: &JsonResponse) -> Error {
         let sentence =
             format!("{} refused while Mainstay was {doing}: {}", self.name, answer.reason());
         match answer.status {
@@ -191,7 +198,7 @@ impl Api {
     }
 }
 
-impl Answer {
+impl JsonResponse {
     pub fn refuses_login(&self) -> bool {
         self.status == StatusCode::UNAUTHORIZED
     }

@@ -7,6 +7,7 @@
 mod attached;
 mod camunda;
 mod clickhouse;
+mod derived_credentials;
 mod etcd;
 mod http;
 mod java;
@@ -15,7 +16,6 @@ mod keycloak;
 mod opensearch;
 mod rabbitmq;
 mod rke2;
-mod signed;
 
 use mainstay_drivers::{attached::OpenBucket, engine::Engine};
 use std::sync::Arc;
@@ -64,7 +64,7 @@ mod tests {
     fn every_engine_has_a_purpose_and_advice_that_fits_anywhere() {
         for info in super::all().iter().map(|engine| engine.info()) {
             let purpose = info.purpose;
-            let hint = info.advice(None, false).hint;
+            let hint = info.install_advice(None, false).hint;
             assert!(purpose.ends_with('.'), "{}: {purpose}", info.name);
             assert!((20..=100).contains(&purpose.len()), "{}: {purpose}", info.name);
             assert!(!hint.is_empty(), "{}: {hint}", info.name);

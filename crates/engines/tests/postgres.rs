@@ -1,33 +1,33 @@
 //! PostgreSQL's engine against the real server: deploy, replicate, hand over, back up, restore.
 #![allow(clippy::disallowed_methods, reason = "tests own their files")]
 
+#[path = "postgres/common_objects.rs"]
+mod common_objects;
 #[path = "postgres/dumps.rs"]
 mod dumps;
 #[path = "postgres/extract.rs"]
 mod extract;
-#[path = "postgres/lost.rs"]
-mod lost;
+#[path = "postgres/lost_transactions.rs"]
+mod lost_transactions;
+#[path = "postgres/maintenance.rs"]
+mod maintenance;
 #[path = "postgres/migration.rs"]
 mod migration;
-#[path = "postgres/ordinary.rs"]
-mod ordinary;
 #[path = "postgres/privileges.rs"]
 mod privileges;
 mod support;
-#[path = "postgres/upkeep.rs"]
-mod upkeep;
 
 use mainstay_drivers::{
     engine::*,
     progress::Progress,
     runtime::{InstanceId, InstanceState, Runtime, StopMode},
-    storage::{EntryKind, Source},
+    storage::{SnapshotSource, SourceEntryKind},
 };
 use mainstay_model::{
     ClusterId, ClusterName, NodeId, Secret, Time,
-    backup::{Check, Facts},
+    backup::{BackupMetadata, Check},
     credentials::Accounts,
-    node::{EngineState, NodeRole, Observed},
+    node::{EngineState, NodeObservation, NodeRole},
 };
 use mainstay_testkit::{eventually, saw};
 use std::{
@@ -49,7 +49,7 @@ struct Bed {
     dir: tempfile::TempDir,
     runtime: Arc<TestRuntime>,
     engine: Arc<dyn Engine>,
-    installed: Installed,
+    installed: InstalledEngine,
 }
 
 impl Bed {
@@ -70,7 +70,7 @@ impl Bed {
     async fn node(&self, cluster: &str, number: u32) -> Node {
         let (address, port) = free_port();
         let name = ClusterName::parse(cluster).unwrap();
-        let keeper = self.engine.abilities().accounts.unwrap();
+        let keeper = self.engine.capabilities().accounts.unwrap();
         let plan = NodePlan {
             id: NodeId::new(),
             name: format!("{cluster}-{number}"),
@@ -81,7 +81,7 @@ impl Bed {
             address,
             port,
             settings: Default::default(),
-            keeps_log: false,
+            archives_wal: false,
             limits: None,
             allow_list: vec![],
             server_defaults: true,
@@ -94,11 +94,11 @@ impl Bed {
                 admin: Secret::new("admin-secret"),
                 replication: Secret::new("repl:\\secret"),
             },
-            far: Default::default(),
+            remote_nodes: Default::default(),
             shard: None,
         };
         let root = self.dir.path().join(format!("{cluster}{number}"));
-        let paths = Paths {
+        let paths = NodePaths {
             data: root.join("data"),
             run: root.join("run"),
             log: root.join("log"),
@@ -115,7 +115,7 @@ impl Bed {
             exposure: Exposure::Served,
             runtime: self.runtime.clone(),
             isolation: Default::default(),
-            far_files: None,
+            remote_files: None,
         }
     }
 
@@ -125,7 +125,7 @@ impl Bed {
             .put_files(node.installed.user.as_deref(), service.files.clone())
             .await
             .unwrap();
-        self.runtime.ensure(&instance(node), &service.spec).await.unwrap();
+        self.runtime.ensure_running(&instance(node), &service.spec).await.unwrap();
         eventually("the node is ready", async || {
             let log = saw(std::fs::read_to_string(&service.spec.log_file).unwrap_or_default());
             assert_eq!(
@@ -138,7 +138,7 @@ impl Bed {
         })
         .await;
         if node.exposure == Exposure::Served {
-            self.engine.started(node).await.unwrap();
+            self.engine.after_start(node).await.unwrap();
         }
     }
 
@@ -146,7 +146,7 @@ impl Bed {
         self.runtime.stop(&instance(node), StopMode::Graceful).await.unwrap();
     }
 
-    async fn probe(&self, node: &Node) -> Observed {
+    async fn probe(&self, node: &Node) -> NodeObservation {
         saw(self.engine.probe(node, Time::default()).await)
     }
 
@@ -154,7 +154,7 @@ impl Bed {
         let node = self.node(cluster, 1).await;
         self.engine.server().unwrap().bootstrap(&node).await.unwrap();
         self.start(&node).await;
-        self.engine.abilities().accounts.unwrap().ensure(&node).await.unwrap();
+        self.engine.capabilities().accounts.unwrap().ensure(&node).await.unwrap();
         node
     }
 
@@ -171,7 +171,11 @@ impl Bed {
     }
 
     /// Reads a source as a storage does and lays the entries out as an agent does.
-    async fn store(&self, source: Box<dyn Source>, into: &Path) -> mainstay_model::Result<Facts> {
+    async fn store(
+        &self,
+        source: Box<dyn SnapshotSource>,
+        into: &Path,
+    ) -> mainstay_model::Result<BackupMetadata> {
         let into = into.to_owned();
         let engine = self.engine.clone();
         tokio::task::spawn_blocking(move || store(source, &into, engine.as_ref())).await.unwrap()
@@ -179,23 +183,23 @@ impl Bed {
 }
 
 fn store(
-    mut source: Box<dyn Source>,
+    mut source: Box<dyn SnapshotSource>,
     into: &Path,
     engine: &dyn Engine,
-) -> mainstay_model::Result<Facts> {
+) -> mainstay_model::Result<BackupMetadata> {
     let mut last = PathBuf::new();
     while let Some(entry) = source.next() {
         let entry = entry?;
         assert!(entry.path > last, "{} comes after {}", entry.path.display(), last.display());
         last = entry.path.clone();
         let target =
-            engine.abilities().backups.unwrap().restored_path(&entry.path).map(|p| into.join(p));
+            engine.capabilities().backups.unwrap().restored_path(&entry.path).map(|p| into.join(p));
         match (entry.kind, target) {
-            (EntryKind::Dir, target) => {
+            (SourceEntryKind::Dir, target) => {
                 std::fs::create_dir_all(target.unwrap_or(into.to_owned())).unwrap()
             }
-            (EntryKind::Symlink { .. }, _) => panic!("a link"),
-            (EntryKind::File { size, may_vanish, open, .. }, target) => {
+            (SourceEntryKind::Symlink { .. }, _) => panic!("a link"),
+            (SourceEntryKind::File { size, may_vanish, open, .. }, target) => {
                 let mut reader = match open() {
                     Err(e) if may_vanish && e.kind() == std::io::ErrorKind::NotFound => continue,
                     other => other?,
@@ -217,8 +221,8 @@ fn instance(node: &Node) -> InstanceId {
     }
 }
 
-fn upstream(node: &Node) -> Upstream {
-    Upstream {
+fn upstream(node: &Node) -> ClusterPeer {
+    ClusterPeer {
         node: node.plan.id.clone(),
         name: node.plan.name.clone(),
         address: node.plan.address,
@@ -273,7 +277,7 @@ async fn a_new_primary_serves_its_user_and_nobody_else() {
     eprintln!("deployed in {:?}", begun.elapsed());
     // A second call of each finds its work done.
     bed.engine.server().unwrap().bootstrap(&node).await.unwrap();
-    bed.engine.abilities().accounts.unwrap().ensure(&node).await.unwrap();
+    bed.engine.capabilities().accounts.unwrap().ensure(&node).await.unwrap();
 
     let user = client(&node).await;
     for sql in
@@ -332,10 +336,10 @@ async fn settings_are_taken_over_or_wait_for_a_restart() {
             .get::<_, String>(0)
     };
     assert_eq!(show("work_mem").await, "4MB");
-    assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Unchanged);
+    assert_eq!(bed.engine.configure(&node).await.unwrap(), ConfigureOutcome::Unchanged);
     node.plan.settings.insert("work_mem".into(), "8MB".into());
     node.plan.settings.insert("statement_timeout".into(), "1234ms".into());
-    assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Reloaded);
+    assert_eq!(bed.engine.configure(&node).await.unwrap(), ConfigureOutcome::Reloaded);
     let show = async |name: &str| {
         client(&node)
             .await
@@ -349,11 +353,11 @@ async fn settings_are_taken_over_or_wait_for_a_restart() {
         ("8MB", "1234ms")
     );
     node.plan.settings.insert("max_connections".into(), "50".into());
-    assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::RestartNeeded);
-    assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::RestartNeeded);
+    assert_eq!(bed.engine.configure(&node).await.unwrap(), ConfigureOutcome::RestartNeeded);
+    assert_eq!(bed.engine.configure(&node).await.unwrap(), ConfigureOutcome::RestartNeeded);
     bed.stop(&node).await;
     bed.start(&node).await;
-    assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Unchanged);
+    assert_eq!(bed.engine.configure(&node).await.unwrap(), ConfigureOutcome::Unchanged);
     let max: String =
         client(&node).await.query_one("SHOW max_connections", &[]).await.unwrap().get(0);
     assert_eq!(max, "50");
@@ -371,7 +375,7 @@ async fn a_planned_hand_over_loses_nothing_and_everybody_follows() {
     let bed = Bed::new().await;
     let begun = Instant::now();
     let old = bed.primary("hand-over").await;
-    let failover = bed.engine.abilities().failover.unwrap();
+    let failover = bed.engine.capabilities().failover.unwrap();
     let new = bed.replica(&old, 2).await;
     eprintln!("primary and replica in {:?}", begun.elapsed());
     let other = bed.replica(&old, 3).await;
@@ -392,7 +396,11 @@ async fn a_planned_hand_over_loses_nothing_and_everybody_follows() {
     let r = bed.probe(&new).await;
     assert_eq!(p.replicas, ["hand-over-2", "hand-over-3"]);
     assert_eq!(
-        (r.role, r.lag_seconds, r.position.as_ref().unwrap().behind(p.position.as_ref().unwrap())),
+        (
+            r.role,
+            r.lag_seconds,
+            r.position.as_ref().unwrap().bytes_behind(p.position.as_ref().unwrap())
+        ),
         (Some(NodeRole::Replica), Some(0.0), Some(0))
     );
 
@@ -400,11 +408,11 @@ async fn a_planned_hand_over_loses_nothing_and_everybody_follows() {
     let stopped = failover.stop_writes(&old).await.unwrap();
     assert!(stopped.stopped);
     assert_eq!(failover.position(&old).await.unwrap(), stopped.position);
-    failover.wait_for(&new, &stopped.position, Duration::from_secs(5)).await.unwrap();
+    failover.wait_for_position(&new, &stopped.position, Duration::from_secs(5)).await.unwrap();
     failover.promote(&new, &[upstream(&old), upstream(&other)]).await.unwrap();
     eprintln!("handed over in {:?}", begun.elapsed());
     failover.promote(&new, &[upstream(&old), upstream(&other)]).await.unwrap();
-    failover.wait_for(&new, &stopped.position, Duration::ZERO).await.unwrap();
+    failover.wait_for_position(&new, &stopped.position, Duration::ZERO).await.unwrap();
     assert_eq!(failover.follow(&new, &upstream(&other)).await.unwrap_err().code, "running_primary");
     client(&new).await.batch_execute("INSERT INTO t VALUES (0)").await.unwrap();
 
@@ -425,7 +433,7 @@ async fn a_planned_hand_over_loses_nothing_and_everybody_follows() {
     .await;
     let p = bed.probe(&new).await;
     let r = bed.probe(&old).await;
-    assert_eq!(r.position.unwrap().behind(&p.position.unwrap()), Some(0));
+    assert_eq!(r.position.unwrap().bytes_behind(&p.position.unwrap()), Some(0));
     let held: i64 = admin(&old)
         .await
         .query_one("SELECT count(*) FROM pg_replication_slots", &[])
@@ -446,12 +454,12 @@ async fn rotate_and_leave(bed: &Bed, primary: &Node, stays: &Node, leaves: &Node
         node.plan.accounts.replication = Secret::new("another");
         node.plan.accounts.user.password = Secret::new("new-one");
     }
-    bed.engine.abilities().accounts.unwrap().ensure(&primary).await.unwrap();
+    bed.engine.capabilities().accounts.unwrap().ensure(&primary).await.unwrap();
     eventually("the new password came with the log", || async {
         login(&stays, "hand_over", "new-one", "hand_over").await.is_ok()
     })
     .await;
-    bed.engine.abilities().accounts.unwrap().ensure(&stays).await.unwrap();
+    bed.engine.capabilities().accounts.unwrap().ensure(&stays).await.unwrap();
     before.query_one("SELECT 1", &[]).await.expect("open sessions stay");
     bed.stop(&stays).await;
     bed.start(&stays).await;
@@ -462,7 +470,7 @@ async fn rotate_and_leave(bed: &Bed, primary: &Node, stays: &Node, leaves: &Node
 
     bed.stop(leaves).await;
     for _ in 0..2 {
-        bed.engine.replicas().unwrap().leave(&primary, &upstream(leaves)).await.unwrap();
+        bed.engine.replicas().unwrap().remove_replica(&primary, &upstream(leaves)).await.unwrap();
     }
     let slots = "SELECT string_agg(slot_name, ',') FROM pg_replication_slots";
     assert_eq!(
@@ -505,7 +513,7 @@ async fn back_up_and_restore(bed: &Bed, primary: &Node, from: &Node, target: &st
     while count(primary, "b").await == acknowledged {}
     client(primary).await.batch_execute("ANALYZE a").await.unwrap();
 
-    let backups = bed.engine.abilities().backups.unwrap();
+    let backups = bed.engine.capabilities().backups.unwrap();
     let begun = Instant::now();
     let mut node = bed.node(target, 1).await;
     let source = backups.capture(from, &Progress::default()).await.unwrap();
@@ -522,17 +530,17 @@ async fn back_up_and_restore(bed: &Bed, primary: &Node, from: &Node, target: &st
     let begun = Instant::now();
     node.exposure = Exposure::Isolated;
     for _ in 0..2 {
-        all_good(&backups.prepare(&node, &facts).await.unwrap());
+        all_good(&backups.prepare_restore(&node, &facts).await.unwrap());
     }
     bed.start(&node).await;
     for _ in 0..2 {
-        let checks = backups.check(&node, &facts).await.unwrap();
+        let checks = backups.check_restore(&node, &facts).await.unwrap();
         all_good(&checks);
         assert!(checks[0].detail.contains("timeline 2"), "{checks:?}");
     }
     assert!(std::net::TcpStream::connect((node.plan.address, node.plan.port)).is_err());
     bed.stop(&node).await;
-    backups.settle(&node).await.unwrap();
+    backups.finish_restore(&node).await.unwrap();
     eprintln!("restored in {:?}", begun.elapsed());
 
     node.exposure = Exposure::Served;
@@ -588,7 +596,7 @@ async fn a_backup_from_a_replica_comes_back_too() {
 async fn a_backup_whose_server_dies_or_is_given_up_fails_and_leaves_nothing() {
     let bed = Bed::new().await;
     let node = filled(&bed).await;
-    let backups = bed.engine.abilities().backups.unwrap();
+    let backups = bed.engine.capabilities().backups.unwrap();
     let slots = async || {
         admin(&node)
             .await
@@ -641,7 +649,7 @@ async fn a_backup_whose_server_dies_or_is_given_up_fails_and_leaves_nothing() {
     assert_eq!(e.code, "engine_lost");
     assert!(matches!(bed.probe(&node).await.state, EngineState::Crashed));
     assert_eq!(
-        bed.engine.abilities().failover.unwrap().position(&node).await.unwrap_err().code,
+        bed.engine.capabilities().failover.unwrap().position(&node).await.unwrap_err().code,
         "not_clean"
     );
     assert!(backups.capture(&node, &Progress::default()).await.is_err());
@@ -657,7 +665,7 @@ async fn damage_is_found_before_a_restored_server_serves() {
         .await
         .unwrap();
     client(&node).await.batch_execute("CREATE DATABASE taken").await.unwrap();
-    let backups = bed.engine.abilities().backups.unwrap();
+    let backups = bed.engine.capabilities().backups.unwrap();
     let mut target = bed.node("target", 1).await;
     target.exposure = Exposure::Isolated;
     let facts = bed
@@ -675,24 +683,24 @@ async fn damage_is_found_before_a_restored_server_serves() {
     let mut bad = good.clone();
     bad[9000] ^= 1;
     std::fs::write(&file, &bad).unwrap();
-    let checks = backups.prepare(&target, &facts).await.unwrap();
+    let checks = backups.prepare_restore(&target, &facts).await.unwrap();
     assert!(!checks[0].ok, "{checks:?}");
     assert!(checks[0].detail.contains("checksum mismatch"), "{checks:?}");
 
     // Damage that came in with the source shows in the pages' own checksums.
     std::fs::write(&file, &good).unwrap();
-    all_good(&backups.prepare(&target, &facts).await.unwrap());
+    all_good(&backups.prepare_restore(&target, &facts).await.unwrap());
     bed.start(&target).await;
     let mut clash = target.clone();
     clash.plan.accounts.user.database = Some("taken".into());
-    assert_eq!(backups.check(&clash, &facts).await.unwrap_err().code, "name_taken");
-    all_good(&backups.check(&target, &facts).await.unwrap());
+    assert_eq!(backups.check_restore(&clash, &facts).await.unwrap_err().code, "name_taken");
+    all_good(&backups.check_restore(&target, &facts).await.unwrap());
     bed.stop(&target).await;
     let mut bad = std::fs::read(&file).unwrap();
     bad[9000] ^= 1;
     std::fs::write(&file, bad).unwrap();
-    assert_eq!(backups.settle(&target).await.unwrap_err().code, "integrity");
+    assert_eq!(backups.finish_restore(&target).await.unwrap_err().code, "integrity");
 
     std::fs::remove_file(target.paths.data.join("backup_label")).ok();
-    assert_eq!(backups.prepare(&target, &facts).await.unwrap_err().code, "integrity");
+    assert_eq!(backups.prepare_restore(&target, &facts).await.unwrap_err().code, "integrity");
 }

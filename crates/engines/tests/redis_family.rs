@@ -11,10 +11,10 @@ mod accounts;
 mod backups;
 #[path = "redis_family/experimental.rs"]
 mod experimental;
+#[path = "redis_family/keep_alive.rs"]
+mod keep_alive;
 #[path = "redis_family/moves.rs"]
 mod moves;
-#[path = "redis_family/patience.rs"]
-mod patience;
 #[path = "redis_family/replication.rs"]
 mod replication;
 #[path = "redis_family/settings.rs"]
@@ -25,13 +25,13 @@ use mainstay_drivers::{
     engine::*,
     progress::Progress,
     runtime::{InstanceId, InstanceState, Runtime, StopMode},
-    storage::{EntryKind, Source},
+    storage::{SnapshotSource, SourceEntryKind},
 };
 use mainstay_model::{
-    ClusterId, ClusterName, Kind, NodeId, Secret, Time,
-    backup::{Check, Facts},
+    ClusterId, ClusterName, ErrorKind, NodeId, Secret, Time,
+    backup::{BackupMetadata, Check},
     credentials::Accounts,
-    node::{EngineState, NodeRole, Observed},
+    node::{EngineState, NodeObservation, NodeRole},
 };
 use mainstay_testkit::{eventually, saw};
 use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -54,7 +54,7 @@ struct Bed {
     dir: tempfile::TempDir,
     runtime: Arc<TestRuntime>,
     engine: Arc<dyn Engine>,
-    installed: Installed,
+    installed: InstalledEngine,
 }
 
 fn extra_dirs() -> Vec<PathBuf> {
@@ -96,7 +96,7 @@ impl Bed {
             address,
             port,
             settings: Default::default(),
-            keeps_log: false,
+            archives_wal: false,
             limits: None,
             allow_list: vec![],
             server_defaults: true,
@@ -107,18 +107,18 @@ impl Bed {
                 users: vec![],
                 user: self
                     .engine
-                    .abilities()
+                    .capabilities()
                     .accounts
                     .unwrap()
                     .credentials_for(&name, Secret::new(USER_PASSWORD)),
                 admin: Secret::new("admin-secret"),
                 replication: Secret::new("repl \"secret\\"),
             },
-            far: Default::default(),
+            remote_nodes: Default::default(),
             shard: None,
         };
         let root = self.dir.path().join(format!("{cluster}{number}"));
-        let paths = Paths {
+        let paths = NodePaths {
             data: root.join("data"),
             run: root.join("run"),
             log: root.join("log"),
@@ -139,17 +139,17 @@ impl Bed {
             exposure: Exposure::Served,
             runtime: self.runtime.clone(),
             isolation: Default::default(),
-            far_files: None,
+            remote_files: None,
         }
     }
 
-    async fn launch(&self, node: &Node) -> Service {
+    async fn launch(&self, node: &Node) -> ServiceSpec {
         let service = self.engine.server().unwrap().service(node);
         self.runtime
             .put_files(node.installed.user.as_deref(), service.files.clone())
             .await
             .unwrap();
-        self.runtime.ensure(&instance(node), &service.spec).await.unwrap();
+        self.runtime.ensure_running(&instance(node), &service.spec).await.unwrap();
         service
     }
 
@@ -168,14 +168,14 @@ impl Bed {
                 && (seen.role == Some(NodeRole::Primary) || seen.link_up == Some(true))
         })
         .await;
-        self.engine.started(node).await.unwrap();
+        self.engine.after_start(node).await.unwrap();
     }
 
     async fn stop(&self, node: &Node) {
         self.runtime.stop(&instance(node), StopMode::Graceful).await.unwrap();
     }
 
-    async fn probe(&self, node: &Node) -> Observed {
+    async fn probe(&self, node: &Node) -> NodeObservation {
         saw(self.engine.probe(node, Time::default()).await)
     }
 
@@ -183,7 +183,7 @@ impl Bed {
         let node = self.node(cluster, 1);
         self.engine.server().unwrap().bootstrap(&node).await.unwrap();
         self.start(&node).await;
-        self.engine.abilities().accounts.unwrap().ensure(&node).await.unwrap();
+        self.engine.capabilities().accounts.unwrap().ensure(&node).await.unwrap();
         node
     }
 
@@ -199,50 +199,58 @@ impl Bed {
         node
     }
 
-    fn failover(&self) -> &dyn Failover {
-        self.engine.abilities().failover.unwrap()
+    fn failover(&self) -> &dyn FailoverControl {
+        self.engine.capabilities().failover.unwrap()
     }
 
     fn backups(&self) -> &dyn Backups {
-        self.engine.abilities().backups.unwrap()
+        self.engine.capabilities().backups.unwrap()
     }
 
     /// Captures as a storage does and lays the file out as an agent does.
-    async fn capture(&self, node: &Node, into: &Path) -> mainstay_model::Result<Facts> {
+    async fn capture(&self, node: &Node, into: &Path) -> mainstay_model::Result<BackupMetadata> {
         let source = self.backups().capture(node, &Progress::default()).await?;
         let into = into.to_owned();
         tokio::task::spawn_blocking(move || store(source, &into)).await.unwrap()
     }
 
     /// Brings a captured file up as the data of a new node and returns the node, stopped.
-    async fn restore(&self, from: &Path, facts: &Facts, cluster: &str) -> (Node, Vec<Check>) {
+    async fn restore(
+        &self,
+        from: &Path,
+        facts: &BackupMetadata,
+        cluster: &str,
+    ) -> (Node, Vec<Check>) {
         let node = self.node(cluster, 1);
         let beside = Node {
             exposure: Exposure::Isolated,
-            paths: Paths { data: node.paths.root.join("restored"), ..node.paths.clone() },
+            paths: NodePaths { data: node.paths.root.join("restored"), ..node.paths.clone() },
             ..node.clone()
         };
         std::fs::create_dir_all(&beside.paths.data).unwrap();
         std::fs::copy(from.join("dump.rdb"), beside.paths.data.join("dump.rdb")).unwrap();
-        let mut checks = self.backups().prepare(&beside, facts).await.unwrap();
+        let mut checks = self.backups().prepare_restore(&beside, facts).await.unwrap();
         if checks.iter().all(|c| c.ok) {
             self.start(&beside).await;
-            checks.extend(self.backups().check(&beside, facts).await.unwrap());
-            let again = self.backups().check(&beside, facts).await.unwrap();
+            checks.extend(self.backups().check_restore(&beside, facts).await.unwrap());
+            let again = self.backups().check_restore(&beside, facts).await.unwrap();
             assert!(checks.ends_with(&again), "a second check finds the same");
-            checks.extend(self.backups().prove(&beside, facts).await.unwrap());
+            checks.extend(self.backups().run_test_checks(&beside, facts).await.unwrap());
             self.stop(&beside).await;
-            self.backups().settle(&beside).await.unwrap();
+            self.backups().finish_restore(&beside).await.unwrap();
             std::fs::rename(&beside.paths.data, &node.paths.data).unwrap();
         }
         (node, checks)
     }
 }
 
-fn store(mut source: Box<dyn Source>, into: &Path) -> mainstay_model::Result<Facts> {
+fn store(
+    mut source: Box<dyn SnapshotSource>,
+    into: &Path,
+) -> mainstay_model::Result<BackupMetadata> {
     let entry = source.next().unwrap()?;
     assert_eq!((entry.path.as_path(), entry.mode), (Path::new("dump.rdb"), 0o600));
-    let EntryKind::File { size: None, may_vanish: false, open, .. } = entry.kind else {
+    let SourceEntryKind::File { size: None, may_vanish: false, open, .. } = entry.kind else {
         panic!("not a stream")
     };
     std::fs::create_dir_all(into).unwrap();
@@ -260,8 +268,8 @@ fn instance(node: &Node) -> InstanceId {
     }
 }
 
-fn upstream(node: &Node) -> Upstream {
-    Upstream {
+fn upstream(node: &Node) -> ClusterPeer {
+    ClusterPeer {
         node: node.plan.id.clone(),
         name: node.plan.name.clone(),
         address: node.plan.address,

@@ -50,8 +50,8 @@ mod system;
 mod transport;
 
 pub use certificates::{
-    authority::{Authority, Signed},
-    external_tls::Foreign,
+    authority::{Authority, SignedCertificate},
+    external_tls::ExternalTls,
     identity::{Identity, Peer, Role, connect_to_join},
     server::{TlsNotes, TlsOptions, read_certificate, server_config},
 };
@@ -68,7 +68,7 @@ use control::{draining::Draining, hand_over, server::Server, socket::Control};
 use endpoints::hub::Hub;
 use mainstay_drivers::engine::Engine;
 use mainstay_model::{Result, Time};
-use routing::state_file::Saved;
+use routing::state_file::SavedRoutes;
 use std::{
     fs::DirBuilder,
     os::{fd::OwnedFd, unix::fs::DirBuilderExt},
@@ -114,7 +114,7 @@ pub async fn replace(options: Options, shutdown: CancellationToken) -> Result<()
         let sockets = hand_over::take_by_force(&options.socket).await?;
         return start(options, sockets, shutdown).await;
     }
-    let (hub, certificates) = open(&options, Saved::empty(&options.state_file))?;
+    let (hub, certificates) = open(&options, SavedRoutes::empty(&options.state_file))?;
     let _threads = hub.network.threads.stop.clone().drop_guard();
     let (control, draining) = hand_over::take(&options.socket, &hub).await?;
     tracing::info!(
@@ -128,7 +128,7 @@ pub async fn replace(options: Options, shutdown: CancellationToken) -> Result<()
 async fn start(options: Options, sockets: Vec<OwnedFd>, shutdown: CancellationToken) -> Result<()> {
     let control = Control::bind(&options.socket).await?;
     control::draining::remove_stale_sockets(&options.socket);
-    let (saved, routes) = Saved::load(&options.state_file)?;
+    let (saved, routes) = SavedRoutes::load(&options.state_file)?;
     let (hub, certificates) = open(&options, saved)?;
     let _threads = hub.network.threads.stop.clone().drop_guard();
     hub.network.listening.inherit(sockets);
@@ -137,7 +137,7 @@ async fn start(options: Options, sockets: Vec<OwnedFd>, shutdown: CancellationTo
     serve(hub, certificates, control, Draining::default(), shutdown).await
 }
 
-fn open(options: &Options, saved: Saved) -> Result<(Arc<Hub>, Arc<Certificates>)> {
+fn open(options: &Options, saved: SavedRoutes) -> Result<(Arc<Hub>, Arc<Certificates>)> {
     let certificates = Certificates::open(options.tls.clone());
     let network = transport::tunnels::Network::open(options.tunnels.clone())?;
     let log_dir = options.state_file.with_file_name("connections");

@@ -40,6 +40,6 @@ async fn running_out_of_descriptors_harms_no_open_session() {
         "served as soon as there is room"
     );
     assert_eq!(greeting(&mut queued).await.as_deref(), Some("one"));
-    timeout(PATIENCE, world.client.ping()).await.unwrap().unwrap();
+    timeout(DEFAULT_TIMEOUT, world.client.ping()).await.unwrap().unwrap();
     assert_eq!(world.status(&route).await.read_write_sessions, 1 + 2);
 }

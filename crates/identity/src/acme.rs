@@ -9,7 +9,7 @@ mod settings;
 
 pub use certificates::{CHALLENGE_PROTOCOL, Certificates};
 pub use failure::Failure;
-pub use record::{Issued, Record};
+pub use record::{IssuedCertificate, Record};
 pub use settings::{Challenge, Flags, Settings};
 
 use client::Client;
@@ -36,7 +36,7 @@ pub async fn order(
     certificates: &Certificates,
     address: IpAddr,
     clock: fn() -> Time,
-) -> Result<Issued, Failure> {
+) -> Result<IssuedCertificate, Failure> {
     let settings = &record.settings;
     let client = Client::new(settings.directory_ca.as_deref())?;
     let listener = match settings.challenge {
@@ -65,7 +65,7 @@ pub async fn order(
         )));
     }
     certificates.serve(public);
-    Ok(Issued { directory: settings.directory.clone(), chain, key, at: now, until })
+    Ok(IssuedCertificate { directory: settings.directory.clone(), chain, key, at: now, until })
 }
 
 /// The requests of one order.

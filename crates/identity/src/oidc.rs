@@ -9,8 +9,8 @@ mod http;
 pub use claims::Identity;
 
 use self::http::{ProviderHttp, printable, require_tls, unexpected_reply};
-use mainstay_drivers::outgoing::Outgoing;
-use mainstay_model::{Error, ErrorCode, Kind, Result, Secret, sso::SsoSettings};
+use mainstay_drivers::egress::EgressPolicy;
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result, Secret, sso::SsoSettings};
 use openidconnect::{
     AdditionalClaims, AuthType, AuthorizationCode, ClaimsVerificationError, ClientId, ClientSecret,
     CsrfToken, DiscoveryError, EndpointMaybeSet, EndpointNotSet, EndpointSet, IdToken, IssuerUrl,
@@ -77,7 +77,7 @@ impl IdentityProvider {
     pub async fn discover(
         settings: &SsoSettings,
         secret: &Secret,
-        outgoing: Outgoing,
+        outgoing: EgressPolicy,
     ) -> Result<Self> {
         let issuer = parse_issuer(&settings.issuer)?;
         let http = ProviderHttp::new(outgoing, settings.ca.as_deref())?;
@@ -332,7 +332,7 @@ fn failed_token_request(e: CoreRequestTokenError<Error>) -> Error {
 /// `reason` is the provider's own error.
 pub fn refused_by_provider(reason: &str) -> Error {
     Error::new(
-        Kind::Unauthenticated,
+        ErrorKind::Unauthenticated,
         ErrorCode::SsoRefused,
         format!("the identity provider refused the sign-in: {}", printable(reason)),
     )
@@ -364,5 +364,5 @@ fn refused_token(why: &str) -> Error {
         "the identity provider's ID token was refused: {}; sign in again, or tell an administrator",
         printable(why)
     );
-    Error::new(Kind::Unauthenticated, ErrorCode::SsoTokenInvalid, message)
+    Error::new(ErrorKind::Unauthenticated, ErrorCode::SsoTokenInvalid, message)
 }

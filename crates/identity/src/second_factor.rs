@@ -2,7 +2,7 @@
 //! argument.
 
 use crate::totp;
-use mainstay_model::{Error, ErrorCode, Kind, Result, Secret, Time};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result, Secret, Time};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -24,7 +24,7 @@ const LONGEST_WAIT_SECONDS: i64 = 3600;
 pub struct SecondFactor {
     active: Option<Authenticator>,
     /// It replaces `active` when one of its codes is confirmed.
-    pending: Option<Pending>,
+    pending: Option<PendingEnrolment>,
     wrong_codes: u32,
     wait_until: Option<Time>,
 }
@@ -38,7 +38,7 @@ struct Authenticator {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-struct Pending {
+struct PendingEnrolment {
     authenticator: Authenticator,
     expires_at: Time,
 }
@@ -53,7 +53,7 @@ pub struct Setup {
 
 /// What a user has entered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Proof {
+pub enum CodeKind {
     Code,
     RecoveryCode,
     /// The code that confirmed a new second factor.
@@ -78,12 +78,12 @@ impl SecondFactor {
             recovery_codes.iter().map(|code| hash(&normalized(code.reveal()))).collect();
         let authenticator = Authenticator { secret: secret.clone(), last_step: 0, recovery_hashes };
         let expires_at = now.plus_seconds(SETUP_SECONDS);
-        self.pending = Some(Pending { authenticator, expires_at });
+        self.pending = Some(PendingEnrolment { authenticator, expires_at });
         Setup { secret, recovery_codes, expires_at }
     }
 
     /// Enables what was set up. Only a code of the app proves that the app has the secret.
-    pub fn confirm(&mut self, typed: &str, now: Time) -> Result<Proof> {
+    pub fn confirm(&mut self, typed: &str, now: Time) -> Result<CodeKind> {
         let expired = || {
             Error::conflict(
                 ErrorCode::SetupExpired,
@@ -98,25 +98,25 @@ impl SecondFactor {
             active: Some(Authenticator { last_step, ..pending.authenticator }),
             ..SecondFactor::default()
         };
-        Ok(Proof::FirstCode)
+        Ok(CodeKind::FirstCode)
     }
 
     /// Uses up a code or a recovery code. Recovery codes also work during a wait, so that guesses
     /// lock nobody out.
-    pub fn check(&mut self, typed: &str, now: Time) -> Result<Proof> {
+    pub fn check(&mut self, typed: &str, now: Time) -> Result<CodeKind> {
         let mut active = self.active.clone().ok_or_else(wrong_code)?;
         let code = normalized(typed);
         let proof = if code.len() == totp::DIGITS {
             let step = self.limited_step_of(&active.secret, &code, now)?;
             if step <= active.last_step {
                 return Err(Error::new(
-                    Kind::Unauthenticated,
+                    ErrorKind::Unauthenticated,
                     ErrorCode::CodeUsed,
                     "this code was already used; wait for the next one",
                 ));
             }
             active.last_step = step;
-            Proof::Code
+            CodeKind::Code
         } else {
             let wanted = hash(&code);
             let position = active
@@ -125,7 +125,7 @@ impl SecondFactor {
                 .position(|known| *known == wanted)
                 .ok_or_else(wrong_recovery_code)?;
             active.recovery_hashes.remove(position);
-            Proof::RecoveryCode
+            CodeKind::RecoveryCode
         };
         self.active = Some(active);
         self.wrong_codes = 0;
@@ -151,18 +151,18 @@ impl SecondFactor {
     fn too_many(&self, wait: u64) -> Error {
         let or = if self.recovery_codes_left() > 0 { ", or enter a recovery code" } else { "" };
         let why = format!("too many wrong codes; try again in {wait} s{or}");
-        Error::new(Kind::TooMany, ErrorCode::TooManyCodes, why).with_retry_after(wait)
+        Error::new(ErrorKind::TooMany, ErrorCode::TooManyCodes, why).with_retry_after(wait)
     }
 }
 
 fn wrong_code() -> Error {
     let why = "wrong code; enter the current code of your authenticator app, and check the clock of its device";
-    Error::new(Kind::Unauthenticated, ErrorCode::WrongCode, why)
+    Error::new(ErrorKind::Unauthenticated, ErrorCode::WrongCode, why)
 }
 
 fn wrong_recovery_code() -> Error {
     Error::new(
-        Kind::Unauthenticated,
+        ErrorKind::Unauthenticated,
         ErrorCode::WrongCode,
         "this is neither a code of six digits nor an unused recovery code",
     )
@@ -201,7 +201,7 @@ mod tests {
     fn enabled() -> (SecondFactor, Setup) {
         let mut factor = SecondFactor::default();
         let setup = factor.set_up(START);
-        assert_eq!(factor.confirm(&code(&setup, START), START), Ok(Proof::FirstCode));
+        assert_eq!(factor.confirm(&code(&setup, START), START), Ok(CodeKind::FirstCode));
         (factor, setup)
     }
 
@@ -233,7 +233,7 @@ mod tests {
             }
             now = now.plus_seconds(wait.cast_signed());
         }
-        assert_eq!(factor.check(&code(&setup, now), now), Ok(Proof::Code));
+        assert_eq!(factor.check(&code(&setup, now), now), Ok(CodeKind::Code));
         assert_eq!((factor.wrong_codes, factor.wait_until), (0, None));
     }
 
@@ -243,12 +243,12 @@ mod tests {
         let new = factor.set_up(START);
         assert!(factor.check(new.recovery_codes[0].reveal(), START).is_err());
         assert!(factor.confirm(new.recovery_codes[0].reveal(), START).is_err());
-        assert_eq!(factor.check(old.recovery_codes[0].reveal(), START), Ok(Proof::RecoveryCode));
+        assert_eq!(factor.check(old.recovery_codes[0].reveal(), START), Ok(CodeKind::RecoveryCode));
         assert_eq!(
             factor.confirm(&code(&new, new.expires_at), new.expires_at).unwrap_err().code,
             ErrorCode::SetupExpired
         );
-        assert_eq!(factor.confirm(&code(&new, START), START), Ok(Proof::FirstCode));
+        assert_eq!(factor.confirm(&code(&new, START), START), Ok(CodeKind::FirstCode));
         assert!(factor.check(old.recovery_codes[1].reveal(), START).is_err());
         assert!(
             !serde_json::to_string(&factor)

@@ -19,7 +19,7 @@ pub struct Signer<'a> {
 
 /// What is signed. `path` and `query` are encoded already, the query in order of its names;
 /// `headers` are in lower case.
-pub struct Signed<'a> {
+pub struct CanonicalRequest<'a> {
     pub method: &'a str,
     pub host: &'a str,
     pub path: &'a str,
@@ -30,7 +30,7 @@ pub struct Signed<'a> {
 
 impl Signer<'_> {
     /// The headers that make the request one of ours.
-    pub fn headers(&self, what: &Signed, now: Timestamp) -> Vec<(&'static str, String)> {
+    pub fn headers(&self, what: &CanonicalRequest, now: Timestamp) -> Vec<(&'static str, String)> {
         let now = now.to_zoned(TimeZone::UTC);
         let time = now.strftime("%Y%m%dT%H%M%SZ").to_string();
         let day = now.strftime("%Y%m%d").to_string();
@@ -100,7 +100,7 @@ mod tests {
             service: "s3",
         };
         let headers = [("range", "bytes=0-9".to_owned())];
-        let what = Signed {
+        let what = CanonicalRequest {
             method: "GET",
             host: "examplebucket.s3.amazonaws.com",
             path: "/test.txt",

@@ -13,7 +13,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::net::TcpStream;
 
 /// Dropped, it closes the connection.
-pub type Connection = client::Handle<Pinned>;
+pub type Connection = client::Handle<HostKeyVerifier>;
 
 pub enum NotConnected {
     /// The fingerprints of the keys that the server has instead.
@@ -44,7 +44,7 @@ pub async fn connect(
             .await
             .and_then(|stream| stream.set_nodelay(true).map(|()| stream));
         let shown = Arc::new(Mutex::new(None));
-        let handler = Pinned { wanted: wanted.map(String::from), shown: shown.clone() };
+        let handler = HostKeyVerifier { wanted: wanted.map(String::from), shown: shown.clone() };
         let connected = client::connect_stream(
             Arc::new(config),
             stream.map_err(|e| NotConnected::Failed(e.into()))?,
@@ -70,12 +70,12 @@ fn is_kind(kind: &Algorithm, other: &Algorithm) -> bool {
 }
 
 /// Lets one key pass, and tells which one was shown.
-pub struct Pinned {
+pub struct HostKeyVerifier {
     wanted: Option<String>,
     shown: Arc<Mutex<Option<PublicKey>>>,
 }
 
-impl Handler for Pinned {
+impl Handler for HostKeyVerifier {
     type Error = russh::Error;
 
     async fn check_server_key(

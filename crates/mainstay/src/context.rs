@@ -30,7 +30,7 @@ pub struct Environment {
 /// A server and its token, as files know them.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Known {
+struct SavedServer {
     server: String,
     #[serde(default)]
     token: Option<String>,
@@ -71,7 +71,7 @@ pub fn resolve(common: &Common, environment: &Environment) -> Result<Target> {
     // A data directory that was named is a flag like any other.
     let named = here.as_ref().filter(|_| common.data_dir.is_some()).map(|k| k.server.clone());
     let logins = of_logins(environment)?;
-    let files: Vec<&Known> = here.iter().chain(&logins).chain(&saved).collect();
+    let files: Vec<&SavedServer> = here.iter().chain(&logins).chain(&saved).collect();
     let first = || here.as_ref().or(saved.as_ref()).or(logins.first()).map(|k| k.server.clone());
     let server = common
         .server
@@ -82,7 +82,7 @@ pub fn resolve(common: &Common, environment: &Environment) -> Result<Target> {
         .ok_or_else(unknown)?;
     // The client adds the path of the API itself.
     let server = plain(&server).strip_suffix(mainstay_client::BASE).unwrap_or(&server).to_string();
-    let fits = |k: &&&Known| plain(&k.server) == plain(&server);
+    let fits = |k: &&&SavedServer| plain(&k.server) == plain(&server);
     let filed = || files.iter().filter(&fits).find_map(|k| k.token.clone());
     let token = common.token.clone().or_else(|| environment.token.clone()).or_else(filed);
     let ca = common
@@ -93,9 +93,9 @@ pub fn resolve(common: &Common, environment: &Environment) -> Result<Target> {
     Ok(Target { server, token: token.map(Secret::new), server_ca: ca })
 }
 
-fn of_logins(environment: &Environment) -> Result<Vec<Known>> {
+fn of_logins(environment: &Environment) -> Result<Vec<SavedServer>> {
     let Some(file) = environment.logins_file() else { return Ok(vec![]) };
-    let known = |login: logins::Login| Known {
+    let known = |login: logins::Login| SavedServer {
         server: login.server,
         token: Some(login.token.reveal().into()),
         ca: login.ca,
@@ -115,7 +115,7 @@ fn unknown() -> Error {
 }
 
 /// What `up` left on this machine. One that belongs to another user is none of ours.
-fn of_data_dir(common: &Common) -> Result<Option<Known>> {
+fn of_data_dir(common: &Common) -> Result<Option<SavedServer>> {
     let dir = common.data_dir.clone().unwrap_or_else(data_dir::default_path);
     let file = dir.join("server.json");
     let known = match read_known(&file) {
@@ -143,10 +143,10 @@ fn of_data_dir(common: &Common) -> Result<Option<Known>> {
         return Err(Error::invalid("data_dir", why));
     }
     let token = std::fs::read_to_string(dir.join("admin.token")).ok().map(|t| t.trim().to_string());
-    Ok(known.map(|k| Known { token, ..k }))
+    Ok(known.map(|k| SavedServer { token, ..k }))
 }
 
-fn read_known(file: &Path) -> Result<Option<Known>> {
+fn read_known(file: &Path) -> Result<Option<SavedServer>> {
     match std::fs::read(file) {
         Ok(bytes) => {
             let unread = |why: &dyn std::fmt::Display| {
@@ -156,7 +156,7 @@ fn read_known(file: &Path) -> Result<Option<Known>> {
                     format!("cannot read {}: {why}; expected {form}", file.display()),
                 )
             };
-            let text = text::read(&bytes).map_err(|e| unread(&e))?;
+            let text = text::decode(&bytes).map_err(|e| unread(&e))?;
             serde_json::from_str(&text).map(Some).map_err(|e| unread(&e))
         }
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(None),
@@ -265,7 +265,7 @@ mod tests {
         let w = World::new().saved(r#"{"server": "http://saved", "tokn": "t"}"#);
         assert_eq!(
             resolve(&w.common, &w.environment).unwrap_err().kind,
-            mainstay_model::Kind::Invalid
+            mainstay_model::ErrorKind::Invalid
         );
     }
 }

@@ -1,7 +1,7 @@
 //! Exit codes, and the only mapping from errors to exit codes.
 
 use mainstay_api_types::{Operation, OperationStatus};
-use mainstay_model::{Error, ErrorCode, Kind, error::shown, text::operation_title};
+use mainstay_model::{Error, ErrorCode, ErrorKind, error::sanitize, text::operation_title};
 
 /// What scripts branch on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,23 +40,30 @@ impl Exit {
     pub fn of(error: &Error) -> Exit {
         match (error.kind, &error.code) {
             // Something answered, but it was not Mainstay: a proxy whose Mainstay is away.
-            (Kind::Unavailable, ErrorCode::ServerUnreachable | ErrorCode::UnexpectedAnswer)
+            (
+                ErrorKind::Unavailable,
+                ErrorCode::ServerUnreachable | ErrorCode::UnexpectedAnswer,
+            )
             | (_, ErrorCode::NoServer) => Exit::Unreachable,
             (kind, _) => Exit::of_kind(kind),
         }
     }
 
-    fn of_kind(kind: Kind) -> Exit {
+    fn of_kind(kind: ErrorKind) -> Exit {
         match kind {
-            Kind::Malformed | Kind::Invalid | Kind::TooLarge => Exit::Usage,
-            Kind::NotFound => Exit::NotFound,
-            Kind::Conflict | Kind::Stale | Kind::PreconditionRequired | Kind::TooMany => {
-                Exit::Conflict
-            }
-            Kind::Unauthenticated | Kind::Forbidden => Exit::NotAllowed,
-            Kind::TimedOut => Exit::TimedOut,
-            Kind::Integrity => Exit::Integrity,
-            Kind::Unavailable | Kind::NoSpace | Kind::Failed | Kind::Internal => Exit::Failed,
+            ErrorKind::Malformed | ErrorKind::Invalid | ErrorKind::TooLarge => Exit::Usage,
+            ErrorKind::NotFound => Exit::NotFound,
+            ErrorKind::Conflict
+            | ErrorKind::Stale
+            | ErrorKind::PreconditionRequired
+            | ErrorKind::TooMany => Exit::Conflict,
+            ErrorKind::Unauthenticated | ErrorKind::Forbidden => Exit::NotAllowed,
+            ErrorKind::TimedOut => Exit::TimedOut,
+            ErrorKind::Integrity => Exit::Integrity,
+            ErrorKind::Unavailable
+            | ErrorKind::NoSpace
+            | ErrorKind::Failed
+            | ErrorKind::Internal => Exit::Failed,
         }
     }
 }
@@ -85,7 +92,7 @@ impl Failure {
         let options = o.error.as_ref().map_or("", |e| helpful_options(&e.code));
         let id = &o.id;
         let exit = match &o.error {
-            Some(e) if e.kind == Kind::Integrity => Exit::Integrity,
+            Some(e) if e.kind == ErrorKind::Integrity => Exit::Integrity,
             _ => Exit::Failed,
         };
         let advice = mainstay_model::remedy::advice(&o.remedies)
@@ -121,7 +128,7 @@ impl From<Error> for Failure {
         if let Some(operation) = &e.operation {
             message = format!(
                 "{message}; to follow the running operation: mainstay operation watch {}",
-                shown(operation)
+                sanitize(operation)
             );
         }
         message += match e.code {
@@ -134,10 +141,11 @@ impl From<Error> for Failure {
         };
         if e.code == ErrorCode::SessionEnded {
             message = format!("{message} with `mainstay login`");
-        } else if e.kind == Kind::Unauthenticated {
+        } else if e.kind == ErrorKind::Unauthenticated {
             message = format!("{message}; set a valid token with --token or MAINSTAY_TOKEN");
         }
-        let field = e.field.clone().filter(|_| matches!(e.kind, Kind::Invalid | Kind::Malformed));
+        let field =
+            e.field.clone().filter(|_| matches!(e.kind, ErrorKind::Invalid | ErrorKind::Malformed));
         Failure { exit: Exit::of(&e), message, field }
     }
 }
@@ -151,8 +159,8 @@ mod tests {
     fn a_refused_restore_names_the_option_that_helps() {
         let taken = Error::conflict(ErrorCode::NameTaken, "taken").with_field("as");
         assert_eq!(Failure::from(taken).message, "taken (--as NAME)");
-        let damaged =
-            Error::new(Kind::Integrity, ErrorCode::BackupDamaged, "damaged").with_field("storage");
+        let damaged = Error::new(ErrorKind::Integrity, ErrorCode::BackupDamaged, "damaged")
+            .with_field("storage");
         assert_eq!(Failure::from(damaged).message, "damaged (--storage STORAGE)");
     }
 
@@ -160,24 +168,24 @@ mod tests {
     #[test]
     fn every_kind_has_its_code() {
         let table = [
-            (Kind::Malformed, 2),
-            (Kind::Invalid, 2),
-            (Kind::Unauthenticated, 5),
-            (Kind::Forbidden, 5),
-            (Kind::NotFound, 3),
-            (Kind::Conflict, 4),
-            (Kind::Stale, 4),
-            (Kind::PreconditionRequired, 4),
-            (Kind::TooLarge, 2),
-            (Kind::TooMany, 4),
-            (Kind::Unavailable, 1),
-            (Kind::NoSpace, 1),
-            (Kind::Integrity, 8),
-            (Kind::TimedOut, 6),
-            (Kind::Failed, 1),
-            (Kind::Internal, 1),
+            (ErrorKind::Malformed, 2),
+            (ErrorKind::Invalid, 2),
+            (ErrorKind::Unauthenticated, 5),
+            (ErrorKind::Forbidden, 5),
+            (ErrorKind::NotFound, 3),
+            (ErrorKind::Conflict, 4),
+            (ErrorKind::Stale, 4),
+            (ErrorKind::PreconditionRequired, 4),
+            (ErrorKind::TooLarge, 2),
+            (ErrorKind::TooMany, 4),
+            (ErrorKind::Unavailable, 1),
+            (ErrorKind::NoSpace, 1),
+            (ErrorKind::Integrity, 8),
+            (ErrorKind::TimedOut, 6),
+            (ErrorKind::Failed, 1),
+            (ErrorKind::Internal, 1),
         ];
-        assert_eq!(table.len(), Kind::ALL.len());
+        assert_eq!(table.len(), ErrorKind::ALL.len());
         for (kind, code) in table {
             assert_eq!(Exit::of(&Error::new(kind, "x".into(), "x")) as u8, code, "{kind:?}");
         }

@@ -2,7 +2,7 @@
 //! refused.
 
 use crate::args::Args;
-use mainstay_model::error::shown;
+use mainstay_model::error::sanitize;
 use std::ffi::OsString;
 
 /// The message about `field`, in the terms of the command in `line`.
@@ -16,7 +16,7 @@ pub fn about_field(line: impl IntoIterator<Item = OsString>, field: &str, messag
         Some(flag) if message.contains(&flag) => message.into(),
         Some(flag) => format!("{flag}: {message}"),
         None if message.contains(name) || message.contains(&words) => message.into(),
-        None => format!("invalid {}: {message}", shown(&words)),
+        None => format!("invalid {}: {message}", sanitize(&words)),
     }
 }
 

@@ -66,7 +66,7 @@ async fn until_cut(
         match timeout(SILENCE, events.next()).await {
             Ok(Ok(Some(o))) => *last = o,
             Ok(Ok(None)) | Err(_) => return Ok(heard),
-            Ok(Err(e)) => return Err(Error { kind: mainstay_model::Kind::Unavailable, ..e }),
+            Ok(Err(e)) => return Err(Error { kind: mainstay_model::ErrorKind::Unavailable, ..e }),
         }
         heard = true;
         progress.show(last);

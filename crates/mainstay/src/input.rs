@@ -5,7 +5,7 @@ use crate::{
     exit::{Failure, Outcome},
     output::note,
 };
-use mainstay_model::{Error, Secret, moment, text};
+use mainstay_model::{Error, Secret, text, time_input};
 use std::{
     collections::VecDeque,
     io::Read,
@@ -21,7 +21,7 @@ pub fn read(file: &Path) -> Outcome<String> {
         false => std::fs::read(file).map(|read| bytes = read),
     };
     read.map_err(|e| Failure::usage(format!("cannot read {}: {e}", file.display())))?;
-    text::read(&bytes).map_err(|e| about(file, &e))
+    text::decode(&bytes).map_err(|e| about(file, &e))
 }
 
 pub fn about(file: &Path, e: &Error) -> Failure {
@@ -45,7 +45,7 @@ pub fn secret(file: Option<&Path>) -> Outcome<Option<Secret>> {
         ));
     }
     let text = read(file)?;
-    let line = text::one_line(&text).map_err(|e| about(file, &e))?;
+    let line = text::single_line(&text).map_err(|e| about(file, &e))?;
     if line.trim() != line || line.contains(|c: char| c != ' ' && c.is_whitespace()) {
         note(format!(
             "{}: the secret begins or ends with a space, or contains a tab or an unusual space; it is used exactly as written",
@@ -60,10 +60,10 @@ pub fn secret(file: Option<&Path>) -> Outcome<Option<Secret>> {
 pub fn moment(flag: &str, text: Option<String>) -> Outcome<Option<String>> {
     let Some(text) = text else { return Ok(None) };
     let here = jiff::tz::TimeZone::system();
-    let at = moment::parse(&text, jiff::Timestamp::now().into(), Some(&here))
+    let at = time_input::parse(&text, jiff::Timestamp::now().into(), Some(&here))
         .map_err(|e| Failure::usage(format!("{flag}: {}", e.message)))?;
     if at.time_zone() == &here {
-        note(format!("{flag}: using {}", moment::write(&at)));
+        note(format!("{flag}: using {}", time_input::format_zoned(&at)));
     }
     Ok(Some(mainstay_model::Time::from(at.timestamp()).to_string()))
 }
@@ -88,7 +88,7 @@ pub fn check_source(
 
 /// The items of an option that takes a list and may be repeated.
 pub fn list(texts: &[String]) -> Vec<String> {
-    texts.iter().flat_map(|text| text::list(text)).map(String::from).collect()
+    texts.iter().flat_map(|text| text::split_list(text)).map(String::from).collect()
 }
 
 /// Lines as they come. What is not plain UTF-8 has an end, and is read up to there.
@@ -116,10 +116,10 @@ impl<R: AsyncBufRead + Unpin> Lines<R> {
         if is_first && (is_odd || !line.ends_with(b"\n")) {
             self.from.read_to_end(&mut line).await?;
             let waiting =
-                self.waiting.insert(text::read(&line)?.lines().map(String::from).collect());
+                self.waiting.insert(text::decode(&line)?.lines().map(String::from).collect());
             return Ok(waiting.pop_front());
         }
-        let text = text::read(&line)?;
+        let text = text::decode(&line)?;
         Ok((!line.is_empty()).then(|| text.strip_suffix('\n').unwrap_or(&text).to_string()))
     }
 }
@@ -127,7 +127,7 @@ impl<R: AsyncBufRead + Unpin> Lines<R> {
 /// As [`moment()`], but a duration alone is that long ago.
 pub fn moment_or_age(flag: &str, text: Option<String>) -> Outcome<Option<String>> {
     let has_unit = |text: &&str| text.ends_with(char::is_alphabetic);
-    match text.as_deref().filter(has_unit).and_then(mainstay_model::amount::duration) {
+    match text.as_deref().filter(has_unit).and_then(mainstay_model::amount::parse_duration) {
         Some(ms) => Ok(Some(
             mainstay_model::Time::from(jiff::Timestamp::now())
                 .plus_seconds(-(ms / 1000).cast_signed())

@@ -15,7 +15,7 @@ mod logins;
 mod output;
 mod process;
 mod progress;
-mod searched;
+mod project_hint;
 mod session;
 
 use args::engine::{Engine, EngineVerb, Install};
@@ -50,7 +50,7 @@ fn usage(e: &clap::Error) -> Exit {
 }
 
 fn start(args: Args) -> Exit {
-    mainstay_drivers::proxy::Proxies::read(|name| std::env::var(name).ok()).install();
+    mainstay_drivers::proxy::Proxies::from_env(|name| std::env::var(name).ok()).install();
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(e) => return told(Err(Error::from(e).context("the runtime cannot start").into())),
@@ -130,12 +130,12 @@ async fn run(args: Args) -> Outcome {
         Command::Status if cli::agent_status::is_meant(&common) => {
             return cli::agent_status::run(&common)
                 .await
-                .map_err(|failure| cli::local_trouble::explain(failure, &common));
+                .map_err(|failure| cli::local_diagnosis::explain(failure, &common));
         }
         verb => {
             return ask(common.clone(), verb)
                 .await
-                .map_err(|failure| cli::local_trouble::explain(failure, &common));
+                .map_err(|failure| cli::local_diagnosis::explain(failure, &common));
         }
     }
     Ok(Exit::Done)
@@ -250,12 +250,12 @@ async fn ask(common: Common, verb: Command) -> Outcome {
 
 /// If something is not found, the error names the project that was searched.
 async fn run_verb(session: &Session, verb: Command) -> Outcome {
-    let searches_project = searched::searches_project(&verb);
+    let searches_project = project_hint::searches_project(&verb);
     let mut outcome = Box::pin(cli::run(session, verb)).await;
     if let Err(failure) = &mut outcome
         && failure.exit == Exit::NotFound
         && searches_project
-        && let Some(used) = searched::used_project(session).await
+        && let Some(used) = project_hint::used_project(session).await
     {
         failure.message.push_str(&used.hint);
     }

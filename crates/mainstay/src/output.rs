@@ -120,7 +120,7 @@ pub fn escaped(text: &str) -> String {
 /// Sentences of the server name moments in UTC, and everything else that is printed is in this
 /// machine's zone.
 pub fn in_local_time(text: &str) -> String {
-    text::with_times(text, local)
+    text::reformat_times(text, local)
 }
 
 pub fn grid(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn what_could_not_be_checked_is_not_shown_as_failed() {
         let checks =
-            [Check::new("a", true, ""), Check::new("b", false, ""), Check::absent("c", "")];
+            [Check::new("a", true, ""), Check::new("b", false, ""), Check::skipped("c", "")];
         assert_eq!(checks.each_ref().map(passed), ["yes", "no", "not checked"]);
     }
 

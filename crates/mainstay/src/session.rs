@@ -15,7 +15,7 @@ use mainstay_api_types::{
     routes,
 };
 use mainstay_client::Client;
-use mainstay_model::{Error, Kind, Result, text};
+use mainstay_model::{Error, ErrorKind, Result, text};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use std::{io::IsTerminal, path::Path, sync::Arc};
@@ -34,7 +34,7 @@ impl Session {
     pub fn open(common: Common, begun: Begun) -> Result<Session> {
         let target = context::resolve(&common, &Environment::read())?;
         let read = |file: &Path| {
-            std::fs::read(file).map_err(Error::from).and_then(|bytes| text::read(&bytes))
+            std::fs::read(file).map_err(Error::from).and_then(|bytes| text::decode(&bytes))
         };
         let unread = |e: Error, file: &Path| {
             Error::invalid("server_ca", format!("cannot read {}: {e}", file.display()))
@@ -195,7 +195,7 @@ impl Session {
             return Err(Failure::new(Exit::Done, ""));
         }
         let label = output::clean(&offer.label());
-        let size = mainstay_model::amount::about(offer.download_bytes());
+        let size = mainstay_model::amount::approximate_size(offer.download_bytes());
         // The user is asked with the warnings in sight. Otherwise they come with the server's
         // answer.
         if offer.download_bytes() > 0 && !self.common.yes {
@@ -260,7 +260,7 @@ impl Session {
             note(format!("warning: {warning}"));
         }
         answer.map_err(|e| match e.kind {
-            Kind::Unauthenticated if !self.has_token => Failure::usage(format!(
+            ErrorKind::Unauthenticated if !self.has_token => Failure::usage(format!(
                 "no token for {}: run `mainstay login`, or use --token or MAINSTAY_TOKEN",
                 self.client.server()
             )),

@@ -2,7 +2,8 @@
 //! reported, and cleared when the condition ends.
 
 use crate::{
-    AlertId, ClusterId, ProjectId, Time, cluster::Cluster, node::Node, notice::NoticeKind,
+    AlertId, ClusterId, ProjectId, Time, cluster::Cluster, node::Node,
+    notification::NotificationKind,
 };
 use serde::{Deserialize, Serialize};
 
@@ -161,7 +162,6 @@ pub enum AlertKind {
 }
 
 impl AlertKind {
-    #[expect(clippy::too_many_lines, reason = "one line for each kind")]
     pub fn as_str(self) -> &'static str {
         match self {
             AlertKind::BackupOverdue => "backup_overdue",
@@ -230,19 +230,21 @@ impl AlertKind {
 
     /// The kind of notification that is sent when the alert is raised. Some alerts have their own,
     /// which a channel can choose.
-    pub fn notice(self) -> NoticeKind {
+    pub fn notification_kind(self) -> NotificationKind {
         match self {
-            AlertKind::BackupOverdue | AlertKind::ControlPlaneLate => NoticeKind::BackupOverdue,
-            AlertKind::StorageUnwell => NoticeKind::StorageUnwell,
-            AlertKind::PrimaryLost => NoticeKind::Failover,
-            _ => NoticeKind::AlertRaised,
+            AlertKind::BackupOverdue | AlertKind::ControlPlaneLate => {
+                NotificationKind::BackupOverdue
+            }
+            AlertKind::StorageUnwell => NotificationKind::StorageUnwell,
+            AlertKind::PrimaryLost => NotificationKind::Failover,
+            _ => NotificationKind::AlertRaised,
         }
     }
 }
 
 /// The problem that an alert reports. `kind` and `object` together identify it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Condition {
+pub struct AlertCondition {
     pub project: ProjectId,
     pub kind: AlertKind,
     /// The type of the affected object: `cluster`, `node`, `operation`, `disk`, `machine`, `host`,
@@ -266,16 +268,16 @@ pub struct Condition {
 pub struct Alert {
     pub id: AlertId,
     #[serde(flatten)]
-    pub condition: Condition,
+    pub condition: AlertCondition,
     pub raised_at: Time,
     pub acknowledged_at: Option<Time>,
     pub acknowledged_by: Option<String>,
     pub cleared_at: Option<Time>,
 }
 
-impl Condition {
-    pub fn of_cluster(cluster: &Cluster, kind: AlertKind, sentence: String) -> Condition {
-        Condition {
+impl AlertCondition {
+    pub fn for_cluster(cluster: &Cluster, kind: AlertKind, sentence: String) -> AlertCondition {
+        AlertCondition {
             project: cluster.project.clone(),
             kind,
             object_kind: "cluster".into(),
@@ -288,9 +290,14 @@ impl Condition {
         }
     }
 
-    pub fn of_node(cluster: &Cluster, node: &Node, kind: AlertKind, sentence: String) -> Condition {
-        let of_cluster = Condition::of_cluster(cluster, kind, sentence);
-        Condition {
+    pub fn for_node(
+        cluster: &Cluster,
+        node: &Node,
+        kind: AlertKind,
+        sentence: String,
+    ) -> AlertCondition {
+        let of_cluster = AlertCondition::for_cluster(cluster, kind, sentence);
+        AlertCondition {
             object_kind: "node".into(),
             object: node.id.to_string(),
             object_name: node.name.clone(),
@@ -299,16 +306,16 @@ impl Condition {
     }
 
     /// A condition about an object that belongs to no single cluster.
-    pub fn of_object(
+    pub fn for_object(
         project: &ProjectId,
         kind: AlertKind,
         (object_kind, object, name): (&str, &str, &str),
         sentence: String,
-    ) -> Condition {
+    ) -> AlertCondition {
         let object_kind = object_kind.into();
         let object = object.into();
         let object_name = name.into();
-        Condition {
+        AlertCondition {
             project: project.clone(),
             kind,
             object_kind,
@@ -322,7 +329,7 @@ impl Condition {
     }
 
     /// Whether the condition has this kind and is about this object.
-    pub fn is(&self, kind: AlertKind, object: &str) -> bool {
+    pub fn is_about(&self, kind: AlertKind, object: &str) -> bool {
         self.kind == kind && self.object == object
     }
 }

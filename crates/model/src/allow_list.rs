@@ -5,7 +5,7 @@
 //! what was typed is what is enforced. Each entry is about one family: `::/0` lets no IPv4 address
 //! in. IPv4 addresses that are written as IPv6 ones (`::ffff:192.0.2.7`) count as IPv4.
 
-use crate::{Error, ErrorCode, Result, error::shown, text};
+use crate::{Error, ErrorCode, Result, error::sanitize, text};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr};
@@ -27,7 +27,7 @@ pub struct AllowEntry {
 impl AllowEntry {
     /// Parses one address or a list of addresses. Every entry gets the same note.
     pub fn parse_list(typed: &str, note: &str, index: usize) -> Result<Vec<Self>> {
-        let mut items = text::list(typed);
+        let mut items = text::split_list(typed);
         // Text without an address is an error, because an empty list is open to all.
         let first = items.next().unwrap_or(typed);
         std::iter::once(first)
@@ -42,10 +42,10 @@ impl AllowEntry {
         let bad = |why: String| {
             Error::invalid(&format!("allow_list[{index}]"), why).with_code(ErrorCode::InvalidCidr)
         };
-        let cidr = network(text).ok_or_else(|| {
+        let cidr = parse_network(text).ok_or_else(|| {
             bad(format!(
                 "\"{}\" is not a valid IP address or network (example: 10.0.0.0/8)",
-                shown(text)
+                sanitize(text)
             ))
         })?;
         if cidr.trunc() != cidr {
@@ -64,7 +64,7 @@ impl AllowEntry {
 }
 
 /// Parses a network in CIDR notation. A single address becomes a /32 or /128 network.
-pub fn network(text: &str) -> Option<IpNet> {
+pub fn parse_network(text: &str) -> Option<IpNet> {
     let text = text.trim();
     text.parse::<IpAddr>().map(IpNet::from).or_else(|_| text.parse()).ok().map(canonical)
 }
@@ -89,28 +89,28 @@ pub fn allows(list: &[AllowEntry], peer: IpAddr) -> bool {
 
 /// Whether the whole IPv4 internet may connect.
 pub fn is_open(list: &[AllowEntry]) -> bool {
-    list.is_empty() || covers(list, true)
+    list.is_empty() || covers_family(list, true)
 }
 
 /// Whether the list lets in all addresses of a family.
-fn covers(list: &[AllowEntry], v4: bool) -> bool {
+fn covers_family(list: &[AllowEntry], v4: bool) -> bool {
     list.iter().any(|e| e.cidr.prefix_len() == 0 && matches!(e.cidr, IpNet::V4(_)) == v4)
 }
 
 /// Warnings about effects of the list that its author may not have intended.
-pub fn notes(list: &[AllowEntry]) -> Vec<&'static str> {
+pub fn warnings(list: &[AllowEntry]) -> Vec<&'static str> {
     let has = |v4| list.iter().any(|e| matches!(canonical(e.cidr), IpNet::V4(_)) == v4);
     let cases = [
         (
-            list.is_empty() || covers(list, true) && covers(list, false),
+            list.is_empty() || covers_family(list, true) && covers_family(list, false),
             "with this list, any IP address can connect to the endpoint",
         ),
         (
-            covers(list, true) && !covers(list, false),
+            covers_family(list, true) && !covers_family(list, false),
             "with this list, any IPv4 address can connect to the endpoint; to allow all IPv6 addresses too, add ::/0",
         ),
         (
-            covers(list, false) && !has(true),
+            covers_family(list, false) && !has(true),
             "::/0 covers IPv6 only, so no IPv4 address can connect; to allow all IPv4 addresses too, add 0.0.0.0/0",
         ),
     ];
@@ -170,11 +170,11 @@ mod tests {
             (&["::/0"], false, "no IPv4 address can connect"),
         ] {
             let list = list(items);
-            assert_eq!((is_open(&list), notes(&list).len()), (is_open_to_ipv4, 1), "{items:?}");
-            assert!(notes(&list)[0].contains(part), "{items:?}");
+            assert_eq!((is_open(&list), warnings(&list).len()), (is_open_to_ipv4, 1), "{items:?}");
+            assert!(warnings(&list)[0].contains(part), "{items:?}");
         }
-        assert!(notes(&list(&["10.0.0.0/8"])).is_empty());
-        assert!(notes(&list(&["::/0", "10.0.0.0/8"])).is_empty());
+        assert!(warnings(&list(&["10.0.0.0/8"])).is_empty());
+        assert!(warnings(&list(&["::/0", "10.0.0.0/8"])).is_empty());
     }
 
     #[test]

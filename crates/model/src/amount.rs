@@ -3,7 +3,7 @@
 //! Databases count in powers of 1024, whatever the letters say: `1G`, `1GB` and `1 GiB` are the
 //! same size. Networks count in powers of 1000, and there `MB` and `MiB` differ.
 
-use crate::{Error, Result, error::shown};
+use crate::{Error, Result, error::sanitize};
 use jiff::{SpanRelativeTo, fmt::friendly::SpanParser};
 
 const SIZES: [(&str, u64); 5] =
@@ -20,14 +20,14 @@ const RATES: [(&str, u64); 5] = [
 
 /// Parses a size into bytes: `1G`, `1GB`, `1 GiB`, `1Gi`, `1024m`, `1.5GB`. A number without a unit
 /// is bytes.
-pub fn size(text: &str) -> Option<u64> {
-    let (number, unit) = parts(text);
+pub fn parse_size(text: &str) -> Option<u64> {
+    let (number, unit) = split_unit(text);
     scaled(number, factor(unit, 1024)?)
 }
 
 /// Parses a duration into milliseconds: `500ms`, `30s`, `5min`, `1.5 hours`, `1h 30m`. A number
 /// without a unit is milliseconds.
-pub fn duration(text: &str) -> Option<u64> {
+pub fn parse_duration(text: &str) -> Option<u64> {
     let text = text.trim();
     if !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit()) {
         return text.parse().ok();
@@ -39,21 +39,21 @@ pub fn duration(text: &str) -> Option<u64> {
 
 /// Parses a bandwidth into bytes per second: `20MB/s`, `512KiB/s`, `1.5GB/s`. Bits are refused,
 /// because `Mb` looks like `MB` but is an eighth of it.
-pub fn rate(text: &str) -> Result<u64> {
+pub fn parse_rate(text: &str) -> Result<u64> {
     let bad = || {
         Error::invalid(
             "bandwidth",
-            format!("\"{}\" is not a valid bandwidth; examples: 20MB/s, 512KiB/s", shown(text)),
+            format!("\"{}\" is not a valid bandwidth; examples: 20MB/s, 512KiB/s", sanitize(text)),
         )
     };
-    let (number, unit) = parts(text.trim().strip_suffix("/s").unwrap_or(text));
+    let (number, unit) = split_unit(text.trim().strip_suffix("/s").unwrap_or(text));
     let is_plain = unit.is_empty() || unit.ends_with('B') || unit == "b";
     let bytes = factor(unit, 1000).filter(|_| is_plain).and_then(|factor| scaled(number, factor));
     bytes.filter(|bytes| *bytes > 0).ok_or_else(bad)
 }
 
 /// Parses a boolean in any of the spellings that engines use.
-pub fn switch(text: &str) -> Option<bool> {
+pub fn parse_bool(text: &str) -> Option<bool> {
     match text.trim().to_ascii_lowercase().as_str() {
         "on" | "yes" | "true" | "1" => Some(true),
         "off" | "no" | "false" | "0" => Some(false),
@@ -63,24 +63,25 @@ pub fn switch(text: &str) -> Option<bool> {
 
 /// Normalizes a size for storing. The text is unchanged if it is a whole number, alone or with a
 /// canonical unit such as `MB`.
-pub fn plain_size(text: &str) -> Option<String> {
-    size(text).map(|bytes| if is_plain(text, &SIZES) { text.into() } else { write_size(bytes) })
+pub fn normalize_size(text: &str) -> Option<String> {
+    parse_size(text)
+        .map(|bytes| if is_normalized(text, &SIZES) { text.into() } else { format_size(bytes) })
 }
 
 /// Normalizes a duration for storing, as `plain_size` does for a size.
-pub fn plain_duration(text: &str) -> Option<String> {
-    duration(text).map(|milliseconds| {
-        if is_plain(text, &DURATIONS) { text.into() } else { write_duration(milliseconds) }
+pub fn normalize_duration(text: &str) -> Option<String> {
+    parse_duration(text).map(|milliseconds| {
+        if is_normalized(text, &DURATIONS) { text.into() } else { format_duration(milliseconds) }
     })
 }
 
-fn is_plain(text: &str, units: &[(&str, u64); 5]) -> bool {
+fn is_normalized(text: &str, units: &[(&str, u64); 5]) -> bool {
     let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
     unit.is_empty() || unit.len() < text.len() && units.iter().any(|(name, _)| *name == unit)
 }
 
 /// Splits the text into its number and its unit.
-fn parts(text: &str) -> (&str, &str) {
+fn split_unit(text: &str) -> (&str, &str) {
     let text = text.trim();
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     (&text[..end], text[end..].trim_start())
@@ -111,33 +112,33 @@ fn scaled(number: &str, factor: u64) -> Option<u64> {
 }
 
 /// Formats a size exactly, in the largest unit that gives a whole number: `64MB`.
-pub fn write_size(bytes: u64) -> String {
-    write(bytes, &SIZES)
+pub fn format_size(bytes: u64) -> String {
+    format_exact(bytes, &SIZES)
 }
 
 /// Formats a duration exactly, in the largest unit that gives a whole number: `5min`.
-pub fn write_duration(milliseconds: u64) -> String {
-    write(milliseconds, &DURATIONS)
+pub fn format_duration(milliseconds: u64) -> String {
+    format_exact(milliseconds, &DURATIONS)
 }
 
 /// Formats a size for display, truncated to one decimal place: `23.4GB`.
-pub fn about(bytes: u64) -> String {
-    in_tenths(bytes, &SIZES, "")
+pub fn approximate_size(bytes: u64) -> String {
+    format_tenths(bytes, &SIZES, "")
 }
 
 /// Formats bytes per second in a form that [`rate`] parses: `1.5 GB/s`.
-pub fn write_rate(bytes: u64) -> String {
+pub fn format_rate(bytes: u64) -> String {
     let is_short = |(_, factor): &&(&str, u64)| {
         bytes >= *factor && (bytes % factor * 10).is_multiple_of(*factor)
     };
     match RATES.iter().find(is_short) {
-        Some(unit) => in_tenths(bytes, std::slice::from_ref(unit), " "),
+        Some(unit) => format_tenths(bytes, std::slice::from_ref(unit), " "),
         None => format!("{bytes} B/s"),
     }
 }
 
 /// Formats the amount with at most one decimal place, in the largest unit that it reaches.
-fn in_tenths(amount: u64, units: &[(&str, u64)], space: &str) -> String {
+fn format_tenths(amount: u64, units: &[(&str, u64)], space: &str) -> String {
     let (unit, factor) =
         units.iter().find(|(_, factor)| amount >= *factor).unwrap_or(&units[units.len() - 1]);
     let tenths = (u128::from(amount) * 10 / u128::from(*factor)) as u64;
@@ -145,7 +146,7 @@ fn in_tenths(amount: u64, units: &[(&str, u64)], space: &str) -> String {
     format!("{}{point}{space}{unit}", tenths / 10)
 }
 
-fn write(amount: u64, units: &[(&str, u64); 5]) -> String {
+fn format_exact(amount: u64, units: &[(&str, u64); 5]) -> String {
     let whole = units.iter().find(|(_, factor)| amount > 0 && amount.is_multiple_of(*factor));
     let (unit, factor) = whole.unwrap_or(&units[4]);
     format!("{}{unit}", amount / factor)
@@ -174,10 +175,10 @@ mod tests {
             "1073741824",
             "1073741824 B",
         ] {
-            assert_eq!(size(text), Some(1 << 30), "{text}");
+            assert_eq!(parse_size(text), Some(1 << 30), "{text}");
         }
         assert_eq!(
-            [size("1.5GB"), size("0"), size(" 64\u{a0}kB ")],
+            [parse_size("1.5GB"), parse_size("0"), parse_size(" 64\u{a0}kB ")],
             [Some(3 << 29), Some(0), Some(65_536)]
         );
         for bad in [
@@ -198,17 +199,17 @@ mod tests {
             "1GB 1",
             "１GB",
         ] {
-            assert_eq!(size(bad), None, "{bad}");
+            assert_eq!(parse_size(bad), None, "{bad}");
         }
     }
 
     #[test]
     fn durations_in_every_spelling() {
         for text in ["5min", "5 min", "5m", "5 minutes", "300s", "300000", "300000ms", "4m 60s"] {
-            assert_eq!(duration(text), Some(300_000), "{text}");
+            assert_eq!(parse_duration(text), Some(300_000), "{text}");
         }
         assert_eq!(
-            [duration("0"), duration("1d"), duration("1.5s")],
+            [parse_duration("0"), parse_duration("1d"), parse_duration("1.5s")],
             [Some(0), Some(86_400_000), Some(1500)]
         );
         for bad in [
@@ -222,7 +223,7 @@ mod tests {
             "5 parsecs",
             "99999999999999999999",
         ] {
-            assert_eq!(duration(bad), None, "{bad}");
+            assert_eq!(parse_duration(bad), None, "{bad}");
         }
     }
 
@@ -238,7 +239,7 @@ mod tests {
             ("250000", 250_000),
             ("250000B/s", 250_000),
         ] {
-            assert_eq!(rate(text).unwrap(), bytes, "{text}");
+            assert_eq!(parse_rate(text).unwrap(), bytes, "{text}");
         }
         for bad in [
             "",
@@ -254,7 +255,7 @@ mod tests {
             "0",
             "99999999TB/s",
         ] {
-            assert_eq!(rate(bad).unwrap_err().field.as_deref(), Some("bandwidth"), "{bad}");
+            assert_eq!(parse_rate(bad).unwrap_err().field.as_deref(), Some("bandwidth"), "{bad}");
         }
         for (bytes, text) in [
             (20_000_000, "20 MB/s"),
@@ -262,18 +263,18 @@ mod tests {
             (524_288, "524288 B/s"),
             (100_000, "100 kB/s"),
         ] {
-            assert_eq!(write_rate(bytes), text);
+            assert_eq!(format_rate(bytes), text);
         }
     }
 
     #[test]
     fn what_is_plain_is_kept_as_it_was_typed() {
         let kept = [
-            plain_size("1024MB"),
-            plain_size("1024 mb"),
-            plain_duration("300s"),
-            plain_duration("5 minutes"),
-            plain_size("x"),
+            normalize_size("1024MB"),
+            normalize_size("1024 mb"),
+            normalize_duration("300s"),
+            normalize_duration("5 minutes"),
+            normalize_size("x"),
         ];
         assert_eq!(
             kept,
@@ -281,7 +282,7 @@ mod tests {
                 .map(|text| Some(text.to_string()).filter(|t| !t.is_empty()))
         );
         assert_eq!(
-            [switch("Yes"), switch("false"), switch("maybe")],
+            [parse_bool("Yes"), parse_bool("false"), parse_bool("maybe")],
             [Some(true), Some(false), None]
         );
     }
@@ -289,12 +290,15 @@ mod tests {
     #[test]
     fn written_with_the_unit_that_fits() {
         assert_eq!(
-            [write_size(67_108_864), write_size(1025), write_size(0)],
+            [format_size(67_108_864), format_size(1025), format_size(0)],
             ["64MB", "1025B", "0B"]
         );
-        assert_eq!([about(25_000_000_000), about(900 << 30), about(7)], ["23.2GB", "900GB", "7B"]);
         assert_eq!(
-            [write_duration(300_000), write_duration(1500), write_duration(0)],
+            [approximate_size(25_000_000_000), approximate_size(900 << 30), approximate_size(7)],
+            ["23.2GB", "900GB", "7B"]
+        );
+        assert_eq!(
+            [format_duration(300_000), format_duration(1500), format_duration(0)],
             ["5min", "1500ms", "0ms"]
         );
     }
@@ -302,15 +306,15 @@ mod tests {
     proptest! {
         #[test]
         fn what_is_written_is_read_as_the_same(bytes in 0..1u64 << 48) {
-            prop_assert_eq!(size(&write_size(bytes)), Some(bytes));
-            prop_assert_eq!(duration(&write_duration(bytes)), Some(bytes));
-            prop_assert_eq!(rate(&write_rate(bytes + 1)).ok(), Some(bytes + 1));
-            prop_assert!(size(&about(bytes)).is_some());
+            prop_assert_eq!(parse_size(&format_size(bytes)), Some(bytes));
+            prop_assert_eq!(parse_duration(&format_duration(bytes)), Some(bytes));
+            prop_assert_eq!(parse_rate(&format_rate(bytes + 1)).ok(), Some(bytes + 1));
+            prop_assert!(parse_size(&approximate_size(bytes)).is_some());
         }
 
         #[test]
         fn no_text_breaks_the_reader(text in "[0-9.,]{0,20} ?[kMGTiBbs/ \\PC]{0,5}") {
-            let _ = (size(&text), duration(&text), rate(&text));
+            let _ = (parse_size(&text), parse_duration(&text), parse_rate(&text));
         }
     }
 }

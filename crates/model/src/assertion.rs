@@ -7,20 +7,20 @@ use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 
 /// The maximum number of assertions of a cluster.
-pub const MOST: usize = 50;
+pub const MAX_ASSERTIONS: usize = 50;
 /// The maximum length of a query, in bytes.
-pub const LONGEST_QUERY: usize = 8 << 10;
+pub const MAX_QUERY_BYTES: usize = 8 << 10;
 /// The maximum length of an expected result, in bytes.
-pub const LONGEST_EXPECT: usize = 1 << 10;
+pub const MAX_EXPECT_BYTES: usize = 1 << 10;
 /// The number of characters of a result that are shown.
-const SHOWN: usize = 200;
+const MAX_SHOWN_CHARS: usize = 200;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Assertion {
     pub name: Name,
     /// One query, or one command with its arguments.
     pub query: String,
-    pub expect: Expect,
+    pub expect: Expectation,
 }
 
 impl Assertion {
@@ -29,8 +29,8 @@ impl Assertion {
     pub fn new(name: &str, query: &str, expect: &str) -> Result<Assertion> {
         let name = Name::parse(name)?;
         let query = query.trim();
-        if query.is_empty() || query.len() > LONGEST_QUERY {
-            return Err(Error::invalid("query", format!("must be 1 to {LONGEST_QUERY} bytes")));
+        if query.is_empty() || query.len() > MAX_QUERY_BYTES {
+            return Err(Error::invalid("query", format!("must be 1 to {MAX_QUERY_BYTES} bytes")));
         }
         if query.chars().any(|c| c.is_control() && !matches!(c, '\n' | '\r' | '\t')) {
             return Err(Error::invalid(
@@ -42,21 +42,21 @@ impl Assertion {
     }
 
     /// The name of the check that reports this assertion's result.
-    pub fn check(&self) -> String {
-        format!("{CHECK}{}", self.name)
+    pub fn check_name(&self) -> String {
+        format!("{CHECK_PREFIX}{}", self.name)
     }
 }
 
 /// The prefix of the names of checks that report assertions.
-pub const CHECK: &str = "assertion:";
+pub const CHECK_PREFIX: &str = "assertion:";
 /// The name of the check that lists the assertions that were not run, because this kind of backup
 /// lacks their data.
-pub const SKIPPED: &str = "skipped_assertions";
+pub const SKIPPED_CHECK: &str = "skipped_assertions";
 
 /// The expected result of a query. A result is text, with one line per row and tabs between
 /// columns.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Expect {
+pub enum Expectation {
     /// The same text, or the same number.
     Equals(String),
     AtLeast(f64),
@@ -68,14 +68,14 @@ pub enum Expect {
 
 const FORMS: &str = "\"equals TEXT\", \"at least NUMBER\", \"at most NUMBER\", \"matches REGULAR EXPRESSION\" or \"not empty\"";
 
-impl FromStr for Expect {
+impl FromStr for Expectation {
     type Err = Error;
-    fn from_str(text: &str) -> Result<Expect> {
+    fn from_str(text: &str) -> Result<Expectation> {
         let text = text.trim();
-        if text.len() > LONGEST_EXPECT {
+        if text.len() > MAX_EXPECT_BYTES {
             return Err(Error::invalid(
                 "expect",
-                format!("the expected result must be at most {LONGEST_EXPECT} bytes"),
+                format!("the expected result must be at most {MAX_EXPECT_BYTES} bytes"),
             ));
         }
         let number = |rest: &str| {
@@ -83,28 +83,28 @@ impl FromStr for Expect {
             number.ok_or_else(|| {
                 Error::invalid(
                     "expect",
-                    format!("\"{}\" is not a number", crate::error::shown(rest)),
+                    format!("\"{}\" is not a number", crate::error::sanitize(rest)),
                 )
             })
         };
         if text == "not empty" {
-            return Ok(Expect::NotEmpty);
+            return Ok(Expectation::NotEmpty);
         }
         if text == "equals" {
-            return Ok(Expect::Equals(String::new()));
+            return Ok(Expectation::Equals(String::new()));
         }
         let after = |word: &str| text.strip_prefix(word).map(str::trim);
         if let Some(of) = after("equals ") {
-            return Ok(Expect::Equals(of.into()));
+            return Ok(Expectation::Equals(of.into()));
         }
         if let Some(of) = after("at least ") {
-            return Ok(Expect::AtLeast(number(of)?));
+            return Ok(Expectation::AtLeast(number(of)?));
         }
         if let Some(of) = after("at most ") {
-            return Ok(Expect::AtMost(number(of)?));
+            return Ok(Expectation::AtMost(number(of)?));
         }
         if let Some(of) = after("matches ") {
-            return regex(of).map(|_| Expect::Matches(of.into()));
+            return regex(of).map(|_| Expectation::Matches(of.into()));
         }
         Err(Error::invalid("expect", format!("the expected result must be one of {FORMS}")))
     }
@@ -115,57 +115,59 @@ fn regex(text: &str) -> Result<Regex> {
         .map_err(|e| Error::invalid("expect", format!("not a valid regular expression: {e}")))
 }
 
-impl fmt::Display for Expect {
+impl fmt::Display for Expectation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Expect::Equals(text) => write!(f, "equals {text}"),
-            Expect::AtLeast(n) => write!(f, "at least {n}"),
-            Expect::AtMost(n) => write!(f, "at most {n}"),
-            Expect::Matches(text) => write!(f, "matches {text}"),
-            Expect::NotEmpty => f.write_str("not empty"),
+            Expectation::Equals(text) => write!(f, "equals {text}"),
+            Expectation::AtLeast(n) => write!(f, "at least {n}"),
+            Expectation::AtMost(n) => write!(f, "at most {n}"),
+            Expectation::Matches(text) => write!(f, "matches {text}"),
+            Expectation::NotEmpty => f.write_str("not empty"),
         }
     }
 }
 
-impl Serialize for Expect {
+impl Serialize for Expectation {
     fn serialize<S: serde::Serializer>(&self, s: S) -> std::result::Result<S::Ok, S::Error> {
         s.collect_str(self)
     }
 }
 
-impl<'de> Deserialize<'de> for Expect {
-    fn deserialize<D: serde::Deserializer<'de>>(d: D) -> std::result::Result<Expect, D::Error> {
+impl<'de> Deserialize<'de> for Expectation {
+    fn deserialize<D: serde::Deserializer<'de>>(
+        d: D,
+    ) -> std::result::Result<Expectation, D::Error> {
         String::deserialize(d)?.parse().map_err(serde::de::Error::custom)
     }
 }
 
-impl Expect {
+impl Expectation {
     /// Returns whether `answer` meets the expectation, and a sentence with the expected and the
     /// actual result.
-    pub fn judge(&self, answer: &str) -> (bool, String) {
+    pub fn evaluate(&self, answer: &str) -> (bool, String) {
         let text = answer.trim();
         let number = || text.parse::<f64>().ok();
         let ok = match self {
-            Expect::Equals(wanted) => {
+            Expectation::Equals(wanted) => {
                 text == wanted || number().is_some_and(|n| wanted.parse() == Ok(n))
             }
-            Expect::AtLeast(least) => number().is_some_and(|n| n >= *least),
-            Expect::AtMost(most) => number().is_some_and(|n| n <= *most),
-            Expect::Matches(pattern) => regex(pattern).is_ok_and(|r| r.is_match(text)),
-            Expect::NotEmpty => !text.is_empty(),
+            Expectation::AtLeast(least) => number().is_some_and(|n| n >= *least),
+            Expectation::AtMost(most) => number().is_some_and(|n| n <= *most),
+            Expectation::Matches(pattern) => regex(pattern).is_ok_and(|r| r.is_match(text)),
+            Expectation::NotEmpty => !text.is_empty(),
         };
-        (ok, format!("expected: {self}; result: {}", seen(text)))
+        (ok, format!("expected: {self}; result: {}", excerpt(text)))
     }
 }
 
 /// Shortens a result to one line for display.
-fn seen(text: &str) -> String {
+fn excerpt(text: &str) -> String {
     if text.is_empty() {
         return "empty".into();
     }
     let line: String =
-        text.chars().take(SHOWN).map(|c| if c.is_control() { ' ' } else { c }).collect();
-    let more = if text.chars().count() > SHOWN { " …" } else { "" };
+        text.chars().take(MAX_SHOWN_CHARS).map(|c| if c.is_control() { ' ' } else { c }).collect();
+    let more = if text.chars().count() > MAX_SHOWN_CHARS { " …" } else { "" };
     format!("{line}{more}")
 }
 
@@ -174,7 +176,7 @@ mod tests {
     use super::*;
 
     fn holds(expect: &str, answer: &str) -> bool {
-        expect.parse::<Expect>().unwrap().judge(answer).0
+        expect.parse::<Expectation>().unwrap().evaluate(answer).0
     }
 
     #[test]
@@ -199,10 +201,11 @@ mod tests {
     #[test]
     fn they_are_written_as_they_are_read() {
         for text in ["equals 3", "at least 1000", "at most 0.5", "matches a|b", "not empty"] {
-            let expect: Expect = text.parse().unwrap();
+            let expect: Expectation = text.parse().unwrap();
             assert_eq!(expect.to_string(), text);
             assert_eq!(
-                serde_json::from_value::<Expect>(serde_json::to_value(&expect).unwrap()).unwrap(),
+                serde_json::from_value::<Expectation>(serde_json::to_value(&expect).unwrap())
+                    .unwrap(),
                 expect
             );
         }
@@ -220,7 +223,7 @@ mod tests {
             "is 3",
             &"x".repeat(2000),
         ] {
-            let e = bad.parse::<Expect>().unwrap_err();
+            let e = bad.parse::<Expectation>().unwrap_err();
             assert_eq!(e.field.as_deref(), Some("expect"), "{bad}");
         }
         assert_eq!(
@@ -239,7 +242,7 @@ mod tests {
 
     #[test]
     fn an_answer_is_shown_on_one_line() {
-        let (_, said) = Expect::NotEmpty.judge(&format!("a\tb\n{}", "x".repeat(500)));
+        let (_, said) = Expectation::NotEmpty.evaluate(&format!("a\tb\n{}", "x".repeat(500)));
         assert!(said.contains("a b xxx"), "{said}");
         assert!(said.ends_with(" …"), "{said}");
         assert!(said.len() < 300, "{said}");

@@ -62,14 +62,14 @@ pub struct AuditEntry {
 impl AuditEntry {
     /// The entry with every text cut to [`MAX_TEXT`] characters and a `detail` beyond
     /// [`MAX_DETAIL`] replaced by its beginning.
-    pub fn clipped(mut self) -> Self {
+    pub fn truncated(mut self) -> Self {
         for text in [&mut self.actor, &mut self.action, &mut self.object_kind] {
-            clip(text);
+            truncate_text(text);
         }
         for text in
             [&mut self.object_id, &mut self.object_name, &mut self.from].into_iter().flatten()
         {
-            clip(text);
+            truncate_text(text);
         }
         let detail = self.detail.to_string();
         if detail.len() > MAX_DETAIL {
@@ -80,7 +80,7 @@ impl AuditEntry {
     }
 }
 
-fn clip(text: &mut String) {
+fn truncate_text(text: &mut String) {
     if let Some((end, _)) = text.char_indices().nth(MAX_TEXT) {
         text.truncate(end);
         text.push('…');
@@ -106,10 +106,10 @@ mod tests {
             from: None,
             detail: serde_json::json!({ "a": "y".repeat(100_000) }),
         };
-        let cut = entry.clipped();
+        let cut = entry.truncated();
         assert_eq!(cut.actor.chars().count(), MAX_TEXT + 1);
         assert_eq!(cut.object_name.as_deref().map(str::len), Some(MAX_TEXT));
         assert!(cut.detail.to_string().len() < MAX_DETAIL);
-        assert_eq!(cut.clone().clipped(), cut.clone().clipped().clipped());
+        assert_eq!(cut.clone().truncated(), cut.clone().truncated().truncated());
     }
 }

@@ -2,9 +2,9 @@
 
 use crate::{
     BackupId, ClusterId, ClusterName, GroupBackupId, ProjectId, ScheduleId, StorageId, Time,
-    node::Position,
-    retention::{FAILED_DAYS, Retention},
-    shard::{HashSlots, ShardFacts},
+    node::WalPosition,
+    retention::{KEEP_FAILED_DAYS, Retention},
+    shard::{HashSlots, ShardMetadata},
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -28,18 +28,19 @@ pub enum BackupKind {
     Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema,
 )]
 #[serde(rename_all = "snake_case")]
-pub enum ReadFrom {
+#[schema(as = ReadFrom)]
+pub enum ReadPreference {
     /// A replica that is in sync, or the primary if there is none.
     #[default]
     Replica,
     Primary,
 }
 
-impl ReadFrom {
+impl ReadPreference {
     pub fn as_str(self) -> &'static str {
         match self {
-            ReadFrom::Replica => "replica",
-            ReadFrom::Primary => "primary",
+            ReadPreference::Replica => "replica",
+            ReadPreference::Primary => "primary",
         }
     }
 }
@@ -63,7 +64,8 @@ pub enum BackupStatus {
 /// restore test passed); `suspicious` (unexpectedly small or damaged, or a restore test failed).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Proof {
+#[schema(as = Proof)]
+pub enum Verification {
     None,
     Verified,
     Drilled,
@@ -90,7 +92,7 @@ pub struct Check {
 
 impl Check {
     /// Sets the name of the storage whose copy was checked.
-    pub fn of_storage(self, name: &str) -> Self {
+    pub fn with_storage(self, name: &str) -> Self {
         Check { storage: Some(name.into()), ..self }
     }
 
@@ -104,7 +106,7 @@ impl Check {
     }
 
     /// A check that could not run, or that does not apply here. It is not a failure.
-    pub fn absent(name: &str, detail: impl Into<String>) -> Self {
+    pub fn skipped(name: &str, detail: impl Into<String>) -> Self {
         Check { name: name.into(), ok: false, optional: true, detail: detail.into(), storage: None }
     }
 
@@ -120,14 +122,14 @@ impl Check {
 }
 
 /// The name of the check that compares the size of a backup with that of the previous one.
-pub const PLAUSIBLE: &str = "plausible";
+pub const SIZE_CHECK: &str = "plausible";
 /// The name of the optional check that warns if this host's collations differ from those that the
 /// restored indexes were built with.
-pub const COLLATIONS: &str = "collations";
+pub const COLLATIONS_CHECK: &str = "collations";
 
 /// Returns an error for the first failed check, comparisons of counts last. If only counts differ,
 /// it suggests `--accept-differences`.
-pub fn first_failure(checks: &[Check]) -> crate::Result<()> {
+pub fn ensure_checks_passed(checks: &[Check]) -> crate::Result<()> {
     let Some(bad) = checks.iter().filter(|c| c.failed()).min_by_key(|c| c.compares_counts()) else {
         return Ok(());
     };
@@ -167,7 +169,8 @@ impl RestoreStep {
 
 /// Result of the last health check of a backup storage.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
-pub struct LastCheck {
+#[schema(as = LastCheck)]
+pub struct LastHealthCheck {
     /// When the check ran.
     #[schema(value_type = String, format = DateTime)]
     pub at: Time,
@@ -179,7 +182,8 @@ pub struct LastCheck {
 
 /// Last restore test of a backup.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
-pub struct Drill {
+#[schema(as = Drill)]
+pub struct RestoreTest {
     /// When the restore test ran.
     #[schema(value_type = String, format = DateTime)]
     pub at: Time,
@@ -191,18 +195,19 @@ pub struct Drill {
 
 /// A pending deletion, which can be undone until `until`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Deleting {
+pub struct PendingDeletion {
     pub until: Time,
     pub reason: String,
     /// The status that the backup gets back if the deletion is undone.
-    pub was: BackupStatus,
+    #[serde(rename = "was")]
+    pub previous_status: BackupStatus,
 }
 
 /// A backup's metadata, recorded at the source when the backup was made. Its counts are compared
 /// after a restore. Exact counts and estimates are separate maps, with keys such as `keys.db0` and
 /// `rows.public.t`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Facts {
+pub struct BackupMetadata {
     pub engine: String,
     pub engine_version: String,
     /// The [builds](crate::build) that ran the server, where Mainstay installed it.
@@ -215,9 +220,9 @@ pub struct Facts {
     /// Identifies the replication history: a system identifier or a replication ID.
     pub history: String,
     /// The log position at which the backup began.
-    pub start: Option<Position>,
+    pub start: Option<WalPosition>,
     /// The log position at which the backup ended.
-    pub stop: Option<Position>,
+    pub stop: Option<WalPosition>,
     /// Counts that must be equal after a restore at this point.
     pub exact: BTreeMap<String, u64>,
     /// Counts that only serve to notice a suspicious size.
@@ -266,19 +271,20 @@ pub struct Facts {
     /// The state that lets the next backup read only what has changed. `None` if the engine always
     /// reads everything.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub captured: Option<Captured>,
+    #[serde(rename = "captured")]
+    pub incremental: Option<IncrementalState>,
     /// The metadata of each shard, if the cluster is sharded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub shards: Vec<ShardFacts>,
+    pub shards: Vec<ShardMetadata>,
     /// The shard's hash slots, if this is the metadata of one shard.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slots: Option<HashSlots>,
 }
 
-impl Facts {
+impl BackupMetadata {
     /// The engine's version with its builds, as clusters and backups store it.
     pub fn pinned_version(&self) -> String {
-        crate::build::pin(&self.engine_version, &self.builds)
+        crate::build::pin_version(&self.engine_version, &self.builds)
     }
 }
 
@@ -306,7 +312,7 @@ pub struct UnloggedTable {
 
 /// The state that a later incremental backup needs in order to use this backup as its base.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Captured {
+pub struct IncrementalState {
     /// The time on the node's clock before the first byte was read.
     pub began_at: Time,
     /// Identifies the data directory, history and format, in an engine-specific form. Data is
@@ -343,7 +349,8 @@ pub struct Backup {
     pub part_of: Option<GroupBackupId>,
     pub status: BackupStatus,
     /// How far the backup has been verified.
-    pub proof: Proof,
+    #[serde(rename = "proof")]
+    pub verification: Verification,
     pub description: String,
     pub engine: String,
     pub engine_version: String,
@@ -359,20 +366,22 @@ pub struct Backup {
     /// Set while a deletion by retention can be undone. If the status is `deleting` and this is
     /// `None`, it no longer can.
     #[serde(default)]
-    pub deleting: Option<Deleting>,
+    pub deleting: Option<PendingDeletion>,
     /// The size before compression and deduplication.
     pub data_bytes: Option<u64>,
-    pub facts: Option<Facts>,
+    #[serde(rename = "facts")]
+    pub metadata: Option<BackupMetadata>,
     pub checks: Vec<Check>,
     /// The last restore test.
-    pub drill: Option<Drill>,
+    #[serde(rename = "drill")]
+    pub restore_test: Option<RestoreTest>,
     pub error: Option<String>,
-    pub copies: Vec<Copy>,
+    pub copies: Vec<StoredCopy>,
 }
 
 /// A backup's copy in one storage.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Copy {
+pub struct StoredCopy {
     pub storage: StorageId,
     pub storage_name: String,
     /// The storage's kind. Empty for copies from versions that did not record it.
@@ -392,7 +401,7 @@ pub struct Copy {
     pub tried_at: Option<Time>,
     /// The object lock, if the storage supports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lock: Option<CopyLock>,
+    pub lock: Option<ObjectLock>,
     /// When the copy may be deleted although its backup is kept. With `None`, it is kept as long as
     /// the backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -405,12 +414,13 @@ pub struct Copy {
 
 /// The object lock of a backup's copy, or of a part of the WAL archive.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct CopyLock {
+pub struct ObjectLock {
     /// The copy cannot be deleted before this time. `None` if it is not locked yet.
     pub until: Option<Time>,
     /// The end of the lock that the last attempt asked for. It is kept because the backup's expiry
     /// may change.
-    pub wanted: Time,
+    #[serde(rename = "wanted")]
+    pub requested_until: Time,
     pub tried_at: Time,
     pub error: Option<String>,
 }
@@ -423,11 +433,11 @@ impl Backup {
     /// The time up to which the backup has the data. It can be later than `created_at`: a backup
     /// takes time, and starts over if it is interrupted.
     pub fn data_as_of(&self) -> Time {
-        self.facts.as_ref().and_then(|facts| facts.as_of).unwrap_or(self.created_at)
+        self.metadata.as_ref().and_then(|facts| facts.as_of).unwrap_or(self.created_at)
     }
     /// The number of shards in the backup. `None` if the cluster had no shards.
-    pub fn shards(&self) -> Option<u32> {
-        Some(self.facts.as_ref()?.shards.len() as u32).filter(|shards| *shards > 0)
+    pub fn shard_count(&self) -> Option<u32> {
+        Some(self.metadata.as_ref()?.shards.len() as u32).filter(|shards| *shards > 0)
     }
 
     /// The end of the longest object lock on its copies, if that is in the future.
@@ -438,27 +448,30 @@ impl Backup {
     /// has a verified copy.
     pub fn is_restorable(&self) -> bool {
         matches!(self.status, BackupStatus::Completed | BackupStatus::Partial)
-            && self.copies.iter().any(Copy::is_good)
+            && self.copies.iter().any(StoredCopy::is_good)
     }
     /// Whether the backup is failed only because a restore or restore test failed, and no check has
     /// failed except comparisons of counts or of size.
-    pub fn may_only_differ(&self) -> bool {
+    pub fn may_be_intact(&self) -> bool {
         self.status == BackupStatus::Failed
-            && self.drill.as_ref().is_some_and(|drill| !drill.ok)
-            && self.copies.iter().any(Copy::is_good)
-            && self.checks.iter().all(|c| !c.failed() || c.compares_counts() || c.name == PLAUSIBLE)
+            && self.restore_test.as_ref().is_some_and(|drill| !drill.ok)
+            && self.copies.iter().any(StoredCopy::is_good)
+            && self
+                .checks
+                .iter()
+                .all(|c| !c.failed() || c.compares_counts() || c.name == SIZE_CHECK)
     }
     /// Whether the failure may be limited to one copy. A restore from another copy repeats every
     /// check that can have failed.
-    pub fn may_have_sound_copy(&self) -> bool {
+    pub fn may_have_intact_copy(&self) -> bool {
         self.copies.len() > 1
-            && self.may_only_differ()
+            && self.may_be_intact()
             && !self.checks.iter().any(|c| c.failed() && c.compares_counts())
     }
     /// The earliest time at which the backup or one of its copies expires by age, or its pending
     /// deletion is due. `None` if time alone never expires it. This only says when to evaluate
     /// retention, which may still keep the backup.
-    pub fn lapses_at(&self) -> Option<Time> {
+    pub fn next_expiry(&self) -> Option<Time> {
         if let Some(deleting) = &self.deleting {
             return Some(deleting.until);
         }
@@ -467,13 +480,13 @@ impl Backup {
         }
         let said =
             self.retention.as_ref().and_then(|r| r.days).map(|d| self.created_at.plus_days(d));
-        let failed =
-            (self.status == BackupStatus::Failed).then(|| self.created_at.plus_days(FAILED_DAYS));
+        let failed = (self.status == BackupStatus::Failed)
+            .then(|| self.created_at.plus_days(KEEP_FAILED_DAYS));
         let own = [said, self.expires_at].into_iter().flatten().min().or(failed);
-        self.copies.iter().filter_map(Copy::lapses_at).chain(own).min()
+        self.copies.iter().filter_map(StoredCopy::next_expiry).chain(own).min()
     }
     /// Cancels the pending deletions of copies. Returns whether there were any.
-    pub fn bring_copies_back(&mut self) -> bool {
+    pub fn undelete_copies(&mut self) -> bool {
         let mut any = false;
         for copy in self.copies.iter_mut().filter(|c| c.deleting_until.is_some()) {
             (copy.status, copy.deleting_until, any) = (BackupStatus::Completed, None, true);
@@ -482,11 +495,12 @@ impl Backup {
     }
     /// Whether it counts as "last good": restorable and not suspicious.
     pub fn is_good(&self) -> bool {
-        self.is_restorable() && matches!(self.proof, Proof::Verified | Proof::Drilled)
+        self.is_restorable()
+            && matches!(self.verification, Verification::Verified | Verification::Drilled)
     }
 }
 
-impl Copy {
+impl StoredCopy {
     /// Whether the copy is completely stored and verified.
     pub fn is_good(&self) -> bool {
         self.status == BackupStatus::Completed
@@ -499,11 +513,11 @@ impl Copy {
     }
     /// Whether the copy was or is being deleted on purpose, so that its absence is no fault of the
     /// backup.
-    pub fn is_let_go(&self) -> bool {
+    pub fn is_discarded(&self) -> bool {
         matches!(self.status, BackupStatus::Deleting | BackupStatus::Expired)
     }
     /// When retention should next evaluate this copy.
-    fn lapses_at(&self) -> Option<Time> {
+    fn next_expiry(&self) -> Option<Time> {
         self.deleting_until.or(self.expires_at.filter(|_| self.is_good()))
     }
 }

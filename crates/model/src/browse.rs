@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// Tables or keys on a page.
-pub const ITEMS: usize = 100;
+pub const ITEMS_PER_PAGE: usize = 100;
 /// Rows on a page.
-pub const ROWS: usize = 50;
+pub const ROWS_PER_PAGE: usize = 50;
 
 /// A request for one page of tables, keys or rows.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,12 +90,12 @@ impl DataRows {
 
 /// How many characters of each value are shown, so that a page of the widest table fits into one
 /// message.
-pub fn value_chars(columns: usize) -> usize {
+pub fn max_value_chars(columns: usize) -> usize {
     (16_000 / columns.max(1)).clamp(4, 1_000)
 }
 
 /// Truncates the text to `chars` characters, and appends `…` if it was longer.
-pub fn cut(text: &str, chars: usize) -> String {
+pub fn truncate_chars(text: &str, chars: usize) -> String {
     match text.char_indices().nth(chars) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.into(),
@@ -104,7 +104,7 @@ pub fn cut(text: &str, chars: usize) -> String {
 
 /// Truncates `found` to `size` items and returns the next cursor, if more follow. `found` must have
 /// been read from `offset` with a limit of `size + 1`.
-pub fn end_page<T>(found: &mut Vec<T>, offset: u64, size: usize) -> Option<String> {
+pub fn truncate_page<T>(found: &mut Vec<T>, offset: u64, size: usize) -> Option<String> {
     let has_more = found.len() > size;
     found.truncate(size);
     has_more.then(|| offset.saturating_add(size as u64).to_string())

@@ -4,7 +4,7 @@
 //! backups store that form, so the version always names the build too. A version without an ID
 //! means a system package of the machine.
 
-use crate::{Error, Result, error::shown};
+use crate::{Error, Result, error::sanitize};
 use serde::{Deserialize, Serialize};
 use std::{
     cmp::{Ordering, Reverse},
@@ -13,7 +13,7 @@ use std::{
 
 pub const ID_LENGTH: usize = 12;
 /// The hint in errors about a version that Mainstay has no build of.
-pub const OTHER_VERSIONS: &str = "other versions must be installed as packages of the machine";
+pub const OTHER_VERSIONS_HINT: &str = "other versions must be installed as packages of the machine";
 
 /// An entry of the catalogue: all that is needed to install the same files on any host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +57,7 @@ impl Build {
     }
 
     /// Converts the build to the form that the API shows.
-    pub fn entry(&self, installed: bool, download_bytes: u64) -> EngineBuild {
+    pub fn to_engine_build(&self, installed: bool, download_bytes: u64) -> EngineBuild {
         let Build { id, name, title, version, extensions, license, disk_bytes, .. } = self.clone();
         EngineBuild {
             id,
@@ -107,13 +107,13 @@ pub struct EngineBuild {
 
 impl EngineBuild {
     /// The version with the build's ID: `18.6+3fa9c1d2e4b5`.
-    pub fn pinned(&self) -> String {
-        pin(&self.version, [&self.id])
+    pub fn pinned_version(&self) -> String {
+        pin_version(&self.version, [&self.id])
     }
 
     /// The command-line argument that names exactly this build: `postgres@18.6+3fa9c1d2e4b5`.
     pub fn spec(&self) -> String {
-        format!("{}@{}", self.name, self.pinned())
+        format!("{}@{}", self.name, self.pinned_version())
     }
 
     /// `PostgreSQL 18.6 with pgvector`
@@ -169,76 +169,76 @@ impl InstallOffer {
     }
 }
 
-pub fn is_id(text: &str) -> bool {
+pub fn is_build_id(text: &str) -> bool {
     text.len() == ID_LENGTH && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
 }
 
 /// Splits a version into the server's own version and the build IDs after it. Other text after a
 /// `+` stays a part of the version.
-pub fn split(version: &str) -> (&str, Option<&str>) {
+pub fn split_version(version: &str) -> (&str, Option<&str>) {
     match version.split_once('+') {
-        Some((plain, ids)) if ids.split('+').all(is_id) => (plain, Some(ids)),
+        Some((plain, ids)) if ids.split('+').all(is_build_id) => (plain, Some(ids)),
         _ => (version, None),
     }
 }
 
 /// The version without its build IDs.
-pub fn plain(version: &str) -> &str {
-    split(version).0
+pub fn plain_version(version: &str) -> &str {
+    split_version(version).0
 }
 
 /// The build IDs of a pinned version.
-pub fn ids(version: &str) -> Vec<&str> {
-    split(version).1.map_or(vec![], |ids| ids.split('+').collect())
+pub fn build_ids(version: &str) -> Vec<&str> {
+    split_version(version).1.map_or(vec![], |ids| ids.split('+').collect())
 }
 
 pub fn is_pinned(version: &str) -> bool {
-    split(version).1.is_some()
+    split_version(version).1.is_some()
 }
 
 /// Appends build IDs to a version.
-pub fn pin(version: &str, ids: impl IntoIterator<Item: AsRef<str>>) -> String {
+pub fn pin_version(version: &str, ids: impl IntoIterator<Item: AsRef<str>>) -> String {
     ids.into_iter().fold(version.into(), |pinned, id| format!("{pinned}+{}", id.as_ref()))
 }
 
 /// Compares versions numerically: `9.6` is less than `15.2`, and that is less than `15.18`.
-pub fn order(a: &str, b: &str) -> Ordering {
-    numbers(a).cmp(&numbers(b))
+pub fn compare_versions(a: &str, b: &str) -> Ordering {
+    version_numbers(a).cmp(&version_numbers(b))
 }
 
 /// The components of a version. One that is not a number counts as 0.
-pub fn numbers(version: &str) -> Vec<u64> {
-    plain(version).split('.').map(|part| part.parse().unwrap_or(0)).collect()
+pub fn version_numbers(version: &str) -> Vec<u64> {
+    plain_version(version).split('.').map(|part| part.parse().unwrap_or(0)).collect()
 }
 
 /// A version requirement from a user: `18`, `18.6`, `18+postgis`, `18.6+3fa9c1d2e4b5`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub struct VersionRequirement {
     /// The leading components of the version. Empty matches any version.
     pub version: String,
     /// The required extensions and build IDs.
     pub tags: Vec<String>,
 }
 
-impl Wanted {
-    pub fn parse(text: &str) -> Wanted {
+impl VersionRequirement {
+    pub fn parse(text: &str) -> VersionRequirement {
         let mut parts = text.split('+').map(|part| part.trim().to_ascii_lowercase());
         let version = parts.next().filter(|version| version != "latest").unwrap_or_default();
-        Wanted {
+        VersionRequirement {
             version: version.trim_start_matches('v').into(),
             tags: parts.filter(|tag| !tag.is_empty()).collect(),
         }
     }
 
     /// `15` matches 15.18, and `15.1` does not.
-    pub fn has_version(&self, version: &str) -> bool {
-        let mut parts = plain(version).split('.');
+    pub fn matches_version(&self, version: &str) -> bool {
+        let mut parts = plain_version(version).split('.');
         self.version.is_empty() || self.version.split('.').all(|part| parts.next() == Some(part))
     }
 
     /// Whether an installed version matches. `builds` tell which extensions its IDs stand for.
     pub fn matches(&self, version: &str, builds: &[EngineBuild]) -> bool {
-        let ids = ids(version);
+        let ids = build_ids(version);
         let extensions: Vec<&String> = builds
             .iter()
             .filter(|build| ids.contains(&build.id.as_str()))
@@ -248,36 +248,41 @@ impl Wanted {
         let is_extension = |tag: &String| {
             extensions.iter().any(|name| *name == tag || name.strip_prefix("pg") == Some(tag))
         };
-        self.has_version(version)
+        self.matches_version(version)
             && self.tags.iter().all(|tag| ids.contains(&tag.as_str()) || is_extension(tag))
     }
 
     /// The matching build with the newest version, then the fewest extensions. A tie goes to the
     /// last build that no other replaces.
-    pub fn best<'a>(&self, builds: &'a [EngineBuild]) -> Option<&'a EngineBuild> {
-        let candidates = builds.iter().filter(|build| self.matches(&build.pinned(), builds));
+    pub fn best_match<'a>(&self, builds: &'a [EngineBuild]) -> Option<&'a EngineBuild> {
+        let candidates =
+            builds.iter().filter(|build| self.matches(&build.pinned_version(), builds));
         candidates.max_by_key(|build| {
-            (numbers(&build.version), Reverse(build.extensions.len()), build.replaced_by.is_none())
+            (
+                version_numbers(&build.version),
+                Reverse(build.extensions.len()),
+                build.replaced_by.is_none(),
+            )
         })
     }
 }
 
 /// The builds that `postgres`, `postgres@18+postgis` or an ID may mean, in the order of `builds`.
-pub fn matching(spec: &str, builds: &[EngineBuild]) -> Vec<EngineBuild> {
-    let (name, wanted) = read_spec(spec);
+pub fn matching_builds(spec: &str, builds: &[EngineBuild]) -> Vec<EngineBuild> {
+    let (name, wanted) = parse_spec(spec);
     builds
         .iter()
-        .filter(|build| is_named(build, name) && wanted.matches(&build.pinned(), builds))
+        .filter(|build| is_named(build, name) && wanted.matches(&build.pinned_version(), builds))
         .cloned()
         .collect()
 }
 
 /// The build to install for `spec`. If none matches, the error says which builds exist.
-pub fn choose(spec: &str, builds: &[EngineBuild]) -> Result<EngineBuild> {
-    if let Some(best) = Wanted::default().best(&matching(spec, builds)) {
+pub fn choose_build(spec: &str, builds: &[EngineBuild]) -> Result<EngineBuild> {
+    if let Some(best) = VersionRequirement::default().best_match(&matching_builds(spec, builds)) {
         return Ok(best.clone());
     }
-    let (name, wanted) = read_spec(spec);
+    let (name, wanted) = parse_spec(spec);
     let same: Vec<EngineBuild> =
         builds.iter().filter(|build| is_named(build, name)).cloned().collect();
     let names: BTreeSet<&str> = builds.iter().map(|build| build.name.as_str()).collect();
@@ -295,19 +300,21 @@ pub fn choose(spec: &str, builds: &[EngineBuild]) -> Result<EngineBuild> {
             "it has builds of {}, and uses packages for the rest",
             Vec::from_iter(names).join(", ")
         ),
-        None if wanted.tags.is_empty() => format!("it has {}; {OTHER_VERSIONS}", summary(&same)),
+        None if wanted.tags.is_empty() => {
+            format!("it has {}; {OTHER_VERSIONS_HINT}", describe_builds(&same))
+        }
         None => format!(
             "it has {}; extensions that are a part of the engine need no --with",
-            summary(&same)
+            describe_builds(&same)
         ),
     };
-    Err(Error::invalid("engines", format!("Mainstay has no build of {}; {hint}", shown(spec))))
+    Err(Error::invalid("engines", format!("Mainstay has no build of {}; {hint}", sanitize(spec))))
 }
 
 /// Lists the versions and extensions of the builds: `17.10, 18.6 (extensions: pgvector, postgis)`.
-pub fn summary(builds: &[EngineBuild]) -> String {
+pub fn describe_builds(builds: &[EngineBuild]) -> String {
     let mut versions: Vec<&str> = builds.iter().map(|build| build.version.as_str()).collect();
-    versions.sort_by(|a, b| order(a, b));
+    versions.sort_by(|a, b| compare_versions(a, b));
     versions.dedup();
     let extensions: BTreeSet<&str> =
         builds.iter().flat_map(|build| &build.extensions).map(String::as_str).collect();
@@ -322,11 +329,11 @@ pub fn summary(builds: &[EngineBuild]) -> String {
 }
 
 /// Splits a spec such as `postgres@18+postgis` into the name and the version requirement.
-pub fn read_spec(spec: &str) -> (&str, Wanted) {
+pub fn parse_spec(spec: &str) -> (&str, VersionRequirement) {
     let (name, rest) = spec
         .trim()
         .split_at(spec.trim().find(['@', ':', '=', ' ', '+']).unwrap_or(spec.trim().len()));
-    (name, Wanted::parse(rest.trim_start_matches(['@', ':', '=', ' '])))
+    (name, VersionRequirement::parse(rest.trim_start_matches(['@', ':', '=', ' '])))
 }
 
 /// Separates the engine `postgres@18` into its name and its version. A `version` that is given too
@@ -340,8 +347,8 @@ pub fn split_engine(engine: &str, version: Option<&str>) -> Result<(String, Opti
     if !number.is_empty() && attached.split('+').next() != Some(number) {
         let sentence = format!(
             "the engine {} and the version {} disagree; give the version only once",
-            shown(engine),
-            shown(number)
+            sanitize(engine),
+            sanitize(number)
         );
         return Err(Error::invalid("version", sentence));
     }
@@ -396,12 +403,12 @@ mod tests {
     #[test]
     fn only_ids_pin_a_version() {
         assert_eq!(
-            split("18.6+0123456789ab+ba9876543210"),
+            split_version("18.6+0123456789ab+ba9876543210"),
             ("18.6", Some("0123456789ab+ba9876543210"))
         );
-        assert_eq!(split("1.31.2+rke2r1"), ("1.31.2+rke2r1", None));
-        assert_eq!(ids(&pin("4.1", ["0123456789ab"])), ["0123456789ab"]);
-        assert_eq!(order("18.6+0123456789ab", "18.4"), Ordering::Greater);
+        assert_eq!(split_version("1.31.2+rke2r1"), ("1.31.2+rke2r1", None));
+        assert_eq!(build_ids(&pin_version("4.1", ["0123456789ab"])), ["0123456789ab"]);
+        assert_eq!(compare_versions("18.6+0123456789ab", "18.4"), Ordering::Greater);
     }
 
     #[test]
@@ -418,7 +425,7 @@ mod tests {
             ("memo@18.6+bbbbbbbbbbbb", 'b'),
             ("eeeeeeeeeeee", 'e'),
         ] {
-            assert!(choose(spec, &builds()).unwrap().id.starts_with(id), "{spec}");
+            assert!(choose_build(spec, &builds()).unwrap().id.starts_with(id), "{spec}");
         }
     }
 
@@ -426,7 +433,7 @@ mod tests {
     fn a_refusal_says_what_there_is() {
         for spec in ["memo@9.1", "memo@1", "memo@9+maps", "memo@18.6.1"] {
             assert!(
-                choose(spec, &builds())
+                choose_build(spec, &builds())
                     .unwrap_err()
                     .message
                     .contains("it has 9.10, 18.4, 18.6 (extensions: maps)"),
@@ -438,7 +445,7 @@ mod tests {
             ("maps", "install memo --with maps"),
             ("engines.tar", "--from"),
         ] {
-            assert!(choose(spec, &builds()).unwrap_err().message.contains(hint), "{spec}");
+            assert!(choose_build(spec, &builds()).unwrap_err().message.contains(hint), "{spec}");
         }
     }
 }

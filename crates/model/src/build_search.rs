@@ -31,7 +31,7 @@ pub enum SearchOutcome {
 }
 
 impl BuildSearch {
-    pub fn found(&self) -> Option<&Build> {
+    pub fn newer_build(&self) -> Option<&Build> {
         match &self.outcome {
             SearchOutcome::Found { build, .. } => Some(build),
             _ => None,
@@ -42,7 +42,7 @@ impl BuildSearch {
         matches!(self.outcome, SearchOutcome::Failed { .. })
     }
 
-    pub fn sentence(&self) -> String {
+    pub fn describe(&self) -> String {
         let label = &self.label;
         let sentence = match &self.outcome {
             SearchOutcome::Found { build, changes } => {

@@ -4,12 +4,12 @@ use crate::{Error, ErrorCode, Time};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
-const LONGEST_MACHINE: usize = 63;
+const MAX_MACHINE_CHARS: usize = 63;
 
 /// A control plane's claim to lead the installation; the highest claim wins. The default is the
 /// claim of a control plane that has never replaced another one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Claim {
+pub struct LeadershipClaim {
     pub number: i64,
     /// When the claim was made, by the clock of the claiming machine.
     pub at: Time,
@@ -17,13 +17,13 @@ pub struct Claim {
     pub machine: String,
 }
 
-impl Claim {
-    pub fn new(number: i64, at: Time, machine: &str) -> Claim {
+impl LeadershipClaim {
+    pub fn new(number: i64, at: Time, machine: &str) -> LeadershipClaim {
         let is_plain = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.');
-        Claim {
+        LeadershipClaim {
             number,
             at,
-            machine: machine.chars().filter(is_plain).take(LONGEST_MACHINE).collect(),
+            machine: machine.chars().filter(is_plain).take(MAX_MACHINE_CHARS).collect(),
         }
     }
 
@@ -37,45 +37,45 @@ impl Claim {
         format!("{}_{}_{}", self.number, self.at.micros(), self.machine)
     }
 
-    pub fn decode(text: &str) -> Option<Claim> {
+    pub fn decode(text: &str) -> Option<LeadershipClaim> {
         let mut parts = text.splitn(3, '_');
         let number = parts.next()?.parse().ok()?;
         let at = Time(parts.next()?.parse().ok()?);
-        Some(Claim::new(number, at, parts.next()?))
+        Some(LeadershipClaim::new(number, at, parts.next()?))
     }
 }
 
 /// Why a control plane does not lead.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Replaced {
+pub enum ReplacementCause {
     /// Another control plane has a higher claim. `source` names the host or storage where it was
     /// found, such as `host db2`.
-    By { claim: Claim, source: String },
+    By { claim: LeadershipClaim, source: String },
     /// This machine is a clone, and the original answers at this address.
     CloneOf { address: IpAddr },
 }
 
-impl Replaced {
-    pub fn cause(&self) -> String {
+impl ReplacementCause {
+    pub fn describe(&self) -> String {
         match self {
-            Replaced::By { claim, source } => {
+            ReplacementCause::By { claim, source } => {
                 format!(
                     "this Mainstay was replaced by the one on machine {} at {}, according to {source}",
                     claim.machine,
-                    claim.at.in_utc()
+                    claim.at.format_utc()
                 )
             }
-            Replaced::CloneOf { address } => {
+            ReplacementCause::CloneOf { address } => {
                 format!("this Mainstay is a clone of the one that runs at {address}")
             }
         }
     }
 
     /// The error for every request that would change something.
-    pub fn refusal(&self) -> Error {
+    pub fn to_error(&self) -> Error {
         let advice = "it changes nothing. Use the other Mainstay, or make this one lead with `mainstay host take-over`";
-        Error::conflict(ErrorCode::ControlPlaneReplaced, self.cause()).with_hint(advice)
+        Error::conflict(ErrorCode::ControlPlaneReplaced, self.describe()).with_hint(advice)
     }
 }
 
@@ -86,19 +86,19 @@ mod tests {
     #[test]
     fn a_claim_is_read_as_it_was_written() {
         for machine in ["db-1.example.com", "", "a_b/../ü", &"x".repeat(300)] {
-            let claim = Claim::new(7, Time(-5), machine);
-            assert_eq!(Claim::decode(&claim.encode()).as_ref(), Some(&claim));
+            let claim = LeadershipClaim::new(7, Time(-5), machine);
+            assert_eq!(LeadershipClaim::decode(&claim.encode()).as_ref(), Some(&claim));
             assert!(!claim.machine.contains(['/', '_']), "{claim:?}");
-            assert!(claim.machine.len() <= LONGEST_MACHINE, "{claim:?}");
+            assert!(claim.machine.len() <= MAX_MACHINE_CHARS, "{claim:?}");
         }
         for text in ["", "7", "7_1", "x_1_a", "7_x_a"] {
-            assert_eq!(Claim::decode(text), None, "{text}");
+            assert_eq!(LeadershipClaim::decode(text), None, "{text}");
         }
     }
 
     #[test]
     fn the_number_decides_before_the_clock() {
-        assert!(Claim::new(2, Time(1), "a") > Claim::new(1, Time(9), "z"));
-        assert!(Claim::new(1, Time(2), "a") > Claim::new(1, Time(1), "z"));
+        assert!(LeadershipClaim::new(2, Time(1), "a") > LeadershipClaim::new(1, Time(9), "z"));
+        assert!(LeadershipClaim::new(1, Time(2), "a") > LeadershipClaim::new(1, Time(1), "z"));
     }
 }

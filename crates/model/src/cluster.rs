@@ -3,12 +3,12 @@
 
 use crate::{
     AllowEntry, ClusterId, ClusterName, NodeId, ProjectId, StorageId, Time,
-    engine::RefusedTuning,
+    engine::RefusedSettings,
     maintenance::{MaintenanceLog, MaintenanceWindow, RollingUpdate},
     node::NodeRole,
     shard::Shard,
     size_plan::SizePlan,
-    timing::{Timing, Window},
+    timing::{RecurringWindow, Timing},
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -18,7 +18,8 @@ use std::collections::BTreeMap;
 /// shards, each with a primary and its replicas).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum Mode {
+#[schema(as = Mode)]
+pub enum ClusterMode {
     Single,
     PrimaryReplica,
     #[serde(alias = "cluster")]
@@ -26,27 +27,28 @@ pub enum Mode {
     Sharded,
 }
 
-impl Mode {
+impl ClusterMode {
     /// The modes that a user can choose by name. A cluster becomes sharded by setting its number of
     /// shards.
-    pub const ALL: [Mode; 3] = [Mode::Single, Mode::PrimaryReplica, Mode::MultiPrimary];
+    pub const ALL: [ClusterMode; 3] =
+        [ClusterMode::Single, ClusterMode::PrimaryReplica, ClusterMode::MultiPrimary];
     pub fn as_str(self) -> &'static str {
         match self {
-            Mode::Single => "single",
-            Mode::PrimaryReplica => "primary-replica",
-            Mode::MultiPrimary => "multi-primary",
-            Mode::Sharded => "sharded",
+            ClusterMode::Single => "single",
+            ClusterMode::PrimaryReplica => "primary-replica",
+            ClusterMode::MultiPrimary => "multi-primary",
+            ClusterMode::Sharded => "sharded",
         }
     }
-    pub fn parse(s: &str) -> Option<Mode> {
-        let is_named = |m: &Mode| m.as_str() == s || m.label(true) == s;
-        Mode::ALL.into_iter().chain([Mode::Sharded]).find(is_named)
+    pub fn parse(s: &str) -> Option<ClusterMode> {
+        let is_named = |m: &ClusterMode| m.as_str() == s || m.label(true) == s;
+        ClusterMode::ALL.into_iter().chain([ClusterMode::Sharded]).find(is_named)
     }
 
     /// The name shown to users. If the engine's nodes elect a leader (`votes`), `multi-primary` is
     /// shown as `cluster`.
     pub fn label(self, votes: bool) -> &'static str {
-        if votes && self == Mode::MultiPrimary { "cluster" } else { self.as_str() }
+        if votes && self == ClusterMode::MultiPrimary { "cluster" } else { self.as_str() }
     }
 }
 
@@ -72,7 +74,7 @@ pub enum ClusterStatus {
 /// The desired state of a cluster, as opposed to its observed status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Wanted {
+pub enum DesiredState {
     Running,
     Stopped,
     Deleted,
@@ -88,8 +90,9 @@ pub struct Cluster {
     pub name: ClusterName,
     pub engine: String,
     pub version: String,
-    pub mode: Mode,
-    pub wanted: Wanted,
+    pub mode: ClusterMode,
+    #[serde(rename = "wanted")]
+    pub desired_state: DesiredState,
     /// A status set by an operation (creating, restoring, deleting, failed). With `None`, the
     /// status is derived from the observed nodes.
     pub phase: Option<ClusterStatus>,
@@ -113,14 +116,15 @@ pub struct Cluster {
     pub deleted_at: Option<Time>,
     /// The cluster's entry in the recycle bin, if it was deleted and its backups were kept.
     #[serde(default)]
-    pub bin: Option<Bin>,
+    pub bin: Option<RecycleBinEntry>,
     /// The configuration of point-in-time recovery. `None` if it is off.
     #[serde(default)]
-    pub log: Option<crate::log::Keeping>,
+    #[serde(rename = "log")]
+    pub pitr: Option<crate::wal::PitrConfig>,
     #[serde(default)]
-    pub setup: Setup,
+    pub setup: ClusterSetup,
     #[serde(default)]
-    pub failover: Option<Failover>,
+    pub failover: Option<LastFailover>,
 }
 
 impl Cluster {
@@ -130,7 +134,7 @@ impl Cluster {
     }
 
     /// Whether a user chose the value of this setting, and not Mainstay.
-    pub fn is_chosen(&self, setting: &str) -> bool {
+    pub fn is_set_by_user(&self, setting: &str) -> bool {
         self.settings.contains_key(setting) && !self.setup.reasons.contains_key(setting)
     }
 
@@ -139,7 +143,7 @@ impl Cluster {
     pub fn settings_of(&self, node: &NodeId) -> BTreeMap<String, String> {
         let mut settings = self.settings.clone();
         let own = self.setup.node_sizes.get(node).into_iter().flat_map(|size| &size.settings);
-        for (name, value) in own.filter(|(name, _)| !self.is_chosen(name)) {
+        for (name, value) in own.filter(|(name, _)| !self.is_set_by_user(name)) {
             settings.remove(name);
             settings.extend(value.clone().map(|value| (name.clone(), value)));
         }
@@ -148,11 +152,11 @@ impl Cluster {
 
     /// Whether all of its nodes accept writes.
     pub fn is_multi_primary(&self) -> bool {
-        self.mode == Mode::MultiPrimary
+        self.mode == ClusterMode::MultiPrimary
     }
 
     pub fn is_sharded(&self) -> bool {
-        self.mode == Mode::Sharded
+        self.mode == ClusterMode::Sharded
     }
 
     /// Whether the engine itself decides which nodes serve when one fails.
@@ -170,7 +174,7 @@ impl Cluster {
     }
 
     /// Whether the node is the only primary of its data.
-    pub fn depends_on(&self, node: &NodeId) -> bool {
+    pub fn is_sole_primary(&self, node: &NodeId) -> bool {
         !self.is_multi_primary() && self.primary_of(node) == Some(node)
     }
 
@@ -182,7 +186,7 @@ impl Cluster {
 
     /// Removes the node from its shard, and the shard if it is then empty. If the node was the
     /// primary, the shard's first node is recorded as such.
-    pub fn leave_shard(&mut self, node: &NodeId) {
+    pub fn remove_from_shard(&mut self, node: &NodeId) {
         let mut shards = std::mem::take(&mut self.setup.shards);
         shards.iter_mut().for_each(|shard| shard.nodes.retain(|other| other != node));
         shards.retain(|shard| !shard.nodes.is_empty());
@@ -209,7 +213,7 @@ impl Cluster {
 
 /// The last automatic failover, completed or only started.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Failover {
+pub struct LastFailover {
     pub at: Time,
     /// The primary that was lost.
     pub from: NodeId,
@@ -219,7 +223,7 @@ pub struct Failover {
 
 /// A cluster's further configuration and state, besides the engine settings in `Cluster::settings`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Setup {
+pub struct ClusterSetup {
     /// Whether settings that were not chosen use the server's own defaults. Clusters of earlier
     /// versions keep Mainstay's values until a user changes them.
     #[serde(default)]
@@ -227,7 +231,7 @@ pub struct Setup {
     /// Settings that the engine failed to start with and that were rolled back. Kept until other
     /// settings are set.
     #[serde(default)]
-    pub refused: Option<RefusedTuning>,
+    pub refused: Option<RefusedSettings>,
     /// For each setting that Mainstay chose, the reason for its value.
     #[serde(default)]
     pub reasons: BTreeMap<String, String>,
@@ -246,7 +250,7 @@ pub struct Setup {
     #[serde(default)]
     pub planned_upgrade: Option<PlannedUpgrade>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub maintenance: Option<Maintenance>,
+    pub maintenance: Option<PlannedMaintenance>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance_window: Option<Box<MaintenanceWindow>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -262,7 +266,7 @@ pub struct Setup {
     /// The replication mode if the nodes are on several hosts. `None`: the engine's safest mode
     /// that does not wait for a lost replica.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub replication: Option<crate::leader::Replication>,
+    pub replication: Option<crate::leader::ReplicationMode>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pooling: Option<crate::pooling::Pooling>,
     /// Whether its endpoints refuse clients that use plain text.
@@ -270,7 +274,7 @@ pub struct Setup {
     pub require_tls: bool,
     /// Set for a copy of another cluster, such as one for tests.
     #[serde(default)]
-    pub copy: Option<CopyOf>,
+    pub copy: Option<CopyConfig>,
     /// Whether the cluster runs without Mainstay, at the address `read_write`, and is only backed
     /// up.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -304,11 +308,11 @@ pub struct Setup {
     pub is_start_due: bool,
 }
 
-impl Setup {
+impl ClusterSetup {
     /// The setup for a cluster that gets new nodes and addresses. Drops everything that belongs to
     /// the old ones or was planned for them.
-    pub fn for_new_nodes(self) -> Setup {
-        let Setup {
+    pub fn for_new_nodes(self) -> ClusterSetup {
+        let ClusterSetup {
             server_defaults,
             reasons,
             locale,
@@ -320,7 +324,7 @@ impl Setup {
             storages,
             ..
         } = self;
-        Setup {
+        ClusterSetup {
             server_defaults,
             reasons,
             locale,
@@ -330,12 +334,12 @@ impl Setup {
             attached,
             maintenance_window,
             storages,
-            ..Setup::default()
+            ..ClusterSetup::default()
         }
     }
 
     /// The node's size plan. `None` if the node shares the machine.
-    pub fn size_of(&self, node: &NodeId) -> Option<&SizePlan> {
+    pub fn plan_for_node(&self, node: &NodeId) -> Option<&SizePlan> {
         self.node_sizes
             .get(node)
             .map(|size| &size.plan)
@@ -355,8 +359,8 @@ pub struct NodeSize {
 
 /// A restart or resize that waits for its window.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Maintenance {
-    pub window: Window,
+pub struct PlannedMaintenance {
+    pub window: RecurringWindow,
     /// The size to change to. `None` means a restart.
     pub size: Option<SizePlan>,
     pub requested_by: String,
@@ -366,7 +370,7 @@ pub struct Maintenance {
 
 /// The source and the options of a cluster that is a copy of another cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopyOf {
+pub struct CopyConfig {
     pub source: ClusterId,
     /// Whether the copy and its refreshes get the present data of the source, and not that of its
     /// newest backup.
@@ -385,8 +389,8 @@ pub struct CopyOf {
     /// Why the last refresh that was due did not start.
     #[serde(default)]
     pub problem: Option<String>,
-    /// When Mainstay deletes the copy. A cluster that is restored from its backups has no `CopyOf`,
-    /// and so never expires.
+    /// When Mainstay deletes the copy. A cluster that is restored from its backups has no
+    /// `CopyConfig`, and so never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Time>,
     /// The name of the limited token that created the copy.
@@ -394,7 +398,7 @@ pub struct CopyOf {
     pub token: Option<String>,
 }
 
-impl CopyOf {
+impl CopyConfig {
     /// Whether its expiry or a limited token can delete the copy, which both do without a final
     /// backup.
     pub fn is_disposable(&self) -> bool {
@@ -405,7 +409,7 @@ impl CopyOf {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PlannedUpgrade {
     pub version: String,
-    pub window: Window,
+    pub window: RecurringWindow,
     pub requested_by: String,
     /// How long clients will be paused, as measured by the upgrade's rehearsal.
     pub pause_seconds: Option<f64>,
@@ -413,7 +417,7 @@ pub struct PlannedUpgrade {
 
 /// A version of the engine, with the cluster's settings for that version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Release {
+pub struct VersionConfig {
     pub version: String,
     pub settings: BTreeMap<String, String>,
 }
@@ -422,7 +426,7 @@ pub struct Release {
 /// the newer one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreviousVersion {
-    pub release: Release,
+    pub release: VersionConfig,
     /// The node that holds this version's data.
     pub node: NodeId,
     /// The name of the directory with that data.
@@ -435,7 +439,7 @@ pub struct PreviousVersion {
 
 /// A deleted cluster's entry in the recycle bin.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Bin {
+pub struct RecycleBinEntry {
     /// When the cluster and its backups are deleted permanently. `None` keeps both until a user
     /// deletes them.
     pub until: Option<Time>,

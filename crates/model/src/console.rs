@@ -8,23 +8,24 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// Longest line, and longest statement of several lines, in bytes.
-pub const STATEMENT_BYTES: usize = 64 << 10;
+pub const MAX_STATEMENT_BYTES: usize = 64 << 10;
 /// Rows, or elements of a reply, that one statement shows.
-pub const SHOWN_ROWS: usize = 1_000;
+pub const MAX_SHOWN_ROWS: usize = 1_000;
 /// Bytes of values that one statement shows.
-pub const SHOWN_BYTES: usize = 1 << 20;
+pub const MAX_SHOWN_BYTES: usize = 1 << 20;
 /// Characters of one value that are shown.
-pub const SHOWN_VALUE: usize = 8 << 10;
+pub const MAX_VALUE_CHARS: usize = 8 << 10;
 /// A console is closed after this many seconds without input.
-pub const IDLE_SECONDS: u64 = 15 * 60;
+pub const IDLE_TIMEOUT_SECONDS: u64 = 15 * 60;
 /// The timeout of one statement, in seconds.
-pub const STATEMENT_SECONDS: u64 = 10 * 60;
+pub const STATEMENT_TIMEOUT_SECONDS: u64 = 10 * 60;
 
 /// Input language of a console: `sql` (statements that end with a semicolon) or `commands` (one
 /// command per line).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Language {
+#[schema(as = Language)]
+pub enum ConsoleLanguage {
     /// Statements of one or more lines, each ending with a semicolon.
     Sql,
     /// One command per line.
@@ -34,7 +35,8 @@ pub enum Language {
 /// A message from the client to the console of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "type", rename_all = "snake_case", deny_unknown_fields)]
-pub enum ConsoleAsked {
+#[schema(as = ConsoleAsked)]
+pub enum ConsoleInput {
     /// One line of input. An unfinished statement continues on the next line.
     Line {
         /// The line, without a line break at its end.
@@ -47,7 +49,8 @@ pub enum ConsoleAsked {
 /// A message from the console of a node to the client.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "type", rename_all = "snake_case")]
-pub enum ConsoleSaid {
+#[schema(as = ConsoleSaid)]
+pub enum ConsoleOutput {
     /// The console is ready. Always the first message.
     Opened(ConsoleOpened),
     /// Columns of the rows that follow.
@@ -121,7 +124,7 @@ pub struct ConsoleOpened {
     /// Name of the database. `null` if the engine has no named databases.
     pub database: Option<String>,
     /// Input language: `sql` or `commands`.
-    pub language: Language,
+    pub language: ConsoleLanguage,
     /// Whether the node accepts writes. `false` on a replica.
     pub writable: bool,
 }
@@ -171,12 +174,13 @@ pub struct ConsoleError {
     /// Hint from the engine on how to fix the error. `null` if there is none.
     pub hint: Option<String>,
     /// Position of the error in the statement. `null` if unknown.
-    pub place: Option<ConsolePlace>,
+    pub place: Option<ErrorPosition>,
 }
 
 /// Position of an error in a statement.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ConsolePlace {
+#[schema(as = ConsolePlace)]
+pub struct ErrorPosition {
     /// Number of the line, starting at 1.
     pub line: u32,
     /// Number of the character in the line, starting at 1.
@@ -230,20 +234,20 @@ impl ConsoleEnded {
     }
 }
 
-impl ConsoleSaid {
+impl ConsoleOutput {
     pub fn notice(text: impl Into<String>) -> Self {
-        ConsoleSaid::Notice { text: text.into() }
+        ConsoleOutput::Notice { text: text.into() }
     }
 
     /// A `Text` message from the raw output of one row. Invalid UTF-8 is replaced, and trailing
     /// line breaks are removed.
     pub fn text(bytes: &[u8]) -> Self {
-        ConsoleSaid::Text { text: String::from_utf8_lossy(bytes).trim_end_matches('\n').into() }
+        ConsoleOutput::Text { text: String::from_utf8_lossy(bytes).trim_end_matches('\n').into() }
     }
 
     /// The error for a statement that is not sent to the engine. `message` says what to do instead.
     pub fn refused(message: impl Into<String>) -> Self {
-        ConsoleSaid::Error(ConsoleError {
+        ConsoleOutput::Error(ConsoleError {
             message: message.into(),
             code: Some("refused".into()),
             ..ConsoleError::default()
@@ -252,7 +256,7 @@ impl ConsoleSaid {
 
     /// Whether this is the last message of a statement.
     pub fn ends_statement(&self) -> bool {
-        matches!(self, ConsoleSaid::Done(_) | ConsoleSaid::Error(_))
+        matches!(self, ConsoleOutput::Done(_) | ConsoleOutput::Error(_))
     }
 }
 
@@ -264,21 +268,21 @@ mod tests {
     /// Scripts and the dashboard depend on this JSON.
     #[test]
     fn what_goes_over_the_wire_has_a_type() {
-        let of = |said: &ConsoleSaid| serde_json::to_value(said).unwrap();
+        let of = |said: &ConsoleOutput| serde_json::to_value(said).unwrap();
         assert_eq!(
-            of(&ConsoleSaid::Rows { rows: vec![vec![None, Some("a".into())]] }),
+            of(&ConsoleOutput::Rows { rows: vec![vec![None, Some("a".into())]] }),
             json!({ "type": "rows", "rows": [[null, "a"]] })
         );
         let value = ConsoleValue::List(vec![ConsoleValue::Integer(1), ConsoleValue::Nil]);
         let wire = json!({ "type": "reply", "value": { "kind": "list", "value": [{ "kind": "integer", "value": 1 }, { "kind": "nil" }] } });
-        assert_eq!(of(&ConsoleSaid::Reply { value }), wire);
-        assert_eq!(of(&ConsoleSaid::refused("no"))["code"], "refused");
-        let data = ConsoleSaid::Data { bytes: b"a\t\xff\n".into() };
+        assert_eq!(of(&ConsoleOutput::Reply { value }), wire);
+        assert_eq!(of(&ConsoleOutput::refused("no"))["code"], "refused");
+        let data = ConsoleOutput::Data { bytes: b"a\t\xff\n".into() };
         assert_eq!(of(&data), json!({ "type": "data", "bytes": "YQn/Cg==" }));
-        assert_eq!(serde_json::from_value::<ConsoleSaid>(of(&data)).unwrap(), data);
+        assert_eq!(serde_json::from_value::<ConsoleOutput>(of(&data)).unwrap(), data);
         assert_eq!(
-            serde_json::from_value::<ConsoleAsked>(json!({ "type": "cancel" })).unwrap(),
-            ConsoleAsked::Cancel
+            serde_json::from_value::<ConsoleInput>(json!({ "type": "cancel" })).unwrap(),
+            ConsoleInput::Cancel
         );
         for bad in [
             json!({ "type": "line" }),
@@ -286,7 +290,7 @@ mod tests {
             json!({ "type": "shell" }),
             json!([]),
         ] {
-            assert!(serde_json::from_value::<ConsoleAsked>(bad.clone()).is_err(), "{bad}");
+            assert!(serde_json::from_value::<ConsoleInput>(bad.clone()).is_err(), "{bad}");
         }
     }
 }

@@ -20,7 +20,7 @@ pub fn is_key(key: &Secret) -> bool {
 }
 
 /// Generates the ID of a repository for Mainstay's own backups. It has the form of a cluster ID.
-pub fn new_repository() -> Result<ClusterId> {
+pub fn new_repository_id() -> Result<ClusterId> {
     let random = ClusterId::new();
     let text = format!("{REPOSITORY_PREFIX}{}", &random.as_str()[REPOSITORY_PREFIX.len()..]);
     ClusterId::parse(&text).ok_or_else(|| Error::internal("the ID of the repository is not valid"))
@@ -40,12 +40,13 @@ mod tests {
     fn the_key_and_its_repositories_differ_from_those_of_projects() {
         let of_project = Secret::new("abc23");
         let key =
-            crate::secret::recovery_key(&format!("{}\n", new_key(&of_project).reveal())).unwrap();
+            crate::secret::parse_recovery_key(&format!("{}\n", new_key(&of_project).reveal()))
+                .unwrap();
         assert!(is_key(&key));
         assert!(!is_key(&of_project));
-        let repository = new_repository().unwrap();
+        let repository = new_repository_id().unwrap();
         assert!(is_repository(&repository));
         assert!(!is_repository(&ClusterId::new()));
-        assert_ne!(repository, new_repository().unwrap());
+        assert_ne!(repository, new_repository_id().unwrap());
     }
 }

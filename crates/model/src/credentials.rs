@@ -1,6 +1,6 @@
 //! The credentials of clients, and the accounts that Mainstay itself uses on a node.
 
-use crate::{Secret, db_user::Account};
+use crate::{Secret, db_user::DbAccount};
 use serde::{Deserialize, Serialize};
 
 /// The cluster's own user, the one `cluster credentials` shows.
@@ -20,11 +20,11 @@ pub struct Accounts {
     pub replication: Secret,
     /// The further database users that Mainstay manages.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub users: Vec<Account>,
+    pub users: Vec<DbAccount>,
 }
 
 impl Accounts {
-    pub fn find(&self, name: &str) -> Option<&Account> {
+    pub fn find(&self, name: &str) -> Option<&DbAccount> {
         self.users.iter().find(|account| account.user.name == name)
     }
 
@@ -34,13 +34,13 @@ impl Accounts {
     }
 
     /// Adds or replaces the user with this name. `None` removes the user.
-    pub fn set(&mut self, name: &str, account: Option<Account>) {
+    pub fn set(&mut self, name: &str, account: Option<DbAccount>) {
         self.users.retain(|other| other.user.name != name);
         self.users.extend(account);
         self.users.sort_by(|a, b| a.user.name.cmp(&b.user.name));
     }
 
     pub fn has_replication_user(&self) -> bool {
-        self.users.iter().any(|account| account.user.replicates())
+        self.users.iter().any(|account| account.user.is_replication_user())
     }
 }

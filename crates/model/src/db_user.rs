@@ -1,6 +1,6 @@
 //! Databases and users that a cluster has besides its own.
 
-use crate::{Error, Result, Secret, Time, error::shown};
+use crate::{Error, Result, Secret, Time, error::sanitize};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use utoipa::ToSchema;
@@ -94,7 +94,7 @@ impl DbUser {
     }
 
     /// Validates the user by the rules that apply to every engine.
-    pub fn check(&self) -> Result<()> {
+    pub fn validate(&self) -> Result<()> {
         check_name("name", &self.name)?;
         for (field, scopes) in [("databases", &self.databases), ("keys", &self.keys)] {
             if scopes.len() > MAX_SCOPES {
@@ -165,7 +165,7 @@ impl DbUser {
     }
 
     /// Whether the user has replication access.
-    pub fn replicates(&self) -> bool {
+    pub fn is_replication_user(&self) -> bool {
         self.access == DbAccess::Replication
     }
 }
@@ -182,12 +182,12 @@ pub fn check_name(field: &str, name: &str) -> Result<()> {
         _ if name.starts_with('/') => "it begins with a slash",
         _ => return Ok(()),
     };
-    Err(Error::invalid(field, format!("\"{}\" is not a valid name: {why}", shown(name))))
+    Err(Error::invalid(field, format!("\"{}\" is not a valid name: {why}", sanitize(name))))
 }
 
 /// A managed database user with its passwords.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Account {
+pub struct DbAccount {
     pub user: DbUser,
     pub password: Secret,
     /// The password from before the last rotation. It is valid until the user's
@@ -201,28 +201,28 @@ pub struct Account {
     pub second_login: Option<String>,
 }
 
-impl Account {
+impl DbAccount {
     /// An account with one login and one password. Drops any rotation state that `user` has from
     /// another cluster or an earlier time.
-    pub fn new(user: DbUser, password: Secret) -> Account {
+    pub fn new(user: DbUser, password: Secret) -> DbAccount {
         let user = DbUser { login: None, old_password_until: None, ..user };
-        Account { user, password, old_password: None, second_login: None }
+        DbAccount { user, password, old_password: None, second_login: None }
     }
 
     /// Rotates the password, and keeps the previous one valid until `until`. With a `second_login`,
     /// the new password goes to the login that is not in use.
-    pub fn with_overlap(
+    pub fn rotate_with_overlap(
         self,
         password: Secret,
         until: Time,
         second_login: Option<String>,
-    ) -> Account {
+    ) -> DbAccount {
         let login = second_login.clone().filter(|_| self.user.login.is_none());
         let user = DbUser { login, old_password_until: Some(until), ..self.user };
-        Account { user, password, old_password: Some(self.password), second_login }
+        DbAccount { user, password, old_password: Some(self.password), second_login }
     }
 
-    pub fn without_old_password(mut self) -> Account {
+    pub fn without_old_password(mut self) -> DbAccount {
         self.old_password = None;
         self.user.old_password_until = None;
         self
@@ -314,14 +314,14 @@ mod tests {
 
     #[test]
     fn two_logins_take_turns() {
-        let passwords = |account: &Account| {
+        let passwords = |account: &DbAccount| {
             ["web", "web_alt"]
                 .map(|login| account.password_of(login).map(|p| p.reveal().to_string()))
         };
-        let rotate = |account: Account, password: &str| {
-            account.with_overlap(Secret::new(password), Time(9), Some("web_alt".into()))
+        let rotate = |account: DbAccount, password: &str| {
+            account.rotate_with_overlap(Secret::new(password), Time(9), Some("web_alt".into()))
         };
-        let first = rotate(Account::new(web(), Secret::new("a")), "b");
+        let first = rotate(DbAccount::new(web(), Secret::new("a")), "b");
         assert_eq!(first.user.login_name(), "web_alt");
         assert_eq!(passwords(&first), [Some("a".into()), Some("b".into())]);
         let ended = first.without_old_password();
@@ -329,7 +329,7 @@ mod tests {
         let second = rotate(ended, "c");
         assert_eq!(second.user.login_name(), "web");
         assert_eq!(passwords(&second), [Some("c".into()), Some("b".into())]);
-        assert_eq!(Account::new(second.user, Secret::new("d")).user, web());
+        assert_eq!(DbAccount::new(second.user, Secret::new("d")).user, web());
     }
 
     #[test]
@@ -346,8 +346,8 @@ mod tests {
         let stored = r#"{"password": "a", "user": {"name": "web", "access": "read-write", "databases": [], "keys": [],
                          "disabled": false, "created_at": "1970-01-01T00:00:00Z"}}"#;
         assert_eq!(
-            serde_json::from_str::<Account>(stored).unwrap(),
-            Account::new(web(), Secret::new("a"))
+            serde_json::from_str::<DbAccount>(stored).unwrap(),
+            DbAccount::new(web(), Secret::new("a"))
         );
     }
 }

@@ -1,6 +1,6 @@
 //! The catalogue entry of an engine as users see it.
 
-use crate::{amount, build::EngineBuild, cluster::Mode};
+use crate::{amount, build::EngineBuild, cluster::ClusterMode};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,7 +58,7 @@ pub struct EngineEntry {
     #[serde(default)]
     pub install_command: String,
     /// Supported modes: `single`, `primary-replica` and `multi-primary`.
-    pub modes: Vec<Mode>,
+    pub modes: Vec<ClusterMode>,
     /// Guarantees and limitations of the mode `multi-primary`, one sentence each. Empty if the
     /// engine does not support this mode.
     #[serde(default)]
@@ -93,8 +93,11 @@ impl EngineEntry {
     /// The installed versions as the API shows them: each once, and without [their
     /// builds](crate::build).
     pub fn plain_versions(&self) -> Vec<String> {
-        let mut versions: Vec<String> =
-            self.versions.iter().map(|version| crate::build::plain(version).into()).collect();
+        let mut versions: Vec<String> = self
+            .versions
+            .iter()
+            .map(|version| crate::build::plain_version(version).into())
+            .collect();
         versions.dedup();
         versions
     }
@@ -121,7 +124,7 @@ pub struct Parameter {
 
 /// The settings of an engine, and which defaults apply to the parameters that are not set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tuning {
+pub struct EngineConfig {
     pub settings: BTreeMap<String, String>,
     /// Whether parameters that are not set use the server's own defaults, instead of the values
     /// that Mainstay used to write.
@@ -129,9 +132,9 @@ pub struct Tuning {
     pub server_defaults: bool,
 }
 
-impl Tuning {
+impl EngineConfig {
     /// Lists the settings that differ from `other` as `name=value`, for display.
-    pub fn changes_from(&self, other: &Tuning) -> String {
+    pub fn describe_changes_from(&self, other: &EngineConfig) -> String {
         let names: BTreeSet<&String> = self.settings.keys().chain(other.settings.keys()).collect();
         let differs =
             names.into_iter().filter(|name| self.settings.get(*name) != other.settings.get(*name));
@@ -144,9 +147,9 @@ impl Tuning {
 
 /// Settings that a node failed to start with, and the previous settings that it runs with instead.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RefusedTuning {
-    pub refused: Tuning,
-    pub runs_with: Tuning,
+pub struct RefusedSettings {
+    pub refused: EngineConfig,
+    pub runs_with: EngineConfig,
     /// The error of the failed start.
     pub why: String,
 }
@@ -171,7 +174,7 @@ pub struct Extension {
 
 /// The setting that lists the libraries that a server loads at startup. Users do not set it
 /// directly.
-pub const PRELOAD: &str = "shared_preload_libraries";
+pub const PRELOAD_SETTING: &str = "shared_preload_libraries";
 
 /// A parameter value recommended for this machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -186,7 +189,8 @@ pub struct RecommendedSetting {
 
 /// A changed parameter that takes effect after the next restart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-pub struct WaitingSetting {
+#[schema(as = WaitingSetting)]
+pub struct PendingSetting {
     /// Name of the parameter.
     pub name: String,
     /// Value after the restart.
@@ -216,7 +220,7 @@ pub enum ParameterKind {
         /// Unit of the value. If set, a value can also be given as a size or duration, such as
         /// `10MB` or `5min`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        unit: Option<Unit>,
+        unit: Option<ParameterUnit>,
     },
     /// A decimal number.
     Decimal {
@@ -267,7 +271,8 @@ pub enum TextForm {
 /// Unit for a value that is given without a unit: `us` (microseconds), `ms` (milliseconds), `s`
 /// (seconds), `min` (minutes) or `kB` (kilobytes).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-pub enum Unit {
+#[schema(as = Unit)]
+pub enum ParameterUnit {
     #[serde(rename = "us")]
     Microseconds,
     #[serde(rename = "ms")]
@@ -280,42 +285,44 @@ pub enum Unit {
     Kilobytes,
 }
 
-impl Unit {
+impl ParameterUnit {
     /// Parses a size or duration into a number of this unit. `None` if the text is invalid or not a
     /// whole number of this unit.
-    pub fn count(self, text: &str) -> Option<i64> {
+    pub fn parse_amount(self, text: &str) -> Option<i64> {
         let whole = |all: u64, one: u64| {
             all.is_multiple_of(one).then(|| i64::try_from(all / one).ok()).flatten()
         };
         match self {
-            Unit::Microseconds => whole(amount::duration(text)?.checked_mul(1000)?, 1),
-            Unit::Milliseconds => whole(amount::duration(text)?, 1),
-            Unit::Seconds => whole(amount::duration(text)?, 1000),
-            Unit::Minutes => whole(amount::duration(text)?, 60_000),
-            Unit::Kilobytes => whole(amount::size(text)?, 1024),
+            ParameterUnit::Microseconds => {
+                whole(amount::parse_duration(text)?.checked_mul(1000)?, 1)
+            }
+            ParameterUnit::Milliseconds => whole(amount::parse_duration(text)?, 1),
+            ParameterUnit::Seconds => whole(amount::parse_duration(text)?, 1000),
+            ParameterUnit::Minutes => whole(amount::parse_duration(text)?, 60_000),
+            ParameterUnit::Kilobytes => whole(amount::parse_size(text)?, 1024),
         }
     }
 
     /// Formats the number with this unit: `500ms`.
-    pub fn write(self, count: u64) -> String {
+    pub fn format_amount(self, count: u64) -> String {
         let unit = match self {
-            Unit::Microseconds => "us",
-            Unit::Milliseconds => "ms",
-            Unit::Seconds => "s",
-            Unit::Minutes => "min",
-            Unit::Kilobytes => "kB",
+            ParameterUnit::Microseconds => "us",
+            ParameterUnit::Milliseconds => "ms",
+            ParameterUnit::Seconds => "s",
+            ParameterUnit::Minutes => "min",
+            ParameterUnit::Kilobytes => "kB",
         };
         format!("{count}{unit}")
     }
 
     /// The unit's name and the other accepted form of a value, for messages.
-    pub fn in_words(self) -> &'static str {
+    pub fn describe(self) -> &'static str {
         match self {
-            Unit::Microseconds => "microseconds, or a duration such as 10ms",
-            Unit::Milliseconds => "milliseconds, or a duration such as 500ms or 2s",
-            Unit::Seconds => "seconds, or a duration such as 5min",
-            Unit::Minutes => "minutes, or a duration such as 1h",
-            Unit::Kilobytes => "kB, or a size such as 10MB",
+            ParameterUnit::Microseconds => "microseconds, or a duration such as 10ms",
+            ParameterUnit::Milliseconds => "milliseconds, or a duration such as 500ms or 2s",
+            ParameterUnit::Seconds => "seconds, or a duration such as 5min",
+            ParameterUnit::Minutes => "minutes, or a duration such as 1h",
+            ParameterUnit::Kilobytes => "kB, or a size such as 10MB",
         }
     }
 }

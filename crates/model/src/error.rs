@@ -1,6 +1,6 @@
 //! The one error type of the whole product, with a message for the caller and details for the log.
 //!
-//! A [`Kind`] is all that HTTP statuses and exit codes are derived from, each in one place.
+//! An [`ErrorKind`] is all that HTTP statuses and exit codes are derived from, each in one place.
 
 use crate::{ErrorCode, build::InstallOffer};
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// and an exit code in the binary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Kind {
+pub enum ErrorKind {
     /// The input cannot be parsed: broken JSON, or a cursor that Mainstay did not issue.
     Malformed,
     /// The input was parsed, but a field has an invalid value; `field` names it.
@@ -37,29 +37,29 @@ pub enum Kind {
     Internal,
 }
 
-impl Kind {
-    pub const ALL: [Kind; 16] = [
-        Kind::Malformed,
-        Kind::Invalid,
-        Kind::Unauthenticated,
-        Kind::Forbidden,
-        Kind::NotFound,
-        Kind::Conflict,
-        Kind::Stale,
-        Kind::PreconditionRequired,
-        Kind::TooLarge,
-        Kind::TooMany,
-        Kind::Unavailable,
-        Kind::NoSpace,
-        Kind::Integrity,
-        Kind::TimedOut,
-        Kind::Failed,
-        Kind::Internal,
+impl ErrorKind {
+    pub const ALL: [ErrorKind; 16] = [
+        ErrorKind::Malformed,
+        ErrorKind::Invalid,
+        ErrorKind::Unauthenticated,
+        ErrorKind::Forbidden,
+        ErrorKind::NotFound,
+        ErrorKind::Conflict,
+        ErrorKind::Stale,
+        ErrorKind::PreconditionRequired,
+        ErrorKind::TooLarge,
+        ErrorKind::TooMany,
+        ErrorKind::Unavailable,
+        ErrorKind::NoSpace,
+        ErrorKind::Integrity,
+        ErrorKind::TimedOut,
+        ErrorKind::Failed,
+        ErrorKind::Internal,
     ];
 
     /// Whether the same call may succeed later without any change.
     pub fn is_transient(self) -> bool {
-        matches!(self, Kind::Unavailable | Kind::TimedOut | Kind::TooMany)
+        matches!(self, ErrorKind::Unavailable | ErrorKind::TimedOut | ErrorKind::TooMany)
     }
 }
 
@@ -67,16 +67,17 @@ impl Kind {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
-    pub kind: Kind,
+    pub kind: ErrorKind,
     pub code: ErrorCode,
     pub message: String,
     /// Internal details, for the log only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub inside: Option<String>,
-    /// The request field at fault, for [`Kind::Invalid`].
+    #[serde(rename = "inside")]
+    pub internal_detail: Option<String>,
+    /// The request field at fault, for [`ErrorKind::Invalid`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub field: Option<String>,
-    /// The operation that holds the lock, for [`Kind::Conflict`].
+    /// The operation that holds the lock, for [`ErrorKind::Conflict`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<String>,
     /// Seconds after which the same call may succeed, where that is known.
@@ -100,19 +101,19 @@ pub trait OptionalExtension<T> {
 impl<T> OptionalExtension<T> for Result<T> {
     fn optional(self) -> Result<Option<T>> {
         match self {
-            Err(e) if e.kind == Kind::NotFound => Ok(None),
+            Err(e) if e.kind == ErrorKind::NotFound => Ok(None),
             found => found.map(Some),
         }
     }
 }
 
 impl Error {
-    pub fn new(kind: Kind, code: ErrorCode, message: impl Into<String>) -> Self {
+    pub fn new(kind: ErrorKind, code: ErrorCode, message: impl Into<String>) -> Self {
         Error {
             kind,
             code,
             message: message.into(),
-            inside: None,
+            internal_detail: None,
             field: None,
             operation: None,
             retry_after: None,
@@ -123,18 +124,18 @@ impl Error {
     pub fn invalid(field: &str, message: impl Into<String>) -> Self {
         Error {
             field: Some(field.into()),
-            ..Error::new(Kind::Invalid, ErrorCode::InvalidField, message)
+            ..Error::new(ErrorKind::Invalid, ErrorCode::InvalidField, message)
         }
     }
     pub fn malformed(message: impl Into<String>) -> Self {
-        Error::new(Kind::Malformed, ErrorCode::Malformed, message)
+        Error::new(ErrorKind::Malformed, ErrorCode::Malformed, message)
     }
     /// `noun` is what was looked for ("cluster"), `name` what the caller called it.
     pub fn not_found(noun: &str, name: &str) -> Self {
         Error::new(
-            Kind::NotFound,
+            ErrorKind::NotFound,
             ErrorCode::NotFound,
-            format!("{noun} \"{}\" not found", shown(name)),
+            format!("{noun} \"{}\" not found", sanitize(name)),
         )
     }
     /// A not-found error for an object that has only an ID. `verb` is the CLI command that lists
@@ -143,29 +144,29 @@ impl Error {
         Error::not_found(noun, id).with_hint(format!("`mainstay {verb}` shows the IDs"))
     }
     pub fn conflict(code: ErrorCode, message: impl Into<String>) -> Self {
-        Error::new(Kind::Conflict, code, message)
+        Error::new(ErrorKind::Conflict, code, message)
     }
     pub fn forbidden(message: impl Into<String>) -> Self {
-        Error::new(Kind::Forbidden, ErrorCode::Forbidden, message)
+        Error::new(ErrorKind::Forbidden, ErrorCode::Forbidden, message)
     }
     pub fn unavailable(code: ErrorCode, message: impl Into<String>) -> Self {
-        Error::new(Kind::Unavailable, code, message)
+        Error::new(ErrorKind::Unavailable, code, message)
     }
     pub fn integrity(message: impl Into<String>) -> Self {
-        Error::new(Kind::Integrity, ErrorCode::Integrity, message)
+        Error::new(ErrorKind::Integrity, ErrorCode::Integrity, message)
     }
     pub fn failed(code: ErrorCode, message: impl Into<String>) -> Self {
-        Error::new(Kind::Failed, code, message)
+        Error::new(ErrorKind::Failed, code, message)
     }
     pub fn timed_out(message: impl Into<String>) -> Self {
-        Error::new(Kind::TimedOut, ErrorCode::TimedOut, message)
+        Error::new(ErrorKind::TimedOut, ErrorCode::TimedOut, message)
     }
     /// A bug or an impossible state: the caller sees a plain sentence, the log sees `inside`.
-    pub fn internal(inside: impl std::fmt::Display) -> Self {
+    pub fn internal(detail: impl std::fmt::Display) -> Self {
         Error {
-            inside: Some(inside.to_string()),
+            internal_detail: Some(detail.to_string()),
             ..Error::new(
-                Kind::Internal,
+                ErrorKind::Internal,
                 ErrorCode::Internal,
                 "internal error; see Mainstay's log for details",
             )
@@ -188,8 +189,8 @@ impl Error {
         self
     }
     /// Sets the internal details, which only the log shows.
-    pub fn with_inside(mut self, inside: impl std::fmt::Display) -> Self {
-        self.inside = Some(inside.to_string());
+    pub fn with_internal_detail(mut self, detail: impl std::fmt::Display) -> Self {
+        self.internal_detail = Some(detail.to_string());
         self
     }
     /// Prefixes the message with the action that failed.
@@ -211,8 +212,8 @@ impl From<std::io::Error> for Error {
     fn from(e: std::io::Error) -> Self {
         match e.kind() {
             std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => {
-                Error::new(Kind::NoSpace, ErrorCode::NoSpace, "no space left on the disk")
-                    .with_inside(e)
+                Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, "no space left on the disk")
+                    .with_internal_detail(e)
             }
             _ => Error::failed(ErrorCode::Io, format!("I/O error: {e}")),
         }
@@ -220,7 +221,7 @@ impl From<std::io::Error> for Error {
 }
 
 /// User text as it may appear in a message: control characters escaped, at most 80 characters.
-pub fn shown(text: &str) -> String {
+pub fn sanitize(text: &str) -> String {
     let one = |c: char| {
         if matches!(c, '\\' | '"' | '\'') { c.to_string() } else { c.escape_debug().to_string() }
     };
@@ -232,7 +233,7 @@ pub fn shown(text: &str) -> String {
 }
 
 /// The name closest to `typed`, if at most two typos separate them (fewer for short input).
-pub fn nearest<'a>(typed: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub fn closest_name<'a>(typed: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let slips = |name: &'a str| (strsim::damerau_levenshtein(typed, name), name);
     let most = (typed.chars().count() / 3).min(2);
     names.map(slips).min().filter(|(count, _)| *count <= most).map(|(_, name)| name)
@@ -244,7 +245,7 @@ mod tests {
 
     #[test]
     fn a_slip_of_the_finger_is_seen_through() {
-        let near = |typed| nearest(typed, ["cache", "shop", "max_connections"].into_iter());
+        let near = |typed| closest_name(typed, ["cache", "shop", "max_connections"].into_iter());
         assert_eq!(
             (near("cahce"), near("max_conections"), near("shop-2")),
             (Some("cache"), Some("max_connections"), Some("shop"))
@@ -254,7 +255,7 @@ mod tests {
 
     #[test]
     fn shown_text_carries_no_control_bytes_and_is_short() {
-        let s = shown(&format!("a\n\x1b[31m\u{202e}{}", "x".repeat(200)));
+        let s = sanitize(&format!("a\n\x1b[31m\u{202e}{}", "x".repeat(200)));
         assert!(!s.contains('\n'), "{s}");
         assert!(!s.contains('\x1b'), "{s}");
         assert!(!s.contains('\u{202e}'), "{s}");
@@ -263,7 +264,7 @@ mod tests {
 
     #[test]
     fn kinds_are_listed_once() {
-        let set: std::collections::HashSet<_> = Kind::ALL.iter().collect();
-        assert_eq!(set.len(), Kind::ALL.len());
+        let set: std::collections::HashSet<_> = ErrorKind::ALL.iter().collect();
+        assert_eq!(set.len(), ErrorKind::ALL.len());
     }
 }

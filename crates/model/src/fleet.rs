@@ -1,7 +1,7 @@
 //! The hosts of an installation, and how their gateways reach each other's nodes.
 
 use crate::{
-    ClusterId, Error, HostId, NodeId, Result, Secret, Time, cluster::SocketAddress, error::shown,
+    ClusterId, Error, HostId, NodeId, Result, Secret, Time, cluster::SocketAddress, error::sanitize,
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -11,7 +11,7 @@ use std::{
 
 /// An extra name in every certificate whose private key an engine holds. Mainstay's own clients
 /// trust no server that presents it.
-pub const NODE_MARK: &str = "node.mainstay.invalid";
+pub const NODE_MARKER_NAME: &str = "node.mainstay.invalid";
 /// The common name in the certificates of hosts, and in no others.
 pub const HOST_COMMON_NAME: &str = "Mainstay host";
 
@@ -24,7 +24,7 @@ pub const TUNNEL_PORT: u16 = 8424;
 /// host.
 pub const HEALTH_PORT: u16 = 8425;
 
-const MOST_LABELS: usize = 32;
+const MAX_LABELS: usize = 32;
 
 /// A machine with an agent.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -51,7 +51,7 @@ pub struct Host {
     #[serde(default)]
     pub standby: bool,
     /// The identity of a host that joined. `None` for the first host, which runs the control plane.
-    pub member: Option<Member>,
+    pub member: Option<HostIdentity>,
     /// Former primaries that must still be fenced, because they were replaced while this host did
     /// not answer. Each has the generation of that promotion.
     #[serde(default)]
@@ -85,11 +85,11 @@ impl SshLogin {
                 "ssh",
                 format!(
                     "\"{}\" is not a user name; write USER@HOST, such as root@192.0.2.7",
-                    shown(user)
+                    sanitize(user)
                 ),
             ));
         }
-        let (host, port) = crate::host::with_port("ssh", rest)?;
+        let (host, port) = crate::host_name::parse_with_port("ssh", rest)?;
         let read = |text: &str| {
             let word = text
                 .split_whitespace()
@@ -121,7 +121,7 @@ impl std::fmt::Display for SshLogin {
 /// The data that a standby host stores, so that it can take over the control plane from the first
 /// host.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Standby {
+pub struct StandbyConfig {
     pub host: HostId,
     pub name: String,
     pub address: IpAddr,
@@ -132,15 +132,15 @@ pub struct Standby {
 
 /// The identity of a host that joined the installation.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Member {
+pub struct HostIdentity {
     /// The host's public key, hexadecimal. The private key never leaves the host.
     pub public_key: String,
     pub certificate_until: Time,
 }
 
 impl Host {
-    /// The host as `Node::host` refers to it: its ID, or `None` for the first host.
-    pub fn key(&self) -> Option<HostId> {
+    /// The host as `Node::host_name` refers to it: its ID, or `None` for the first host.
+    pub fn id_unless_first(&self) -> Option<HostId> {
         self.member.as_ref().map(|_| self.id.clone())
     }
 
@@ -197,15 +197,17 @@ impl JoinToken {
 /// host that needs it. On hosts where the node does not run, the gateway listens at that address
 /// and forwards connections to the gateway of the node's host.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tunnels {
+pub struct TunnelConfig {
     /// The address at which the gateway accepts tunnels from other gateways. `None` if there is no
     /// other host.
     pub listen: Option<SocketAddr>,
-    pub far: Vec<FarNode>,
-    pub near: Vec<NearNode>,
+    #[serde(rename = "far")]
+    pub outbound: Vec<OutboundTunnel>,
+    #[serde(rename = "near")]
+    pub inbound: Vec<InboundTunnel>,
     /// Nodes with further ports. The agent turns these into entries of `far` and `near`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub peers: Vec<Peer>,
+    pub peers: Vec<MultiPortNode>,
     /// See [`SharedAddress::floating`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub floating: Option<IpAddr>,
@@ -224,7 +226,8 @@ pub struct SharedAddress {
 
 impl SharedAddress {
     pub fn new(name: Option<&str>, floating: Option<IpAddr>) -> Result<SharedAddress> {
-        let name = name.map(|name| crate::host::parse("endpoint_name", name.trim())).transpose()?;
+        let name =
+            name.map(|name| crate::host_name::parse("endpoint_name", name.trim())).transpose()?;
         let name = name.map(|name| name.trim_end_matches('.').to_ascii_lowercase());
         // Names under `.invalid` are reserved for the roles of hosts.
         if let Some(name) = name.as_ref().filter(|name| name.rsplit('.').next() == Some("invalid"))
@@ -238,7 +241,9 @@ impl SharedAddress {
         }
         Ok(SharedAddress {
             name,
-            floating: floating.map(|address| reachable("floating_address", address)).transpose()?,
+            floating: floating
+                .map(|address| check_reachable("floating_address", address))
+                .transpose()?,
         })
     }
 
@@ -249,7 +254,7 @@ impl SharedAddress {
 
     /// The endpoint with the shared name or address as its host. Unchanged if there is none, or if
     /// the endpoint is on loopback.
-    pub fn of(&self, endpoint: &SocketAddress) -> SocketAddress {
+    pub fn apply_to(&self, endpoint: &SocketAddress) -> SocketAddress {
         let host = self.names().into_iter().next().filter(|_| !endpoint.is_local());
         SocketAddress { host: host.unwrap_or_else(|| endpoint.host.clone()), port: endpoint.port }
     }
@@ -257,16 +262,16 @@ impl SharedAddress {
 
 /// A node whose engine has further ports, for the other nodes of its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Peer {
+pub struct MultiPortNode {
     pub engine: String,
     pub node: NodeId,
-    /// The node's address, as in `Tunnels::far` or `Tunnels::near`.
+    /// The node's address, as in `TunnelConfig::far` or `TunnelConfig::near`.
     pub address: SocketAddr,
 }
 
 /// A node on another host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FarNode {
+pub struct OutboundTunnel {
     pub cluster: ClusterId,
     pub node: NodeId,
     /// The node's loopback address, at which this host's gateway listens.
@@ -278,7 +283,7 @@ pub struct FarNode {
 
 /// A node on this host, and the hosts that may connect to it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NearNode {
+pub struct InboundTunnel {
     pub address: SocketAddr,
     pub from: Vec<HostId>,
 }
@@ -287,7 +292,7 @@ pub struct NearNode {
 pub type TunnelProblems = BTreeMap<SocketAddr, String>;
 
 /// Validates the name of a host or region, or a label's key, and returns it in lower case.
-pub fn word(field: &str, text: &str) -> Result<String> {
+pub fn parse_name(field: &str, text: &str) -> Result<String> {
     let word = text.trim().to_ascii_lowercase();
     let inner = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'.' || b == b'_';
     let fits = word.len() <= 63
@@ -298,26 +303,29 @@ pub fn word(field: &str, text: &str) -> Result<String> {
     }
     let why = format!(
         "\"{}\" is not valid; use up to 63 letters, digits, dots and hyphens, such as db-2 or eu-west",
-        shown(text)
+        sanitize(text)
     );
     Err(Error::invalid(field, why))
 }
 
 /// Validates and normalizes the labels of a host.
-pub fn labels(given: BTreeMap<String, String>) -> Result<BTreeMap<String, String>> {
-    if given.len() > MOST_LABELS {
+pub fn normalize_labels(given: BTreeMap<String, String>) -> Result<BTreeMap<String, String>> {
+    if given.len() > MAX_LABELS {
         return Err(Error::invalid(
             "labels",
-            format!("a host can have at most {MOST_LABELS} labels"),
+            format!("a host can have at most {MAX_LABELS} labels"),
         ));
     }
     let one = |(key, value): (String, String)| match value.chars().count() <= 200
         && !value.contains(char::is_control)
     {
-        true => Ok((word("labels", &key)?, value.trim().to_string())),
+        true => Ok((parse_name("labels", &key)?, value.trim().to_string())),
         false => Err(Error::invalid(
             "labels",
-            format!("the value of \"{}\" must be one line of at most 200 characters", shown(&key)),
+            format!(
+                "the value of \"{}\" must be one line of at most 200 characters",
+                sanitize(&key)
+            ),
         )),
     };
     given.into_iter().map(one).collect()
@@ -325,7 +333,7 @@ pub fn labels(given: BTreeMap<String, String>) -> Result<BTreeMap<String, String
 
 /// Returns the address in canonical form, or an error if other machines could not reach it
 /// (loopback, link-local, multicast).
-pub fn reachable(field: &str, address: IpAddr) -> Result<IpAddr> {
+pub fn check_reachable(field: &str, address: IpAddr) -> Result<IpAddr> {
     let address = address.to_canonical();
     let is_local = match address {
         IpAddr::V4(v4) => v4.is_link_local() || v4.is_broadcast() || v4.octets()[0] == 0,
@@ -349,7 +357,7 @@ pub fn is_public(address: IpAddr) -> bool {
         IpAddr::V4(v4) => v4.is_private() || (v4.octets()[0] == 100 && v4.octets()[1] & 0xc0 == 64),
         IpAddr::V6(v6) => v6.is_unique_local(),
     };
-    !is_private && reachable("address", address).is_ok()
+    !is_private && check_reachable("address", address).is_ok()
 }
 
 #[cfg(test)]
@@ -358,9 +366,13 @@ mod tests {
 
     #[test]
     fn words_are_read_as_meant() {
-        assert_eq!(word("name", " DB-2.Example ").as_deref(), Ok("db-2.example"));
+        assert_eq!(parse_name("name", " DB-2.Example ").as_deref(), Ok("db-2.example"));
         for bad in ["", "-a", "a b", "ü", &"a".repeat(64), HostId::new().as_str()] {
-            assert_eq!(word("name", bad).unwrap_err().field.as_deref(), Some("name"), "{bad}");
+            assert_eq!(
+                parse_name("name", bad).unwrap_err().field.as_deref(),
+                Some("name"),
+                "{bad}"
+            );
         }
     }
 
@@ -383,10 +395,13 @@ mod tests {
         let floating = Some([10, 0, 0, 9].into());
         let both = SharedAddress::new(Some(" DB.Example.com. "), floating).unwrap();
         assert_eq!(
-            [both.of(&at("10.0.0.1")), both.of(&at("127.64.0.2"))],
+            [both.apply_to(&at("10.0.0.1")), both.apply_to(&at("127.64.0.2"))],
             [at("db.example.com"), at("127.64.0.2")]
         );
-        assert_eq!(SharedAddress::new(None, floating).unwrap().of(&at("10.0.0.1")), at("10.0.0.9"));
+        assert_eq!(
+            SharedAddress::new(None, floating).unwrap().apply_to(&at("10.0.0.1")),
+            at("10.0.0.9")
+        );
         for bad in [
             "control.mainstay.invalid",
             "Control.Mainstay.INVALID.",
@@ -449,8 +464,9 @@ mod tests {
 
     #[test]
     fn only_addresses_that_others_reach() {
-        let judged =
-            |text: &str| reachable("address", text.parse().unwrap()).map(|a| a.to_string()).ok();
+        let judged = |text: &str| {
+            check_reachable("address", text.parse().unwrap()).map(|a| a.to_string()).ok()
+        };
         assert_eq!(
             [judged("::ffff:10.0.0.2"), judged("fd00::2")],
             [Some("10.0.0.2".into()), Some("fd00::2".into())]

@@ -1,6 +1,6 @@
 //! The gateway processes of one host after an upgrade of Mainstay.
 
-use crate::text::count;
+use crate::text::pluralize;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -34,7 +34,7 @@ impl GatewayState {
             ));
         }
         let open = self.draining_connections();
-        let connections = count(open, "connection");
+        let connections = pluralize(open, "connection");
         (open > 0).then(|| format!("a replaced gateway on host {host} still holds {connections}; to close them now, run {command}"))
     }
 

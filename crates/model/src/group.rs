@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 /// The maximum number of clusters in a group. Their backups run concurrently and wait for each
 /// other.
-pub const MOST_MEMBERS: usize = 8;
+pub const MAX_MEMBERS: usize = 8;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Group {
@@ -47,7 +47,7 @@ pub struct GroupBackup {
     pub description: String,
     pub created_at: Time,
     pub finished_at: Option<Time>,
-    pub parts: Vec<Part>,
+    pub parts: Vec<MemberBackup>,
     /// How often the backups of all members were restarted, because they did not reach one
     /// consistent point.
     pub round: u32,
@@ -66,25 +66,26 @@ pub struct GroupBackup {
     /// Whether all parts reached one consistent point. Their status may still change: a failed copy
     /// is retried, or a restore test fails.
     #[serde(default)]
-    pub met: bool,
+    #[serde(rename = "met")]
+    pub is_consistent: bool,
     pub error: Option<String>,
 }
 
 impl GroupBackup {
     /// Computes the status and the error from the current state of the parts. In `parts`, `None`
     /// stands for a deleted backup.
-    pub fn judged<'a>(
+    pub fn compute_status<'a>(
         &self,
         parts: impl IntoIterator<Item = Option<&'a Backup>>,
     ) -> (GroupBackupStatus, Option<String>) {
-        let met = self.met || self.status == GroupBackupStatus::Completed;
+        let met = self.is_consistent || self.status == GroupBackupStatus::Completed;
         if self.status == GroupBackupStatus::Running || !met {
             return (self.status, self.error.clone());
         }
         let mut status = GroupBackupStatus::Completed;
         let mut lacking = vec![];
         for (part, backup) in self.parts.iter().zip(parts) {
-            if let Some((worse, why)) = lack(backup) {
+            if let Some((worse, why)) = part_problem(backup) {
                 lacking.push(format!("{}: {why}", part.cluster_name));
                 status = if status == GroupBackupStatus::Failed { status } else { worse };
             }
@@ -95,7 +96,7 @@ impl GroupBackup {
 
 /// The status to which this part degrades the group backup, and why. `None` if the part is
 /// complete.
-fn lack(part: Option<&Backup>) -> Option<(GroupBackupStatus, String)> {
+fn part_problem(part: Option<&Backup>) -> Option<(GroupBackupStatus, String)> {
     let Some(part) = part else {
         return Some((GroupBackupStatus::Failed, "it was deleted".into()));
     };
@@ -110,7 +111,7 @@ fn lack(part: Option<&Backup>) -> Option<(GroupBackupStatus, String)> {
 
 /// One member's backup in a group backup.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Part {
+pub struct MemberBackup {
     pub cluster: ClusterId,
     pub cluster_name: String,
     pub backup: BackupId,

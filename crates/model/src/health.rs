@@ -4,15 +4,15 @@ use crate::{node_limit::NodeLimit, workload::PreparedTransaction};
 use serde::{Deserialize, Serialize};
 
 /// Damage is reported for this many seconds after the server last read a damaged page.
-pub const DAMAGE_SECONDS: u64 = 3600;
+pub const DAMAGE_REPORT_SECONDS: u64 = 3600;
 /// Shorter transactions and waits are not reported.
-pub const SLOW_SECONDS: u64 = 30;
+pub const SLOW_SESSION_SECONDS: u64 = 30;
 
 /// The health findings in each probe of a node. A value is `None` if it was not checked yet, or
 /// could not be checked.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Health {
+pub struct HealthFindings {
     /// The limits that the probe itself measures.
     pub limits: Vec<NodeLimit>,
     pub report: Option<Box<HealthReport>>,
@@ -86,9 +86,9 @@ impl HealthReport {
     }
 }
 
-impl Health {
+impl HealthFindings {
     pub fn is_empty(&self) -> bool {
-        *self == Health::default()
+        *self == HealthFindings::default()
     }
 
     pub fn all_limits(&self) -> impl Iterator<Item = &NodeLimit> {

@@ -33,7 +33,7 @@ impl MemoryKill {
     pub fn cause(&self) -> String {
         match self.limit_bytes {
             Some(bytes) => {
-                format!("it reached its plan's memory limit of {}", amount::write_size(bytes))
+                format!("it reached its plan's memory limit of {}", amount::format_size(bytes))
             }
             None => "its host ran out of memory".into(),
         }

@@ -1,7 +1,7 @@
 //! Leader election for clusters with nodes on several hosts: the leader record in etcd, and the
 //! configuration that the control plane sends to the agents.
 
-use crate::{ClusterId, HostId, NodeId, Secret, node::Position};
+use crate::{ClusterId, HostId, NodeId, Secret, node::WalPosition};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +10,7 @@ use std::{
 
 /// Why failover cannot rely on this version of etcd, if it cannot. The version may be that of a
 /// package, such as `3.3.25+dfsg-7`.
-pub fn etcd_flaw(version: &str) -> Option<String> {
+pub fn etcd_version_problem(version: &str) -> Option<String> {
     let numbers: Vec<u32> =
         version.split(['.', '-', '+', '~']).map_while(|number| number.parse().ok()).collect();
     match numbers[..] {
@@ -31,62 +31,68 @@ pub fn etcd_flaw(version: &str) -> Option<String> {
     Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema,
 )]
 #[serde(rename_all = "snake_case")]
-pub enum Replication {
+#[schema(as = Replication)]
+pub enum ReplicationMode {
     #[default]
     Async,
     Sync,
     Strict,
 }
 
-/// The state of the primary role. A failover goes through `Choosing`, `Given` (unless the node
+/// The state of the primary role. A failover goes through `Electing`, `Elected` (unless the node
 /// chose itself), `Held` and `Open`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Phase {
-    /// `Key::node` holds the primary role, and its engine may be promoted. Clients are not routed
-    /// to it yet.
+pub enum LeaderPhase {
+    /// `LeaderRecord::node` holds the primary role, and its engine may be promoted. Clients are not
+    /// routed to it yet.
     Held,
-    /// `Key::node` accepts writes, and the endpoints route to it.
+    /// `LeaderRecord::node` accepts writes, and the endpoints route to it.
     Open,
-    /// `Key::node` has given up the primary role, and no client reaches it.
+    /// `LeaderRecord::node` has given up the primary role, and no client reaches it.
     Vacant,
-    /// `Key::node` runs the election: it asks the other nodes for their positions, to find the one
-    /// with the most data.
-    Choosing,
-    /// `Key::node` has won the election, and has yet to take the primary role.
-    Given,
+    /// `LeaderRecord::node` runs the election: it asks the other nodes for their positions, to find
+    /// the one with the most data.
+    #[serde(rename = "choosing")]
+    Electing,
+    /// `LeaderRecord::node` has won the election, and has yet to take the primary role.
+    #[serde(rename = "given")]
+    Elected,
 }
 
 /// A cluster's leader record in etcd. It is only replaced by compare-and-swap on its revision, so
 /// all changes have one order.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Key {
+pub struct LeaderRecord {
     /// Increases with each attempt to change the primary.
     pub epoch: u64,
-    pub phase: Phase,
+    pub phase: LeaderPhase,
     /// The primary, or during a failover the node that `phase` describes.
     pub node: NodeId,
     /// The node that last took the primary role, and so has every acknowledged write.
-    pub by: NodeId,
+    #[serde(rename = "by")]
+    pub last_primary: NodeId,
     /// The failover candidates: replicas that may take over without the control plane.
-    pub heirs: BTreeSet<NodeId>,
+    #[serde(rename = "heirs")]
+    pub candidates: BTreeSet<NodeId>,
     /// Whether at least one heir has each acknowledged write.
     pub confirmed: bool,
-    pub replication: Replication,
+    pub replication: ReplicationMode,
     /// Automatic failover is paused: the control plane decides the roles, and no agent takes over.
     pub paused: bool,
     /// The primary's log position when it last renewed its lease.
-    pub position: Option<Position>,
+    pub position: Option<WalPosition>,
     /// Primaries that were replaced since the control plane last set the roles, oldest first.
-    pub replaced: Vec<Replaced>,
+    pub replaced: Vec<ReplacedPrimary>,
     /// The timings of the failover that is under way or that began this epoch. For display only.
     #[serde(default)]
-    pub timeline: Option<Timeline>,
+    #[serde(rename = "timeline")]
+    pub timings: Option<FailoverTimings>,
 }
 
 /// The durations of the steps of a failover. A step that has not ended is `None`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Timeline {
+pub struct FailoverTimings {
     /// The time from the old primary's last lease renewal to the start of the election.
     pub noticed_ms: u64,
     /// The duration of the election.
@@ -95,9 +101,9 @@ pub struct Timeline {
     pub promoted_ms: Option<u64>,
 }
 
-impl Timeline {
-    pub fn noticed(noticed_ms: u64) -> Timeline {
-        Timeline { noticed_ms, chosen_ms: None, promoted_ms: None }
+impl FailoverTimings {
+    pub fn new(noticed_ms: u64) -> FailoverTimings {
+        FailoverTimings { noticed_ms, chosen_ms: None, promoted_ms: None }
     }
 
     pub fn total_ms(self) -> u64 {
@@ -107,59 +113,61 @@ impl Timeline {
 
 /// A former primary that a failover replaced.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Replaced {
+pub struct ReplacedPrimary {
     pub node: NodeId,
     /// How far it was ahead of its successor at its last lease renewal. `None` if no acknowledged
     /// write can be missing.
     pub lost_bytes: Option<u64>,
 }
 
-impl Key {
+impl LeaderRecord {
     /// The initial record after the control plane has made `node` the primary.
-    pub fn led_by(node: &NodeId, epoch: u64, replication: Replication) -> Key {
-        let (node, by, heirs) = (node.clone(), node.clone(), BTreeSet::new());
-        Key {
+    pub fn led_by(node: &NodeId, epoch: u64, replication: ReplicationMode) -> LeaderRecord {
+        let (node, last_primary, candidates) = (node.clone(), node.clone(), BTreeSet::new());
+        LeaderRecord {
             epoch,
-            phase: Phase::Open,
+            phase: LeaderPhase::Open,
             node,
-            by,
-            heirs,
+            last_primary,
+            candidates,
             confirmed: false,
             replication,
             paused: false,
             position: None,
             replaced: vec![],
-            timeline: None,
+            timings: None,
         }
     }
 
     /// Whether `by` holds the primary role now, and failover is not paused.
-    pub fn is_led(&self) -> bool {
-        !self.paused && matches!(self.phase, Phase::Held | Phase::Open)
+    pub fn has_leader(&self) -> bool {
+        !self.paused && matches!(self.phase, LeaderPhase::Held | LeaderPhase::Open)
     }
 
     /// Whether an heir may take over without the primary's answer.
-    pub fn can_be_taken(&self) -> bool {
-        !self.heirs.is_empty() && (self.confirmed || self.replication == Replication::Async)
+    pub fn allows_takeover(&self) -> bool {
+        !self.candidates.is_empty()
+            && (self.confirmed || self.replication == ReplicationMode::Async)
     }
 }
 
 /// A leader record with its revision in etcd.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Versioned {
+pub struct VersionedRecord {
     pub revision: i64,
-    pub key: Key,
+    #[serde(rename = "key")]
+    pub record: LeaderRecord,
 }
 
 /// The nodes of a cluster that have data, as the agents need them for failover. Contains no
 /// secrets.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Members {
+pub struct ClusterMembers {
     pub cluster: ClusterId,
     pub nodes: BTreeMap<NodeId, MemberNode>,
     /// The replication mode that the primary uses while the leader record is missing or paused.
     #[serde(default)]
-    pub replication: Replication,
+    pub replication: ReplicationMode,
     /// Nodes whose host is shutting down. The primary stops waiting for them, and they do not take
     /// over.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -176,10 +184,11 @@ pub struct MemberNode {
 
 /// The hosts of the installation, and its etcd.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Coordination {
+pub struct CoordinationConfig {
     /// Increases each time etcd is set up again without its data. All state from a lower value is
     /// ignored.
-    pub life: i64,
+    #[serde(rename = "life")]
+    pub incarnation: i64,
     /// The hosts that run Mainstay's own etcd: three, or none.
     pub etcd: Vec<HostId>,
     /// The members of the user's own etcd, each a host and a port. They are used instead of `etcd`.
@@ -203,15 +212,15 @@ pub struct Coordination {
 
 /// The default lease of a primary: how long clients reach it after its last confirmed renewal.
 pub const DEFAULT_LEASE_MS: u64 = 4500;
-pub const LONGEST_LEASE_MS: u64 = 60_000;
+pub const MAX_LEASE_MS: u64 = 60_000;
 
-impl Coordination {
+impl CoordinationConfig {
     pub fn lease_ms(&self) -> u64 {
         self.lease_ms.unwrap_or(DEFAULT_LEASE_MS)
     }
 
     /// The members of etcd: the IDs of their hosts, or the addresses of external members.
-    pub fn members(&self) -> Vec<String> {
+    pub fn etcd_members(&self) -> Vec<String> {
         self.etcd.iter().map(ToString::to_string).chain(self.external.iter().cloned()).collect()
     }
 
@@ -234,17 +243,17 @@ pub const ETCD_PEER_PORT: u16 = 8423;
 
 /// A node's reply in an election, sent after it has cut itself off from the old primary.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Sealed {
+pub enum ElectionReply {
     /// The node is the old primary itself, and no client reaches it.
     Primary,
     /// The node is a replica, and has the data up to this position.
-    Replica(Position),
+    Replica(WalPosition),
 }
 
 /// A lease as the gateway enforces it: connections to the node at `address` pass only until
 /// `until`, in milliseconds since boot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Gate {
+pub struct LeaseGate {
     pub address: SocketAddr,
     pub until: u64,
     /// The node runs on this host, and its processes are frozen while the gate is closed.

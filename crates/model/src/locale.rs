@@ -1,15 +1,15 @@
 //! The collation locale that is given when a cluster is created.
 
-use crate::{Error, Result, error::shown};
+use crate::{Error, Result, error::sanitize};
 
 /// The locale that sorts by byte value. Its order is the same on every host and never changes.
-pub const BYTES: &str = "C";
+pub const C_LOCALE: &str = "C";
 
 /// Parses a language tag as browsers and ICU use it: `de`, `de-AT`, or `und` for the
 /// language-neutral order. The C library's form, `de_AT.UTF-8`, is accepted too.
 pub fn parse(text: &str) -> Result<String> {
     if ["C", "POSIX", "C.UTF-8"].contains(&text) {
-        return Ok(BYTES.into());
+        return Ok(C_LOCALE.into());
     }
     let tag = text.split(['.', '@']).next().unwrap_or_default().replace('_', "-");
     let mut parts = tag.split('-');
@@ -24,7 +24,7 @@ pub fn parse(text: &str) -> Result<String> {
     }
     let sentence = format!(
         "\"{}\" is not a valid locale; use a language such as de or en-US, und for all languages, or C for byte order",
-        shown(text)
+        sanitize(text)
     );
     Err(Error::invalid("locale", sentence))
 }

@@ -1,13 +1,13 @@
 //! A cluster's maintenance window, what Mainstay did in it, and the updates that wait.
 
-use crate::{NodeId, OperationId, Time, cluster::Release, timing::Window};
+use crate::{NodeId, OperationId, Time, cluster::VersionConfig, timing::RecurringWindow};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// When Mainstay may restart a cluster's nodes by itself, and what for.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MaintenanceWindow {
-    pub window: Window,
+    pub window: RecurringWindow,
     /// Whether patch releases and replaced packages are applied in the window.
     pub auto_upgrade: bool,
     /// Whether the nodes restart once a week, even if no update waits.
@@ -84,7 +84,7 @@ pub struct BadBuild {
 /// A rolling update that is under way. If it fails, the cluster is rolled back to `from`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RollingUpdate {
-    pub from: Release,
+    pub from: VersionConfig,
     /// The primary when the update began.
     pub primary: Option<NodeId>,
     /// The nodes that were started with the new version.

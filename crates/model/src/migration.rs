@@ -28,7 +28,8 @@ pub enum MigrationMethod {
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema,
 )]
 #[serde(rename_all = "snake_case")]
-pub enum CheckResult {
+#[schema(as = CheckResult)]
+pub enum MigrationCheckResult {
     Ok,
     Warning,
     Stop,
@@ -40,7 +41,7 @@ pub struct MigrationCheck {
     /// Name of the check.
     pub name: String,
     /// Result of the check.
-    pub result: CheckResult,
+    pub result: MigrationCheckResult,
     /// What was found.
     pub detail: String,
     /// How to solve the problem. `null` if there is no problem.
@@ -51,7 +52,7 @@ impl MigrationCheck {
     pub fn ok(name: &str, detail: impl Into<String>) -> Self {
         MigrationCheck {
             name: name.into(),
-            result: CheckResult::Ok,
+            result: MigrationCheckResult::Ok,
             detail: detail.into(),
             fix: None,
         }
@@ -59,20 +60,23 @@ impl MigrationCheck {
     pub fn warning(name: &str, detail: impl Into<String>, fix: &str) -> Self {
         MigrationCheck {
             name: name.into(),
-            result: CheckResult::Warning,
+            result: MigrationCheckResult::Warning,
             detail: detail.into(),
             fix: Some(fix.into()),
         }
     }
     pub fn stop(name: &str, detail: impl Into<String>, fix: &str) -> Self {
-        MigrationCheck { result: CheckResult::Stop, ..MigrationCheck::warning(name, detail, fix) }
+        MigrationCheck {
+            result: MigrationCheckResult::Stop,
+            ..MigrationCheck::warning(name, detail, fix)
+        }
     }
 }
 
 /// The failed checks that block a migration, with their fixes, in one sentence. `None` if there are
 /// none.
-pub fn obstacles(checks: &[MigrationCheck]) -> Option<String> {
-    let stops = checks.iter().filter(|check| check.result == CheckResult::Stop);
+pub fn describe_blockers(checks: &[MigrationCheck]) -> Option<String> {
+    let stops = checks.iter().filter(|check| check.result == MigrationCheckResult::Stop);
     let told = stops.map(|check| match &check.fix {
         Some(fix) => format!("{} ({fix})", check.detail),
         None => check.detail.clone(),
@@ -83,7 +87,8 @@ pub fn obstacles(checks: &[MigrationCheck]) -> Option<String> {
 
 /// The state of a live migration that waits for its cutover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-pub struct Cutover {
+#[schema(as = Cutover)]
+pub struct CutoverState {
     /// Whether the cluster follows the source, and waits for somebody to ask for the cutover.
     pub is_offered: bool,
     /// When the last cutover failed. `null` if none did.
@@ -93,7 +98,7 @@ pub struct Cutover {
 
 /// The start of a migration's progress message after a failed cutover. Released programs read this
 /// text, so it must not change.
-pub fn cutover_failed(at: Time, why: &str) -> String {
+pub fn cutover_failed_message(at: Time, why: &str) -> String {
     format!("the cutover at {at} failed: {why}")
 }
 
@@ -109,8 +114,8 @@ mod tests {
             MigrationCheck::stop("version", "the source is newer", "create a newer cluster"),
             MigrationCheck::stop("target", "the cluster has tables", "create a new cluster"),
         ];
-        assert_eq!(obstacles(&checks[..2]), None);
+        assert_eq!(describe_blockers(&checks[..2]), None);
         let told = "the source is newer (create a newer cluster); the cluster has tables (create a new cluster)";
-        assert_eq!(obstacles(&checks).as_deref(), Some(told));
+        assert_eq!(describe_blockers(&checks).as_deref(), Some(told));
     }
 }

@@ -1,7 +1,7 @@
 //! Names that users choose. A parsed name is safe as a file name, as a label, and as an SQL
 //! identifier once `-` is replaced by `_`. This is the only place that validates them.
 
-use crate::{Error, ErrorCode, Result, error::shown};
+use crate::{Error, ErrorCode, Result, error::sanitize};
 use serde::{Deserialize, Serialize};
 
 /// The regular expression that every name matches.
@@ -22,7 +22,7 @@ fn check(field: &str, s: &str) -> Result<()> {
         format!(
             "\"{}\" is not a valid name: use 2 to 40 lower-case letters, digits and dashes; start with a letter and do not end with a \
              dash ({PATTERN})",
-            shown(s)
+            sanitize(s)
         ),
     )
     .with_code(ErrorCode::InvalidName))

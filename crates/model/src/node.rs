@@ -3,8 +3,8 @@
 use crate::{
     ClusterId, HostId, NodeId, Time,
     cluster::SocketAddress,
-    engine::{RefusedTuning, WaitingSetting},
-    health::Health,
+    engine::{PendingSetting, RefusedSettings},
+    health::HealthFindings,
     kernel::KernelReport,
     node_limit::{LimitEffect, NodeLimit},
     shard::ShardState,
@@ -66,7 +66,8 @@ impl Node {
 /// A position in an engine's replication log. `history` identifies the log (system identifier and
 /// timeline, or replication ID). Positions of different histories cannot be compared.
 #[derive(Debug, Clone, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-pub struct Position {
+#[schema(as = Position)]
+pub struct WalPosition {
     pub history: String,
     /// The position in the engine's notation, such as an LSN or an offset.
     pub text: String,
@@ -87,7 +88,7 @@ pub enum PositionUnit {
     Changes,
 }
 
-/// The amount that one transaction adds to [`Position::bytes`], so that limits in bytes apply to
+/// The amount that one transaction adds to [`WalPosition::bytes`], so that limits in bytes apply to
 /// every engine.
 pub const TRANSACTION_BYTES: u64 = 1024;
 
@@ -96,35 +97,41 @@ impl PositionUnit {
         *self == PositionUnit::Bytes
     }
 
-    /// Converts a difference of two `Position::bytes` values to this unit.
-    pub fn count(self, bytes: u64) -> u64 {
+    /// Converts a difference of two `WalPosition::bytes` values to this unit.
+    pub fn convert_bytes(self, bytes: u64) -> u64 {
         if self == PositionUnit::Transactions { bytes.div_ceil(TRANSACTION_BYTES) } else { bytes }
     }
 
     /// Formats such a difference with its unit: `64 transactions`.
-    pub fn amount(self, bytes: u64) -> String {
+    pub fn format_amount(self, bytes: u64) -> String {
         match self {
             PositionUnit::Bytes => format!("{bytes} bytes"),
-            PositionUnit::Transactions => crate::text::count(self.count(bytes), "transaction"),
-            PositionUnit::Changes => crate::text::count(bytes, "change"),
+            PositionUnit::Transactions => {
+                crate::text::pluralize(self.convert_bytes(bytes), "transaction")
+            }
+            PositionUnit::Changes => crate::text::pluralize(bytes, "change"),
         }
     }
 }
 
 /// Ignores `unit`, because positions that earlier versions stored have none.
-impl PartialEq for Position {
-    fn eq(&self, other: &Position) -> bool {
+impl PartialEq for WalPosition {
+    fn eq(&self, other: &WalPosition) -> bool {
         (&self.history, &self.text, self.bytes) == (&other.history, &other.text, other.bytes)
     }
 }
 
-impl Position {
-    pub fn in_bytes(history: impl Into<String>, text: impl Into<String>, bytes: u64) -> Position {
-        Position { history: history.into(), text: text.into(), bytes, unit: PositionUnit::Bytes }
+impl WalPosition {
+    pub fn from_bytes(
+        history: impl Into<String>,
+        text: impl Into<String>,
+        bytes: u64,
+    ) -> WalPosition {
+        WalPosition { history: history.into(), text: text.into(), bytes, unit: PositionUnit::Bytes }
     }
 
-    pub fn in_transactions(history: String, text: String, count: u64) -> Position {
-        Position {
+    pub fn from_transactions(history: String, text: String, count: u64) -> WalPosition {
+        WalPosition {
             history,
             text,
             bytes: count * TRANSACTION_BYTES,
@@ -133,7 +140,7 @@ impl Position {
     }
 
     /// Bytes that `self` is behind `other`, or `None` where the histories differ.
-    pub fn behind(&self, other: &Position) -> Option<u64> {
+    pub fn bytes_behind(&self, other: &WalPosition) -> Option<u64> {
         (self.history == other.history).then(|| other.bytes.saturating_sub(self.bytes))
     }
 }
@@ -153,11 +160,11 @@ pub struct Crash {
 /// The result of probing a node. A value that could not be read is `None`, never a default that
 /// looks healthy.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Observed {
+pub struct NodeObservation {
     pub at: Time,
     pub state: EngineState,
     pub role: Option<NodeRole>,
-    pub position: Option<Position>,
+    pub position: Option<WalPosition>,
     /// Whether a replica is connected to its upstream.
     pub link_up: Option<bool>,
     /// Why a replica has stopped applying the changes that it receives. Its data may differ from
@@ -193,22 +200,24 @@ pub struct Observed {
     /// Why the node answers but refuses writes, and what to do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked: Option<String>,
-    #[serde(default, skip_serializing_if = "Health::is_empty")]
-    pub health: Health,
+    #[serde(default, skip_serializing_if = "HealthFindings::is_empty")]
+    pub health: HealthFindings,
     /// A problem of a running node that repeating the steps after a start may fix. The cluster is
     /// degraded meanwhile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<String>,
+    #[serde(rename = "trouble")]
+    pub post_start_problem: Option<String>,
     /// Collations whose rules on the host differ from those that the node's indexes were built
     /// with. `None` if that is not known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changed_collations: Option<Vec<String>>,
     /// Settings that take effect at the node's next start.
     #[serde(default)]
-    pub waiting: Vec<WaitingSetting>,
+    #[serde(rename = "waiting")]
+    pub pending_settings: Vec<PendingSetting>,
     /// Settings that the node failed to start with.
     #[serde(default)]
-    pub refused: Option<RefusedTuning>,
+    pub refused: Option<RefusedSettings>,
     /// The number of crashes of the node's process so far.
     #[serde(default)]
     pub crashes: Option<u32>,
@@ -234,13 +243,13 @@ pub struct Observed {
     pub shard: Option<Box<ShardState>>,
 }
 
-impl Observed {
+impl NodeObservation {
     pub fn lag_unit(&self) -> PositionUnit {
         self.position.as_ref().map(|position| position.unit).unwrap_or_default()
     }
 
     /// Whether the node serves clients, even if slowly.
-    pub fn serves(&self) -> bool {
+    pub fn is_serving(&self) -> bool {
         self.state == EngineState::Ready || self.slow
     }
 
@@ -251,7 +260,7 @@ impl Observed {
 
     /// Whether the node needs data before it can start. Its directory may still have remains of old
     /// data.
-    pub fn lacks_data(&self) -> bool {
+    pub fn needs_data(&self) -> bool {
         self.has_no_data() || self.is_data_lost
     }
 
@@ -265,12 +274,12 @@ impl Observed {
         let reached = self
             .health
             .all_limits()
-            .find(|limit| limit.refuses() && limit.effect == LimitEffect::RefusesWrites);
+            .find(|limit| limit.refuses_clients() && limit.effect == LimitEffect::RefusesWrites);
         self.blocked.clone().or_else(|| reached.map(NodeLimit::reason))
     }
 
     pub fn unknown(at: Time, why: impl Into<String>) -> Self {
-        Observed {
+        NodeObservation {
             at,
             state: EngineState::Unknown,
             role: None,
@@ -288,10 +297,10 @@ impl Observed {
             slow: false,
             detail: Some(why.into()),
             blocked: None,
-            health: Health::default(),
-            trouble: None,
+            health: HealthFindings::default(),
+            post_start_problem: None,
             changed_collations: None,
-            waiting: vec![],
+            pending_settings: vec![],
             refused: None,
             crashes: None,
             crash: None,

@@ -79,7 +79,7 @@ impl LimitName {
 
 impl LimitEffect {
     /// The effect, worded to follow the name of a node.
-    pub fn in_words(self) -> &'static str {
+    pub fn present_tense(self) -> &'static str {
         match self {
             LimitEffect::RefusesConnections => "refuses new connections",
             LimitEffect::RefusesWrites => "refuses writes",
@@ -89,7 +89,7 @@ impl LimitEffect {
     }
 
     /// The effect, worded to follow "it will".
-    pub fn in_future_words(self) -> &'static str {
+    pub fn infinitive(self) -> &'static str {
         match self {
             LimitEffect::RefusesConnections => "refuse new connections",
             LimitEffect::RefusesWrites => "refuse writes",
@@ -123,7 +123,7 @@ impl NodeLimit {
     }
 
     /// Whether clients get errors because of this limit.
-    pub fn refuses(&self) -> bool {
+    pub fn refuses_clients(&self) -> bool {
         self.used >= self.max && self.effect != LimitEffect::Evicts
     }
 
@@ -132,7 +132,7 @@ impl NodeLimit {
     pub fn subject(&self) -> String {
         match self.name {
             LimitName::Connections => format!("its {} connections", self.max),
-            LimitName::Memory => format!("its {} of memory", amount::about(self.max)),
+            LimitName::Memory => format!("its {} of memory", amount::approximate_size(self.max)),
             LimitName::TransactionIds => "its transaction IDs".into(),
             LimitName::MultixactIds => "its multixact IDs".into(),
             LimitName::MultixactMembers => "its space for multixact members".into(),
@@ -162,7 +162,7 @@ impl Sequence {
     }
 
     /// The sequence's usage as a limit. `object` names the sequence: `the sequence orders_id_seq`.
-    pub fn limit(&self, object: String, advice: &str) -> NodeLimit {
+    pub fn usage_as_limit(&self, object: String, advice: &str) -> NodeLimit {
         let (used, all) = self.usage();
         NodeLimit {
             object: Some(object),

@@ -41,7 +41,7 @@ pub enum RebuildMethod {
 /// The result of rebuilding a node from its primary.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Rebuild {
+pub struct RebuildResult {
     pub method: RebuildMethod,
     /// Why everything was copied although a rewind was wanted.
     pub reason: Option<String>,
@@ -49,9 +49,9 @@ pub struct Rebuild {
     pub kept_in: Option<String>,
 }
 
-impl Rebuild {
-    pub fn copy(reason: &str, kept_in: Option<String>) -> Rebuild {
-        Rebuild { method: RebuildMethod::Copy, reason: Some(reason.into()), kept_in }
+impl RebuildResult {
+    pub fn copy(reason: &str, kept_in: Option<String>) -> RebuildResult {
+        RebuildResult { method: RebuildMethod::Copy, reason: Some(reason.into()), kept_in }
     }
 }
 
@@ -60,21 +60,21 @@ pub struct NodeRebuilt {
     pub cluster: ClusterId,
     pub node: NodeId,
     #[serde(flatten)]
-    pub rebuild: Rebuild,
+    pub rebuild: RebuildResult,
 }
 
 results! {
     /// The `Of…` results only name the object that the operation acted on.
-    OfCluster { cluster: ClusterId }
-    OfNode { cluster: ClusterId, node: NodeId }
-    OfBackup { backup: BackupId }
-    OfGroupBackup { group_backup: GroupBackupId }
-    OfHost { host: HostId }
-    Configured { cluster: ClusterId; restart_needed: bool }
-    Resized { cluster: ClusterId; restarted: bool }
+    ClusterOutput { cluster: ClusterId }
+    NodeOutput { cluster: ClusterId, node: NodeId }
+    BackupOutput { backup: BackupId }
+    GroupBackupOutput { group_backup: GroupBackupId }
+    HostOutput { host: HostId }
+    ClusterConfigured { cluster: ClusterId; restart_needed: bool }
+    ClusterResized { cluster: ClusterId; restarted: bool }
     /// `indexes` is the number of rebuilt indexes.
-    Reindexed { cluster: ClusterId; indexes: u64 }
-    Resynced { cluster: ClusterId; nodes: Vec<NodeId>, rebuilt: Vec<NodeRebuilt> }
+    ClusterReindexed { cluster: ClusterId; indexes: u64 }
+    NodesResynced { cluster: ClusterId; nodes: Vec<NodeId>, rebuilt: Vec<NodeRebuilt> }
     NodeMoved { cluster: ClusterId; node: Option<NodeId> }
     /// `destroyed_machines` and `kept_machines` are as in `ClusterDeleted`.
     NodeRemoved { cluster: ClusterId, node: NodeId; destroyed_machines: Vec<String>, kept_machines: Vec<String> }
@@ -89,9 +89,9 @@ results! {
     /// `sessions`.
     PlannedPromotion { ; lost_slots: Option<String>, sessions: Option<MovedSessions>, connections: Option<String> }
     /// The fields that only a forced promotion reports.
-    ForcedPromotion { lost: Loss; fenced: Vec<NodeId> }
+    ForcedPromotion { lost: DataLoss; fenced: Vec<NodeId> }
     /// `slots_moved` is absent if the cluster was converted to shards.
-    Resharded {
+    ClusterResharded {
         cluster: ClusterId;
         shards: usize,
         #[serde(skip_serializing_if = "Option::is_none")] slots_moved: Option<usize>,
@@ -104,7 +104,7 @@ results! {
     /// version.
     UpgradeRehearsal { cluster: ClusterId, version: String; pause_seconds: Option<f64>, warnings: Vec<String>, broken: Vec<String> }
     UpgradeUndone { cluster: ClusterId, version: String; warnings: Vec<String>, backup: Option<BackupId> }
-    Migrated { cluster: ClusterId, #[serde(flatten)] summary: MigrationSummary }
+    ClusterMigrated { cluster: ClusterId, #[serde(flatten)] summary: MigrationSummary }
     /// `paused_seconds` is how long writes were stopped. `to_allow_writes` is what a user runs at
     /// the source to allow writes there again.
     MigrationSummary {
@@ -133,7 +133,7 @@ results! {
     BackupsExpired { ; backups: Vec<BackupId>, copies: Vec<(BackupId, StorageId)>, stays: BTreeMap<StorageId, String> }
     RestoreTested { backup: BackupId; seconds: Option<f64> }
     /// A table or some keys were copied from a backup into a running cluster.
-    Extracted { backup: BackupId; copied: Option<Copied>, restored: Option<RestoredFiles> }
+    DataExtracted { backup: BackupId; copied: Option<CopiedItem>, restored: Option<RestoredFiles> }
     /// `away_seconds` is the downtime. `emptied` is a sentence about the tables that are empty now.
     RestoredInPlace {
         restore: RestoreId, cluster: ClusterId;
@@ -178,7 +178,7 @@ results! {
 
 /// The result of a planned or forced promotion.
 #[derive(Serialize, Deserialize)]
-pub struct Promoted {
+pub struct NodePromoted {
     pub cluster: ClusterId,
     pub node: NodeId,
     /// How long clients could not write.
@@ -197,7 +197,7 @@ pub struct Promoted {
 
 /// A table or key that was copied out of a backup. Its rows were counted on both sides.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Copied {
+pub struct CopiedItem {
     /// Its full name in the backup.
     pub name: String,
     #[serde(default)]
@@ -226,9 +226,9 @@ impl RestoredFiles {
 
 /// The data that a forced promotion may lose.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Loss {
+pub struct DataLoss {
     /// How far the promoted node is behind the primary's last seen position, as a difference of
-    /// `Position::bytes`.
+    /// `WalPosition::bytes`.
     pub bytes: Option<u64>,
     /// Seconds since the primary was last seen. Later writes are unknown.
     pub seconds: Option<f64>,
@@ -246,14 +246,14 @@ pub struct Loss {
     pub unit: PositionUnit,
 }
 
-impl Loss {
+impl DataLoss {
     /// The loss after the primary's remaining log was copied, except its last `unreadable` bytes.
-    pub fn with_log(self, unreadable: u64) -> Loss {
-        Loss { bytes: Some(self.bytes.unwrap_or(0).max(unreadable)), log_taken: true, ..self }
+    pub fn with_recovered_wal(self, unreadable: u64) -> DataLoss {
+        DataLoss { bytes: Some(self.bytes.unwrap_or(0).max(unreadable)), log_taken: true, ..self }
     }
 
     /// The sentence that reports the loss after the promotion.
-    pub fn outcome(&self) -> String {
+    pub fn outcome_message(&self) -> String {
         let last = self.seconds.map_or("after Mainstay last saw it".into(), |s| {
             format!("in its last {:.0} seconds", s.max(1.0))
         });
@@ -265,14 +265,14 @@ impl Loss {
             (Some(0), false) => format!("No data loss is known, but writes {last} may be missing"),
             (Some(bytes), false) => format!(
                 "{} are lost, and more writes {last} may be missing",
-                self.unit.amount(bytes)
+                self.unit.format_amount(bytes)
             ),
             (None, _) => "It is unknown how much data was lost".into(),
         }
     }
 
     /// The warning before the promotion.
-    pub fn sentence(&self, node: &str) -> String {
+    pub fn warning(&self, node: &str) -> String {
         let position = |p: &Option<String>| p.as_deref().unwrap_or("unknown").to_string();
         let there = position(&self.primary);
         let here = position(&self.node);
@@ -281,7 +281,7 @@ impl Loss {
         if let Some(error) = &self.apply_error {
             return format!(
                 "the data loss is unknown: {node} is at {here}, the primary was at {there}; {}",
-                stopped_applying(error)
+                apply_error_message(error)
             );
         }
         match (self.bytes, self.seconds) {
@@ -290,7 +290,7 @@ impl Loss {
                 since(s)
             ),
             (Some(bytes), Some(s)) => {
-                let amount = self.unit.amount(bytes);
+                let amount = self.unit.format_amount(bytes);
                 format!(
                     "{amount} will be lost: {node} is at {here}, the primary was at {there} {}",
                     since(s)
@@ -310,7 +310,7 @@ impl Loss {
 }
 
 /// The message about a replica that has stopped applying changes because of `error`.
-pub fn stopped_applying(error: &str) -> String {
+pub fn apply_error_message(error: &str) -> String {
     format!("it has stopped applying changes ({error}), so its data may differ from the primary's")
 }
 

@@ -4,7 +4,7 @@ use crate::{Name, ProjectId, Time};
 use serde::{Deserialize, Serialize};
 
 /// The name of the project that exists from the start, and is used if none is named.
-pub const DEFAULT: &str = "default";
+pub const DEFAULT_NAME: &str = "default";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Project {

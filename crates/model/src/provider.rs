@@ -10,7 +10,7 @@ pub const HOURS_PER_MONTH: f64 = 730.0;
 
 /// An account at a provider. Its token or secret key is kept with the secrets.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Account {
+pub struct ProviderAccount {
     pub id: ProviderId,
     pub name: String,
     /// The name of the provider's driver.
@@ -52,7 +52,7 @@ pub struct Price {
 impl Price {
     /// Formats the total price of `machines` machines. `None` means that the provider gives no
     /// price.
-    pub fn in_words(price: Option<&Price>, machines: usize) -> String {
+    pub fn format_total(price: Option<&Price>, machines: usize) -> String {
         let Some(Price { per_hour, per_month, currency, includes_vat }) = price else {
             return "an unknown amount".into();
         };
@@ -139,12 +139,12 @@ pub struct Machine {
 impl Machine {
     /// Whether the provider's machine with this label and ID is this one. The ID decides once it is
     /// known, as a clone has the same labels.
-    pub fn is(&self, label: Option<&MachineId>, remote_id: &str) -> bool {
+    pub fn matches(&self, label: Option<&MachineId>, remote_id: &str) -> bool {
         self.remote_id.as_ref().map_or(label == Some(&self.id), |own| own == remote_id)
     }
 
-    pub fn cost(&self) -> String {
-        Price::in_words(self.plan.price.as_ref(), 1)
+    pub fn format_cost(&self) -> String {
+        Price::format_total(self.plan.price.as_ref(), 1)
     }
 }
 

@@ -124,16 +124,23 @@ impl Rehearsal {
             format!("- Result: **{}**", if self.passed { "passed" } else { "failed" }),
             format!("- Started: {}", self.started_at),
             format!("- Duration: {:.0} s", self.seconds),
-            format!("- Run by: Mainstay {} on {} ({})", self.version, cell(&self.host), self.id),
+            format!(
+                "- Run by: Mainstay {} on {} ({})",
+                self.version,
+                escape_markdown(&self.host),
+                self.id
+            ),
         ];
         if let Some((storage, at)) = self.storage.as_ref().zip(self.control_plane_as_of) {
             lines.push(format!(
                 "- Mainstay's own data: the backup of {at} in storage {}",
-                cell(storage)
+                escape_markdown(storage)
             ));
         }
-        lines.extend(self.error.iter().map(|why| format!("- Error: {}", cell(why))));
-        lines.extend(self.warnings.iter().map(|warning| format!("- Warning: {}", cell(warning))));
+        lines.extend(self.error.iter().map(|why| format!("- Error: {}", escape_markdown(why))));
+        lines.extend(
+            self.warnings.iter().map(|warning| format!("- Warning: {}", escape_markdown(warning))),
+        );
         lines.extend(
             [
                 "",
@@ -175,8 +182,10 @@ impl RehearsedCluster {
             String::new(),
         ];
         lines.extend(self.backup.iter().map(|backup| format!("- Backup: {backup}")));
-        lines.extend(self.reason.iter().map(|reason| format!("- Reason: {}", cell(reason))));
-        lines.extend(self.notes.iter().map(|note| format!("- Note: {}", cell(note))));
+        lines.extend(
+            self.reason.iter().map(|reason| format!("- Reason: {}", escape_markdown(reason))),
+        );
+        lines.extend(self.notes.iter().map(|note| format!("- Note: {}", escape_markdown(note))));
         for check in &self.checks {
             let outcome = match (check.ok, check.optional) {
                 (true, _) => "passed",
@@ -185,8 +194,8 @@ impl RehearsedCluster {
             };
             lines.push(format!(
                 "- Check {}, {outcome}: {}",
-                cell(&check.name),
-                cell(&check.detail)
+                escape_markdown(&check.name),
+                escape_markdown(&check.detail)
             ));
         }
         lines
@@ -194,6 +203,6 @@ impl RehearsedCluster {
 }
 
 /// Escapes text from a database or a storage, so that it cannot add lines or markup to the report.
-fn cell(text: &str) -> String {
+fn escape_markdown(text: &str) -> String {
     text.replace(|c: char| c.is_control(), " ").replace('<', "&lt;").replace('|', "\\|")
 }

@@ -100,11 +100,11 @@ impl Remedy {
     }
 
     /// Whether both remedies have the same action, target and reason.
-    pub fn repeats(&self, other: &Remedy) -> bool {
+    pub fn is_same_as(&self, other: &Remedy) -> bool {
         (self.action, &self.target, &self.reason) == (other.action, &other.target, &other.reason)
     }
 
-    pub fn loss_in_words(&self) -> String {
+    pub fn describe_loss(&self) -> String {
         match (self.loss, self.loses_after) {
             (RemedyLoss::None, _) => "loses nothing".into(),
             (RemedyLoss::After, Some(at)) => format!("loses the writes after {at}"),
@@ -120,7 +120,7 @@ impl Remedy {
         let loss = if self.loss == RemedyLoss::None {
             String::new()
         } else {
-            format!(", which {}", self.loss_in_words())
+            format!(", which {}", self.describe_loss())
         };
         match self.command.as_ref().filter(|_| self.action.is_request()) {
             Some(command) => format!("{title} with `{command}`{loss}"),
@@ -137,7 +137,7 @@ pub fn advice(remedies: &[Remedy]) -> Option<String> {
 
 /// A pointer to `cluster repair`. Stored messages end with it instead of a remedy, which could be
 /// outdated when they are read.
-pub fn hint(cluster: &str) -> String {
+pub fn repair_hint(cluster: &str) -> String {
     format!("`mainstay cluster repair {cluster}` shows what to do")
 }
 
@@ -146,7 +146,7 @@ pub fn hint(cluster: &str) -> String {
 pub fn next_unattended<'a>(remedies: &'a [Remedy], tried: &[Remedy]) -> Option<&'a Remedy> {
     let is_harmless =
         |remedy: &&Remedy| remedy.loss == RemedyLoss::None && !remedy.action.needs_decision();
-    let is_new = |remedy: &&Remedy| !tried.iter().any(|earlier| earlier.repeats(remedy));
+    let is_new = |remedy: &&Remedy| !tried.iter().any(|earlier| earlier.is_same_as(remedy));
     remedies
         .iter()
         .filter(|remedy| remedy.action != RemedyAction::Manual)

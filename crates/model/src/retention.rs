@@ -1,6 +1,6 @@
 //! Retention rules for backups. One pure planner in the control plane evaluates them.
 
-use crate::backup::ReadFrom;
+use crate::backup::ReadPreference;
 use serde::{Deserialize, Serialize};
 
 /// Retention rules. A backup is kept as long as at least one rule keeps it. Without rules, backups
@@ -25,7 +25,7 @@ pub struct Retention {
 }
 
 /// The days to keep a failed backup for investigation, if no rule applies to it.
-pub const FAILED_DAYS: i64 = 7;
+pub const KEEP_FAILED_DAYS: i64 = 7;
 
 /// Grandfather-father-son rotation: keeps the latest backup of each hour, day, week, month and
 /// year. Each field sets the number of periods to keep.
@@ -45,7 +45,7 @@ pub struct Gfs {
 }
 
 impl Retention {
-    pub fn days(days: i64) -> Self {
+    pub fn from_days(days: i64) -> Self {
         Retention { days: Some(days), ..Retention::default() }
     }
 }
@@ -62,7 +62,7 @@ pub struct BackupPolicy {
     /// The number of the newest good backups that retention never deletes.
     pub min_keep: u32,
     /// The node that backups are read from.
-    pub from: ReadFrom,
+    pub from: ReadPreference,
 }
 
 impl Default for BackupPolicy {
@@ -71,7 +71,7 @@ impl Default for BackupPolicy {
             manual_keep_last: None,
             manual_limit: false,
             min_keep: 2,
-            from: ReadFrom::Replica,
+            from: ReadPreference::Replica,
         }
     }
 }

@@ -32,7 +32,8 @@ pub struct ClusterRoute {
     /// first message. Only one of several targets has the connection whose query is to be
     /// cancelled, so the request is sent to all of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub told_to_all: Option<u32>,
+    #[serde(rename = "told_to_all")]
+    pub cancel_request_code: Option<u32>,
     /// The error, in the engine's protocol, that a client outside the allow-list gets before it is
     /// disconnected. Empty to send nothing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -51,7 +52,7 @@ pub struct ClusterRoute {
 
 /// Password verifiers by user name. The gateway needs them to repeat the logins of sessions that it
 /// moves.
-pub type Verifiers = BTreeMap<String, Secret>;
+pub type PasswordVerifiers = BTreeMap<String, Secret>;
 
 /// Counts the open sessions that a planned promotion moved to the new primary, or closed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,7 +65,7 @@ pub struct MovedSessions {
 }
 
 impl MovedSessions {
-    pub fn plus(mut self, other: MovedSessions) -> MovedSessions {
+    pub fn merge(mut self, other: MovedSessions) -> MovedSessions {
         other.closed.into_iter().for_each(|(why, n)| *self.closed.entry(why).or_default() += n);
         MovedSessions {
             kept: self.kept + other.kept,
@@ -73,7 +74,7 @@ impl MovedSessions {
         }
     }
 
-    pub fn sentence(&self) -> String {
+    pub fn describe(&self) -> String {
         let reasons: Vec<_> = self.closed.iter().map(|(why, n)| format!("{why}: {n}")).collect();
         let reasons =
             if reasons.is_empty() { String::new() } else { format!(" ({})", reasons.join(", ")) };
@@ -125,12 +126,12 @@ pub struct EncryptionRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
     pub listen: SocketAddress,
-    pub target: Target,
+    pub target: RouteTarget,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Target {
+pub enum RouteTarget {
     /// New connections go to these nodes round-robin, skipping those that refuse. Sessions to any
     /// other node are closed.
     To(Vec<SocketAddress>),
@@ -142,10 +143,10 @@ pub enum Target {
     Closed,
 }
 
-impl Target {
+impl RouteTarget {
     /// Whether new connections are let in and wait.
     pub fn is_held(&self) -> bool {
-        matches!(self, Target::Hold | Target::HoldAndCut)
+        matches!(self, RouteTarget::Hold | RouteTarget::HoldAndCut)
     }
 }
 
@@ -181,13 +182,13 @@ pub struct RouteStatus {
     pub require_tls: bool,
     /// The traffic of each node that clients are sent to, by the node's address.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub traffic: BTreeMap<String, Traffic>,
+    pub traffic: BTreeMap<String, NodeTraffic>,
 }
 
 /// Bytes that a node has received from the clients of one gateway, and has sent to them, since that
 /// gateway started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Traffic {
+pub struct NodeTraffic {
     pub received: u64,
     pub sent: u64,
 }
@@ -197,14 +198,14 @@ impl ClusterRoute {
     pub fn targets(&self) -> impl Iterator<Item = &SocketAddress> {
         std::iter::once(&self.read_write).chain(&self.read_only).chain(&self.nodes).flat_map(
             |route| match &route.target {
-                Target::To(nodes) => nodes.as_slice(),
+                RouteTarget::To(nodes) => nodes.as_slice(),
                 _ => &[],
             },
         )
     }
 
     /// All addresses at which the gateway listens for this cluster.
-    pub fn listens(&self) -> Vec<SocketAddress> {
+    pub fn listen_addresses(&self) -> Vec<SocketAddress> {
         let pooled = self.pooled.iter().flat_map(|pooled| [&pooled.listen, &pooled.back]);
         std::iter::once(&self.read_write)
             .chain(&self.read_only)
@@ -219,7 +220,7 @@ impl ClusterRoute {
 impl RouteStatus {
     /// The number of open sessions that this allow-list would close. `None` if the client addresses
     /// are not known.
-    pub fn cut_by(&self, list: &[AllowEntry]) -> Option<u64> {
+    pub fn sessions_closed_by(&self, list: &[AllowEntry]) -> Option<u64> {
         let peers = self.peers.as_ref()?;
         Some(
             peers
@@ -242,11 +243,11 @@ mod tests {
             closed: closed.iter().map(|why| (why.to_string(), 1)).collect(),
             under_way: 0,
         };
-        assert_eq!(host(3, &[]).sentence(), "open connections: 3 kept, 0 closed");
+        assert_eq!(host(3, &[]).describe(), "open connections: 3 kept, 0 closed");
         let both = host(3, &["cursors"])
-            .plus(MovedSessions { under_way: 1, ..host(2, &["cursors", "LISTEN"]) });
+            .merge(MovedSessions { under_way: 1, ..host(2, &["cursors", "LISTEN"]) });
         assert_eq!(
-            both.sentence(),
+            both.describe(),
             "open connections: 5 kept, 3 closed (LISTEN: 1, cursors: 2), 1 not yet connected again"
         );
     }
@@ -257,7 +258,10 @@ mod tests {
         let peers = BTreeMap::from([(at("10.0.0.1"), 2), (at("192.0.2.7"), 3)]);
         let status = RouteStatus { peers: Some(peers), ..RouteStatus::default() };
         let list = [AllowEntry::parse("10.0.0.0/8", "", 0).unwrap()];
-        assert_eq!((status.cut_by(&list), status.cut_by(&[])), (Some(3), Some(0)));
-        assert_eq!(RouteStatus::default().cut_by(&list), None, "not known is not none");
+        assert_eq!(
+            (status.sessions_closed_by(&list), status.sessions_closed_by(&[])),
+            (Some(3), Some(0))
+        );
+        assert_eq!(RouteStatus::default().sessions_closed_by(&list), None, "not known is not none");
     }
 }

@@ -1,7 +1,7 @@
 //! The filter and sort order for browsing a table. Their syntax looks like SQL, but no part of it
 //! reaches an engine unquoted.
 
-use crate::{Error, Result, error::shown};
+use crate::{Error, Result, error::sanitize};
 use serde::{Deserialize, Serialize};
 
 const MAX_CHARS: usize = 4_000;
@@ -45,7 +45,7 @@ impl RowOperator {
     const ALL: [Self; 6] =
         [Self::Equal, Self::NotEqual, Self::Less, Self::AtMost, Self::Greater, Self::AtLeast];
 
-    pub fn sql(self) -> &'static str {
+    pub fn as_sql(self) -> &'static str {
         match self {
             Self::Equal => "=",
             Self::NotEqual => "<>",
@@ -68,8 +68,8 @@ impl RowSelection {
     /// `total desc, name`. Both may be empty.
     pub fn parse(filter: &str, sort: &str) -> Result<Self> {
         Ok(RowSelection {
-            filter: parse_list("filter", filter, "and", condition)?,
-            sort: parse_list("sort", sort, ",", sort_key)?,
+            filter: parse_list("filter", filter, "and", parse_condition)?,
+            sort: parse_list("sort", sort, ",", parse_sort_key)?,
         })
     }
 
@@ -140,7 +140,7 @@ fn tokenize(text: &str) -> Option<Vec<Lexeme>> {
     Some(tokens)
 }
 
-fn condition(tokens: &[Lexeme]) -> Result<RowCondition> {
+fn parse_condition(tokens: &[Lexeme]) -> Result<RowCondition> {
     let unreadable = || {
         let forms = "write a column, then =, !=, <, <=, >, >= or contains, then a value (in quotes if it has spaces or signs), \
                      or COLUMN is [not] null; join conditions with \"and\"";
@@ -165,7 +165,7 @@ fn condition(tokens: &[Lexeme]) -> Result<RowCondition> {
         [sign, value] => {
             let operator = RowOperator::ALL
                 .into_iter()
-                .find(|operator| sign.is(operator.sql()))
+                .find(|operator| sign.is(operator.as_sql()))
                 .ok_or_else(unreadable)?;
             RowPredicate::Compare(operator, value.text.clone())
         }
@@ -174,7 +174,7 @@ fn condition(tokens: &[Lexeme]) -> Result<RowCondition> {
     Ok(RowCondition { column: column.text.clone(), predicate })
 }
 
-fn sort_key(tokens: &[Lexeme]) -> Result<SortKey> {
+fn parse_sort_key(tokens: &[Lexeme]) -> Result<SortKey> {
     match tokens {
         [column] => Ok(SortKey { column: column.text.clone(), is_descending: false }),
         [column, way] if way.is("asc") || way.is("desc") => {
@@ -191,7 +191,7 @@ fn sort_key(tokens: &[Lexeme]) -> Result<SortKey> {
 }
 
 fn excerpt(tokens: &[Lexeme]) -> String {
-    shown(&Vec::from_iter(tokens.iter().map(|token| token.text.as_str())).join(" "))
+    sanitize(&Vec::from_iter(tokens.iter().map(|token| token.text.as_str())).join(" "))
 }
 
 #[cfg(test)]

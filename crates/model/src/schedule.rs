@@ -1,7 +1,7 @@
 //! A backup schedule: when a cluster or a group is backed up automatically, to which storages, and
 //! how long the backups are kept.
 
-pub use crate::timing::{TimeOfDay, Timing, Weekday, Window};
+pub use crate::timing::{RecurringWindow, TimeOfDay, Timing, Weekday};
 use crate::{
     BackupId, ClusterId, ClusterName, GroupBackupId, GroupId, Name, ProjectId, ScheduleId,
     StorageId, Time, cluster::Cluster, group::Group, retention::Retention,
@@ -13,53 +13,53 @@ use std::collections::BTreeMap;
 /// point.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
-pub enum Owner {
+pub enum ScheduleOwner {
     Cluster { cluster: ClusterId, cluster_name: ClusterName },
     Group { group: GroupId, group_name: Name },
 }
 
-impl Owner {
+impl ScheduleOwner {
     /// The ID of the cluster or group. IDs of different kinds never collide.
     pub fn id(&self) -> &str {
         match self {
-            Owner::Cluster { cluster, .. } => cluster.as_str(),
-            Owner::Group { group, .. } => group.as_str(),
+            ScheduleOwner::Cluster { cluster, .. } => cluster.as_str(),
+            ScheduleOwner::Group { group, .. } => group.as_str(),
         }
     }
     pub fn name(&self) -> &str {
         match self {
-            Owner::Cluster { cluster_name, .. } => cluster_name.as_str(),
-            Owner::Group { group_name, .. } => group_name.as_str(),
+            ScheduleOwner::Cluster { cluster_name, .. } => cluster_name.as_str(),
+            ScheduleOwner::Group { group_name, .. } => group_name.as_str(),
         }
     }
     pub fn cluster(&self) -> Option<&ClusterId> {
         match self {
-            Owner::Cluster { cluster, .. } => Some(cluster),
-            Owner::Group { .. } => None,
+            ScheduleOwner::Cluster { cluster, .. } => Some(cluster),
+            ScheduleOwner::Group { .. } => None,
         }
     }
     pub fn group(&self) -> Option<&GroupId> {
         match self {
-            Owner::Cluster { .. } => None,
-            Owner::Group { group, .. } => Some(group),
+            ScheduleOwner::Cluster { .. } => None,
+            ScheduleOwner::Group { group, .. } => Some(group),
         }
     }
 }
 
-impl From<&Cluster> for Owner {
+impl From<&Cluster> for ScheduleOwner {
     fn from(c: &Cluster) -> Self {
-        Owner::Cluster { cluster: c.id.clone(), cluster_name: c.name.clone() }
+        ScheduleOwner::Cluster { cluster: c.id.clone(), cluster_name: c.name.clone() }
     }
 }
 
-impl From<&Group> for Owner {
+impl From<&Group> for ScheduleOwner {
     fn from(g: &Group) -> Self {
-        Owner::Group { group: g.id.clone(), group_name: g.name.clone() }
+        ScheduleOwner::Group { group: g.id.clone(), group_name: g.name.clone() }
     }
 }
 
 /// `cluster shop`, `group store`.
-impl std::fmt::Display for Owner {
+impl std::fmt::Display for ScheduleOwner {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let kind = if self.group().is_some() { "group" } else { "cluster" };
         write!(f, "{kind} {}", self.name())
@@ -72,7 +72,8 @@ impl std::fmt::Display for Owner {
     Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema,
 )]
 #[serde(rename_all = "snake_case")]
-pub enum Overlap {
+#[schema(as = Overlap)]
+pub enum OverlapPolicy {
     /// The run is skipped and recorded as skipped.
     #[default]
     Skip,
@@ -81,11 +82,11 @@ pub enum Overlap {
     Queue,
 }
 
-impl Overlap {
+impl OverlapPolicy {
     pub fn as_str(self) -> &'static str {
         match self {
-            Overlap::Skip => "skip",
-            Overlap::Queue => "queue",
+            OverlapPolicy::Skip => "skip",
+            OverlapPolicy::Queue => "queue",
         }
     }
 }
@@ -96,7 +97,7 @@ pub struct Schedule {
     pub id: ScheduleId,
     pub project: ProjectId,
     #[serde(flatten)]
-    pub owner: Owner,
+    pub owner: ScheduleOwner,
     pub name: Name,
     pub enabled: bool,
     pub timing: Timing,
@@ -108,7 +109,7 @@ pub struct Schedule {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub copy_retention: BTreeMap<StorageId, i64>,
     #[serde(default)]
-    pub overlap: Overlap,
+    pub overlap: OverlapPolicy,
     /// Every run up to this time was started, or recorded as missed or skipped.
     pub done_until: Time,
     /// When the scheduler next evaluates the schedule. `None` while it is paused.

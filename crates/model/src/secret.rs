@@ -37,22 +37,22 @@ impl Secret {
 }
 
 /// Encrypts secrets, so that they cannot be read from the disk without the key.
-pub trait Seal: Send + Sync {
+pub trait SecretCipher: Send + Sync {
     /// Encrypts `plain`, bound to `owner` and `kind`: it can only be decrypted with the same two
     /// values.
-    fn seal(&self, owner: &str, kind: &str, plain: &[u8]) -> Result<String>;
+    fn encrypt(&self, owner: &str, kind: &str, plain: &[u8]) -> Result<String>;
     /// Decrypts the result of `seal`.
-    fn open(&self, owner: &str, kind: &str, sealed: &str) -> Result<Vec<u8>>;
+    fn decrypt(&self, owner: &str, kind: &str, sealed: &str) -> Result<Vec<u8>>;
 }
 
 /// Extracts the recovery key from the text of a key file or a recovery kit. Removes quotes, which a
 /// spreadsheet may have added.
-pub fn recovery_key(text: &str) -> Result<Secret> {
+pub fn parse_recovery_key(text: &str) -> Result<Secret> {
     let kit: Option<serde_json::Value> =
         text.trim_start().starts_with('{').then(|| serde_json::from_str(text).ok()).flatten();
     let text = kit.as_ref().and_then(|kit| kit["key"].as_str()).unwrap_or(text);
     let mut words =
-        text::list(text).map(|word| word.trim_matches('"')).filter(|word| !word.is_empty());
+        text::split_list(text).map(|word| word.trim_matches('"')).filter(|word| !word.is_empty());
     match (words.next(), words.next()) {
         (Some(key), None) => Ok(Secret::new(key)),
         (None, _) => Err(Error::invalid("key", "the recovery key is empty")),
@@ -83,10 +83,10 @@ mod tests {
         for text in
             ["abc23", " abc23\n\n", "\"abc23\"\n", "abc23;;\n", r#"{"format":"x","key":"abc23"}"#]
         {
-            assert_eq!(recovery_key(text).unwrap().reveal(), "abc23", "{text}");
+            assert_eq!(parse_recovery_key(text).unwrap().reveal(), "abc23", "{text}");
         }
         for bad in ["", "\n", "the key: abc23", "abc\n23", "{\"format\":\"x\"} x"] {
-            assert_eq!(recovery_key(bad).unwrap_err().field.as_deref(), Some("key"), "{bad}");
+            assert_eq!(parse_recovery_key(bad).unwrap_err().field.as_deref(), Some("key"), "{bad}");
         }
     }
 

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 
 /// About this many sequences are read in rotation in each round, to catch changes that no activity
 /// counter shows.
-const READ_IN_TURN: usize = 50;
+const READS_PER_ROUND: usize = 50;
 /// A sequence that is this full is read in every round, so that its alert clears soon after a fix.
 const ALWAYS_READ_PERCENT: f64 = 75.0;
 
@@ -31,8 +31,8 @@ impl SequenceCache {
     /// Marks the sequence as still existing, and returns whether it must be read in this round.
     /// `activity` is a number that is cheap to get and changes when the sequence is used. It is
     /// `None` for a sequence that was not used lately.
-    pub fn is_due(&mut self, key: &str, activity: Option<u64>) -> bool {
-        let turns = self.entries.len().div_ceil(READ_IN_TURN);
+    pub fn mark_and_check_due(&mut self, key: &str, activity: Option<u64>) -> bool {
+        let turns = self.entries.len().div_ceil(READS_PER_ROUND);
         let Some(entry) = self.entries.get_mut(key) else { return true };
         entry.listed_in_round = self.round;
         let was_used = activity.is_some() && activity != entry.activity;
@@ -81,9 +81,9 @@ mod tests {
         let mut read = 0;
         for (number, (activity, last)) in sequences.iter().enumerate() {
             let key = number.to_string();
-            if cache.is_due(&key, *activity) {
-                let limit =
-                    Sequence { last: *last, step: 1, min: 1, max: 100 }.limit(key.clone(), "");
+            if cache.mark_and_check_due(&key, *activity) {
+                let limit = Sequence { last: *last, step: 1, min: 1, max: 100 }
+                    .usage_as_limit(key.clone(), "");
                 cache.record(key, *activity, Some(limit));
                 read += 1;
             }

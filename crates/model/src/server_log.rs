@@ -47,7 +47,7 @@ pub struct LogFilter {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FoundEntries {
+pub struct LogSearchResult {
     /// The newest matching entries, oldest first.
     pub entries: Vec<LogEntry>,
     /// The total number of matching entries.

@@ -1,7 +1,7 @@
 //! Shards: each key belongs to a hash slot, and each slot to one shard, which has a primary and
 //! replicas of its own.
 
-use crate::{Error, NodeId, Result, backup::Facts};
+use crate::{Error, NodeId, Result, backup::BackupMetadata};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, ops::RangeInclusive, str::FromStr};
 
@@ -19,7 +19,7 @@ impl HashSlots {
     }
 
     /// Splits all slots evenly into `parts` ranges.
-    pub fn even(parts: usize) -> Vec<HashSlots> {
+    pub fn split_evenly(parts: usize) -> Vec<HashSlots> {
         let border = |n: usize| (usize::from(SLOT_COUNT) * n / parts) as u16;
         (0..parts).map(|n| HashSlots(vec![border(n)..=border(n + 1) - 1])).collect()
     }
@@ -108,7 +108,7 @@ impl FromStr for HashSlots {
         let ranges =
             text.split(',').filter(|part| !part.is_empty()).map(range).collect::<Option<_>>();
         ranges.map(HashSlots::from_ranges).ok_or_else(|| {
-            Error::malformed(format!("\"{}\" is no list of slots", crate::error::shown(text)))
+            Error::malformed(format!("\"{}\" is no list of slots", crate::error::sanitize(text)))
         })
     }
 }
@@ -162,25 +162,26 @@ pub struct ShardState {
 
 /// The backup metadata of one shard.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct ShardFacts {
+pub struct ShardMetadata {
     pub number: u32,
-    pub facts: Facts,
+    #[serde(rename = "facts")]
+    pub metadata: BackupMetadata,
 }
 
-impl ShardFacts {
+impl ShardMetadata {
     /// Where the files of shard `number` are in the snapshot.
     pub fn directory(number: u32) -> String {
         format!("shard-{number:02}")
     }
 
     pub fn slots(&self) -> HashSlots {
-        self.facts.slots.clone().unwrap_or_default()
+        self.metadata.slots.clone().unwrap_or_default()
     }
 }
 
 /// Combines the results that each shard gave to one query: numbers are added, equal texts are given
 /// once, and others are listed.
-pub fn total(answers: &[String]) -> String {
+pub fn combine_results(answers: &[String]) -> String {
     match answers.iter().map(|answer| answer.trim().parse::<u64>()).collect::<Result<Vec<_>, _>>() {
         Ok(numbers) => numbers.into_iter().fold(0, u64::saturating_add).to_string(),
         Err(_) if answers.iter().collect::<BTreeSet<_>>().len() == 1 => answers[0].clone(),
@@ -213,7 +214,7 @@ mod tests {
     #[test]
     fn a_partition_has_every_slot_once() {
         for parts in 1..=MAX_SHARDS as usize {
-            assert!(HashSlots::is_partition(HashSlots::even(parts).iter()), "{parts}");
+            assert!(HashSlots::is_partition(HashSlots::split_evenly(parts).iter()), "{parts}");
         }
         for sets in
             [["0-9", "11-16383"], ["0-9", "9-16383"], ["0-9", "10-16382"], ["1-9", "10-16383"]]
@@ -227,7 +228,7 @@ mod tests {
         for (answers, all) in
             [(["2", "40"], "42"), (["PONG", "PONG"], "PONG"), (["a", "1"], "a\n1")]
         {
-            assert_eq!(total(&answers.map(String::from)), all);
+            assert_eq!(combine_results(&answers.map(String::from)), all);
         }
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 /// How long an account stays valid after the identity provider last confirmed it.
 pub const CONFIRMATION_HOURS: i64 = 12;
-const RETURN_ADDRESS_MAX: usize = 2000;
+const MAX_RETURN_ADDRESS_BYTES: usize = 2000;
 
 /// The OpenID Connect configuration. The client secret is stored separately.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -136,11 +136,11 @@ pub fn check_return_address(path: &str) -> Result<()> {
     let is_own = path.starts_with('/')
         && !path.starts_with("//")
         && !path.contains(|c: char| c == '\\' || c.is_control());
-    if is_own && path.len() <= RETURN_ADDRESS_MAX {
+    if is_own && path.len() <= MAX_RETURN_ADDRESS_BYTES {
         return Ok(());
     }
     let why = format!(
-        "the return address must be a path of this dashboard with at most {RETURN_ADDRESS_MAX} bytes, such as /p/default"
+        "the return address must be a path of this dashboard with at most {MAX_RETURN_ADDRESS_BYTES} bytes, such as /p/default"
     );
     Err(Error::invalid("next", why))
 }
@@ -220,7 +220,7 @@ mod tests {
         for own in ["/", "/p/default/clusters?q=a%20b#top"] {
             assert_eq!(check_return_address(own), Ok(()), "{own}");
         }
-        let long = format!("/{}", "a".repeat(RETURN_ADDRESS_MAX));
+        let long = format!("/{}", "a".repeat(MAX_RETURN_ADDRESS_BYTES));
         for bad in [
             "",
             "https://other.example",

@@ -5,10 +5,10 @@
 use crate::{Error, Result, Time};
 use std::fmt::Display;
 
-const MARK: char = '\u{feff}';
+const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// Decodes a UTF-8 or UTF-16 file, and converts its line ends to `\n`.
-pub fn read(bytes: &[u8]) -> Result<String> {
+pub fn decode(bytes: &[u8]) -> Result<String> {
     // Some programs end a file with a NUL byte.
     let is_ended_so = |rest: &&[u8]| {
         rest.ends_with(b"\n") && rest.len() > 1 && rest.is_ascii() && !rest.contains(&0)
@@ -25,7 +25,7 @@ pub fn read(bytes: &[u8]) -> Result<String> {
     if text.contains('\0') {
         return Err(unreadable("it contains zero bytes"));
     }
-    let text = text.strip_prefix(MARK).unwrap_or(&text).replace("\r\n", "\n");
+    let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&text).replace("\r\n", "\n");
     // A lone `\r` counts as a line end only if the text has no `\n`.
     Ok(if text.contains('\n') { text } else { text.replace('\r', "\n") })
 }
@@ -56,7 +56,7 @@ fn unmarked_utf16(bytes: &[u8]) -> Result<String> {
 
 /// Returns the only non-blank line of a file with a password, secret or key. Spaces in the line are
 /// kept, as they may belong to a password.
-pub fn one_line(text: &str) -> Result<&str> {
+pub fn single_line(text: &str) -> Result<&str> {
     let mut lines = text.lines().filter(|line| !line.trim().is_empty());
     match (lines.next(), lines.count()) {
         (Some(line), 0) => Ok(line),
@@ -69,7 +69,7 @@ pub fn one_line(text: &str) -> Result<&str> {
 }
 
 /// Formats a number with its noun in the singular or plural: `1 gap`, `2 gaps`, `0 copies`.
-pub fn count<N: Display + PartialEq + From<u8>>(n: N, noun: &str) -> String {
+pub fn pluralize<N: Display + PartialEq + From<u8>>(n: N, noun: &str) -> String {
     if n == N::from(1) {
         return format!("{n} {noun}");
     }
@@ -111,7 +111,7 @@ pub fn operation_title(kind: &str) -> String {
 }
 
 /// Reformats every RFC 3339 time in `text` that ends with `Z`, using `shown`.
-pub fn with_times(text: &str, shown: impl Fn(Time) -> String) -> String {
+pub fn reformat_times(text: &str, shown: impl Fn(Time) -> String) -> String {
     let end = |c: char| c.is_whitespace() || matches!(c, '(' | ')' | ',' | ';');
     let told = |piece: &str| {
         let word = piece.trim_end_matches(|c: char| end(c) || c == '.' || c == ':');
@@ -122,8 +122,8 @@ pub fn with_times(text: &str, shown: impl Fn(Time) -> String) -> String {
 }
 
 /// Splits a list at commas, semicolons, spaces and line ends.
-pub fn list(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|c: char| c.is_whitespace() || matches!(c, ',' | ';' | MARK))
+pub fn split_list(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| c.is_whitespace() || matches!(c, ',' | ';' | BYTE_ORDER_MARK))
         .filter(|item| !item.is_empty())
 }
 
@@ -139,14 +139,17 @@ mod tests {
 
     #[test]
     fn a_zero_after_the_last_line_is_no_part_of_it() {
-        assert_eq!((read(b"a\n\0").unwrap(), read(b"\n\0").unwrap()), ("a\n".into(), "\n".into()));
-        assert!(read(b"abc\0").is_err());
+        assert_eq!(
+            (decode(b"a\n\0").unwrap(), decode(b"\n\0").unwrap()),
+            ("a\n".into(), "\n".into())
+        );
+        assert!(decode(b"abc\0").is_err());
     }
 
     #[test]
     fn a_text_is_the_same_however_it_was_saved() {
         let windows = TEXT.replace('\n', "\r\n");
-        let marked = format!("{MARK}{windows}");
+        let marked = format!("{BYTE_ORDER_MARK}{windows}");
         for saved in [
             TEXT.as_bytes().to_vec(),
             windows.clone().into_bytes(),
@@ -157,14 +160,14 @@ mod tests {
             utf16(TEXT, u16::to_be_bytes),
             TEXT.replace('\n', "\r").into_bytes(),
         ] {
-            assert_eq!(read(&saved).as_deref(), Ok(TEXT), "{saved:?}");
+            assert_eq!(decode(&saved).as_deref(), Ok(TEXT), "{saved:?}");
         }
-        assert_eq!(read(b"a\rb\n").as_deref(), Ok("a\rb\n"));
+        assert_eq!(decode(b"a\rb\n").as_deref(), Ok("a\rb\n"));
     }
 
     #[test]
     fn what_is_not_surely_text_is_refused() {
-        let odd = [&utf16(&format!("{MARK}a"), u16::to_le_bytes)[..], b"x"].concat();
+        let odd = [&utf16(&format!("{BYTE_ORDER_MARK}a"), u16::to_le_bytes)[..], b"x"].concat();
         for bad in [
             &b"cl\xe9"[..],
             b"a\0b",
@@ -175,24 +178,24 @@ mod tests {
             &[0xff, 0xfe, 0, 0xd8],
             &[0xff, 0xfe, 0, 0],
         ] {
-            assert!(read(bad).unwrap_err().message.contains("UTF-8"), "{bad:?}");
+            assert!(decode(bad).unwrap_err().message.contains("UTF-8"), "{bad:?}");
         }
     }
 
     #[test]
     fn a_secret_stands_alone() {
         for text in ["s3 cret", "s3 cret\n", "\n  \ns3 cret\n\n \n"] {
-            assert_eq!(one_line(text), Ok("s3 cret"));
+            assert_eq!(single_line(text), Ok("s3 cret"));
         }
-        assert_eq!(one_line(" a \n"), Ok(" a "));
-        assert!(one_line("\n \n").unwrap_err().message.contains("empty"));
-        assert!(one_line("a\nb\n").unwrap_err().message.contains("2 lines"));
+        assert_eq!(single_line(" a \n"), Ok(" a "));
+        assert!(single_line("\n \n").unwrap_err().message.contains("empty"));
+        assert!(single_line("a\nb\n").unwrap_err().message.contains("2 lines"));
     }
 
     #[test]
     fn one_is_no_plural() {
         assert_eq!(
-            [count(1, "gap"), count(2, "gap"), count(0, "copy"), count(7, "day")],
+            [pluralize(1, "gap"), pluralize(2, "gap"), pluralize(0, "copy"), pluralize(7, "day")],
             ["1 gap", "2 gaps", "0 copies", "7 days"]
         );
     }
@@ -200,8 +203,8 @@ mod tests {
     #[test]
     fn lists_have_any_sign_between() {
         for text in ["a,b", "a, b", "a b", "a;b", "a\r\nb\r\n", "\u{feff}a\n\nb,", " a\t b "] {
-            assert_eq!(list(text).collect::<Vec<_>>(), ["a", "b"], "{text:?}");
+            assert_eq!(split_list(text).collect::<Vec<_>>(), ["a", "b"], "{text:?}");
         }
-        assert_eq!(list(" , \n").count(), 0);
+        assert_eq!(split_list(" , \n").count(), 0);
     }
 }

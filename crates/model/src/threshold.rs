@@ -1,6 +1,6 @@
 //! Alert thresholds. Each can be set for a project and for a cluster; the cluster's value wins.
 
-use crate::{Error, Result, amount, error::shown};
+use crate::{Error, Result, amount, error::sanitize};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -24,24 +24,24 @@ pub enum Threshold {
 }
 
 /// The definition of a threshold: its name, default, allowed range and description.
-pub struct Row {
+pub struct ThresholdSpec {
     pub threshold: Threshold,
     pub name: &'static str,
     pub default: u64,
-    pub least: u64,
-    pub most: u64,
-    pub meaning: &'static str,
+    pub min: u64,
+    pub max: u64,
+    pub description: &'static str,
 }
 
-impl Row {
+impl ThresholdSpec {
     /// Reads `80%`, `64MB` or `2h` as a number in the unit that ends the threshold's name.
     pub fn parse_with_unit(&self, text: &str) -> Option<u64> {
         let duration = |unit: u64| {
-            amount::duration(text).filter(|ms| ms.is_multiple_of(unit)).map(|ms| ms / unit)
+            amount::parse_duration(text).filter(|ms| ms.is_multiple_of(unit)).map(|ms| ms / unit)
         };
         text.trim().parse().ok().or_else(|| match self.name.rsplit('_').next()? {
             "percent" => text.trim().strip_suffix('%')?.trim_end().parse().ok(),
-            "bytes" => amount::size(text),
+            "bytes" => amount::parse_size(text),
             "seconds" => duration(1000),
             "minutes" => duration(60_000),
             "days" => duration(86_400_000),
@@ -50,90 +50,90 @@ impl Row {
     }
 }
 
-const fn row(
+const fn spec(
     threshold: Threshold,
     name: &'static str,
     default: u64,
-    (least, most): (u64, u64),
-    meaning: &'static str,
-) -> Row {
-    Row { threshold, name, default, least, most, meaning }
+    (min, max): (u64, u64),
+    description: &'static str,
+) -> ThresholdSpec {
+    ThresholdSpec { threshold, name, default, min, max, description }
 }
 
 /// All thresholds, in display order.
-pub const ALL: [Row; 12] = [
-    row(
+pub const ALL: [ThresholdSpec; 12] = [
+    spec(
         Threshold::DiskPercent,
         "disk_percent",
         80,
         (1, 100),
         "Disk usage for the first alert, in percent",
     ),
-    row(
+    spec(
         Threshold::DiskCriticalPercent,
         "disk_critical_percent",
         95,
         (1, 100),
         "Disk usage for the second alert, in percent",
     ),
-    row(Threshold::CpuPercent, "cpu_percent", 90, (1, 100), "CPU usage of the host, in percent"),
-    row(
+    spec(Threshold::CpuPercent, "cpu_percent", 90, (1, 100), "CPU usage of the host, in percent"),
+    spec(
         Threshold::MemoryPercent,
         "memory_percent",
         90,
         (1, 100),
         "Memory usage of the host without caches, in percent",
     ),
-    row(
+    spec(
         Threshold::UsageMinutes,
         "usage_minutes",
         15,
         (1, 1440),
         "How long CPU or memory usage must stay above the threshold, in minutes",
     ),
-    row(
+    spec(
         Threshold::LagBytes,
         "lag_bytes",
         16 << 20,
         (1, 1 << 50),
         "Replication lag of a replica, in bytes",
     ),
-    row(
+    spec(
         Threshold::LagSeconds,
         "lag_seconds",
         60,
         (1, 86_400),
         "Replication lag of a replica, in seconds",
     ),
-    row(
+    spec(
         Threshold::LagMinutes,
         "lag_minutes",
         5,
         (1, 1440),
         "How long the replication lag must last, in minutes",
     ),
-    row(
+    spec(
         Threshold::TransactionMinutes,
         "transaction_minutes",
         60,
         (1, 43_200),
         "How long a transaction may be open, in minutes",
     ),
-    row(
+    spec(
         Threshold::LockWaitMinutes,
         "lock_wait_minutes",
         2,
         (1, 43_200),
         "How long a session may wait for a lock, in minutes",
     ),
-    row(
+    spec(
         Threshold::PreparedMinutes,
         "prepared_minutes",
         5,
         (1, 43_200),
         "How long a transaction may stay prepared, in minutes",
     ),
-    row(
+    spec(
         Threshold::CertificateDays,
         "certificate_days",
         14,
@@ -149,19 +149,19 @@ pub struct Thresholds(BTreeMap<Threshold, u64>);
 
 impl Threshold {
     /// The threshold's definition.
-    pub fn row(self) -> &'static Row {
+    pub fn spec(self) -> &'static ThresholdSpec {
         // A test checks that `ALL` has every threshold.
         ALL.iter().find(|row| row.threshold == self).unwrap_or(&ALL[0])
     }
 
-    pub fn parse(name: &str) -> Result<&'static Row> {
+    pub fn parse(name: &str) -> Result<&'static ThresholdSpec> {
         ALL.iter().find(|row| row.name == name).ok_or_else(|| {
             let known: Vec<_> = ALL.iter().map(|row| row.name).collect();
             Error::invalid(
                 "thresholds",
                 format!(
                     "\"{}\" is not a threshold; available thresholds: {}",
-                    shown(name),
+                    sanitize(name),
                     known.join(", ")
                 ),
             )
@@ -180,11 +180,11 @@ impl Thresholds {
         let row = Threshold::parse(name)?;
         match value {
             None => drop(self.0.remove(&row.threshold)),
-            Some(n) if (row.least..=row.most).contains(&n) => drop(self.0.insert(row.threshold, n)),
+            Some(n) if (row.min..=row.max).contains(&n) => drop(self.0.insert(row.threshold, n)),
             Some(n) => {
                 return Err(Error::invalid(
                     "thresholds",
-                    format!("{name}={n} is out of range; it must be {} to {}", row.least, row.most),
+                    format!("{name}={n} is out of range; it must be {} to {}", row.min, row.max),
                 ));
             }
         }
@@ -197,8 +197,8 @@ impl Thresholds {
 
     /// The effective values of all thresholds: those of `self`, else those of `outer`, else the
     /// defaults.
-    pub fn over(&self, outer: &Thresholds) -> Thresholds {
-        let value = |row: &Row| {
+    pub fn inheriting_from(&self, outer: &Thresholds) -> Thresholds {
+        let value = |row: &ThresholdSpec| {
             (
                 row.threshold,
                 self.get(row.threshold).or(outer.get(row.threshold)).unwrap_or(row.default),
@@ -208,12 +208,15 @@ impl Thresholds {
     }
 
     /// The value that was set, or else the default.
-    pub fn value(&self, threshold: Threshold) -> u64 {
-        self.get(threshold).unwrap_or(threshold.row().default)
+    pub fn get_or_default(&self, threshold: Threshold) -> u64 {
+        self.get(threshold).unwrap_or(threshold.spec().default)
     }
 
     pub fn by_name(&self) -> BTreeMap<String, u64> {
-        self.0.iter().map(|(threshold, value)| (threshold.row().name.to_string(), *value)).collect()
+        self.0
+            .iter()
+            .map(|(threshold, value)| (threshold.spec().name.to_string(), *value))
+            .collect()
     }
 }
 
@@ -245,10 +248,10 @@ mod tests {
     fn the_list_has_each_by_its_name() {
         for row in &ALL {
             assert_eq!(
-                (serde_json::to_value(row.threshold).unwrap(), row.threshold.row().name),
+                (serde_json::to_value(row.threshold).unwrap(), row.threshold.spec().name),
                 (row.name.into(), row.name)
             );
-            assert!((row.least..=row.most).contains(&row.default), "{}", row.name);
+            assert!((row.min..=row.max).contains(&row.default), "{}", row.name);
         }
     }
 
@@ -261,13 +264,18 @@ mod tests {
         };
         let cluster = set(&[("disk_percent", 70)]);
         let project = set(&[("disk_percent", 60), ("disk_critical_percent", 90)]);
-        let all = cluster.over(&project);
+        let all = cluster.inheriting_from(&project);
         assert_eq!(
-            (all.value(Threshold::DiskPercent), all.value(Threshold::DiskCriticalPercent)),
+            (
+                all.get_or_default(Threshold::DiskPercent),
+                all.get_or_default(Threshold::DiskCriticalPercent)
+            ),
             (70, 90)
         );
         assert_eq!(
-            Thresholds::default().over(&Thresholds::default()).value(Threshold::DiskPercent),
+            Thresholds::default()
+                .inheriting_from(&Thresholds::default())
+                .get_or_default(Threshold::DiskPercent),
             80
         );
     }

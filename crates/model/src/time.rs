@@ -29,14 +29,14 @@ impl Time {
 
 impl Time {
     /// Formats the time for a reader whose time zone is unknown: `2026-12-23 16:50:22 UTC`.
-    pub fn in_utc(self) -> String {
+    pub fn format_utc(self) -> String {
         jiff::Timestamp::from_microsecond(self.0)
             .map_or_else(|_| self.to_string(), |t| t.strftime("%Y-%m-%d %H:%M:%S UTC").to_string())
     }
 
     /// Formats the time for a command that a message suggests. It ends with `+00:00`, because
     /// clients rewrite times that end with `Z` to local time and drop their fraction.
-    pub fn for_flag(self) -> String {
+    pub fn format_for_flag(self) -> String {
         self.to_string().replace('Z', "+00:00")
     }
 }

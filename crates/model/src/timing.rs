@@ -3,7 +3,7 @@
 //! One pure planner in the control plane converts them to UTC, and handles changes of daylight
 //! saving time.
 
-use crate::{Error, Result, error::shown, text};
+use crate::{Error, Result, error::sanitize, text};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -52,7 +52,7 @@ impl Weekday {
         &Weekday::NAMES[self as usize][..3]
     }
 
-    pub fn of(date: jiff::civil::Date) -> Weekday {
+    pub fn from_date(date: jiff::civil::Date) -> Weekday {
         Weekday::ALL[date.weekday().to_monday_zero_offset().rem_euclid(7) as usize]
     }
 
@@ -66,22 +66,22 @@ impl Weekday {
 }
 
 /// Parses days of the week: `every`, `mon-fri`, `monday, wed`.
-pub fn days(text: &str) -> Result<BTreeSet<Weekday>> {
+pub fn parse_days(text: &str) -> Result<BTreeSet<Weekday>> {
     let bad = |word: &str| {
         Error::invalid(
             "days",
             format!(
                 "\"{}\" is not a valid day; examples: mon,wed, mon-fri, weekdays, every",
-                shown(word)
+                sanitize(word)
             ),
         )
     };
-    let text = ranges(text);
+    let text = normalize_ranges(text);
     if is_one_of(&text, &[EVERY, "daily"]) {
         return Ok(Timing::every_day());
     }
     let mut days = BTreeSet::new();
-    for word in text::list(&text) {
+    for word in text::split_list(&text) {
         let word = match word {
             _ if is_one_of(word, &["weekdays", "workdays"]) => "mon-fri",
             _ if is_one_of(word, &["weekend", "weekends"]) => "sat-sun",
@@ -97,7 +97,7 @@ pub fn days(text: &str) -> Result<BTreeSet<Weekday>> {
 }
 
 /// Writes each range as one word, whatever its dash and spaces: `3 am – 5 am` becomes `3am-5am`.
-fn ranges(text: &str) -> String {
+fn normalize_ranges(text: &str) -> String {
     let text = text.replace(['–', '—'], "-").replace(" -", "-").replace("- ", "-");
     let mut joined = String::new();
     for word in text.split_whitespace() {
@@ -115,7 +115,7 @@ pub(crate) fn is_am_or_pm(word: &str) -> bool {
 
 /// In `3-5pm` and `10-2am`, the first hour can be in either half of the day. In `3-5am` it cannot.
 fn refuse_unclear_hours(text: &str) -> Result<()> {
-    let words: Vec<&str> = text::list(text).flat_map(|word| word.split('-')).collect();
+    let words: Vec<&str> = text::split_list(text).flat_map(|word| word.split('-')).collect();
     let times: Vec<TimeOfDay> =
         words.iter().filter_map(|word| TimeOfDay::parse(word).ok()).collect();
     let is_one_morning = times.is_sorted() && times.iter().all(|at| at.hour < 12);
@@ -127,7 +127,7 @@ fn refuse_unclear_hours(text: &str) -> Result<()> {
     if is_mixed && !is_one_morning {
         return Err(Error::invalid(
             "times",
-            format!("\"{}\" is unclear; add am or pm to each time, as in 3pm-5pm", shown(text)),
+            format!("\"{}\" is unclear; add am or pm to each time, as in 3pm-5pm", sanitize(text)),
         ));
     }
     Ok(())
@@ -139,25 +139,25 @@ fn is_one_of(text: &str, words: &[&str]) -> bool {
 
 /// Parses times of day: `every` for every hour, `3, 15`, `03:30 15:45`, or `9-17` for every hour in
 /// that range.
-pub fn times(text: &str) -> Result<BTreeSet<TimeOfDay>> {
-    let text = &ranges(text);
+pub fn parse_times(text: &str) -> Result<BTreeSet<TimeOfDay>> {
+    let text = &normalize_ranges(text);
     if is_one_of(text, &[EVERY, "hourly"]) {
-        return Ok(Timing::every_hour().into_iter().filter_map(TimeOfDay::of_hour).collect());
+        return Ok(Timing::every_hour().into_iter().filter_map(TimeOfDay::from_hour).collect());
     }
     let mut times = BTreeSet::new();
-    for word in text::list(text) {
+    for word in text::split_list(text) {
         let (from, to) = word.split_once('-').unwrap_or((word, word));
         let from = TimeOfDay::parse(from)?;
         let to = TimeOfDay::parse(to)?;
         if from.minute != to.minute {
-            return Err(TimeOfDay::bad(word));
+            return Err(TimeOfDay::invalid(word));
         }
         // `22-4` goes over midnight.
         let length = (to.hour + 24 - from.hour) % 24;
         times.extend((0..=length).map(|n| TimeOfDay { hour: (from.hour + n) % 24, ..from }));
     }
     refuse_unclear_hours(text)?;
-    if times.is_empty() { Err(TimeOfDay::bad(text)) } else { Ok(times) }
+    if times.is_empty() { Err(TimeOfDay::invalid(text)) } else { Ok(times) }
 }
 
 /// A time of day, to the minute: `03:30`.
@@ -169,29 +169,29 @@ pub struct TimeOfDay {
 }
 
 impl TimeOfDay {
-    pub fn of_hour(hour: u8) -> Option<TimeOfDay> {
+    pub fn from_hour(hour: u8) -> Option<TimeOfDay> {
         (hour < 24).then_some(TimeOfDay { hour, minute: 0 })
     }
 
     /// Parses `03:30`, `3:30pm`, `noon`, or an hour: `3`, `3am`.
     pub fn parse(text: &str) -> Result<TimeOfDay> {
         let found = match text.to_ascii_lowercase().as_str() {
-            "midnight" => clock("0"),
-            "noon" => clock("12"),
-            other => clock(other),
+            "midnight" => parse_clock("0"),
+            "noon" => parse_clock("12"),
+            other => parse_clock(other),
         };
         let found = found
             .filter(|at| at.second() == 0 && at.subsec_nanosecond() == 0)
-            .ok_or_else(|| TimeOfDay::bad(text))?;
+            .ok_or_else(|| TimeOfDay::invalid(text))?;
         Ok(TimeOfDay { hour: found.hour().unsigned_abs(), minute: found.minute().unsigned_abs() })
     }
 
-    fn bad(text: &str) -> Error {
+    fn invalid(text: &str) -> Error {
         Error::invalid(
             "times",
             format!(
                 "\"{}\" is not a valid time of day; examples: 03:30, 3,15, 9-17, every (every hour)",
-                shown(text)
+                sanitize(text)
             ),
         )
     }
@@ -201,25 +201,25 @@ impl TimeOfDay {
         (self.minute == 0).then_some(self.hour)
     }
 
-    pub fn on(self, date: jiff::civil::Date) -> jiff::civil::DateTime {
+    pub fn on_date(self, date: jiff::civil::Date) -> jiff::civil::DateTime {
         date.at(self.hour as i8, self.minute as i8, 0, 0)
     }
 }
 
 /// Parses a time in 12-hour or 24-hour format: `16:52`, `4:52pm`, `4 PM`.
-pub(crate) fn clock(text: &str) -> Option<jiff::civil::Time> {
+pub(crate) fn parse_clock(text: &str) -> Option<jiff::civil::Time> {
     let text = text.to_ascii_lowercase();
     let (digits, later) = match (text.strip_suffix("am"), text.strip_suffix("pm")) {
         (Some(digits), _) => (digits, 0),
         (_, Some(digits)) => (digits, 12),
-        _ => return clock_24(&text),
+        _ => return parse_clock_24(&text),
     };
-    let time = clock_24(digits.trim_end()).filter(|time| (1..=12).contains(&time.hour()))?;
+    let time = parse_clock_24(digits.trim_end()).filter(|time| (1..=12).contains(&time.hour()))?;
     jiff::civil::Time::new(time.hour() % 12 + later, time.minute(), time.second(), 0).ok()
 }
 
 /// Parses a time in 24-hour format: `3`, `3:05`, `14:05:30`, `14:05:30.25`.
-fn clock_24(text: &str) -> Option<jiff::civil::Time> {
+fn parse_clock_24(text: &str) -> Option<jiff::civil::Time> {
     if (1..=2).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_digit()) {
         return jiff::civil::Time::new(text.parse().ok()?, 0, 0, 0).ok();
     }
@@ -264,9 +264,9 @@ pub struct Timing {
 
 impl Timing {
     pub fn new(days: BTreeSet<Weekday>, hours: BTreeSet<u8>, time_zone: &str) -> Result<Timing> {
-        let times: Option<BTreeSet<_>> = hours.into_iter().map(TimeOfDay::of_hour).collect();
+        let times: Option<BTreeSet<_>> = hours.into_iter().map(TimeOfDay::from_hour).collect();
         let times = times.filter(|times| !times.is_empty());
-        Timing::at(
+        Timing::from_times(
             days,
             times.ok_or_else(|| {
                 Error::invalid("hours", "choose at least one hour from 0 to 23, or every hour")
@@ -275,7 +275,7 @@ impl Timing {
         )
     }
 
-    pub fn at(
+    pub fn from_times(
         days: BTreeSet<Weekday>,
         times: BTreeSet<TimeOfDay>,
         time_zone: &str,
@@ -297,13 +297,13 @@ impl Timing {
     /// Parses `daily`, `weekly`, or days with times: `mon-fri 04:30`.
     pub fn parse(text: &str, time_zone: &str) -> Result<Timing> {
         const NIGHT: &str = "04:00";
-        let text = ranges(text.trim());
+        let text = normalize_ranges(text.trim());
         let (on, at) = match text.as_str() {
             "daily" => (EVERY, NIGHT),
             "weekly" => ("sun", NIGHT),
             other => other.rsplit_once(' ').unwrap_or((EVERY, other)),
         };
-        Timing::at(days(on)?, times(at)?, time_zone)
+        Timing::from_times(parse_days(on)?, parse_times(at)?, time_zone)
     }
 
     /// All times of day, earliest first.
@@ -311,7 +311,7 @@ impl Timing {
         self.hours
             .iter()
             .copied()
-            .filter_map(TimeOfDay::of_hour)
+            .filter_map(TimeOfDay::from_hour)
             .chain(self.between.iter().copied())
             .collect()
     }
@@ -347,22 +347,22 @@ impl std::fmt::Display for Timing {
 /// A recurring window in which work may interrupt clients: `sun 03:00-05:00`. Without a day, it
 /// recurs daily.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Window {
+pub struct RecurringWindow {
     pub begins: Timing,
     pub minutes: i64,
 }
 
-impl Window {
-    pub fn parse(typed: &str, time_zone: &str) -> Result<Window> {
+impl RecurringWindow {
+    pub fn parse(typed: &str, time_zone: &str) -> Result<RecurringWindow> {
         let bad = || {
             let sentence = format!(
                 "\"{}\" is not a valid window; examples: sun 03:00-05:00, mon-fri 22-4, 2-3",
-                shown(typed)
+                sanitize(typed)
             );
             Error::invalid("window", sentence)
         };
         let words: Vec<&str> = typed.split_whitespace().collect();
-        let text = ranges(
+        let text = normalize_ranges(
             &words
                 .join(" ")
                 .to_lowercase()
@@ -384,15 +384,19 @@ impl Window {
         let of_day = |at: TimeOfDay| i64::from(at.hour) * 60 + i64::from(at.minute);
         // `22-4` goes over midnight.
         let minutes = (of_day(to) - of_day(from)).rem_euclid(24 * 60);
-        Ok(Window {
-            begins: Timing::at(days(on).map_err(|_| bad())?, [from].into(), time_zone)?,
+        Ok(RecurringWindow {
+            begins: Timing::from_times(
+                parse_days(on).map_err(|_| bad())?,
+                [from].into(),
+                time_zone,
+            )?,
             minutes,
         })
     }
 }
 
-/// Formats the window in a form that [`Window::parse`] accepts: `sat,sun 22:00-04:00`.
-impl std::fmt::Display for Window {
+/// Formats the window in a form that [`RecurringWindow::parse`] accepts: `sat,sun 22:00-04:00`.
+impl std::fmt::Display for RecurringWindow {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let days: Vec<_> = self.begins.days.iter().map(|day| day.as_str()).collect();
         let days = if self.begins.is_every_day() { "daily".into() } else { days.join(",") };
@@ -416,20 +420,26 @@ mod tests {
             Timing::new([Weekday::Wed, Weekday::Mon].into(), Timing::every_hour(), "Asia/Kolkata")
                 .unwrap();
         assert_eq!(some.to_string(), "mon, wed every hour (Asia/Kolkata)");
-        let odd = Timing::at(Timing::every_day(), times("15:45 3").unwrap(), "UTC").unwrap();
+        let odd = Timing::from_times(Timing::every_day(), parse_times("15:45 3").unwrap(), "UTC")
+            .unwrap();
         assert_eq!(odd.to_string(), "every day at 03:00, 15:45 (UTC)");
         let told = |text| {
-            times(text).unwrap().iter().map(TimeOfDay::to_string).collect::<Vec<_>>().join(" ")
+            parse_times(text)
+                .unwrap()
+                .iter()
+                .map(TimeOfDay::to_string)
+                .collect::<Vec<_>>()
+                .join(" ")
         };
         assert_eq!(
             (told("9-11"), told("22:30 – 0:30, 7")),
             ("09:00 10:00 11:00".into(), "00:30 07:00 22:30 23:30".into())
         );
-        assert!(times("9-17:30").is_err());
-        assert!(times("9-").is_err());
+        assert!(parse_times("9-17:30").is_err());
+        assert!(parse_times("9-").is_err());
         assert_eq!(
-            (days("Weekdays").unwrap(), days("weekend").unwrap().len()),
-            (days("mon-fri").unwrap(), 2)
+            (parse_days("Weekdays").unwrap(), parse_days("weekend").unwrap().len()),
+            (parse_days("mon-fri").unwrap(), 2)
         );
     }
 
@@ -448,7 +458,7 @@ mod tests {
         assert_eq!(refused(Timing::every_day(), [].into()).as_deref(), Some("hours"));
         assert_eq!(refused(Timing::every_day(), [24].into()).as_deref(), Some("hours"));
         assert_eq!(
-            Timing::at(Timing::every_day(), [].into(), "UTC").unwrap_err().field.as_deref(),
+            Timing::from_times(Timing::every_day(), [].into(), "UTC").unwrap_err().field.as_deref(),
             Some("times")
         );
     }
@@ -465,10 +475,10 @@ mod tests {
             "mon tues wed thurs fri",
             "mon-wed; thu-fri",
         ] {
-            assert_eq!(days(text).unwrap(), office, "{text}");
+            assert_eq!(parse_days(text).unwrap(), office, "{text}");
         }
-        assert_eq!(days("fri-mon").unwrap(), [Fri, Sat, Sun, Mon].into());
-        assert_eq!(days("Every").unwrap(), Timing::every_day());
+        assert_eq!(parse_days("fri-mon").unwrap(), [Fri, Sat, Sun, Mon].into());
+        assert_eq!(parse_days("Every").unwrap(), Timing::every_day());
         for bad in [
             "",
             ",",
@@ -482,14 +492,14 @@ mod tests {
             "montag",
             "1",
         ] {
-            assert!(days(bad).unwrap_err().message.contains("mon-fri"), "{bad}");
+            assert!(parse_days(bad).unwrap_err().message.contains("mon-fri"), "{bad}");
         }
     }
 
     #[test]
     fn times_of_day_as_people_write_them() {
         let shown = |text| {
-            times(text)
+            parse_times(text)
                 .map(|all| all.iter().map(TimeOfDay::to_string).collect::<Vec<_>>().join(" "))
         };
         for (text, times) in [
@@ -501,7 +511,7 @@ mod tests {
         ] {
             assert_eq!(shown(text).as_deref(), Ok(times), "{text}");
         }
-        assert_eq!(times("every").unwrap().len(), 24);
+        assert_eq!(parse_times("every").unwrap().len(), 24);
         for bad in [
             "", "24", "24:00", "-1", "3:5", "3:60", "0330", "03:30:15", "13pm", "0am", "am",
             "every,3", "03:30Z", "３",
@@ -520,11 +530,11 @@ mod tests {
             ("9am - 5pm", "9-17"),
             ("0:30, 5pm, 22", "0:30 17 22"),
         ] {
-            assert_eq!(times(typed).unwrap(), times(same).unwrap(), "{typed}");
+            assert_eq!(parse_times(typed).unwrap(), parse_times(same).unwrap(), "{typed}");
         }
         for unclear in ["3-5pm", "03:00-05:00 pm", "10-2am", "9am-5", "12-2am", "3, 5pm", "noon-2"]
         {
-            assert!(times(unclear).unwrap_err().message.contains("am or pm"), "{unclear}");
+            assert!(parse_times(unclear).unwrap_err().message.contains("am or pm"), "{unclear}");
         }
         assert_eq!(Timing::parse("sun 3 am", "UTC").unwrap().to_string(), "sun at 03:00 (UTC)");
     }
@@ -544,7 +554,8 @@ mod tests {
 
     #[test]
     fn windows_as_people_write_them() {
-        let read = |text| Window::parse(text, "UTC").map(|w| (w.begins.to_string(), w.minutes));
+        let read =
+            |text| RecurringWindow::parse(text, "UTC").map(|w| (w.begins.to_string(), w.minutes));
         assert_eq!(read("sun 03:00-05:00").unwrap(), ("sun at 03:00 (UTC)".into(), 120));
         assert_eq!(read("sat, sun 22 - 4").unwrap(), ("sat, sun at 22:00 (UTC)".into(), 360));
         assert_eq!(read("2-3:30").unwrap(), ("every day at 02:00 (UTC)".into(), 90));
@@ -561,9 +572,9 @@ mod tests {
             ("Weekdays 1-2", "mon,tue,wed,thu,fri 01:00-02:00"),
             ("every day 2-3", "daily 02:00-03:00"),
         ] {
-            let window = Window::parse(typed, "UTC").unwrap();
+            let window = RecurringWindow::parse(typed, "UTC").unwrap();
             assert_eq!(window.to_string(), shown, "{typed}");
-            assert_eq!(Window::parse(shown, "UTC").unwrap(), window, "{shown}");
+            assert_eq!(RecurringWindow::parse(shown, "UTC").unwrap(), window, "{shown}");
         }
         for bad in ["", "sun", "sun 3", "3-3", "sun 3-25", "someday 3-4", "sun 3-5pm"] {
             assert_eq!(read(bad).unwrap_err().field.as_deref(), Some("window"), "{bad}");
@@ -581,9 +592,9 @@ mod tests {
 
         #[test]
         fn no_text_breaks_the_readers(text in "(mon|fri|every|am|pm|noon|[0-9]{1,3}|[:,;–\\- ]|\\PC){0,8}") {
-            let _ = (Window::parse(&text, "UTC"), Timing::parse(&text, "UTC"));
-            prop_assert!(days(&text).is_ok_and(|d| !d.is_empty()) || days(&text).is_err());
-            prop_assert!(times(&text).is_ok_and(|t| !t.is_empty()) || times(&text).is_err());
+            let _ = (RecurringWindow::parse(&text, "UTC"), Timing::parse(&text, "UTC"));
+            prop_assert!(parse_days(&text).is_ok_and(|d| !d.is_empty()) || parse_days(&text).is_err());
+            prop_assert!(parse_times(&text).is_ok_and(|t| !t.is_empty()) || parse_times(&text).is_err());
         }
     }
 }

@@ -1,17 +1,17 @@
 //! Users, their sessions, and links that can be used once.
 
-use crate::{Error, LinkId, ProjectId, Result, Role, SessionId, Time, UserId, error::shown};
+use crate::{Error, LinkId, ProjectId, Result, Role, SessionId, Time, UserId, error::sanitize};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::net::IpAddr;
 
-pub const PASSWORD_MIN: usize = 12;
+pub const MIN_PASSWORD_CHARS: usize = 12;
 /// The maximum length of a password, in characters. Longer passwords would only cost time.
-pub const PASSWORD_MAX: usize = 1024;
-const NAME_MAX: usize = 64;
-const EMAIL_MAX: usize = 254;
+pub const MAX_PASSWORD_CHARS: usize = 1024;
+const MAX_NAME_CHARS: usize = 64;
+const MAX_EMAIL_BYTES: usize = 254;
 /// The maximum size of a user's preferences as JSON, in bytes.
-const PREFERENCES_MAX: usize = 8 * 1024;
+const MAX_PREFERENCES_BYTES: usize = 8 * 1024;
 
 /// A person who signs in to Mainstay. The store keeps the password separately.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,18 +35,18 @@ pub struct User {
     pub signed_in_from: Vec<IpAddr>,
 }
 
-const ADDRESSES_MAX: usize = 20;
+const MAX_ADDRESSES: usize = 20;
 
 impl User {
-    pub fn note_signed_in(&mut self, from: IpAddr) {
+    pub fn record_sign_in(&mut self, from: IpAddr) {
         self.signed_in_from.retain(|known| *known != from);
         self.signed_in_from.insert(0, from);
-        self.signed_in_from.truncate(ADDRESSES_MAX);
+        self.signed_in_from.truncate(MAX_ADDRESSES);
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Session {
+pub struct UserSession {
     pub id: SessionId,
     pub user: UserId,
     pub created_at: Time,
@@ -55,7 +55,7 @@ pub struct Session {
     /// The client address at sign-in.
     pub from: String,
     /// The browser's `User-Agent`.
-    pub agent: String,
+    pub user_agent: String,
 }
 
 /// Purpose of a link: `first` (create the first administrator), `invitation` (join a project) or
@@ -73,7 +73,7 @@ pub enum LinkKind {
 
 /// A single-use link, which is deleted when it is used.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Link {
+pub struct OneTimeLink {
     pub id: LinkId,
     pub kind: LinkKind,
     pub project: Option<ProjectId>,
@@ -86,10 +86,10 @@ pub struct Link {
 }
 
 /// Parses a user name. It must not contain `@`, so that it cannot be an e-mail address.
-pub fn name(text: &str) -> Result<String> {
+pub fn parse_name(text: &str) -> Result<String> {
     let text = text.trim();
     let fits = !text.is_empty()
-        && text.chars().count() <= NAME_MAX
+        && text.chars().count() <= MAX_NAME_CHARS
         && !text.contains('@')
         && is_plain(text);
     if fits {
@@ -98,55 +98,58 @@ pub fn name(text: &str) -> Result<String> {
         Err(Error::invalid(
             "name",
             format!(
-                "the name must be 1 to {NAME_MAX} characters, without @ and control characters"
+                "the name must be 1 to {MAX_NAME_CHARS} characters, without @ and control characters"
             ),
         ))
     }
 }
 
 /// Validates an e-mail address, and returns it trimmed.
-pub fn email(text: &str) -> Result<String> {
+pub fn parse_email(text: &str) -> Result<String> {
     let text = text.trim();
     let parts = text
         .split_once('@')
         .filter(|(user, host)| !user.is_empty() && host.len() >= 3 && !host.contains('@'));
     let fits = parts.is_some()
-        && text.len() <= EMAIL_MAX
+        && text.len() <= MAX_EMAIL_BYTES
         && is_plain(text)
         && !text.contains(char::is_whitespace);
     if fits {
         Ok(text.into())
     } else {
-        Err(Error::invalid("email", format!("\"{}\" is not a valid e-mail address", shown(text))))
+        Err(Error::invalid(
+            "email",
+            format!("\"{}\" is not a valid e-mail address", sanitize(text)),
+        ))
     }
 }
 
 /// Validates the length of a password. The error never contains the password.
-pub fn password(text: &str) -> Result<()> {
+pub fn check_password(text: &str) -> Result<()> {
     let length = text.chars().count();
-    if (PASSWORD_MIN..=PASSWORD_MAX).contains(&length) {
+    if (MIN_PASSWORD_CHARS..=MAX_PASSWORD_CHARS).contains(&length) {
         return Ok(());
     }
     Err(Error::invalid(
         "password",
-        format!("the password must be {PASSWORD_MIN} to {PASSWORD_MAX} characters"),
+        format!("the password must be {MIN_PASSWORD_CHARS} to {MAX_PASSWORD_CHARS} characters"),
     ))
 }
 
 /// Validates the size of a user's preferences.
-pub fn preferences(map: Map<String, Value>) -> Result<Map<String, Value>> {
+pub fn check_preferences(map: Map<String, Value>) -> Result<Map<String, Value>> {
     let bytes = serde_json::to_vec(&map).map_err(Error::internal)?.len();
-    if bytes > PREFERENCES_MAX {
+    if bytes > MAX_PREFERENCES_BYTES {
         return Err(Error::invalid(
             "preferences",
-            format!("{bytes} bytes are too many; at most {PREFERENCES_MAX} are allowed"),
+            format!("{bytes} bytes are too many; at most {MAX_PREFERENCES_BYTES} are allowed"),
         ));
     }
     Ok(map)
 }
 
 /// Normalizes a user name or e-mail address for comparison.
-pub fn key(text: &str) -> String {
+pub fn lookup_key(text: &str) -> String {
     text.trim().to_lowercase()
 }
 
@@ -161,11 +164,11 @@ mod tests {
 
     #[test]
     fn names_and_addresses_are_told_apart() {
-        assert_eq!(name(" Ada Lovelace "), Ok("Ada Lovelace".into()));
+        assert_eq!(parse_name(" Ada Lovelace "), Ok("Ada Lovelace".into()));
         for bad in ["", "  ", "a@b.example", "a\nb", "a\u{202e}b", &"x".repeat(65)] {
-            assert_eq!(name(bad).unwrap_err().field.as_deref(), Some("name"), "{bad:?}");
+            assert_eq!(parse_name(bad).unwrap_err().field.as_deref(), Some("name"), "{bad:?}");
         }
-        assert_eq!(email("ada@db.example"), Ok("ada@db.example".into()));
+        assert_eq!(parse_email("ada@db.example"), Ok("ada@db.example".into()));
         for bad in [
             "",
             "ada",
@@ -175,16 +178,16 @@ mod tests {
             "a@b@c.example",
             "a@db.example\n\0",
         ] {
-            assert_eq!(email(bad).unwrap_err().field.as_deref(), Some("email"), "{bad:?}");
+            assert_eq!(parse_email(bad).unwrap_err().field.as_deref(), Some("email"), "{bad:?}");
         }
     }
 
     #[test]
     fn passwords_are_long_enough_and_never_quoted() {
-        assert!(password("correct horse").is_ok());
-        assert!(password(&"é".repeat(12)).is_ok());
-        let e = password("hunter2").unwrap_err();
+        assert!(check_password("correct horse").is_ok());
+        assert!(check_password(&"é".repeat(12)).is_ok());
+        let e = check_password("hunter2").unwrap_err();
         assert!(!format!("{e:?}").contains("hunter2"), "{e:?}");
-        assert!(password(&"x".repeat(1025)).is_err());
+        assert!(check_password(&"x".repeat(1025)).is_err());
     }
 }

@@ -5,13 +5,13 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// Queries are truncated to this many characters.
-pub const QUERY_CHARS: usize = 2_000;
+pub const MAX_QUERY_CHARS: usize = 2_000;
 /// The most sessions of one node that are listed. Idle ones are left out first.
 pub const MAX_SESSIONS: usize = 500;
 /// The most prepared transactions of one node that are listed.
 pub const MAX_PREPARED: usize = 100;
 /// How many tables or keys are listed as the largest.
-pub const LARGEST: usize = 20;
+pub const MAX_LARGEST_ITEMS: usize = 20;
 
 /// What a session does: `blocked` (waits for a lock of another session), `active` (runs a query or
 /// command), `idle_in_transaction` (does nothing, but may hold locks) or `idle`.
@@ -110,7 +110,8 @@ impl QueryStats {
 
 /// The largest tables or keys of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Largest {
+#[schema(as = Largest)]
+pub struct LargestItems {
     /// Tables or keys, largest first.
     pub items: Vec<LargeItem>,
     /// What was not looked at, such as keys beyond a sample. `null` if everything was.
@@ -136,17 +137,17 @@ impl LargeItem {
     pub const TABLE: &str = "table";
 }
 
-impl Largest {
-    /// Sorts the items by size, largest first, and keeps the first `LARGEST`.
+impl LargestItems {
+    /// Sorts the items by size, largest first, and keeps the first `MAX_LARGEST_ITEMS`.
     pub fn keep_largest(&mut self) {
         self.items.sort_by_key(|item| std::cmp::Reverse(item.size_bytes));
-        self.items.truncate(LARGEST);
+        self.items.truncate(MAX_LARGEST_ITEMS);
     }
 }
 
 /// A server's recent activity. `None` means unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
-pub struct Rates {
+pub struct ActivityRates {
     pub operations_per_second: Option<f64>,
     pub cache_hit_percent: Option<f64>,
     pub evictions_per_second: Option<f64>,
@@ -155,14 +156,14 @@ pub struct Rates {
     /// Totals since the node's agent started. They never decrease, even if the server's own
     /// counters do.
     #[serde(default)]
-    pub counters: Option<Counters>,
+    pub counters: Option<ActivityCounters>,
 }
 
 /// A server's cumulative counters. They decrease when it restarts, or when a database is dropped.
 /// `None`: the engine does not count it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Counters {
+pub struct ActivityCounters {
     /// Transactions, statements or commands.
     pub operations: u64,
     pub cache_hits: u64,
@@ -176,16 +177,16 @@ pub struct Counters {
     pub rejected_connections: Option<u64>,
 }
 
-impl Counters {
+impl ActivityCounters {
     /// Adds the increase from `before` to `now` to these counters. A counter that decreased adds
     /// nothing.
-    pub fn plus_growth(self, before: Counters, now: Counters) -> Counters {
-        let add = |field: fn(&Counters) -> Option<u64>| -> Option<u64> {
+    pub fn plus_growth(self, before: ActivityCounters, now: ActivityCounters) -> ActivityCounters {
+        let add = |field: fn(&ActivityCounters) -> Option<u64>| -> Option<u64> {
             let reading = field(&now)?;
             let growth = reading.saturating_sub(field(&before).unwrap_or(reading));
             Some(field(&self).unwrap_or(0).saturating_add(growth))
         };
-        Counters {
+        ActivityCounters {
             operations: add(|c| Some(c.operations)).unwrap_or(0),
             cache_hits: add(|c| Some(c.cache_hits)).unwrap_or(0),
             cache_misses: add(|c| Some(c.cache_misses)).unwrap_or(0),

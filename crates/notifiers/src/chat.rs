@@ -1,22 +1,22 @@
 //! The payloads of chat services, within their documented limits. Names and messages are text: no
 //! markup, link or mention in them takes effect.
 
-use mainstay_drivers::notifier::Chat;
-use mainstay_model::{Time, notice::Notice, text::with_times};
+use mainstay_drivers::notifier::ChatService;
+use mainstay_model::{Time, notification::Notification, text::reformat_times};
 use reqwest::Url;
 use serde_json::{Value, json};
 
 const OPEN: &str = "Open in Mainstay";
 
 /// `topic` is for ntfy.
-pub(crate) fn payload(chat: Chat, notice: &Notice, topic: &str) -> Value {
-    let text = with_times(&notice.text, Time::in_utc);
+pub(crate) fn payload(chat: ChatService, notice: &Notification, topic: &str) -> Value {
+    let text = reformat_times(&notice.text, Time::format_utc);
     let text = if text.trim().is_empty() { &notice.title } else { &text };
     match chat {
-        Chat::Slack => slack(notice, text),
-        Chat::Discord => discord(notice, text),
-        Chat::Teams => teams(notice, text),
-        Chat::Ntfy => ntfy(notice, text, topic),
+        ChatService::Slack => slack(notice, text),
+        ChatService::Discord => discord(notice, text),
+        ChatService::Teams => teams(notice, text),
+        ChatService::Ntfy => ntfy(notice, text, topic),
     }
 }
 
@@ -32,7 +32,7 @@ fn fit(text: &str, most: usize, escape: fn(char) -> String) -> String {
     fitted
 }
 
-fn slack(notice: &Notice, text: &str) -> Value {
+fn slack(notice: &Notification, text: &str) -> Value {
     let escape = |c| match c {
         '&' => "&amp;".into(),
         '<' => "&lt;".into(),
@@ -49,7 +49,7 @@ fn slack(notice: &Notice, text: &str) -> Value {
     json!({ "text": fit(&notice.title, 150, escape), "mrkdwn": false, "blocks": blocks })
 }
 
-fn discord(notice: &Notice, text: &str) -> Value {
+fn discord(notice: &Notification, text: &str) -> Value {
     let escape = |c: char| if "\\*_~`|<>[]#-:@".contains(c) { format!("\\{c}") } else { c.into() };
     let mut embed = json!({
         "title": fit(&notice.title, 256, escape),
@@ -72,7 +72,7 @@ fn has_dotted_host(link: &str) -> bool {
 
 /// A `TextRun` is the only text of an Adaptive Card that is not Markdown. A message has at most 28
 /// kB.
-fn teams(notice: &Notice, text: &str) -> Value {
+fn teams(notice: &Notification, text: &str) -> Value {
     let block = |run: Value| json!({ "type": "RichTextBlock", "inlines": [run] });
     let title = fit(&notice.title, 300, String::from);
     let color = if notice.good { "good" } else { "attention" };
@@ -90,7 +90,7 @@ fn teams(notice: &Notice, text: &str) -> Value {
 }
 
 /// A longer message would become an attachment.
-fn ntfy(notice: &Notice, text: &str, topic: &str) -> Value {
+fn ntfy(notice: &Notification, text: &str, topic: &str) -> Value {
     let title = fit(&notice.title, 250, String::from);
     let message = fit(text, 3500, String::from);
     let mut body = json!({ "topic": topic, "title": title, "message": message, "priority": if notice.good { 3 } else { 4 } });
@@ -103,15 +103,15 @@ fn ntfy(notice: &Notice, text: &str, topic: &str) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use mainstay_model::{NoticeId, ProjectId, notice::NoticeKind};
+    use mainstay_model::{NotificationId, ProjectId, notification::NotificationKind};
 
     const LINK: &str = "https://db.example.com/p/default/alerts";
 
-    fn notice(text: &str) -> Notice {
-        Notice {
-            id: NoticeId::new(),
+    fn notice(text: &str) -> Notification {
+        Notification {
+            id: NotificationId::new(),
             project: ProjectId::new(),
-            kind: NoticeKind::AlertRaised,
+            kind: NotificationKind::AlertRaised,
             at: Time::default(),
             cluster: None,
             object_kind: "alert".into(),
@@ -123,32 +123,35 @@ mod tests {
         }
     }
 
-    fn sent(chat: Chat, text: &str) -> Value {
+    fn sent(chat: ChatService, text: &str) -> Value {
         payload(chat, &notice(text), "ops")
     }
 
     #[test]
     fn markup_and_mentions_stay_text() {
         let text = "<!channel> & @everyone [x](https://a) **b**";
-        let slack = sent(Chat::Slack, text);
+        let slack = sent(ChatService::Slack, text);
         assert_eq!(
             slack["blocks"][1]["text"]["text"],
             "&lt;!channel&gt; &amp; @everyone [x](https://a) **b**"
         );
         assert!(slack["blocks"][1]["text"]["type"] == "plain_text");
         assert!(!slack["text"].to_string().contains('<'));
-        let discord = sent(Chat::Discord, text);
+        let discord = sent(ChatService::Discord, text);
         assert_eq!(
             discord["embeds"][0]["description"],
             r"\<!channel\> & \@everyone \[x\](https\://a) \*\*b\*\*"
         );
         assert_eq!(discord["allowed_mentions"], json!({ "parse": [] }));
         assert_eq!(
-            sent(Chat::Teams, text)["attachments"][0]["content"]["body"][1]["inlines"],
+            sent(ChatService::Teams, text)["attachments"][0]["content"]["body"][1]["inlines"],
             json!([{ "type": "TextRun", "text": text }])
         );
         assert_eq!(
-            (&sent(Chat::Ntfy, text)["message"], sent(Chat::Ntfy, text).get("markdown")),
+            (
+                &sent(ChatService::Ntfy, text)["message"],
+                sent(ChatService::Ntfy, text).get("markdown")
+            ),
             (&json!(text), None)
         );
     }
@@ -162,8 +165,11 @@ mod tests {
             ("http://db1./", false),
             ("http://[fd00::1]:8420/p", false),
         ] {
-            let body =
-                payload(Chat::Discord, &Notice { link: Some(link.into()), ..notice("down") }, "");
+            let body = payload(
+                ChatService::Discord,
+                &Notification { link: Some(link.into()), ..notice("down") },
+                "",
+            );
             assert_eq!(body["embeds"][0].get("url").is_some(), is_kept, "{link}");
         }
     }
@@ -171,12 +177,12 @@ mod tests {
     #[test]
     fn a_long_text_is_cut_to_the_limits_and_keeps_its_link() {
         let limits = [
-            (Chat::Slack, "/blocks/0/text/text", 150),
-            (Chat::Slack, "/blocks/1/text/text", 3000),
-            (Chat::Discord, "/embeds/0/title", 256),
-            (Chat::Discord, "/embeds/0/description", 4096),
-            (Chat::Teams, "", 28_000),
-            (Chat::Ntfy, "/message", 4096),
+            (ChatService::Slack, "/blocks/0/text/text", 150),
+            (ChatService::Slack, "/blocks/1/text/text", 3000),
+            (ChatService::Discord, "/embeds/0/title", 256),
+            (ChatService::Discord, "/embeds/0/description", 4096),
+            (ChatService::Teams, "", 28_000),
+            (ChatService::Ntfy, "/message", 4096),
         ];
         for (chat, field, most) in limits {
             let body = sent(chat, &"<*ä😀".repeat(20_000));

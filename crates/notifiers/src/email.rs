@@ -21,11 +21,12 @@ use lettre::{
     },
 };
 use mainstay_drivers::{
-    notifier::{Email, Notifier, Sent},
-    outgoing::Outgoing,
+    egress::EgressPolicy,
+    notifier::{EmailChannel, Notifier, SendReceipt},
 };
 use mainstay_model::{
-    Error, ErrorCode, Result, Secret, Time, error::shown, host, notice::Notice, text::with_times,
+    Error, ErrorCode, Result, Secret, Time, error::sanitize, host_name, notification::Notification,
+    text::reformat_times,
 };
 use std::{
     net::SocketAddr,
@@ -47,7 +48,7 @@ pub(crate) struct EmailNotifier {
     to: Vec<Mailbox>,
     login: Option<(String, Secret)>,
     certificate: Option<Certificate>,
-    outgoing: Outgoing,
+    outgoing: EgressPolicy,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -61,9 +62,9 @@ struct Server {
 impl EmailNotifier {
     pub fn new(
         name: &str,
-        spec: &Email,
+        spec: &EmailChannel,
         secret: Option<Secret>,
-        outgoing: Outgoing,
+        outgoing: EgressPolicy,
     ) -> Result<Self> {
         let server = server(&spec.smtp)?;
         if spec.to.is_empty() || spec.to.len() > MAX_TO {
@@ -142,7 +143,11 @@ impl EmailNotifier {
 
     /// Sends the message to each recipient that the server accepts. The transports of lettre give
     /// up at the first refusal.
-    async fn submit(&self, connection: &mut AsyncSmtpConnection, notice: &Notice) -> Result<Sent> {
+    async fn submit(
+        &self,
+        connection: &mut AsyncSmtpConnection,
+        notice: &Notification,
+    ) -> Result<SendReceipt> {
         self.name_sender(connection).await?;
         let mut accepted = vec![];
         let mut refusals: Vec<Error> = vec![];
@@ -162,8 +167,11 @@ impl EmailNotifier {
         let response = connection.message(&message).await.map_err(|e| self.broken(e))?;
         let words: Vec<&str> = response.message().collect();
         let answer =
-            format!("{} {}", response.code(), shown(&words.join(" "))).trim_end().to_string();
-        Ok(Sent { answer, refusals: refusals.into_iter().map(|refusal| refusal.message).collect() })
+            format!("{} {}", response.code(), sanitize(&words.join(" "))).trim_end().to_string();
+        Ok(SendReceipt {
+            response: answer,
+            refusals: refusals.into_iter().map(|refusal| refusal.message).collect(),
+        })
     }
 
     async fn name_sender(&self, connection: &mut AsyncSmtpConnection) -> Result<()> {
@@ -243,7 +251,7 @@ impl EmailNotifier {
         Error::timed_out(format!("{} did not answer in time", self.target()))
     }
 
-    fn message(&self, notice: &Notice, recipients: &[Mailbox]) -> Result<Message> {
+    fn message(&self, notice: &Notification, recipients: &[Mailbox]) -> Result<Message> {
         let header = |name: &'static str, value: &str| {
             HeaderValue::new(HeaderName::new_from_ascii_str(name), value.into())
         };
@@ -263,14 +271,15 @@ impl EmailNotifier {
         }
         let about =
             notice.cluster.as_ref().map(|c| format!("Cluster: {c}\r\n")).unwrap_or_default();
-        let text =
-            with_times(&notice.text, Time::in_utc).replace("\r\n", "\n").replace('\n', "\r\n");
+        let text = reformat_times(&notice.text, Time::format_utc)
+            .replace("\r\n", "\n")
+            .replace('\n', "\r\n");
         let link = notice.link.as_ref().map(|link| format!("{link}\r\n")).unwrap_or_default();
         let body = format!(
             "{text}\r\n\r\n{link}{about}{}: {}\r\nTime: {}\r\n",
             capital(&notice.object_kind),
             notice.object,
-            notice.at.in_utc()
+            notice.at.format_utc()
         );
         builder.singlepart(SinglePart::plain(body)).map_err(|e| {
             Error::failed(ErrorCode::MailNotMade, format!("could not create the message: {e}"))
@@ -287,7 +296,7 @@ impl EmailNotifier {
         while let Some(inner) = why.source() {
             why = inner;
         }
-        let why = shown(&why.to_string());
+        let why = sanitize(&why.to_string());
         let target = self.target();
         match e.status() {
             Some(code) if e.is_permanent() => Error::failed(
@@ -359,7 +368,7 @@ fn server(text: &str) -> Result<Server> {
     if rest.contains('@') {
         return Err(bad("enter the user name and password separately"));
     }
-    let (host, port) = host::with_port("smtp", rest)?;
+    let (host, port) = host_name::parse_with_port("smtp", rest)?;
     Ok(Server { host, port: port.unwrap_or(if implicit { 465 } else { 587 }), implicit })
 }
 
@@ -367,7 +376,7 @@ fn mailbox(field: &str, text: &str) -> Result<Mailbox> {
     let good = text.len() <= 320 && !text.chars().any(char::is_control);
     let parsed = good.then(|| text.parse().ok()).flatten();
     parsed.ok_or_else(|| {
-        Error::invalid(field, format!("\"{}\" is not an e-mail address", shown(text)))
+        Error::invalid(field, format!("\"{}\" is not an e-mail address", sanitize(text)))
     })
 }
 
@@ -417,7 +426,7 @@ impl Notifier for EmailNotifier {
         }
     }
 
-    async fn send(&self, notice: &Notice, _: Time) -> Result<Sent> {
+    async fn send(&self, notice: &Notification, _: Time) -> Result<SendReceipt> {
         let address = self.reachable().await?;
         let conversation = async {
             let mut connection = self.connect(address).await?;
@@ -433,10 +442,10 @@ impl Notifier for EmailNotifier {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use mainstay_model::{NoticeId, ProjectId, notice::NoticeKind};
+    use mainstay_model::{NotificationId, ProjectId, notification::NotificationKind};
 
-    fn spec() -> Email {
-        Email {
+    fn spec() -> EmailChannel {
+        EmailChannel {
             smtp: "smtps://mail.example.com".into(),
             from: "Mainstay <m@example.com>".into(),
             to: vec!["a@example.com".into()],
@@ -445,8 +454,8 @@ mod tests {
         }
     }
 
-    fn opened(spec: Email) -> Result<EmailNotifier> {
-        EmailNotifier::new("ops", &spec, None, Outgoing::default())
+    fn opened(spec: EmailChannel) -> Result<EmailNotifier> {
+        EmailNotifier::new("ops", &spec, None, EgressPolicy::default())
     }
 
     #[test]
@@ -487,7 +496,7 @@ mod tests {
             ("smtp://mail.example.com:25", true),
             ("smtp://mail.example.com", false),
         ] {
-            let e = opened(Email { smtp: smtp.into(), ..spec() }).unwrap().no_connection();
+            let e = opened(EmailChannel { smtp: smtp.into(), ..spec() }).unwrap().no_connection();
             assert_eq!(e.message.contains("block outgoing port"), has_hint, "{e}");
         }
     }
@@ -496,20 +505,23 @@ mod tests {
     fn addresses_and_login() {
         for bad in ["", "nobody", "a@b\r\nBcc: c@d", "a@b, c@d", "a@b\0"] {
             assert_eq!(
-                opened(Email { to: vec![bad.into()], ..spec() }).err().and_then(|e| e.field),
+                opened(EmailChannel { to: vec![bad.into()], ..spec() }).err().and_then(|e| e.field),
                 Some("to".into()),
                 "{bad}"
             );
             assert_eq!(
-                opened(Email { from: bad.into(), ..spec() }).err().and_then(|e| e.field),
+                opened(EmailChannel { from: bad.into(), ..spec() }).err().and_then(|e| e.field),
                 Some("from".into()),
                 "{bad}"
             );
         }
-        assert!(opened(Email { to: vec![], ..spec() }).is_err());
-        assert!(opened(Email { username: Some("u".into()), ..spec() }).is_err(), "no password");
+        assert!(opened(EmailChannel { to: vec![], ..spec() }).is_err());
         assert!(
-            EmailNotifier::new("ops", &spec(), Some(Secret::new("p")), Outgoing::default())
+            opened(EmailChannel { username: Some("u".into()), ..spec() }).is_err(),
+            "no password"
+        );
+        assert!(
+            EmailNotifier::new("ops", &spec(), Some(Secret::new("p")), EgressPolicy::default())
                 .is_err(),
             "no user"
         );
@@ -517,11 +529,11 @@ mod tests {
 
     #[test]
     fn a_title_stays_in_its_header() {
-        let notice = Notice {
+        let notice = Notification {
             link: None,
-            id: NoticeId::new(),
+            id: NotificationId::new(),
             project: ProjectId::new(),
-            kind: NoticeKind::BackupFailed,
+            kind: NotificationKind::BackupFailed,
             at: Time::from_micros(1_795_000_000_000_000),
             cluster: Some("shop".into()),
             object_kind: "backup".into(),

@@ -11,8 +11,8 @@ mod webhook;
 pub use webhook::{DELIVERY, EVENT, SIGNATURE, sign};
 
 use mainstay_drivers::{
-    notifier::{Channel, Chat, Notifier, NotifierSpec, Notifiers},
-    outgoing::Outgoing,
+    egress::EgressPolicy,
+    notifier::{ChatService, NotificationChannel, Notifier, NotifierFactory, NotifierSpec},
 };
 use mainstay_model::Result;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -26,18 +26,18 @@ const MAX_TEXT: usize = 2048;
 #[derive(Debug, Clone, Copy, Default)]
 pub struct OpenNotifiers;
 
-impl Notifiers for OpenNotifiers {
+impl NotifierFactory for OpenNotifiers {
     fn kinds(&self) -> Vec<&'static str> {
-        ["email", "webhook"].into_iter().chain(Chat::ALL.map(Chat::as_str)).collect()
+        ["email", "webhook"].into_iter().chain(ChatService::ALL.map(ChatService::as_str)).collect()
     }
 
     fn open(&self, spec: &NotifierSpec, own: Vec<SocketAddr>) -> Result<Arc<dyn Notifier>> {
-        let outgoing = Outgoing::new(own);
+        let outgoing = EgressPolicy::new(own);
         Ok(match &spec.channel {
-            Channel::Email(e) => {
+            NotificationChannel::Email(e) => {
                 Arc::new(email::EmailNotifier::new(&spec.name, e, spec.secret.clone(), outgoing)?)
             }
-            Channel::Webhook(w) => Arc::new(webhook::WebhookNotifier::new(
+            NotificationChannel::Webhook(w) => Arc::new(webhook::WebhookNotifier::new(
                 &spec.name,
                 w,
                 spec.secret.clone(),

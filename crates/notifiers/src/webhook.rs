@@ -9,12 +9,13 @@ use crate::{MAX_TEXT, TIMEOUT, chat};
 use async_trait::async_trait;
 use aws_lc_rs::hmac;
 use mainstay_drivers::{
-    notifier::{Chat, Notifier, Sent, Webhook},
-    outgoing::{Outgoing, Route},
+    egress::{EgressPolicy, EgressRoute},
+    notifier::{ChatService, Notifier, SendReceipt, WebhookChannel},
     proxy,
 };
 use mainstay_model::{
-    Error, ErrorCode, Result, Secret, Time, host, notice::Notice, text::with_times,
+    Error, ErrorCode, Result, Secret, Time, host_name, notification::Notification,
+    text::reformat_times,
 };
 use reqwest::{
     Certificate, Client, ClientBuilder, Proxy, RequestBuilder, Response, Url, redirect::Policy,
@@ -32,9 +33,9 @@ pub(crate) struct WebhookNotifier {
     host: String,
     port: u16,
     certificates: Vec<Certificate>,
-    chat: Option<Chat>,
+    chat: Option<ChatService>,
     secret: Option<Secret>,
-    outgoing: Outgoing,
+    outgoing: EgressPolicy,
 }
 
 /// What is posted. Fields only ever grow.
@@ -68,12 +69,12 @@ pub fn sign(secret: &str, at: Time, body: &[u8]) -> String {
 impl WebhookNotifier {
     pub fn new(
         name: &str,
-        spec: &Webhook,
+        spec: &WebhookChannel,
         secret: Option<Secret>,
-        outgoing: Outgoing,
+        outgoing: EgressPolicy,
     ) -> Result<Self> {
         let (url, host, port) = address(&spec.url)?;
-        if spec.chat == Some(Chat::Teams) && is_office_connector(&host) {
+        if spec.chat == Some(ChatService::Teams) && is_office_connector(&host) {
             let retired = "Microsoft has retired Office 365 connectors, and their URLs drop messages without an error; \
                            create a webhook with the Workflows app in Teams, and add a channel with its URL";
             return Err(Error::invalid("url", retired));
@@ -99,7 +100,7 @@ impl WebhookNotifier {
     }
 
     /// A client that takes this route and no other.
-    fn client(&self, route: Route) -> Result<Client> {
+    fn client(&self, route: EgressRoute) -> Result<Client> {
         let builder: ClientBuilder = Client::builder()
             .redirect(Policy::none())
             .no_proxy()
@@ -108,25 +109,26 @@ impl WebhookNotifier {
             .pool_max_idle_per_host(0)
             .user_agent(concat!("Mainstay/", env!("CARGO_PKG_VERSION")));
         let builder = match route {
-            Route::Direct(addresses) => builder.resolve_to_addrs(&self.host, &addresses),
-            Route::Proxy(at) => builder
-                .proxy(Proxy::all(at.reveal()).map_err(|_| proxy::unusable(self.url.scheme()))?),
+            EgressRoute::Direct(addresses) => builder.resolve_to_addrs(&self.host, &addresses),
+            EgressRoute::Proxy(at) => builder.proxy(
+                Proxy::all(at.reveal()).map_err(|_| proxy::invalid_url_error(self.url.scheme()))?,
+            ),
         };
         let builder = mainstay_https::trust(builder, self.certificates.iter().cloned());
         builder.build().map_err(|e| Error::internal(e.without_url()))
     }
 
-    async fn route(&self) -> Result<Route> {
+    async fn route(&self) -> Result<EgressRoute> {
         self.outgoing.route("url", self.url.scheme(), &self.host, self.port).await
     }
 
-    async fn post(&self, client: &Client, notice: &Notice, now: Time) -> Result<Response> {
+    async fn post(&self, client: &Client, notice: &Notification, now: Time) -> Result<Response> {
         let secret = self.secret.as_ref().map(Secret::reveal);
         let request = match self.chat {
             None => signed(client.post(self.url.clone()), notice, secret.unwrap_or_default(), now)?,
             Some(chat) => {
                 let mut url = self.url.clone();
-                if chat == Chat::Ntfy {
+                if chat == ChatService::Ntfy {
                     // JSON goes to the root of the server.
                     url.set_path(
                         self.url
@@ -150,20 +152,22 @@ impl WebhookNotifier {
     }
 }
 
-fn check_login(chat: Option<Chat>, url: &Url, secret: Option<&str>) -> Result<()> {
+fn check_login(chat: Option<ChatService>, url: &Url, secret: Option<&str>) -> Result<()> {
     let refused = |sentence: &str| Err(Error::invalid("secret", sentence));
     match (chat, secret) {
         (None, None) => refused("a webhook needs a secret to sign its messages"),
         (None, Some(secret)) if !(16..=256).contains(&secret.len()) => {
             refused("the secret of a webhook must have 16 to 256 bytes")
         }
-        (Some(Chat::Ntfy), _) if topic(url).is_empty() => {
+        (Some(ChatService::Ntfy), _) if topic(url).is_empty() => {
             Err(Error::invalid("url", "the URL must end with the topic: https://ntfy.sh/TOPIC"))
         }
-        (Some(Chat::Ntfy), Some(token)) if !token.bytes().all(|byte| byte.is_ascii_graphic()) => {
+        (Some(ChatService::Ntfy), Some(token))
+            if !token.bytes().all(|byte| byte.is_ascii_graphic()) =>
+        {
             refused("this is not an access token of ntfy")
         }
-        (Some(Chat::Slack | Chat::Discord | Chat::Teams), Some(_)) => {
+        (Some(ChatService::Slack | ChatService::Discord | ChatService::Teams), Some(_)) => {
             refused("this service needs no secret besides its URL")
         }
         _ => Ok(()),
@@ -204,8 +208,8 @@ fn address(text: &str) -> Result<(Url, String, u16)> {
     // Brackets are the URL's way to write an IPv6 address, not a part of it.
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_string();
     // An address has to be one as it stands: URLs make them of other numbers too.
-    let typed = if host.parse::<IpAddr>().is_ok() { host::of_url(text) } else { &host };
-    host::with_port("url", typed).map_err(|_| bad("the host name is not valid"))?;
+    let typed = if host.parse::<IpAddr>().is_ok() { host_name::url_authority(text) } else { &host };
+    host_name::parse_with_port("url", typed).map_err(|_| bad("the host name is not valid"))?;
     Ok((url, host, port))
 }
 
@@ -223,10 +227,10 @@ impl Notifier for WebhookNotifier {
 
     async fn check(&self) -> Result<()> {
         let addresses = match self.route().await? {
-            Route::Direct(addresses) => addresses,
+            EgressRoute::Direct(addresses) => addresses,
             // Only a request shows that the proxy reaches the host. The path is left out, so that
             // nothing is triggered.
-            route @ Route::Proxy(_) => {
+            route @ EgressRoute::Proxy(_) => {
                 let request = self.client(route)?.head(self.url.origin().ascii_serialization());
                 return request.send().await.map(drop).map_err(|e| broken(&self.target(), e));
             }
@@ -243,25 +247,26 @@ impl Notifier for WebhookNotifier {
         }
     }
 
-    async fn send(&self, notice: &Notice, now: Time) -> Result<Sent> {
+    async fn send(&self, notice: &Notification, now: Time) -> Result<SendReceipt> {
         let client = self.client(self.route().await?)?;
         let mut response = self.post(&client, notice, now).await?;
         // Chat services have undocumented rules for links, and refuse the whole message for a link
         // that breaks one.
         if response.status().as_u16() == 400 && self.chat.is_some() && notice.link.is_some() {
-            response = self.post(&client, &Notice { link: None, ..notice.clone() }, now).await?;
+            response =
+                self.post(&client, &Notification { link: None, ..notice.clone() }, now).await?;
         }
         // The body of the response is ignored: it could reveal internal services to the user who
         // entered the address.
         let status = response.status();
         let answer = judged(&self.target(), status.as_u16(), &status.to_string())?;
-        Ok(Sent { answer, refusals: vec![] })
+        Ok(SendReceipt { response: answer, refusals: vec![] })
     }
 }
 
 fn signed(
     request: RequestBuilder,
-    notice: &Notice,
+    notice: &Notification,
     secret: &str,
     now: Time,
 ) -> Result<RequestBuilder> {
@@ -275,7 +280,7 @@ fn signed(
         object: &notice.object,
         good: notice.good,
         title: &notice.title,
-        text: &with_times(&notice.text, Time::in_utc),
+        text: &reformat_times(&notice.text, Time::format_utc),
         link: notice.link.as_deref(),
     })
     .map_err(Error::internal)?;
@@ -315,7 +320,7 @@ fn broken(target: &str, e: reqwest::Error) -> Error {
     }
     let why = why.to_string();
     Error::unavailable(ErrorCode::WebhookUnreachable, format!("{target} cannot be reached: {why}"))
-        .with_inside(e.without_url())
+        .with_internal_detail(e.without_url())
 }
 
 #[cfg(test)]
@@ -323,12 +328,12 @@ mod tests {
     use super::*;
 
     fn opened(url: &str) -> Result<WebhookNotifier> {
-        let spec = Webhook { url: url.into(), ca: None, chat: None };
+        let spec = WebhookChannel { url: url.into(), ca: None, chat: None };
         WebhookNotifier::new(
             "ops",
             &spec,
             Some(Secret::new("0123456789abcdef")),
-            Outgoing::default(),
+            EgressPolicy::default(),
         )
     }
 
@@ -369,8 +374,8 @@ mod tests {
             ("https://outlook.office.com/webhook/a", true),
             ("https://prod-05.westeurope.logic.azure.com/workflows/a", false),
         ] {
-            let spec = Webhook { url: url.into(), ca: None, chat: Some(Chat::Teams) };
-            let refusal = WebhookNotifier::new("ops", &spec, None, Outgoing::default()).err();
+            let spec = WebhookChannel { url: url.into(), ca: None, chat: Some(ChatService::Teams) };
+            let refusal = WebhookNotifier::new("ops", &spec, None, EgressPolicy::default()).err();
             assert_eq!(
                 refusal.is_some_and(|e| e.message.contains("Workflows")),
                 is_refused,
@@ -393,8 +398,8 @@ mod tests {
     fn forbidden_addresses_are_refused() {
         for bad in ["http://169.254.169.254/latest", "http://[::ffff:a9fe:a9fe]/"] {
             let (_, host, port) = address(bad).unwrap();
-            let e = Outgoing::default()
-                .judge("url", std::net::SocketAddr::new(host.parse().unwrap(), port))
+            let e = EgressPolicy::default()
+                .check_address("url", std::net::SocketAddr::new(host.parse().unwrap(), port))
                 .expect_err(bad);
             assert_eq!(e.code, "address_blocked", "{bad}: {e}");
         }

@@ -1,15 +1,15 @@
 //! Fault injection: the runner calls a hook at every point where a process may die or a write may
 //! fail.
 //!
-//! In production the answer is always [`Verdict::Go`]. Tests inject a fault at one point after the
-//! other, and check that every operation still ends correctly.
+//! In production the answer is always [`FaultAction::Proceed`]. Tests inject a fault at one point
+//! after the other, and check that every operation still ends correctly.
 
 use async_trait::async_trait;
 use mainstay_model::{Error, OperationId};
 
 /// The moment within a step or a journal write at which a fault can be injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum When {
+pub enum FaultTiming {
     /// A step, or its undo, is about to run.
     BeforeStep,
     /// An effect or its undo has happened, but is not recorded yet.
@@ -21,16 +21,16 @@ pub enum When {
 
 /// A point in an operation's run at which a fault can be injected.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Point {
+pub struct FaultPoint {
     pub operation: OperationId,
     pub kind: String,
     /// A step's name, or one of the names below for the journal's own writes.
     pub step: String,
     pub undo: bool,
-    pub when: When,
+    pub when: FaultTiming,
 }
 
-impl Point {
+impl FaultPoint {
     /// A runner adopts the operation.
     pub const ADOPT: &'static str = "(adopt)";
     /// A step submits a child operation; the point names the parent.
@@ -41,9 +41,9 @@ impl Point {
 
 /// The fault to inject at a point.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Verdict {
+pub enum FaultAction {
     /// No fault.
-    Go,
+    Proceed,
     /// The step fails with this error, or the commit does.
     Fail(Error),
     /// Simulates a crash: the runner runs and writes nothing any more.
@@ -54,26 +54,26 @@ pub enum Verdict {
 
 /// Decides which fault is injected at each point.
 #[async_trait]
-pub trait Faults: Send + Sync + 'static {
-    async fn at(&self, point: Point) -> Verdict;
+pub trait FaultInjector: Send + Sync + 'static {
+    async fn fault_at(&self, point: FaultPoint) -> FaultAction;
 }
 
 /// Injects no faults. Used in production.
 pub struct NoFaults;
 
 #[async_trait]
-impl Faults for NoFaults {
-    async fn at(&self, _: Point) -> Verdict {
-        Verdict::Go
+impl FaultInjector for NoFaults {
+    async fn fault_at(&self, _: FaultPoint) -> FaultAction {
+        FaultAction::Proceed
     }
 }
 
 #[async_trait]
-impl<F> Faults for F
+impl<F> FaultInjector for F
 where
-    F: Fn(Point) -> Verdict + Send + Sync + 'static,
+    F: Fn(FaultPoint) -> FaultAction + Send + Sync + 'static,
 {
-    async fn at(&self, point: Point) -> Verdict {
+    async fn fault_at(&self, point: FaultPoint) -> FaultAction {
         self(point)
     }
 }

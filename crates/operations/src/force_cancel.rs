@@ -2,23 +2,27 @@
 //! is stuck afterwards.
 
 use crate::{
-    choices::{cancellable, read, with_descendants},
+    dispatch::require_compatible,
     journal,
-    operation::{End, Tx},
-    record::Record,
-    recovery::fitting,
-    run::ways_out,
-    runner::Runner,
-    step::{ended, within},
-    view::{Status, StepStatus, View},
+    operation::{OperationOutcome, Tx},
+    record::OperationRecord,
+    run::stuck_hint,
+    runner::OperationRunner,
+    step::{ended_operation, run_with_timeout},
+    user_actions::{load_record, require_cancellable, with_descendants},
+    view::{ExecutionStatus, OperationView, StepStatus},
 };
 use futures::FutureExt;
 use mainstay_model::{Error, ErrorCode, OperationId, Result};
 
-impl<W: Send + Sync + 'static> Runner<W> {
+impl<W: Send + Sync + 'static> OperationRunner<W> {
     /// Drops the running step of the operation and of its children. It changes nothing if the
     /// operation is stuck already.
-    pub async fn force_cancel(&self, id: &OperationId, requested_by: &str) -> Result<View> {
+    pub async fn force_cancel(
+        &self,
+        id: &OperationId,
+        requested_by: &str,
+    ) -> Result<OperationView> {
         let why = Error::failed(ErrorCode::Interrupted, format!("interrupted by {requested_by}"));
         let me = self.clone();
         let wanted = id.clone();
@@ -34,11 +38,11 @@ impl<W: Send + Sync + 'static> Runner<W> {
             self.inner.local.lock().get(part).inspect(|run| run.stop.cancel());
             self.publish(part);
         }
-        if let Some((listener, world)) = self.inner.registry.listener().zip(self.world()) {
-            listener.interrupted(&interrupted, &world).await;
+        if let Some((listener, world)) = self.inner.registry.listener().zip(self.app()) {
+            listener.on_interrupted(&interrupted, &world).await;
         }
         tracing::warn!(operation = %id, requested_by, "operation was interrupted");
-        self.changed(id).await
+        self.notify_changed(id).await
     }
 
     /// Returns the operations that were not stuck before.
@@ -48,15 +52,15 @@ impl<W: Send + Sync + 'static> Runner<W> {
         id: &OperationId,
         why: &Error,
     ) -> Result<Vec<OperationId>> {
-        let record = read(tx, id).await?;
+        let record = load_record(tx, id).await?;
         if record.status.is_final() {
-            cancellable(&record)?;
+            require_cancellable(&record)?;
         }
         let mut interrupted = vec![];
         for part in with_descendants(tx, record)
             .await?
             .into_iter()
-            .filter(|part| part.status != Status::Stuck)
+            .filter(|part| part.status != ExecutionStatus::Stuck)
         {
             interrupted.push(part.id.clone());
             self.make_stuck(tx, part, why).await?;
@@ -64,21 +68,28 @@ impl<W: Send + Sync + 'static> Runner<W> {
         Ok(interrupted)
     }
 
-    async fn make_stuck(&self, tx: &mut Tx, mut record: Record, why: &Error) -> Result<()> {
+    async fn make_stuck(
+        &self,
+        tx: &mut Tx,
+        mut record: OperationRecord,
+        why: &Error,
+    ) -> Result<()> {
         // The new generation keeps the dropped run from writing to the journal.
         let generation = record.generation;
         record.generation =
             journal::next_generation(tx, self.now()).await.map_err(journal::store_error)?;
-        if let Ok(entry) = fitting(&record, self.entry(&record.kind)) {
-            let cx = self.bare_cx(&record, entry.steps())?;
-            within(
-                self.options().stall,
+        if let Ok(entry) = require_compatible(&record, self.entry(&record.kind)) {
+            let cx = self.hook_context(&record, entry.steps())?;
+            run_with_timeout(
+                self.options().stall_timeout,
                 "finished",
-                entry.finished(End::Stuck(why), &cx, tx, &mut record.state),
+                entry.finished(OperationOutcome::Stuck(why), &cx, tx, &mut record.state),
             )
             .await?;
             if let Some(listener) = self.inner.registry.listener() {
-                listener.ended(&ended(&record, End::Stuck(why)), &cx.world, tx).await?;
+                listener
+                    .on_ended(&ended_operation(&record, OperationOutcome::Stuck(why)), &cx.app, tx)
+                    .await?;
             }
         }
         for step in record
@@ -91,10 +102,10 @@ impl<W: Send + Sync + 'static> Runner<W> {
                 step.status = StepStatus::Failed;
             }
         }
-        record.status = Status::Stuck;
-        record.sentence = format!("stuck: {why}; {}", ways_out(&record.id));
+        record.status = ExecutionStatus::Stuck;
+        record.sentence = format!("stuck: {why}; {}", stuck_hint(&record.id));
         record.stuck_error = Some(why.clone());
         record.release();
-        self.replace(tx, generation, &record).await
+        self.save_record(tx, generation, &record).await
     }
 }

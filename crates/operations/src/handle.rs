@@ -1,10 +1,10 @@
 //! The calls from a running step to its runner: progress, cancellation, children and locking.
 
 use crate::{
-    operation::Handle,
-    progress::Progress,
-    runner::Runner,
-    view::{Status, View},
+    operation::RunnerHandle,
+    progress::RunProgress,
+    runner::OperationRunner,
+    view::{ExecutionStatus, OperationView},
 };
 use async_trait::async_trait;
 use futures::StreamExt;
@@ -13,9 +13,9 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) struct StepHandle<W> {
-    pub runner: Runner<W>,
+    pub runner: OperationRunner<W>,
     pub operation: OperationId,
-    pub progress: Arc<Progress>,
+    pub progress: Arc<RunProgress>,
     /// Never cancelled if the operation can no longer roll back.
     pub cancel: CancellationToken,
     /// False for `db` steps and `finished`: they run inside a write transaction, for which a child
@@ -24,13 +24,13 @@ pub(crate) struct StepHandle<W> {
 }
 
 #[async_trait]
-impl<W: Send + Sync + 'static> Handle for StepHandle<W> {
-    fn set_facts(&self, facts: serde_json::Value) {
-        self.progress.set_facts(facts);
+impl<W: Send + Sync + 'static> RunnerHandle for StepHandle<W> {
+    fn set_details(&self, facts: serde_json::Value) {
+        self.progress.set_details(facts);
     }
 
     fn progress(&self, part: Option<f64>, sentence: &str) {
-        self.progress.say(part, sentence);
+        self.progress.report(part, sentence);
         self.runner.publish(&self.operation);
     }
 
@@ -42,9 +42,9 @@ impl<W: Send + Sync + 'static> Handle for StepHandle<W> {
         self.cancel.is_cancelled()
     }
 
-    fn set_aside(&self, aside: bool) {
+    fn set_waiting(&self, aside: bool) {
         if let Some(local) = self.runner.inner.local.lock().get_mut(&self.operation) {
-            local.is_aside = aside;
+            local.is_waiting = aside;
         }
         self.runner.wake();
     }
@@ -53,7 +53,7 @@ impl<W: Send + Sync + 'static> Handle for StepHandle<W> {
         self.cancel.cancelled().await
     }
 
-    async fn child(
+    async fn run_child(
         &self,
         key: &str,
         kind: &str,
@@ -65,19 +65,19 @@ impl<W: Send + Sync + 'static> Handle for StepHandle<W> {
                 self.operation
             )));
         }
-        let id = self.runner.child_of(&self.operation, key, kind, state).await?;
+        let id = self.runner.ensure_child(&self.operation, key, kind, state).await?;
         self.runner.wake();
         self.follow(&id).await
     }
 
-    async fn lock_alone(&self) -> Result<()> {
-        while let Some(other) = self.runner.lock_alone(&self.operation).await? {
+    async fn lock_exclusive(&self) -> Result<()> {
+        while let Some(other) = self.runner.try_lock_exclusive(&self.operation).await? {
             self.progress(
                 None,
                 &format!("waiting for {} ({})", operation_title(&other.kind), other.id),
             );
             tokio::select! {
-                () = tokio::time::sleep(self.runner.options().poll) => {}
+                () = tokio::time::sleep(self.runner.options().poll_interval) => {}
                 () = self.cancel.cancelled() => return Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
             }
         }
@@ -98,33 +98,33 @@ impl<W: Send + Sync + 'static> StepHandle<W> {
                     if view.status.is_final() {
                         return self.outcome(view);
                     }
-                    if view.status == Status::Stuck {
+                    if view.status == ExecutionStatus::Stuck {
                         self.progress.set_child_stuck();
-                        return Err(child_stuck(&view));
+                        return Err(child_stuck_error(&view));
                     }
-                    self.progress(Some(f64::from(view.percent) / 100.0), &said_by(&view));
+                    self.progress(Some(f64::from(view.percent) / 100.0), &child_message(&view));
                 }
                 () = self.cancel.cancelled(), if !asked => {
                     asked = true;
                     // A child past its point of no return refuses, and is waited for.
                     let _ = self.runner.cancel(child, "its parent").await;
                 }
-                () = tokio::time::sleep(self.runner.options().poll) => self.progress.touch(),
+                () = tokio::time::sleep(self.runner.options().poll_interval) => self.progress.touch(),
             }
         }
     }
 
-    fn outcome(&self, view: View) -> Result<serde_json::Value> {
-        if view.status == Status::Succeeded {
+    fn outcome(&self, view: OperationView) -> Result<serde_json::Value> {
+        if view.status == ExecutionStatus::Succeeded {
             return Ok(view.output);
         }
         self.progress.set_child_failed();
-        Err(child_failed(&view.kind, &view.id, view.error.clone()))
+        Err(child_failed_error(&view.kind, &view.id, view.error.clone()))
     }
 }
 
 /// The parent's error for a child that did not succeed. A child without an error was cancelled.
-pub(crate) fn child_failed(kind: &str, id: &OperationId, error: Option<Error>) -> Error {
+pub(crate) fn child_failed_error(kind: &str, id: &OperationId, error: Option<Error>) -> Error {
     let cancelled = || {
         Error::conflict(
             ErrorCode::ChildCancelled,
@@ -135,7 +135,7 @@ pub(crate) fn child_failed(kind: &str, id: &OperationId, error: Option<Error>) -
 }
 
 /// The child's progress message, as its parent shows it.
-pub(crate) fn said_by(child: &View) -> String {
+pub(crate) fn child_message(child: &OperationView) -> String {
     let title = operation_title(&child.kind);
     if child.sentence.is_empty() { title } else { format!("{title}: {}", child.sentence) }
 }
@@ -143,10 +143,10 @@ pub(crate) fn said_by(child: &View) -> String {
 /// The error code of an operation that is stuck because a child is.
 pub(crate) const CHILD_STUCK: ErrorCode = ErrorCode::ChildStuck;
 
-pub(crate) fn child_stuck(child: &View) -> Error {
+pub(crate) fn child_stuck_error(child: &OperationView) -> Error {
     Error::failed(
         CHILD_STUCK,
-        format!("{} ({}) {}", operation_title(&child.kind), child.id, child.ending()),
+        format!("{} ({}) {}", operation_title(&child.kind), child.id, child.outcome_phrase()),
     )
     .with_operation(child.id.as_str())
 }

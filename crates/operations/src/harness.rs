@@ -7,18 +7,18 @@
 //!
 //! A test that passes reports how many points it tried. A test that fails names the point.
 
-mod places;
+mod injection;
 
 use crate::{
-    faults::{Faults, Point, Verdict, When},
+    faults::{FaultAction, FaultInjector, FaultPoint, FaultTiming},
     operation::{Step, StepKind, Undo},
-    runner::{Retry, Runner, RunnerOptions},
-    view::{Status, StepStatus, View},
+    runner::{OperationRunner, RetryPolicy, RunnerOptions},
+    view::{ExecutionStatus, OperationView, StepStatus},
 };
 use async_trait::async_trait;
+use injection::PointOccurrence;
 use mainstay_model::{Error, ErrorCode, OperationId, Result};
 use parking_lot::Mutex;
-use places::Place;
 use std::{
     sync::{
         Arc,
@@ -31,24 +31,24 @@ use tokio_util::sync::CancellationToken;
 /// A test case: one operation with its setup. Its futures need not be `Send`, as proving that would
 /// dominate the tests' compile time.
 #[async_trait(?Send)]
-pub trait Scenario: Send + Sync {
-    type World: Send + Sync + 'static;
+pub trait FaultScenario: Send + Sync {
+    type AppUnderTest: Send + Sync + 'static;
 
     fn kind(&self) -> &'static str;
 
     /// Creates a fresh environment with everything that the operation needs. Two fresh environments
     /// have equal snapshots.
-    async fn stage(&self) -> Result<Box<dyn Stage<Self::World>>>;
+    async fn set_up(&self) -> Result<Box<dyn ScenarioEnv<Self::AppUnderTest>>>;
 }
 
 /// One test environment with its journal. It outlives the runners that start and crash in it.
 #[async_trait(?Send)]
-pub trait Stage<W>: Send + Sync {
+pub trait ScenarioEnv<W>: Send + Sync {
     /// Simulates a process start: builds a new runner on the same journal and environment, with
     /// `options` unchanged. Does not start it.
-    async fn boot(&self, options: RunnerOptions) -> Result<Booted<W>>;
+    async fn boot(&self, options: RunnerOptions) -> Result<BootedRunner<W>>;
 
-    async fn submit(&self, runner: &Runner<W>) -> Result<OperationId>;
+    async fn submit(&self, runner: &OperationRunner<W>) -> Result<OperationId>;
 
     /// The environment's state and the relevant rows as comparable text, without IDs, times and
     /// other values that differ between runs.
@@ -56,15 +56,15 @@ pub trait Stage<W>: Send + Sync {
 }
 
 /// A runner that is not started yet, with its services.
-pub struct Booted<W> {
-    pub runner: Runner<W>,
+pub struct BootedRunner<W> {
+    pub runner: OperationRunner<W>,
     /// Keeps the services alive, as the runner has only a weak reference to them.
-    pub world: Arc<W>,
+    pub app: Arc<W>,
 }
 
 /// The result of one fault test that passed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Report {
+pub struct FaultTestReport {
     pub kind: &'static str,
     /// The name of the fault test.
     pub check: &'static str,
@@ -73,37 +73,41 @@ pub struct Report {
 }
 
 /// Runs all fault tests.
-pub async fn all<S: Scenario>(scenario: &S) -> Result<Vec<Report>> {
-    let calm = undisturbed(scenario).await?;
+pub async fn run_all<S: FaultScenario>(scenario: &S) -> Result<Vec<FaultTestReport>> {
+    let calm = run_baseline(scenario).await?;
     Ok(vec![
         fail_each_step(scenario, &calm).await?,
         run_twice(scenario, &calm).await?,
         crash_everywhere(scenario, &calm).await?,
-        lost_reply(scenario, &calm).await?,
-        undo_fails(scenario, &calm).await?,
+        lose_each_reply(scenario, &calm).await?,
+        fail_each_undo(scenario, &calm).await?,
     ])
 }
 
 /// Fails each step, before it runs and, for an effect, also after it. Before the point of no
 /// return, the initial state must come back. From that point on, the operation must get stuck, and
 /// a retry must succeed.
-pub async fn fail_each_step<S: Scenario>(scenario: &S, reference: &Reference) -> Result<Report> {
+pub async fn fail_each_step<S: FaultScenario>(
+    scenario: &S,
+    reference: &Baseline,
+) -> Result<FaultTestReport> {
     let mut points = 0;
     for (at, step) in reference.plan.iter().enumerate() {
         for when in failing_whens(step) {
             let place = format!("fail_each_step: {} fails {when:?}", step.name);
             let kind = reference.kind;
             let name = step.name;
-            let script = Script::new(move |p, _| fails(p, kind, name, false, when));
-            let mut play = Play::begin(scenario, script).await?;
+            let script = FaultScript::new(move |p, _| fails(p, kind, name, false, when));
+            let mut play = ScenarioRun::begin(scenario, script).await?;
             let view = play.finish(&place).await?;
             if reference.plan[..=at].iter().any(|s| s.point_of_no_return) {
-                play.is_stuck_with_its_lock(&view, &place).await?;
-                play.retry(&place, Status::Succeeded, &reference.after).await?;
+                play.assert_stuck_with_lock(&view, &place).await?;
+                play.retry(&place, ExecutionStatus::Succeeded, &reference.after).await?;
             } else {
-                play.ended(&view, &place, Status::Failed, &reference.before).await?;
+                play.assert_ended(&view, &place, ExecutionStatus::Failed, &reference.before)
+                    .await?;
             }
-            play.leave().await;
+            play.shut_down().await;
             points += 1;
         }
     }
@@ -111,26 +115,36 @@ pub async fn fail_each_step<S: Scenario>(scenario: &S, reference: &Reference) ->
 }
 
 /// Runs every effect twice in a row, and then every undo. The final state must be the same.
-pub async fn run_twice<S: Scenario>(scenario: &S, reference: &Reference) -> Result<Report> {
-    let mut play = Play::begin(scenario, Script::new(twice)).await?;
+pub async fn run_twice<S: FaultScenario>(
+    scenario: &S,
+    reference: &Baseline,
+) -> Result<FaultTestReport> {
+    let mut play = ScenarioRun::begin(scenario, FaultScript::new(twice)).await?;
     let view = play.finish("run_twice: forward").await?;
-    play.ended(&view, "run_twice: every effect twice", Status::Succeeded, &reference.after).await?;
+    play.assert_ended(
+        &view,
+        "run_twice: every effect twice",
+        ExecutionStatus::Succeeded,
+        &reference.after,
+    )
+    .await?;
     let mut points = play.script.fired();
-    play.leave().await;
-    if let Some(deep) = reference.deepest() {
-        let script =
-            Script::new(move |p: &Point, n| if deep.is_at(p) { deep.fail() } else { twice(p, n) });
-        let mut play = Play::begin(scenario, script).await?;
+    play.shut_down().await;
+    if let Some(deep) = reference.last_undoable() {
+        let script = FaultScript::new(
+            move |p: &FaultPoint, n| if deep.is_at(p) { deep.fail() } else { twice(p, n) },
+        );
+        let mut play = ScenarioRun::begin(scenario, script).await?;
         let view = play.finish("run_twice: back").await?;
-        play.ended(
+        play.assert_ended(
             &view,
             "run_twice: every effect and every undo twice",
-            Status::Failed,
+            ExecutionStatus::Failed,
             &reference.before,
         )
         .await?;
         points += play.script.fired();
-        play.leave().await;
+        play.shut_down().await;
     }
     Ok(reference.report("run_twice", points))
 }
@@ -138,29 +152,54 @@ pub async fn run_twice<S: Scenario>(scenario: &S, reference: &Reference) -> Resu
 /// Crashes the runner at every point, both forward and in a rollback from the last step that can be
 /// undone. A new runner must reach the same final state. Child operations have scenarios of their
 /// own, so they are crashed only after commits.
-pub async fn crash_everywhere<S: Scenario>(scenario: &S, reference: &Reference) -> Result<Report> {
-    let counts = |p: &Place, kind: &str| p.kind == kind || p.when == When::AfterCommit;
-    let points =
-        places::each(scenario, reference, "crash_everywhere", &Verdict::Crash, counts).await?;
+pub async fn crash_everywhere<S: FaultScenario>(
+    scenario: &S,
+    reference: &Baseline,
+) -> Result<FaultTestReport> {
+    let counts =
+        |p: &PointOccurrence, kind: &str| p.kind == kind || p.when == FaultTiming::AfterCommit;
+    let points = injection::inject_at_each(
+        scenario,
+        reference,
+        "crash_everywhere",
+        &FaultAction::Crash,
+        counts,
+    )
+    .await?;
     Ok(reference.report("crash_everywhere", points))
 }
 
 /// Lets each effect, undo and commit succeed but reports it as failed. The final state must be the
 /// same.
-pub async fn lost_reply<S: Scenario>(scenario: &S, reference: &Reference) -> Result<Report> {
-    let counts = |p: &Place, kind: &str| {
-        p.kind == kind && matches!(p.when, When::AfterEffectBeforeRecord | When::AfterCommit)
+pub async fn lose_each_reply<S: FaultScenario>(
+    scenario: &S,
+    reference: &Baseline,
+) -> Result<FaultTestReport> {
+    let counts = |p: &PointOccurrence, kind: &str| {
+        p.kind == kind
+            && matches!(p.when, FaultTiming::AfterEffectBeforeRecord | FaultTiming::AfterCommit)
     };
-    let points =
-        places::each(scenario, reference, "lost_reply", &Verdict::LoseReply, counts).await?;
+    let points = injection::inject_at_each(
+        scenario,
+        reference,
+        "lost_reply",
+        &FaultAction::LoseReply,
+        counts,
+    )
+    .await?;
     Ok(reference.report("lost_reply", points))
 }
 
 /// Fails each undo in turn. The operation must get stuck and keep its lock, and a retry must
 /// restore the initial state.
-pub async fn undo_fails<S: Scenario>(scenario: &S, reference: &Reference) -> Result<Report> {
+pub async fn fail_each_undo<S: FaultScenario>(
+    scenario: &S,
+    reference: &Baseline,
+) -> Result<FaultTestReport> {
     let mut points = 0;
-    let Some(deep) = reference.deepest() else { return Ok(reference.report("undo_fails", 0)) };
+    let Some(deep) = reference.last_undoable() else {
+        return Ok(reference.report("undo_fails", 0));
+    };
     for step in reference.plan[..=deep.at]
         .iter()
         .filter(|s| s.undo == Undo::With && (s.name != deep.step || s.kind == StepKind::Effect))
@@ -168,14 +207,18 @@ pub async fn undo_fails<S: Scenario>(scenario: &S, reference: &Reference) -> Res
         let place = format!("undo_fails: undo of {} fails", step.name);
         let kind = reference.kind;
         let name = step.name;
-        let script = Script::new(move |p: &Point, _| {
-            if deep.is_at(p) { deep.fail() } else { fails(p, kind, name, true, When::BeforeStep) }
+        let script = FaultScript::new(move |p: &FaultPoint, _| {
+            if deep.is_at(p) {
+                deep.fail()
+            } else {
+                fails(p, kind, name, true, FaultTiming::BeforeStep)
+            }
         });
-        let mut play = Play::begin(scenario, script).await?;
+        let mut play = ScenarioRun::begin(scenario, script).await?;
         let view = play.finish(&place).await?;
-        play.is_stuck_with_its_lock(&view, &place).await?;
-        play.retry(&place, Status::Failed, &reference.before).await?;
-        play.leave().await;
+        play.assert_stuck_with_lock(&view, &place).await?;
+        play.retry(&place, ExecutionStatus::Failed, &reference.before).await?;
+        play.shut_down().await;
         points += 1;
     }
     Ok(reference.report("undo_fails", points))
@@ -185,130 +228,138 @@ fn failure() -> Error {
     Error::failed(ErrorCode::Injected, "the fault harness let it fail")
 }
 
-fn fails(p: &Point, kind: &str, step: &str, undo: bool, when: When) -> Verdict {
+fn fails(p: &FaultPoint, kind: &str, step: &str, undo: bool, when: FaultTiming) -> FaultAction {
     if p.kind == kind && p.step == step && p.undo == undo && p.when == when {
-        Verdict::Fail(failure())
+        FaultAction::Fail(failure())
     } else {
-        Verdict::Go
+        FaultAction::Proceed
     }
 }
 
 /// A step can fail before it did anything and, if its work is not rolled back with it, after.
-fn failing_whens(step: &Step) -> Vec<When> {
+fn failing_whens(step: &Step) -> Vec<FaultTiming> {
     match step.kind {
-        StepKind::Db => vec![When::BeforeStep],
-        StepKind::Effect => vec![When::BeforeStep, When::AfterEffectBeforeRecord],
+        StepKind::Db => vec![FaultTiming::BeforeStep],
+        StepKind::Effect => vec![FaultTiming::BeforeStep, FaultTiming::AfterEffectBeforeRecord],
     }
 }
 
 /// Loses the first reply of each effect and each undo.
-fn twice(p: &Point, times: usize) -> Verdict {
-    if p.when == When::AfterEffectBeforeRecord && times == 0 {
-        Verdict::LoseReply
+fn twice(p: &FaultPoint, times: usize) -> FaultAction {
+    if p.when == FaultTiming::AfterEffectBeforeRecord && times == 0 {
+        FaultAction::LoseReply
     } else {
-        Verdict::Go
+        FaultAction::Proceed
     }
 }
 
 /// The last step before the point of no return. Failing it exercises every undo that can run.
 #[derive(Debug, Clone, Copy)]
-struct Deepest {
+struct LastUndoableStep {
     kind: &'static str,
     at: usize,
     step: &'static str,
-    when: When,
+    when: FaultTiming,
 }
 
-impl Deepest {
-    fn is_at(&self, p: &Point) -> bool {
+impl LastUndoableStep {
+    fn is_at(&self, p: &FaultPoint) -> bool {
         p.kind == self.kind && p.step == self.step && !p.undo && p.when == self.when
     }
-    fn fail(&self) -> Verdict {
-        Verdict::Fail(failure())
+    fn fail(&self) -> FaultAction {
+        FaultAction::Fail(failure())
     }
 }
 
 /// The result of a run without faults, with which the other runs are compared.
-pub struct Reference {
+pub struct Baseline {
     kind: &'static str,
     /// The fault points that the run passed.
-    way: Vec<Place>,
+    points: Vec<PointOccurrence>,
     /// The steps that were not skipped.
     plan: Vec<Step>,
     before: String,
     after: String,
 }
 
-impl Reference {
-    fn report(&self, check: &'static str, points: usize) -> Report {
-        Report { kind: self.kind, check, points }
+impl Baseline {
+    fn report(&self, check: &'static str, points: usize) -> FaultTestReport {
+        FaultTestReport { kind: self.kind, check, points }
     }
-    fn deepest(&self) -> Option<Deepest> {
+    fn last_undoable(&self) -> Option<LastUndoableStep> {
         let end = self.plan.iter().position(|s| s.point_of_no_return).unwrap_or(self.plan.len());
         let at = end.checked_sub(1)?;
         let step = &self.plan[at];
-        Some(Deepest { kind: self.kind, at, step: step.name, when: *failing_whens(step).last()? })
+        Some(LastUndoableStep {
+            kind: self.kind,
+            at,
+            step: step.name,
+            when: *failing_whens(step).last()?,
+        })
     }
 }
 
 /// Runs the operation without faults.
-pub async fn undisturbed<S: Scenario>(scenario: &S) -> Result<Reference> {
+pub async fn run_baseline<S: FaultScenario>(scenario: &S) -> Result<Baseline> {
     let kind = scenario.kind();
-    let stage = scenario.stage().await?;
+    let stage = scenario.set_up().await?;
     // The initial state, before the operation is submitted.
     let before = stage.snapshot().await?;
-    let mut play = Play::on(kind, stage, Script::new(|_, _| Verdict::Go)).await?;
+    let mut play =
+        ScenarioRun::on(kind, stage, FaultScript::new(|_, _| FaultAction::Proceed)).await?;
     let view = play.finish("undisturbed").await?;
     let after = play.stage.snapshot().await?;
-    play.ended(&view, "undisturbed", Status::Succeeded, &after).await?;
+    play.assert_ended(&view, "undisturbed", ExecutionStatus::Succeeded, &after).await?;
     let plan = play
         .booted
         .runner
-        .plan(kind)
+        .steps(kind)
         .ok_or_else(|| mismatch(kind, "undisturbed", "the kind is not registered"))?;
     let needed =
         plan.iter().zip(&view.steps).filter(|(_, seen)| seen.status != StepStatus::Skipped);
     let plan = needed.map(|(step, _)| *step).collect();
-    let way = places::way(play.script.seen());
-    play.leave().await;
-    Ok(Reference { kind, way, plan, before, after })
+    let points = injection::occurrences(play.script.seen());
+    play.shut_down().await;
+    Ok(Baseline { kind, points, plan, before, after })
 }
 
 fn mismatch(kind: &str, place: &str, what: impl std::fmt::Display) -> Error {
     Error::failed(ErrorCode::Harness, format!("{kind}, {place}: {what}"))
 }
 
-type Rule = Box<dyn Fn(&Point, usize) -> Verdict + Send + Sync>;
+type Rule = Box<dyn Fn(&FaultPoint, usize) -> FaultAction + Send + Sync>;
 
 /// Injects faults by a rule, which gets the point and how often it was passed before.
-struct Script {
+struct FaultScript {
     rule: Mutex<Rule>,
-    seen: Mutex<Vec<Point>>,
+    seen: Mutex<Vec<FaultPoint>>,
     hits: AtomicUsize,
 }
 
-impl Script {
-    fn new(rule: impl Fn(&Point, usize) -> Verdict + Send + Sync + 'static) -> Arc<Script> {
-        Arc::new(Script {
+impl FaultScript {
+    fn new(
+        rule: impl Fn(&FaultPoint, usize) -> FaultAction + Send + Sync + 'static,
+    ) -> Arc<FaultScript> {
+        Arc::new(FaultScript {
             rule: Mutex::new(Box::new(rule)),
             seen: Mutex::default(),
             hits: AtomicUsize::new(0),
         })
     }
-    fn calm(&self) {
-        *self.rule.lock() = Box::new(|_, _| Verdict::Go);
+    fn disable(&self) {
+        *self.rule.lock() = Box::new(|_, _| FaultAction::Proceed);
     }
     fn fired(&self) -> usize {
         self.hits.load(Ordering::SeqCst)
     }
-    fn seen(&self) -> Vec<Point> {
+    fn seen(&self) -> Vec<FaultPoint> {
         self.seen.lock().clone()
     }
 }
 
 #[async_trait]
-impl Faults for Script {
-    async fn at(&self, point: Point) -> Verdict {
+impl FaultInjector for FaultScript {
+    async fn fault_at(&self, point: FaultPoint) -> FaultAction {
         let times = {
             let mut seen = self.seen.lock();
             let times = seen.iter().filter(|p| **p == point).count();
@@ -316,7 +367,7 @@ impl Faults for Script {
             times
         };
         let verdict = (*self.rule.lock())(&point, times);
-        if verdict != Verdict::Go {
+        if verdict != FaultAction::Proceed {
             self.hits.fetch_add(1, Ordering::SeqCst);
         }
         verdict
@@ -324,53 +375,56 @@ impl Faults for Script {
 }
 
 /// How long one run may take before it counts as hanging.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RUN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One run of an operation in one environment, with a new runner after each crash.
-struct Play<W> {
+struct ScenarioRun<W> {
     kind: &'static str,
-    stage: Box<dyn Stage<W>>,
-    script: Arc<Script>,
-    booted: Booted<W>,
+    stage: Box<dyn ScenarioEnv<W>>,
+    script: Arc<FaultScript>,
+    booted: BootedRunner<W>,
     shutdown: CancellationToken,
     id: OperationId,
 }
 
-fn options(script: &Arc<Script>) -> RunnerOptions {
+fn options(script: &Arc<FaultScript>) -> RunnerOptions {
     let ms = Duration::from_millis;
     RunnerOptions {
         faults: script.clone(),
-        retry: Retry { tries: 3, base: ms(1), max: ms(4) },
-        grace: ms(100),
+        retry: RetryPolicy { max_attempts: 3, base: ms(1), max: ms(4) },
+        shutdown_grace: ms(100),
         cancel_grace: ms(200),
-        poll: ms(10),
+        poll_interval: ms(10),
         ..RunnerOptions::default()
     }
 }
 
 async fn boot<W: Send + Sync + 'static>(
-    stage: &dyn Stage<W>,
-    script: &Arc<Script>,
-) -> Result<(Booted<W>, CancellationToken)> {
+    stage: &dyn ScenarioEnv<W>,
+    script: &Arc<FaultScript>,
+) -> Result<(BootedRunner<W>, CancellationToken)> {
     let booted = stage.boot(options(script)).await?;
-    booted.runner.set_world(Arc::downgrade(&booted.world));
+    booted.runner.set_app(Arc::downgrade(&booted.app));
     Ok((booted, CancellationToken::new()))
 }
 
-impl<W: Send + Sync + 'static> Play<W> {
-    async fn begin<S: Scenario<World = W>>(scenario: &S, script: Arc<Script>) -> Result<Play<W>> {
-        Self::on(scenario.kind(), scenario.stage().await?, script).await
+impl<W: Send + Sync + 'static> ScenarioRun<W> {
+    async fn begin<S: FaultScenario<AppUnderTest = W>>(
+        scenario: &S,
+        script: Arc<FaultScript>,
+    ) -> Result<ScenarioRun<W>> {
+        Self::on(scenario.kind(), scenario.set_up().await?, script).await
     }
 
     async fn on(
         kind: &'static str,
-        stage: Box<dyn Stage<W>>,
-        script: Arc<Script>,
-    ) -> Result<Play<W>> {
+        stage: Box<dyn ScenarioEnv<W>>,
+        script: Arc<FaultScript>,
+    ) -> Result<ScenarioRun<W>> {
         let (booted, shutdown) = boot(&*stage, &script).await?;
         let id = stage.submit(&booted.runner).await?;
         booted.runner.start(shutdown.clone()).await;
-        Ok(Play { kind, stage, script, booted, shutdown, id })
+        Ok(ScenarioRun { kind, stage, script, booted, shutdown, id })
     }
 
     fn mismatch(&self, place: &str, what: impl std::fmt::Display) -> Error {
@@ -378,25 +432,30 @@ impl<W: Send + Sync + 'static> Play<W> {
     }
 
     /// Runs until the operation has ended or is stuck, with a new runner after each crash.
-    async fn finish(&mut self, place: &str) -> Result<View> {
-        match tokio::time::timeout(PATIENCE, self.play()).await {
+    async fn finish(&mut self, place: &str) -> Result<OperationView> {
+        match tokio::time::timeout(RUN_TIMEOUT, self.play()).await {
             Ok(view) => view,
             Err(_) => Err(self.mismatch(
                 place,
-                format!("still {:?} after {PATIENCE:?}", self.booted.runner.get(&self.id).await?),
+                format!(
+                    "still {:?} after {RUN_TIMEOUT:?}",
+                    self.booted.runner.get(&self.id).await?
+                ),
             )),
         }
     }
 
-    async fn play(&mut self) -> Result<View> {
+    async fn play(&mut self) -> Result<OperationView> {
         loop {
             let view = tokio::select! {
                 biased;
-                _ = self.booted.runner.died() => None,
+                _ = self.booted.runner.fatal_error() => None,
                 view = self.booted.runner.wait(&self.id) => Some(view?),
             };
             // The runner may have died in the commit that ended the operation.
-            if let Some(view) = view.filter(|v| v.status.is_final() || v.status == Status::Stuck) {
+            if let Some(view) =
+                view.filter(|v| v.status.is_final() || v.status == ExecutionStatus::Stuck)
+            {
                 return Ok(view);
             }
             self.booted.runner.stopped().await;
@@ -405,7 +464,13 @@ impl<W: Send + Sync + 'static> Play<W> {
         }
     }
 
-    async fn ended(&self, view: &View, place: &str, status: Status, world: &str) -> Result<()> {
+    async fn assert_ended(
+        &self,
+        view: &OperationView,
+        place: &str,
+        status: ExecutionStatus,
+        world: &str,
+    ) -> Result<()> {
         if view.status != status {
             let why = view.error.as_ref().map_or("no error".into(), |e| format!("{}: {e}", e.code));
             return Err(self.mismatch(
@@ -426,7 +491,7 @@ impl<W: Send + Sync + 'static> Play<W> {
             ));
         }
         if let Some(key) = &view.cluster_key
-            && let Some(holder) = self.booted.runner.holder(key).await?
+            && let Some(holder) = self.booted.runner.lock_holder(key).await?
         {
             return Err(self
                 .mismatch(place, format!("{} ({}) still holds the lock", holder.kind, holder.id)));
@@ -434,16 +499,16 @@ impl<W: Send + Sync + 'static> Play<W> {
         Ok(())
     }
 
-    async fn is_stuck_with_its_lock(&self, view: &View, place: &str) -> Result<()> {
-        if view.status != Status::Stuck || view.error.is_none() {
+    async fn assert_stuck_with_lock(&self, view: &OperationView, place: &str) -> Result<()> {
+        if view.status != ExecutionStatus::Stuck || view.error.is_none() {
             return Err(self.mismatch(
                 place,
                 format!("is {:?} ({}) instead of stuck with an error", view.status, view.sentence),
             ));
         }
-        let locks = self.booted.runner.locks(&self.id).await?;
+        let locks = self.booted.runner.holds_lock(&self.id).await?;
         let Some(key) = view.cluster_key.as_ref().filter(|_| locks) else { return Ok(()) };
-        match self.booted.runner.holder(key).await? {
+        match self.booted.runner.lock_holder(key).await? {
             Some(holder) if holder.id == self.id => Ok(()),
             other => Err(self.mismatch(
                 place,
@@ -453,20 +518,20 @@ impl<W: Send + Sync + 'static> Play<W> {
     }
 
     /// The fault is fixed and the user chooses retry.
-    async fn retry(&mut self, place: &str, status: Status, world: &str) -> Result<()> {
-        self.script.calm();
+    async fn retry(&mut self, place: &str, status: ExecutionStatus, world: &str) -> Result<()> {
+        self.script.disable();
         self.booted.runner.retry(&self.id, "harness").await?;
         let view = self.finish(place).await?;
-        self.ended(&view, &format!("{place}, then retry"), status, world).await
+        self.assert_ended(&view, &format!("{place}, then retry"), status, world).await
     }
 
-    async fn leave(self) {
+    async fn shut_down(self) {
         self.shutdown.cancel();
         self.booted.runner.stopped().await;
     }
 }
 
-impl<W> Drop for Play<W> {
+impl<W> Drop for ScenarioRun<W> {
     /// Stops the runner, also after a failed test.
     fn drop(&mut self) {
         self.shutdown.cancel();

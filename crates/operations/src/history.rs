@@ -2,14 +2,14 @@
 
 use crate::{
     journal::{read_id, store_error},
-    runner::Runner,
+    runner::OperationRunner,
 };
 use mainstay_model::{Result, Time};
 
 /// How many operations are deleted in one transaction, which blocks all other writes.
 const BATCH: i64 = 500;
 
-impl<W: Send + Sync + 'static> Runner<W> {
+impl<W: Send + Sync + 'static> OperationRunner<W> {
     /// When the oldest active operation was submitted. It may still read whatever has ended since,
     /// such as its children.
     pub async fn active_since(&self) -> Result<Option<Time>> {
@@ -22,7 +22,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
     }
 
     /// Deletes the operations that ended before `before`, except the `keep` newest. See
-    /// [`Runner::active_since`].
+    /// [`OperationRunner::active_since`].
     pub async fn delete_ended(&self, before: Time, keep: u32) -> Result<()> {
         let journal = &self.inner.journal;
         let text = "SELECT id FROM operations

@@ -4,15 +4,15 @@
 //! operation to another one cannot change it any more, however late its write arrives. The lease
 //! only decides when others may take over, never whether a write is valid.
 
-use crate::{lock::Lock, record::Record, schema, view::Filter};
+use crate::{lock::LockMode, record::OperationRecord, schema, view::OperationFilter};
 use async_trait::async_trait;
-use mainstay_model::{Error, ErrorCode, Kind, OperationId, Result, Time};
-use sqlx::{Any, AnyConnection, Row, Transaction, error::ErrorKind};
+use mainstay_model::{Error, ErrorCode, ErrorKind, OperationId, Result, Time};
+use sqlx::{Any, AnyConnection, Row, Transaction};
 use std::sync::Arc;
 
 /// The database that holds the journal.
 #[async_trait]
-pub trait Database: Send + Sync {
+pub trait JournalDatabase: Send + Sync {
     fn pool(&self) -> &sqlx::AnyPool;
     /// Begins a write transaction: immediate on SQLite, serializable on PostgreSQL. Shared and
     /// exclusive locks rely on this isolation.
@@ -21,58 +21,59 @@ pub trait Database: Send + Sync {
 
 /// The class of a database error, by its consequence for the transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Trouble {
+pub(crate) enum DbErrorClass {
     /// Another write came first; nothing happened and the whole transaction may be done again.
-    Again,
+    Conflict,
     /// A constraint was violated; nothing happened, and doing it again would not help.
     Constraint,
     /// No space; nothing happened.
     NoSpace,
     /// The outcome of the transaction is unknown.
-    Broken,
+    UnknownOutcome,
     /// The database's disk failed. Acknowledged writes may be lost, and a second fsync that
     /// succeeds would prove nothing.
     Fatal,
 }
 
-pub(crate) fn trouble(e: &sqlx::Error) -> Trouble {
-    let sqlx::Error::Database(d) = e else { return Trouble::Broken };
+pub(crate) fn classify_error(e: &sqlx::Error) -> DbErrorClass {
+    let sqlx::Error::Database(d) = e else { return DbErrorClass::UnknownOutcome };
     let code = d.code().unwrap_or_default();
     // SQLSTATEs have five characters, SQLite's extended codes at most four.
     match code.parse::<u32>() {
-        Ok(sqlite) if code.len() < 5 => sqlite_trouble(sqlite & 0xff),
-        _ if matches!(&*code, "40001" | "40P01") => Trouble::Again,
-        _ if code == "53100" => Trouble::NoSpace,
-        _ if !matches!(d.kind(), ErrorKind::Other) => Trouble::Constraint,
-        _ => Trouble::Broken,
+        Ok(sqlite) if code.len() < 5 => classify_sqlite(sqlite & 0xff),
+        _ if matches!(&*code, "40001" | "40P01") => DbErrorClass::Conflict,
+        _ if code == "53100" => DbErrorClass::NoSpace,
+        _ if !matches!(d.kind(), sqlx::error::ErrorKind::Other) => DbErrorClass::Constraint,
+        _ => DbErrorClass::UnknownOutcome,
     }
 }
 
-fn sqlite_trouble(primary: u32) -> Trouble {
+fn classify_sqlite(primary: u32) -> DbErrorClass {
     match primary {
-        5 | 6 => Trouble::Again,
-        10 | 11 | 26 => Trouble::Fatal, // I/O error, corrupt, not a database
-        13 => Trouble::NoSpace,
-        19 => Trouble::Constraint,
-        _ => Trouble::Broken,
+        5 | 6 => DbErrorClass::Conflict,
+        10 | 11 | 26 => DbErrorClass::Fatal, // I/O error, corrupt, not a database
+        13 => DbErrorClass::NoSpace,
+        19 => DbErrorClass::Constraint,
+        _ => DbErrorClass::UnknownOutcome,
     }
 }
 
-/// The code of [`Trouble::Again`] as an [`Error`].
+/// The code of [`DbErrorClass::Conflict`] as an [`Error`].
 pub(crate) const BUSY: ErrorCode = ErrorCode::StoreBusy;
 
 pub(crate) fn store_error(e: sqlx::Error) -> Error {
-    match trouble(&e) {
-        Trouble::Again => {
-            Error::unavailable(BUSY, "Mainstay's database is busy; try again").with_inside(e)
+    match classify_error(&e) {
+        DbErrorClass::Conflict => {
+            Error::unavailable(BUSY, "Mainstay's database is busy; try again")
+                .with_internal_detail(e)
         }
-        Trouble::NoSpace => Error::new(
-            Kind::NoSpace,
+        DbErrorClass::NoSpace => Error::new(
+            ErrorKind::NoSpace,
             ErrorCode::NoSpace,
             "no disk space left for Mainstay's database; free some space and try again",
         )
-        .with_inside(e),
-        Trouble::Broken
+        .with_internal_detail(e),
+        DbErrorClass::UnknownOutcome
             if !matches!(
                 e,
                 sqlx::Error::Database(_)
@@ -84,7 +85,7 @@ pub(crate) fn store_error(e: sqlx::Error) -> Error {
                 ErrorCode::StoreUnavailable,
                 "Mainstay's database does not answer; check that it is running and reachable",
             )
-            .with_inside(e)
+            .with_internal_detail(e)
         }
         _ => Error::internal(e),
     }
@@ -101,19 +102,19 @@ macro_rules! columns {
 type Sql<T> = std::result::Result<T, sqlx::Error>;
 
 /// The result of a `save` that succeeded: who has cancelled the operation, if anybody.
-pub(crate) struct Saved {
+pub(crate) struct SavedRecord {
     pub cancelled_by: Option<String>,
 }
 
 /// An operation that this runner may adopt.
-pub(crate) struct Ready {
+pub(crate) struct RunnableOperation {
     pub id: OperationId,
     pub is_child: bool,
     pub is_cancelled: bool,
 }
 
 /// An operation whose lease a heartbeat has extended.
-pub(crate) struct Owned {
+pub(crate) struct LeasedOperation {
     pub id: OperationId,
     pub is_cancelled: bool,
 }
@@ -121,12 +122,12 @@ pub(crate) struct Owned {
 /// The durable record of all operations.
 #[derive(Clone)]
 pub struct Journal {
-    db: Arc<dyn Database>,
+    db: Arc<dyn JournalDatabase>,
 }
 
 impl Journal {
     /// Creates or migrates the tables. An error, without any change, if a newer version wrote them.
-    pub async fn open(db: Arc<dyn Database>) -> Result<Journal> {
+    pub async fn open(db: Arc<dyn JournalDatabase>) -> Result<Journal> {
         schema::migrate(&*db).await?;
         Ok(Journal { db })
     }
@@ -139,14 +140,14 @@ impl Journal {
         self.db.pool()
     }
 
-    pub(crate) async fn get(&self, id: &OperationId) -> Result<Option<Record>> {
+    pub(crate) async fn get(&self, id: &OperationId) -> Result<Option<OperationRecord>> {
         let mut connection = self.pool().acquire().await.map_err(store_error)?;
         load(&mut connection, id).await.map_err(store_error)
     }
 
     /// The operation that holds the lock on `key`: the exclusive holder, else the oldest shared
     /// one.
-    pub(crate) async fn holder(&self, key: &str) -> Result<Option<Record>> {
+    pub(crate) async fn lock_holder(&self, key: &str) -> Result<Option<OperationRecord>> {
         let text = concat!(
             "SELECT ",
             columns!(),
@@ -155,7 +156,11 @@ impl Journal {
         sqlx::query_as(text).bind(key).fetch_optional(self.pool()).await.map_err(store_error)
     }
 
-    pub(crate) async fn blocker(&self, key: &str, lock: Lock) -> Result<Option<Record>> {
+    pub(crate) async fn blocker(
+        &self,
+        key: &str,
+        lock: LockMode,
+    ) -> Result<Option<OperationRecord>> {
         let mut connection = self.pool().acquire().await.map_err(store_error)?;
         blocker(&mut connection, key, lock, None).await.map_err(store_error)
     }
@@ -168,7 +173,11 @@ impl Journal {
 
     /// The operations that `me` may run: those without an owner, its own, and those whose lease has
     /// expired.
-    pub(crate) async fn ready(&self, me: &str, now: Time) -> Result<Vec<Ready>> {
+    pub(crate) async fn list_runnable(
+        &self,
+        me: &str,
+        now: Time,
+    ) -> Result<Vec<RunnableOperation>> {
         let text = "SELECT id, parent, cancelled_by FROM operations
             WHERE finished_at IS NULL AND status <> 'stuck' AND (owner IS NULL OR owner = $1 OR lease_until < $2)
             ORDER BY CASE status WHEN 'queued' THEN 1 ELSE 0 END, id";
@@ -181,13 +190,13 @@ impl Journal {
         let read = |row: &sqlx::any::AnyRow| {
             let is_child = row.try_get::<Option<String>, _>("parent")?.is_some();
             let is_cancelled = row.try_get::<Option<String>, _>("cancelled_by")?.is_some();
-            Ok(Ready { id: read_id(row)?, is_child, is_cancelled })
+            Ok(RunnableOperation { id: read_id(row)?, is_child, is_cancelled })
         };
         rows.iter().map(read).collect::<Sql<_>>().map_err(store_error)
     }
 
     /// Extends the leases of the operations that `me` owns, and returns them.
-    pub(crate) async fn beat(&self, me: &str, until: Time) -> Result<Vec<Owned>> {
+    pub(crate) async fn renew_leases(&self, me: &str, until: Time) -> Result<Vec<LeasedOperation>> {
         let mut tx = self.begin().await?;
         let text = "UPDATE operations SET lease_until = $2 WHERE owner = $1 AND finished_at IS NULL RETURNING id, cancelled_by";
         let rows = sqlx::query(text)
@@ -199,14 +208,14 @@ impl Journal {
         tx.commit().await.map_err(store_error)?;
         let read = |row: &sqlx::any::AnyRow| {
             let is_cancelled = row.try_get::<Option<String>, _>("cancelled_by")?.is_some();
-            Ok(Owned { id: read_id(row)?, is_cancelled })
+            Ok(LeasedOperation { id: read_id(row)?, is_cancelled })
         };
         rows.iter().map(read).collect::<Sql<_>>().map_err(store_error)
     }
 
     /// Releases the operations of `me`, or with `others` those of all other runners, so that they
     /// can be adopted at once.
-    pub(crate) async fn release(&self, me: &str, others: bool) -> Result<u64> {
+    pub(crate) async fn release_leases(&self, me: &str, others: bool) -> Result<u64> {
         let mut tx = self.begin().await?;
         let text = match others {
             true => {
@@ -223,7 +232,7 @@ impl Journal {
 
     /// Saves the progress of a running step. Returns `false` if the operation has another
     /// generation by now.
-    pub(crate) async fn progress(
+    pub(crate) async fn save_progress(
         &self,
         id: &OperationId,
         generation: i64,
@@ -246,10 +255,10 @@ impl Journal {
     /// Lists the operations older than `before`, newest first.
     pub(crate) async fn list(
         &self,
-        filter: &Filter,
+        filter: &OperationFilter,
         before: Option<&OperationId>,
         limit: usize,
-    ) -> Result<Vec<Record>> {
+    ) -> Result<Vec<OperationRecord>> {
         macro_rules! select {
             ($first:literal) => {
                 concat!(
@@ -280,14 +289,20 @@ impl Journal {
             .map_err(store_error)
     }
 
-    pub(crate) async fn active_children(&self, parent: &OperationId) -> Result<Vec<Record>> {
+    pub(crate) async fn active_children(
+        &self,
+        parent: &OperationId,
+    ) -> Result<Vec<OperationRecord>> {
         let mut connection = self.pool().acquire().await.map_err(store_error)?;
         children(&mut connection, parent).await.map_err(store_error)
     }
 }
 
 /// The children that have not ended.
-pub(crate) async fn children(tx: &mut AnyConnection, parent: &OperationId) -> Sql<Vec<Record>> {
+pub(crate) async fn children(
+    tx: &mut AnyConnection,
+    parent: &OperationId,
+) -> Sql<Vec<OperationRecord>> {
     let text = concat!(
         "SELECT ",
         columns!(),
@@ -310,7 +325,7 @@ fn maybe_json(value: &Option<Error>) -> Sql<Option<String>> {
     value.as_ref().map(json).transpose()
 }
 
-pub(crate) async fn load(tx: &mut AnyConnection, id: &OperationId) -> Sql<Option<Record>> {
+pub(crate) async fn load(tx: &mut AnyConnection, id: &OperationId) -> Sql<Option<OperationRecord>> {
     let text = concat!("SELECT ", columns!(), " FROM operations WHERE id = $1");
     sqlx::query_as(text).bind(id.as_str()).fetch_optional(tx).await
 }
@@ -320,10 +335,10 @@ pub(crate) async fn load(tx: &mut AnyConnection, id: &OperationId) -> Sql<Option
 pub(crate) async fn blocker(
     tx: &mut AnyConnection,
     key: &str,
-    lock: Lock,
+    lock: LockMode,
     own: Option<&OperationId>,
-) -> Sql<Option<Record>> {
-    let besides_shared = i64::from(lock == Lock::Joining);
+) -> Sql<Option<OperationRecord>> {
+    let besides_shared = i64::from(lock == LockMode::ExclusiveWithShared);
     let text = concat!(
         "SELECT ",
         columns!(),
@@ -353,7 +368,7 @@ pub(crate) async fn child(
     row.as_ref().map(read_id).transpose()
 }
 
-pub(crate) async fn insert(tx: &mut AnyConnection, r: &Record) -> Sql<()> {
+pub(crate) async fn insert(tx: &mut AnyConnection, r: &OperationRecord) -> Sql<()> {
     let text = "INSERT INTO operations (id, kind, version, project, cluster, cluster_key, lock_kind, parent, child_key, status,
             past_return, state, steps, percent, sentence, requested_by, created_at, output, generation, lease_until)
         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, 0, $11, $12, 0, $13, $14, $15, $16, 0, 0)";
@@ -384,8 +399,8 @@ pub(crate) async fn insert(tx: &mut AnyConnection, r: &Record) -> Sql<()> {
 pub(crate) async fn save(
     tx: &mut AnyConnection,
     generation: i64,
-    r: &Record,
-) -> Sql<Option<Saved>> {
+    r: &OperationRecord,
+) -> Sql<Option<SavedRecord>> {
     let text = "UPDATE operations SET status = $3, ending = $4, past_return = $5, state = $6, steps = $7, percent = $8, sentence = $9,
             finished_at = $10, error = $11, stuck_error = $12, output = $13, generation = $14, owner = $15, lease_until = $16
         WHERE id = $1 AND generation = $2 RETURNING cancelled_by";
@@ -393,8 +408,8 @@ pub(crate) async fn save(
         .bind(r.id.as_str())
         .bind(generation)
         .bind(r.status.as_str())
-        .bind(r.ending.map(|e| e.as_str()))
-        .bind(i64::from(r.past_return))
+        .bind(r.rollback_cause.map(|e| e.as_str()))
+        .bind(i64::from(r.past_no_return))
         .bind(json(&r.state)?)
         .bind(json(&r.steps)?)
         .bind(i64::from(r.percent))
@@ -408,7 +423,7 @@ pub(crate) async fn save(
         .bind(r.lease_until.micros())
         .fetch_optional(tx)
         .await?;
-    row.map(|row| Ok(Saved { cancelled_by: row.try_get("cancelled_by")? })).transpose()
+    row.map(|row| Ok(SavedRecord { cancelled_by: row.try_get("cancelled_by")? })).transpose()
 }
 
 pub(crate) async fn set_cancelled(tx: &mut AnyConnection, id: &OperationId, by: &str) -> Sql<()> {
@@ -418,7 +433,7 @@ pub(crate) async fn set_cancelled(tx: &mut AnyConnection, id: &OperationId, by: 
 }
 
 /// Changes the operation's lock to exclusive.
-pub(crate) async fn lock_alone(tx: &mut AnyConnection, id: &OperationId) -> Sql<()> {
+pub(crate) async fn lock_exclusive(tx: &mut AnyConnection, id: &OperationId) -> Sql<()> {
     sqlx::query("UPDATE operations SET lock_kind = 'exclusive' WHERE id = $1")
         .bind(id.as_str())
         .execute(tx)
@@ -464,34 +479,38 @@ mod tests {
         fn into_error(self: Box<Self>) -> Box<dyn std::error::Error + Send + Sync + 'static> {
             self
         }
-        fn kind(&self) -> ErrorKind {
-            if self.1 { ErrorKind::UniqueViolation } else { ErrorKind::Other }
+        fn kind(&self) -> sqlx::error::ErrorKind {
+            if self.1 {
+                sqlx::error::ErrorKind::UniqueViolation
+            } else {
+                sqlx::error::ErrorKind::Other
+            }
         }
     }
 
     #[test]
     fn errors_of_both_stores_are_told_apart() {
         let cases = [
-            ("5", false, Trouble::Again),
-            ("517", false, Trouble::Again),
-            ("1034", false, Trouble::Fatal),
-            ("778", false, Trouble::Fatal),
-            ("13", false, Trouble::NoSpace),
-            ("2067", true, Trouble::Constraint),
-            ("40001", false, Trouble::Again),
-            ("40P01", false, Trouble::Again),
-            ("23505", true, Trouble::Constraint),
-            ("53100", false, Trouble::NoSpace),
-            ("57P01", false, Trouble::Broken),
+            ("5", false, DbErrorClass::Conflict),
+            ("517", false, DbErrorClass::Conflict),
+            ("1034", false, DbErrorClass::Fatal),
+            ("778", false, DbErrorClass::Fatal),
+            ("13", false, DbErrorClass::NoSpace),
+            ("2067", true, DbErrorClass::Constraint),
+            ("40001", false, DbErrorClass::Conflict),
+            ("40P01", false, DbErrorClass::Conflict),
+            ("23505", true, DbErrorClass::Constraint),
+            ("53100", false, DbErrorClass::NoSpace),
+            ("57P01", false, DbErrorClass::UnknownOutcome),
         ];
         for (code, unique, expected) in cases {
             assert_eq!(
-                trouble(&sqlx::Error::Database(Box::new(Fake(code, unique)))),
+                classify_error(&sqlx::Error::Database(Box::new(Fake(code, unique)))),
                 expected,
                 "{code}"
             );
         }
-        assert_eq!(trouble(&sqlx::Error::PoolTimedOut), Trouble::Broken);
+        assert_eq!(classify_error(&sqlx::Error::PoolTimedOut), DbErrorClass::UnknownOutcome);
         assert_eq!(store_error(sqlx::Error::PoolTimedOut).code, "store_unavailable");
     }
 }

@@ -7,43 +7,46 @@
 
 pub mod operation;
 
-mod choices;
 mod clock;
-mod extent;
-mod failure;
+mod dispatch;
+mod fail_unfinished;
+mod failure_message;
 pub mod faults;
 mod force_cancel;
 mod handle;
 #[cfg(feature = "harness")]
 pub mod harness;
 mod history;
-mod interrupt;
 mod journal;
 mod lock;
-mod next;
+mod next_action;
 mod progress;
 mod record;
-mod recovery;
 mod run;
 mod runner;
 mod schema;
 mod step;
+mod step_effects;
 mod step_table;
 mod submit;
+mod user_actions;
 mod view;
 mod watch;
 
-pub use choices::Choices;
 pub use clock::{Clock, SystemClock};
-pub use faults::{Faults, NoFaults, Point, Verdict, When};
-pub use journal::{Database, Journal};
-pub use lock::{Lock, Subject};
+pub use faults::{FaultAction, FaultInjector, FaultPoint, FaultTiming, NoFaults};
+pub use journal::{Journal, JournalDatabase};
+pub use lock::{LockMode, OperationSubject};
 pub use operation::{
-    Aside, Cx, DbOf, EffectOf, End, Ended, Listener, Operation, Registry, Step, StepKind, Tx, Undo,
-    UndoDbOf, UndoEffectOf, Unfinished,
+    DbStep, EffectStep, EndedOperation, Operation, OperationListener, OperationOutcome,
+    OperationRegistry, ReleasedSlot, Step, StepContext, StepKind, Tx, Undo, UndoDbStep,
+    UndoEffectStep, UnfinishedOperation,
 };
-pub use run::ways_out;
-pub use runner::{Retry, Runner, RunnerOptions};
-pub use step_table::{Chain, StepEnum, StepTable};
-pub use submit::Submit;
-pub use view::{Filter, Page, Status, StepStatus, StepView, View};
+pub use run::stuck_hint;
+pub use runner::{OperationRunner, RetryPolicy, RunnerOptions};
+pub use step_table::{ChainedSteps, StepEnum, StepTable};
+pub use submit::Submission;
+pub use user_actions::AllowedActions;
+pub use view::{
+    ExecutionStatus, OperationFilter, OperationPage, OperationView, StepStatus, StepView,
+};

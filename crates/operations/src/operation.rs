@@ -2,8 +2,8 @@
 //! them.
 
 use crate::{
-    extent::Extent,
-    lock::Lock,
+    lock::LockMode,
+    step_effects::StepEffects,
     step_table::{StepEnum, StepTable},
 };
 use async_trait::async_trait;
@@ -96,11 +96,11 @@ impl Step {
 /// everything it calls is `Send`.
 pub trait Operation: Send + Sync + 'static {
     /// The shared services that steps use, as `cx.world`.
-    type World: Send + Sync + 'static;
+    type AppState: Send + Sync + 'static;
     /// The request and the results of earlier steps. It is the only data passed between steps, and
     /// is stored after each one.
     type State: Serialize + DeserializeOwned + Send + Sync + 'static;
-    /// The enum that [`steps!`](crate::steps) defines, or a [`Chain`](crate::Chain) of two.
+    /// The enum that [`steps!`](crate::steps) defines, or a [`ChainedSteps`](crate::Chain) of two.
     type Steps: StepTable;
 
     /// The operation's name in the journal and the registry.
@@ -110,17 +110,17 @@ pub trait Operation: Send + Sync + 'static {
     const VERSION: i64 = 1;
     const STEPS: &'static [Step] = <Self::Steps as StepTable>::ALL;
     /// The lock that the operation takes on its subject by default. As a child it takes none.
-    const LOCK: Lock = Lock::Exclusive;
+    const LOCK: LockMode = LockMode::Exclusive;
     /// Whether the operation, while stuck, is abandoned automatically for another one that needs
     /// its lock. That never happens while node roles or data differ from what is stored
     /// ([`Step::diverges`]).
-    const GIVES_WAY: bool = false;
+    const PREEMPTIBLE: bool = false;
 
     /// Checks preconditions: an error if the operation could not finish now. Changes nothing. Runs
     /// before clients are disrupted.
     fn check(
         &self,
-        world: &Self::World,
+        app: &Self::AppState,
         state: &Self::State,
     ) -> impl Future<Output = Result<()>> + Send {
         const {
@@ -129,7 +129,7 @@ pub trait Operation: Send + Sync + 'static {
                 "an operation that disrupts clients must implement `check`"
             )
         };
-        let _ = (world, state);
+        let _ = (app, state);
         std::future::ready(Ok(()))
     }
 
@@ -137,45 +137,45 @@ pub trait Operation: Send + Sync + 'static {
     /// idempotent.
     fn effect(
         &self,
-        step: EffectOf<Self>,
-        cx: &Cx<Self::World>,
+        step: EffectStep<Self>,
+        cx: &StepContext<Self::AppState>,
         state: &mut Self::State,
     ) -> impl Future<Output = Result<()>> + Send;
 
     /// Runs a `db` step in the journal's transaction.
     fn db(
         &self,
-        step: DbOf<Self>,
-        cx: &Cx<Self::World>,
+        step: DbStep<Self>,
+        cx: &StepContext<Self::AppState>,
         tx: &mut Tx,
         state: &mut Self::State,
     ) -> impl Future<Output = Result<()>> + Send {
         let _ = (cx, tx, state);
-        without_steps(step)
+        assert_no_steps(step)
     }
 
     /// Undoes an `effect` step, also one that failed or was interrupted halfway. Must be
     /// idempotent.
     fn undo(
         &self,
-        step: UndoEffectOf<Self>,
-        cx: &Cx<Self::World>,
+        step: UndoEffectStep<Self>,
+        cx: &StepContext<Self::AppState>,
         state: &mut Self::State,
     ) -> impl Future<Output = Result<()>> + Send {
         let _ = (cx, state);
-        without_steps(step)
+        assert_no_steps(step)
     }
 
     /// Undoes a committed `db` step in the journal's transaction.
     fn undo_db(
         &self,
-        step: UndoDbOf<Self>,
-        cx: &Cx<Self::World>,
+        step: UndoDbStep<Self>,
+        cx: &StepContext<Self::AppState>,
         tx: &mut Tx,
         state: &mut Self::State,
     ) -> impl Future<Output = Result<()>> + Send {
         let _ = (cx, tx, state);
-        without_steps(step)
+        assert_no_steps(step)
     }
 
     /// Runs in the transaction that records the outcome: succeeded, failed (after the rollback),
@@ -183,8 +183,8 @@ pub trait Operation: Send + Sync + 'static {
     /// runs again when a stuck operation gets its next outcome.
     fn finished(
         &self,
-        end: End<'_>,
-        cx: &Cx<Self::World>,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<Self::AppState>,
         tx: &mut Tx,
         state: &mut Self::State,
     ) -> impl Future<Output = Result<()>> + Send {
@@ -194,17 +194,18 @@ pub trait Operation: Send + Sync + 'static {
 
     /// Whether this request needs the step. Asked at submission: a step that is not needed is
     /// skipped from the start.
-    fn needs(&self, step: Self::Steps, state: &Self::State) -> bool {
+    fn needs_step(&self, step: Self::Steps, state: &Self::State) -> bool {
         let _ = (step, state);
         true
     }
 
     /// The names of the steps that are not needed.
-    fn idle_steps(&self, state: &Self::State) -> Vec<&'static str> {
+    fn skipped_steps(&self, state: &Self::State) -> Vec<&'static str> {
         let names = Self::STEPS.iter().map(|step| step.name);
         names
             .filter(|name| {
-                <Self::Steps as StepEnum>::parse(name).is_some_and(|step| !self.needs(step, state))
+                <Self::Steps as StepEnum>::parse(name)
+                    .is_some_and(|step| !self.needs_step(step, state))
             })
             .collect()
     }
@@ -216,13 +217,13 @@ pub trait Operation: Send + Sync + 'static {
     }
 }
 
-pub type EffectOf<O> = <<O as Operation>::Steps as StepTable>::Effect;
-pub type DbOf<O> = <<O as Operation>::Steps as StepTable>::Db;
-pub type UndoEffectOf<O> = <<O as Operation>::Steps as StepTable>::UndoEffect;
-pub type UndoDbOf<O> = <<O as Operation>::Steps as StepTable>::UndoDb;
+pub type EffectStep<O> = <<O as Operation>::Steps as StepTable>::Effect;
+pub type DbStep<O> = <<O as Operation>::Steps as StepTable>::Db;
+pub type UndoEffectStep<O> = <<O as Operation>::Steps as StepTable>::UndoEffect;
+pub type UndoDbStep<O> = <<O as Operation>::Steps as StepTable>::UndoDb;
 
 /// Fails the build if an operation leaves out a method for which it has steps.
-fn without_steps<S: StepEnum>(_: S) -> std::future::Ready<Result<()>> {
+fn assert_no_steps<S: StepEnum>(_: S) -> std::future::Ready<Result<()>> {
     const { assert!(S::COUNT == 0, "an operation has steps for a method that it does not implement") };
     std::future::ready(Ok(()))
 }
@@ -236,7 +237,7 @@ const fn any_disrupts(steps: &[Step]) -> bool {
 
 /// The outcome of an operation.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum End<'a> {
+pub enum OperationOutcome<'a> {
     Succeeded,
     /// Failed and fully undone.
     Failed(&'a Error),
@@ -251,60 +252,60 @@ pub enum End<'a> {
 /// What a backup or a restore stores in place of an error if its operation was cancelled.
 pub const CANCELLED: &str = "cancelled";
 
-impl End<'_> {
+impl OperationOutcome<'_> {
     /// Why the operation did not succeed; `None` if it did.
     pub fn failure(&self) -> Option<String> {
         match self {
-            End::Succeeded => None,
-            End::Failed(e) | End::Stuck(e) => Some(e.message.clone()),
-            End::Cancelled => Some(CANCELLED.into()),
-            End::Abandoned => Some("abandoned".into()),
+            OperationOutcome::Succeeded => None,
+            OperationOutcome::Failed(e) | OperationOutcome::Stuck(e) => Some(e.message.clone()),
+            OperationOutcome::Cancelled => Some(CANCELLED.into()),
+            OperationOutcome::Abandoned => Some("abandoned".into()),
         }
     }
 }
 
-/// An operation that ends or gets stuck, as the [`Listener`] sees it.
+/// An operation that ends or gets stuck, as the [`OperationListener`] sees it.
 #[derive(Debug, Clone, Copy)]
-pub struct Ended<'a> {
+pub struct EndedOperation<'a> {
     pub id: &'a OperationId,
     pub kind: &'a str,
     /// `project`, `cluster` and `key` are those of the operation's subject, if it has one.
     pub project: Option<&'a str>,
     pub cluster: Option<&'a str>,
-    pub key: Option<&'a str>,
+    pub lock_key: Option<&'a str>,
     /// The parent, if this is a child operation.
     pub parent: Option<&'a OperationId>,
     pub requested_by: &'a str,
     pub state: &'a serde_json::Value,
-    pub end: End<'a>,
+    pub outcome: OperationOutcome<'a>,
 }
 
 /// An operation that has disrupted clients and did not run all its steps: a user skipped one, or
 /// the operation was abandoned.
 #[derive(Debug, Clone, Copy)]
-pub struct Unfinished<'a> {
+pub struct UnfinishedOperation<'a> {
     pub kind: &'a str,
     /// The lock key of the operation's subject, if it has one.
-    pub key: Option<&'a str>,
+    pub lock_key: Option<&'a str>,
     /// Whether the operation has no parent, so that no operation works on the subject any more.
-    pub is_last: bool,
+    pub is_top_level: bool,
     /// Whether the operation was abandoned while node roles or data differed from what is stored.
     pub is_diverged: bool,
 }
 
 /// Hooks that run for operations of every kind, in addition to each operation's own `finished`.
 #[async_trait]
-pub trait Listener<W>: Send + Sync + 'static {
+pub trait OperationListener<W>: Send + Sync + 'static {
     /// Runs after [`Operation::finished`] in the same transaction, except for an abandoned
     /// operation. An error fails that transaction, so write only what must not be lost.
-    async fn ended(&self, ended: &Ended<'_>, world: &W, tx: &mut Tx) -> Result<()>;
+    async fn on_ended(&self, ended: &EndedOperation<'_>, app: &W, tx: &mut Tx) -> Result<()>;
 
     /// Runs after [`Operation::finished`] in the transaction that ends the operation, if it is
-    /// `Unfinished`.
-    async fn left_unfinished(
+    /// `UnfinishedOperation`.
+    async fn on_unfinished(
         &self,
-        _unfinished: &Unfinished<'_>,
-        _world: &W,
+        _unfinished: &UnfinishedOperation<'_>,
+        _app: &W,
         _tx: &mut Tx,
     ) -> Result<()> {
         Ok(())
@@ -312,26 +313,26 @@ pub trait Listener<W>: Send + Sync + 'static {
 
     /// Called after a forced cancel has dropped the running steps of these operations. Stop the
     /// work that they started elsewhere.
-    async fn interrupted(&self, _operations: &[OperationId], _world: &W) {}
+    async fn on_interrupted(&self, _operations: &[OperationId], _app: &W) {}
 }
 
 /// The context of a running step: the shared services, and the calls to its runner.
-pub struct Cx<W> {
+pub struct StepContext<W> {
     /// The shared services. In the control plane, this is the `App`.
-    pub world: Arc<W>,
+    pub app: Arc<W>,
     pub operation: OperationId,
     /// The fencing token to send with every effect. It grows each time a runner adopts any
     /// operation, also across restarts and after the database was restored from an older copy.
     pub generation: i64,
     pub requested_by: String,
-    pub(crate) handle: Arc<dyn Handle>,
-    pub(crate) extent: Extent,
+    pub(crate) handle: Arc<dyn RunnerHandle>,
+    pub(crate) extent: StepEffects,
 }
 
-impl<W> Clone for Cx<W> {
+impl<W> Clone for StepContext<W> {
     fn clone(&self) -> Self {
-        Cx {
-            world: self.world.clone(),
+        StepContext {
+            app: self.app.clone(),
             operation: self.operation.clone(),
             generation: self.generation,
             requested_by: self.requested_by.clone(),
@@ -341,26 +342,26 @@ impl<W> Clone for Cx<W> {
     }
 }
 
-impl<W> Cx<W> {
+impl<W> StepContext<W> {
     /// Reports the step's progress: the fraction done (0 to 1, if known) and a message. This is
     /// also the heartbeat that keeps the step from counting as stalled. Cheap to call often.
-    pub fn progress(&self, part: Option<f64>, sentence: &str) {
-        self.handle.progress(part, sentence);
+    pub fn progress(&self, fraction: Option<f64>, message: &str) {
+        self.handle.progress(fraction, message);
     }
     /// Sets machine-readable details of the running step, so that clients need not parse its
     /// message. Call it before `progress`.
-    pub fn set_facts(&self, facts: impl Serialize) {
-        self.handle.set_facts(serde_json::to_value(facts).unwrap_or_default());
+    pub fn set_details(&self, facts: impl Serialize) {
+        self.handle.set_details(serde_json::to_value(facts).unwrap_or_default());
     }
     /// Marks the step as stalled and returns the timeout error for it. The step is not retried, as
     /// it would only wait again.
-    pub fn stalled(&self, sentence: impl Into<String>) -> Error {
+    pub fn mark_stalled(&self, sentence: impl Into<String>) -> Error {
         self.handle.set_stalled();
         Error::timed_out(sentence)
     }
     /// Whether the step may have had an effect that was not undone.
-    pub fn has_begun(&self, step: impl StepEnum) -> bool {
-        self.extent.begun.contains(&step.name())
+    pub fn may_have_run(&self, step: impl StepEnum) -> bool {
+        self.extent.may_have_run.contains(&step.name())
     }
     /// Whether the step has completed or was skipped, and the operation is not rolling back.
     pub fn has_passed(&self, step: impl StepEnum) -> bool {
@@ -370,83 +371,83 @@ impl<W> Cx<W> {
     pub fn is_cancelled(&self) -> bool {
         self.handle.is_cancelled()
     }
-    /// Resolves when [`Cx::is_cancelled`] becomes true.
+    /// Resolves when [`StepContext::is_cancelled`] becomes true.
     pub async fn cancelled(&self) {
         self.handle.cancelled().await
     }
     /// Frees the operation's slot in `max_parallel` until the returned guard is dropped. Use it
     /// during long waits.
-    pub fn aside(&self) -> Aside {
-        self.handle.set_aside(true);
-        Aside(self.handle.clone())
+    pub fn release_slot(&self) -> ReleasedSlot {
+        self.handle.set_waiting(true);
+        ReleasedSlot(self.handle.clone())
     }
     /// Runs a child operation under this one's lock, waits for its end, and returns its output.
     /// `key` makes the call idempotent: a child with that key is reused unless it failed or was
     /// cancelled. A failed child is this step's error, and a stuck child makes this operation stuck
     /// too.
-    pub async fn child(
+    pub async fn run_child(
         &self,
         key: &str,
         kind: &str,
         state: serde_json::Value,
     ) -> Result<serde_json::Value> {
-        self.handle.child(key, kind, state).await
+        self.handle.run_child(key, kind, state).await
     }
     /// Takes the exclusive lock for an operation that was submitted without one, and holds it to
     /// the end. Waits for the other operations on the subject. An error if the holder is stuck and
     /// cannot be abandoned automatically.
-    pub async fn lock_alone(&self) -> Result<()> {
-        self.handle.lock_alone().await
+    pub async fn lock_exclusive(&self) -> Result<()> {
+        self.handle.lock_exclusive().await
     }
 }
 
-/// See [`Cx::aside`].
-pub struct Aside(Arc<dyn Handle>);
+/// See [`StepContext::aside`].
+pub struct ReleasedSlot(Arc<dyn RunnerHandle>);
 
-impl Drop for Aside {
+impl Drop for ReleasedSlot {
     fn drop(&mut self) {
-        self.0.set_aside(false);
+        self.0.set_waiting(false);
     }
 }
 
-/// The runner's side of a [`Cx`].
+/// The runner's side of a [`StepContext`].
 #[async_trait]
-pub(crate) trait Handle: Send + Sync {
+pub(crate) trait RunnerHandle: Send + Sync {
     fn progress(&self, part: Option<f64>, sentence: &str);
-    fn set_facts(&self, facts: serde_json::Value);
+    fn set_details(&self, facts: serde_json::Value);
     fn set_stalled(&self);
     fn is_cancelled(&self) -> bool;
-    fn set_aside(&self, aside: bool);
+    fn set_waiting(&self, aside: bool);
     async fn cancelled(&self);
-    async fn child(
+    async fn run_child(
         &self,
         key: &str,
         kind: &str,
         state: serde_json::Value,
     ) -> Result<serde_json::Value>;
-    async fn lock_alone(&self) -> Result<()>;
+    async fn lock_exclusive(&self) -> Result<()>;
 }
 
 /// All operations, by kind. The fault tests enumerate it, so none is left untested.
-pub struct Registry<W> {
-    entries: BTreeMap<&'static str, Arc<dyn Erased<W>>>,
-    listener: Option<Arc<dyn Listener<W>>>,
+pub struct OperationRegistry<W> {
+    entries: BTreeMap<&'static str, Arc<dyn DynOperation<W>>>,
+    listener: Option<Arc<dyn OperationListener<W>>>,
 }
 
-impl<W: Send + Sync + 'static> Default for Registry<W> {
+impl<W: Send + Sync + 'static> Default for OperationRegistry<W> {
     fn default() -> Self {
-        Registry { entries: BTreeMap::new(), listener: None }
+        OperationRegistry { entries: BTreeMap::new(), listener: None }
     }
 }
 
-impl<W: Send + Sync + 'static> Registry<W> {
+impl<W: Send + Sync + 'static> OperationRegistry<W> {
     /// Registers the operation under its kind.
-    pub fn with<O: Operation<World = W>>(mut self, operation: O) -> Self {
+    pub fn with<O: Operation<AppState = W>>(mut self, operation: O) -> Self {
         self.entries.insert(O::KIND, Arc::new(Typed(operation)));
         self
     }
     /// Sets the listener, replacing any earlier one.
-    pub fn heard_by(mut self, listener: impl Listener<W>) -> Self {
+    pub fn with_listener(mut self, listener: impl OperationListener<W>) -> Self {
         self.listener = Some(Arc::new(listener));
         self
     }
@@ -459,10 +460,10 @@ impl<W: Send + Sync + 'static> Registry<W> {
     pub fn steps(&self, kind: &str) -> Option<&'static [Step]> {
         self.entries.get(kind).map(|o| o.steps())
     }
-    pub(crate) fn get(&self, kind: &str) -> Option<Arc<dyn Erased<W>>> {
+    pub(crate) fn get(&self, kind: &str) -> Option<Arc<dyn DynOperation<W>>> {
         self.entries.get(kind).cloned()
     }
-    pub(crate) fn listener(&self) -> Option<Arc<dyn Listener<W>>> {
+    pub(crate) fn listener(&self) -> Option<Arc<dyn OperationListener<W>>> {
         self.listener.clone()
     }
 }
@@ -470,34 +471,34 @@ impl<W: Send + Sync + 'static> Registry<W> {
 /// An `Operation` with its types erased and its state as JSON, so that one registry can hold all
 /// kinds.
 #[async_trait]
-pub(crate) trait Erased<W>: Send + Sync {
+pub(crate) trait DynOperation<W>: Send + Sync {
     fn version(&self) -> i64;
     fn steps(&self) -> &'static [Step];
     async fn effect(
         &self,
         step: &str,
         undo: bool,
-        cx: &Cx<W>,
+        cx: &StepContext<W>,
         state: &mut serde_json::Value,
     ) -> Result<()>;
     async fn db(
         &self,
         step: &str,
         undo: bool,
-        cx: &Cx<W>,
+        cx: &StepContext<W>,
         tx: &mut Tx,
         state: &mut serde_json::Value,
     ) -> Result<()>;
     async fn finished(
         &self,
-        end: End<'_>,
-        cx: &Cx<W>,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<W>,
         tx: &mut Tx,
         state: &mut serde_json::Value,
     ) -> Result<()>;
-    fn idle_steps(&self, state: &serde_json::Value) -> Result<Vec<&'static str>>;
-    fn gives_way(&self) -> bool;
-    async fn check(&self, world: &W, state: &serde_json::Value) -> Result<()>;
+    fn skipped_steps(&self, state: &serde_json::Value) -> Result<Vec<&'static str>>;
+    fn is_preemptible(&self) -> bool;
+    async fn check(&self, app: &W, state: &serde_json::Value) -> Result<()>;
     fn output(&self, state: &serde_json::Value) -> Result<serde_json::Value>;
 }
 
@@ -521,7 +522,7 @@ fn write<S: Serialize>(state: &S) -> Result<serde_json::Value> {
 }
 
 #[async_trait]
-impl<O: Operation> Erased<O::World> for Typed<O> {
+impl<O: Operation> DynOperation<O::AppState> for Typed<O> {
     fn version(&self) -> i64 {
         O::VERSION
     }
@@ -532,7 +533,7 @@ impl<O: Operation> Erased<O::World> for Typed<O> {
         &self,
         step: &str,
         undo: bool,
-        cx: &Cx<O::World>,
+        cx: &StepContext<O::AppState>,
         state: &mut serde_json::Value,
     ) -> Result<()> {
         let mut typed = read::<O::State>(state)?;
@@ -548,7 +549,7 @@ impl<O: Operation> Erased<O::World> for Typed<O> {
         &self,
         step: &str,
         undo: bool,
-        cx: &Cx<O::World>,
+        cx: &StepContext<O::AppState>,
         tx: &mut Tx,
         state: &mut serde_json::Value,
     ) -> Result<()> {
@@ -563,8 +564,8 @@ impl<O: Operation> Erased<O::World> for Typed<O> {
     }
     async fn finished(
         &self,
-        end: End<'_>,
-        cx: &Cx<O::World>,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<O::AppState>,
         tx: &mut Tx,
         state: &mut serde_json::Value,
     ) -> Result<()> {
@@ -573,13 +574,13 @@ impl<O: Operation> Erased<O::World> for Typed<O> {
         *state = write(&typed)?;
         Ok(())
     }
-    fn idle_steps(&self, state: &serde_json::Value) -> Result<Vec<&'static str>> {
-        Ok(self.0.idle_steps(&read::<O::State>(state)?))
+    fn skipped_steps(&self, state: &serde_json::Value) -> Result<Vec<&'static str>> {
+        Ok(self.0.skipped_steps(&read::<O::State>(state)?))
     }
-    fn gives_way(&self) -> bool {
-        O::GIVES_WAY
+    fn is_preemptible(&self) -> bool {
+        O::PREEMPTIBLE
     }
-    async fn check(&self, world: &O::World, state: &serde_json::Value) -> Result<()> {
+    async fn check(&self, world: &O::AppState, state: &serde_json::Value) -> Result<()> {
         self.0.check(world, &read::<O::State>(state)?).await
     }
     fn output(&self, state: &serde_json::Value) -> Result<serde_json::Value> {

@@ -19,13 +19,13 @@ struct Inner {
     sentence: String,
     facts: Value,
     /// Whether there is progress that the journal does not have yet.
-    fresh: bool,
+    is_unsaved: bool,
     /// The time of the last heartbeat.
-    said: Instant,
+    last_heartbeat: Instant,
 }
 
 #[derive(Debug)]
-pub(crate) struct Progress {
+pub(crate) struct RunProgress {
     inner: Mutex<Inner>,
     child_failed: AtomicBool,
     child_stuck: AtomicBool,
@@ -34,17 +34,17 @@ pub(crate) struct Progress {
 
 /// A snapshot of the progress.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Seen {
+pub(crate) struct StepProgress {
     pub step: String,
     pub percent: u8,
     pub sentence: String,
 }
 
 impl Inner {
-    fn seen(&self) -> Seen {
+    fn snapshot(&self) -> StepProgress {
         let percent = (self.done as f64 + self.part) * 100.0 / self.total.max(1) as f64;
         // 100 is reserved for an operation that has succeeded.
-        Seen {
+        StepProgress {
             step: self.step.clone(),
             percent: percent.clamp(0.0, 99.0) as u8,
             sentence: self.sentence.clone(),
@@ -52,7 +52,7 @@ impl Inner {
     }
 }
 
-impl Default for Progress {
+impl Default for RunProgress {
     fn default() -> Self {
         let step = String::new();
         let sentence = String::new();
@@ -63,10 +63,10 @@ impl Default for Progress {
             part: 0.0,
             sentence,
             facts: Value::Null,
-            fresh: false,
-            said: Instant::now(),
+            is_unsaved: false,
+            last_heartbeat: Instant::now(),
         };
-        Progress {
+        RunProgress {
             inner: Mutex::new(inner),
             child_failed: AtomicBool::new(false),
             child_stuck: AtomicBool::new(false),
@@ -75,7 +75,7 @@ impl Default for Progress {
     }
 }
 
-impl Progress {
+impl RunProgress {
     pub fn begin(&self, step: &str, done: usize, total: usize, sentence: &str) {
         let mut inner = self.inner.lock();
         *inner = Inner {
@@ -85,37 +85,37 @@ impl Progress {
             part: 0.0,
             sentence: sentence.into(),
             facts: Value::Null,
-            fresh: false,
-            said: Instant::now(),
+            is_unsaved: false,
+            last_heartbeat: Instant::now(),
         };
         self.forget_failures();
     }
 
     /// Reports progress, which is also a heartbeat. `part` is the fraction of the step that is
     /// done, and never decreases in an attempt.
-    pub fn say(&self, part: Option<f64>, sentence: &str) {
+    pub fn report(&self, part: Option<f64>, sentence: &str) {
         let mut inner = self.inner.lock();
         if let Some(part) = part.filter(|p| p.is_finite()) {
             inner.part = inner.part.max(part.clamp(0.0, 1.0));
         }
         inner.sentence.clear();
         inner.sentence.push_str(sentence);
-        inner.fresh = true;
-        inner.said = Instant::now();
+        inner.is_unsaved = true;
+        inner.last_heartbeat = Instant::now();
     }
 
-    pub fn set_facts(&self, facts: Value) {
+    pub fn set_details(&self, facts: Value) {
         self.inner.lock().facts = facts;
     }
 
-    pub fn facts(&self) -> Value {
+    pub fn details(&self) -> Value {
         self.inner.lock().facts.clone()
     }
 
     /// Resets the progress for another attempt of the same step.
-    pub fn again(&self) {
+    pub fn reset_attempt(&self) {
         let mut inner = self.inner.lock();
-        (inner.part, inner.said) = (0.0, Instant::now());
+        (inner.part, inner.last_heartbeat) = (0.0, Instant::now());
         self.forget_failures();
     }
 
@@ -136,22 +136,22 @@ impl Progress {
 
     /// Records a heartbeat without new progress.
     pub fn touch(&self) {
-        self.inner.lock().said = Instant::now();
+        self.inner.lock().last_heartbeat = Instant::now();
     }
 
     /// The time since the last heartbeat.
-    pub fn idle(&self) -> Duration {
-        self.inner.lock().said.elapsed()
+    pub fn idle_time(&self) -> Duration {
+        self.inner.lock().last_heartbeat.elapsed()
     }
 
-    pub fn seen(&self) -> Seen {
-        self.inner.lock().seen()
+    pub fn snapshot(&self) -> StepProgress {
+        self.inner.lock().snapshot()
     }
 
     /// Returns the progress if it has changed since the last call, and marks it as saved.
-    pub fn take(&self) -> Option<Seen> {
+    pub fn take_unsaved(&self) -> Option<StepProgress> {
         let mut inner = self.inner.lock();
-        std::mem::take(&mut inner.fresh).then(|| inner.seen())
+        std::mem::take(&mut inner.is_unsaved).then(|| inner.snapshot())
     }
 
     /// Records that the step's error comes from a child, which had its own retries.
@@ -177,19 +177,19 @@ mod tests {
 
     #[test]
     fn counts_finished_steps_and_a_part_of_the_running_one() {
-        let p = Progress::default();
+        let p = RunProgress::default();
         p.begin("copy", 1, 4, "Copies");
-        assert_eq!(p.seen().percent, 25);
-        assert_eq!(p.take(), None);
-        p.say(Some(0.5), "half");
-        p.say(Some(0.2), "never back");
+        assert_eq!(p.snapshot().percent, 25);
+        assert_eq!(p.take_unsaved(), None);
+        p.report(Some(0.5), "half");
+        p.report(Some(0.2), "never back");
         assert_eq!(
-            p.take(),
-            Some(Seen { step: "copy".into(), percent: 37, sentence: "never back".into() })
+            p.take_unsaved(),
+            Some(StepProgress { step: "copy".into(), percent: 37, sentence: "never back".into() })
         );
-        p.say(Some(f64::NAN), "odd");
+        p.report(Some(f64::NAN), "odd");
         p.begin("end", 4, 4, "Ends");
-        p.say(Some(7.0), "over");
-        assert_eq!(p.seen().percent, 99);
+        p.report(Some(7.0), "over");
+        assert_eq!(p.snapshot().percent, 99);
     }
 }

@@ -2,9 +2,9 @@
 
 use crate::{
     handle::CHILD_STUCK,
-    lock::Lock,
+    lock::LockMode,
     operation::Step,
-    view::{Status, StepStatus, StepView, View},
+    view::{ExecutionStatus, OperationView, StepStatus, StepView},
 };
 use mainstay_model::{Error, OperationId, Time};
 use serde::de::DeserializeOwned;
@@ -13,36 +13,36 @@ use sqlx::{Row, any::AnyRow};
 
 /// The final status that an operation gets after its rollback.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum RollbackCause {
     Failed,
     Cancelled,
 }
 
-impl Ending {
+impl RollbackCause {
     pub fn as_str(self) -> &'static str {
         match self {
-            Ending::Failed => "failed",
-            Ending::Cancelled => "cancelled",
+            RollbackCause::Failed => "failed",
+            RollbackCause::Cancelled => "cancelled",
         }
     }
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Record {
+pub(crate) struct OperationRecord {
     pub id: OperationId,
     pub kind: String,
     pub version: i64,
     pub project: Option<String>,
     pub cluster: Option<String>,
     pub cluster_key: Option<String>,
-    pub lock: Lock,
+    pub lock: LockMode,
     pub parent: Option<OperationId>,
     pub child_key: Option<String>,
-    pub status: Status,
+    pub status: ExecutionStatus,
     /// Set from the moment the rollback begins.
-    pub ending: Option<Ending>,
+    pub rollback_cause: Option<RollbackCause>,
     /// Whether the point of no return was reached.
-    pub past_return: bool,
+    pub past_no_return: bool,
     /// Who cancelled the operation. Only the runner reads it.
     pub cancelled_by: Option<String>,
     pub state: Value,
@@ -64,7 +64,7 @@ pub(crate) struct Record {
     pub lease_until: Time,
 }
 
-impl Record {
+impl OperationRecord {
     /// The percentage of steps that are done or skipped. Undone steps do not count.
     pub fn percent_done(&self) -> u8 {
         let done = self.steps_done();
@@ -77,11 +77,11 @@ impl Record {
             .count()
     }
     /// The stuck child because of which this operation is stuck, if any.
-    pub fn stuck_with(&self) -> Option<OperationId> {
+    pub fn stuck_child(&self) -> Option<OperationId> {
         let error = self
             .stuck_error
             .as_ref()
-            .filter(|e| self.status == Status::Stuck && e.code == CHILD_STUCK)?;
+            .filter(|e| self.status == ExecutionStatus::Stuck && e.code == CHILD_STUCK)?;
         error.operation.as_deref().and_then(OperationId::parse)
     }
     /// Clears the owner and the lease, so that any runner can adopt the operation.
@@ -96,14 +96,14 @@ impl Record {
             .iter()
             .find(runs)
             .or_else(|| self.steps.iter().rev().find(|s| s.error.is_some()));
-        named.filter(|_| self.status != Status::Succeeded).map(|s| s.name.clone())
+        named.filter(|_| self.status != ExecutionStatus::Succeeded).map(|s| s.name.clone())
     }
     /// The view for callers. Errors lose their internal details, which are only for the log.
-    pub fn view(&self) -> View {
-        let outside = |e: &Error| Error { inside: None, ..e.clone() };
+    pub fn view(&self) -> OperationView {
+        let outside = |e: &Error| Error { internal_detail: None, ..e.clone() };
         let mut steps = self.steps.clone();
         steps.iter_mut().for_each(|s| s.error = s.error.as_ref().map(outside));
-        View {
+        OperationView {
             id: self.id.clone(),
             kind: self.kind.clone(),
             project: self.project.clone(),
@@ -121,13 +121,13 @@ impl Record {
             error: self.stuck_error.as_ref().or(self.error.as_ref()).map(outside),
             output: self.output.clone(),
             steps,
-            point_of_no_return_passed: self.past_return,
+            point_of_no_return_passed: self.past_no_return,
         }
     }
 }
 
 /// The steps of an operation that has not begun.
-pub(crate) fn pending(plan: &[Step]) -> Vec<StepView> {
+pub(crate) fn pending_steps(plan: &[Step]) -> Vec<StepView> {
     let step = |s: &Step| StepView {
         name: s.name.into(),
         title: s.title.into(),
@@ -175,23 +175,26 @@ fn id(column: &str, text: String) -> Read<OperationId> {
     OperationId::parse(&text).ok_or_else(|| unreadable(column, "not an operation's id"))
 }
 
-impl sqlx::FromRow<'_, AnyRow> for Record {
-    fn from_row(row: &AnyRow) -> Read<Record> {
-        let ending =
-            |s: &str| [Ending::Failed, Ending::Cancelled].into_iter().find(|e| e.as_str() == s);
-        Ok(Record {
+impl sqlx::FromRow<'_, AnyRow> for OperationRecord {
+    fn from_row(row: &AnyRow) -> Read<OperationRecord> {
+        let ending = |s: &str| {
+            [RollbackCause::Failed, RollbackCause::Cancelled].into_iter().find(|e| e.as_str() == s)
+        };
+        Ok(OperationRecord {
             id: id("id", text(row, "id")?)?,
             kind: text(row, "kind")?,
             version: number(row, "version")?,
             project: maybe(row, "project")?,
             cluster: maybe(row, "cluster")?,
             cluster_key: maybe(row, "cluster_key")?,
-            lock: word(row, "lock_kind", Lock::parse)?,
+            lock: word(row, "lock_kind", LockMode::parse)?,
             parent: maybe(row, "parent")?.map(|t| id("parent", t)).transpose()?,
             child_key: maybe(row, "child_key")?,
-            status: word(row, "status", Status::parse)?,
-            ending: maybe(row, "ending")?.map(|_| word(row, "ending", ending)).transpose()?,
-            past_return: number(row, "past_return")? != 0,
+            status: word(row, "status", ExecutionStatus::parse)?,
+            rollback_cause: maybe(row, "ending")?
+                .map(|_| word(row, "ending", ending))
+                .transpose()?,
+            past_no_return: number(row, "past_return")? != 0,
             cancelled_by: maybe(row, "cancelled_by")?,
             state: document(row, "state")?,
             steps: document(row, "steps")?,

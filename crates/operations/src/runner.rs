@@ -2,11 +2,11 @@
 
 use crate::{
     clock::Clock,
-    faults::{Faults, NoFaults, Point, Verdict, When},
-    journal::{self, Journal, Trouble, store_error, trouble},
-    operation::{Erased, Registry, Step},
-    progress::Progress,
-    view::{Filter, Page, View},
+    faults::{FaultAction, FaultInjector, FaultPoint, FaultTiming, NoFaults},
+    journal::{self, DbErrorClass, Journal, classify_error, store_error},
+    operation::{DynOperation, OperationRegistry, Step},
+    progress::RunProgress,
+    view::{OperationFilter, OperationPage, OperationView},
 };
 use mainstay_model::{Error, ErrorCode, OperationId, Result, Time};
 use parking_lot::{Mutex, RwLock};
@@ -21,21 +21,25 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// The retry policy for failed steps: exponential backoff with jitter.
 #[derive(Debug, Clone, Copy)]
-pub struct Retry {
+pub struct RetryPolicy {
     /// The number of attempts, including the first.
-    pub tries: u32,
+    pub max_attempts: u32,
     /// The wait after the first failure; it doubles with each further one.
     pub base: Duration,
     pub max: Duration,
 }
 
-impl Default for Retry {
+impl Default for RetryPolicy {
     fn default() -> Self {
-        Retry { tries: 5, base: Duration::from_millis(500), max: Duration::from_secs(30) }
+        RetryPolicy {
+            max_attempts: 5,
+            base: Duration::from_millis(500),
+            max: Duration::from_secs(30),
+        }
     }
 }
 
-impl Retry {
+impl RetryPolicy {
     /// The wait after failure number `failures`: a random 50 to 100 percent of the exponential
     /// delay.
     pub(crate) fn delay(&self, failures: u32) -> Duration {
@@ -47,11 +51,11 @@ impl Retry {
 #[derive(Clone)]
 pub struct RunnerOptions {
     /// Fault injection for tests.
-    pub faults: Arc<dyn Faults>,
+    pub faults: Arc<dyn FaultInjector>,
     /// How many operations run at once. Children do not count, as their parents wait for them. Nor
-    /// do operations that wait in `Cx::aside`.
+    /// do operations that wait in `StepContext::aside`.
     pub max_parallel: usize,
-    pub retry: Retry,
+    pub retry: RetryPolicy,
     /// How long a runner keeps an operation without a heartbeat. After that, another runner may
     /// adopt it.
     pub lease: Duration,
@@ -59,13 +63,13 @@ pub struct RunnerOptions {
     /// without waiting for their leases.
     pub exclusive: bool,
     /// A step times out if it reports no progress for this long.
-    pub stall: Duration,
+    pub stall_timeout: Duration,
     /// How long a step may go on after a cancel before it is dropped.
     pub cancel_grace: Duration,
     /// How long steps may go on after a shutdown before they are dropped, to be adopted later.
-    pub grace: Duration,
+    pub shutdown_grace: Duration,
     /// How often the journal is read for changes by other processes.
-    pub poll: Duration,
+    pub poll_interval: Duration,
 }
 
 impl Default for RunnerOptions {
@@ -73,13 +77,13 @@ impl Default for RunnerOptions {
         RunnerOptions {
             faults: Arc::new(NoFaults),
             max_parallel: 16,
-            retry: Retry::default(),
+            retry: RetryPolicy::default(),
             lease: Duration::from_secs(30),
             exclusive: true,
-            stall: Duration::from_secs(15 * 60),
+            stall_timeout: Duration::from_secs(15 * 60),
             cancel_grace: Duration::from_secs(10),
-            grace: Duration::from_secs(2),
-            poll: Duration::from_secs(1),
+            shutdown_grace: Duration::from_secs(2),
+            poll_interval: Duration::from_secs(1),
         }
     }
 }
@@ -87,7 +91,7 @@ impl Default for RunnerOptions {
 /// Why a run stopped before the end of its operation. The next runner repeats what was not
 /// recorded.
 #[derive(Debug)]
-pub(crate) enum Stop {
+pub(crate) enum RunStop {
     /// Another runner has taken over the operation.
     Lost,
     Shutdown,
@@ -98,69 +102,69 @@ pub(crate) enum Stop {
     Fatal(Error),
 }
 
-impl From<Error> for Stop {
-    fn from(e: Error) -> Stop {
-        Stop::Journal(e)
+impl From<Error> for RunStop {
+    fn from(e: Error) -> RunStop {
+        RunStop::Journal(e)
     }
 }
 
-impl Stop {
-    pub fn of(e: sqlx::Error) -> Stop {
-        match trouble(&e) {
-            Trouble::Fatal => Stop::Fatal(fatal(e)),
-            _ => Stop::Journal(store_error(e)),
+impl RunStop {
+    pub fn from_sql_error(e: sqlx::Error) -> RunStop {
+        match classify_error(&e) {
+            DbErrorClass::Fatal => RunStop::Fatal(fatal(e)),
+            _ => RunStop::Journal(store_error(e)),
         }
     }
 }
 
 fn fatal(e: sqlx::Error) -> Error {
     let why = "the disk of Mainstay's database failed, so no more changes are accepted; check the disk, then restart Mainstay";
-    Error::failed(ErrorCode::StoreFailed, why).with_inside(e)
+    Error::failed(ErrorCode::StoreFailed, why).with_internal_detail(e)
 }
 
 /// Why a commit did not succeed.
-pub(crate) enum NotCommitted {
+pub(crate) enum CommitError {
     /// A conflict with another writer. Nothing was committed, and the transaction can be retried.
-    Again,
+    Conflict,
     /// A constraint violation. Nothing was committed.
     Refused(Error),
-    Stop(Stop),
+    Stop(RunStop),
 }
 
 /// A run in this process.
-pub(crate) struct Local {
-    pub progress: Arc<Progress>,
+pub(crate) struct LocalRun {
+    pub progress: Arc<RunProgress>,
     /// Asks the operation to roll back.
     pub cancel: CancellationToken,
     /// Drops the run at once.
     pub stop: CancellationToken,
     pub is_child: bool,
     /// Whether the operation is waiting, and so does not count towards `max_parallel`.
-    pub is_aside: bool,
+    pub is_waiting: bool,
     /// Whether the journal records this runner as the owner.
     pub is_claimed: bool,
 }
 
 /// An operation whose journal could not be written, and when to try again.
 #[derive(Clone, Copy)]
-pub(crate) struct Paused {
+pub(crate) struct RunBackoff {
     pub failures: u32,
     pub until: Instant,
 }
 
-pub(crate) struct Inner<W> {
+pub(crate) struct RunnerInner<W> {
     pub journal: Journal,
-    pub registry: Registry<W>,
+    pub registry: OperationRegistry<W>,
     pub clock: Arc<dyn Clock>,
     pub options: RunnerOptions,
     /// This runner's unique ID, stored as the owner of its operations.
-    pub me: String,
-    pub world: RwLock<Weak<W>>,
+    pub runner_id: String,
+    pub app: RwLock<Weak<W>>,
     pub changes: broadcast::Sender<OperationId>,
     /// Wakes the loop that looks for operations to run.
-    pub nudge: Notify,
-    pub local: Mutex<HashMap<OperationId, Local>>,
-    pub paused: Mutex<HashMap<OperationId, Paused>>,
+    pub wakeup: Notify,
+    pub local: Mutex<HashMap<OperationId, LocalRun>>,
+    pub paused: Mutex<HashMap<OperationId, RunBackoff>>,
     /// Cancelled after a fatal error or an injected crash.
     pub dead: CancellationToken,
     pub fatal: Mutex<Option<Error>>,
@@ -172,32 +176,32 @@ pub(crate) struct Inner<W> {
 
 /// Runs the operations of one journal. `W` holds the services that their steps use. Clones share
 /// the same runner.
-pub struct Runner<W> {
-    pub(crate) inner: Arc<Inner<W>>,
+pub struct OperationRunner<W> {
+    pub(crate) inner: Arc<RunnerInner<W>>,
 }
 
-impl<W> Clone for Runner<W> {
+impl<W> Clone for OperationRunner<W> {
     fn clone(&self) -> Self {
-        Runner { inner: self.inner.clone() }
+        OperationRunner { inner: self.inner.clone() }
     }
 }
 
-impl<W: Send + Sync + 'static> Runner<W> {
+impl<W: Send + Sync + 'static> OperationRunner<W> {
     pub async fn new(
         journal: Journal,
-        registry: Registry<W>,
+        registry: OperationRegistry<W>,
         clock: Arc<dyn Clock>,
         options: RunnerOptions,
     ) -> Result<Self> {
-        let inner = Inner {
+        let inner = RunnerInner {
             journal,
             registry,
             clock,
             options,
-            me: uuid::Uuid::now_v7().to_string(),
-            world: RwLock::new(Weak::new()),
+            runner_id: uuid::Uuid::now_v7().to_string(),
+            app: RwLock::new(Weak::new()),
             changes: broadcast::channel(1024).0,
-            nudge: Notify::new(),
+            wakeup: Notify::new(),
             local: Mutex::default(),
             paused: Mutex::default(),
             dead: CancellationToken::new(),
@@ -206,17 +210,17 @@ impl<W: Send + Sync + 'static> Runner<W> {
             recovered: CancellationToken::new(),
             tasks: TaskTracker::new(),
         };
-        Ok(Runner { inner: Arc::new(inner) })
+        Ok(OperationRunner { inner: Arc::new(inner) })
     }
 
     /// Sets the shared services that steps get as `cx.world`. The reference is weak because the
     /// services own the runner.
-    pub fn set_world(&self, world: Weak<W>) {
-        *self.inner.world.write() = world;
+    pub fn set_app(&self, app: Weak<W>) {
+        *self.inner.app.write() = app;
     }
 
-    pub(crate) fn world(&self) -> Option<Arc<W>> {
-        self.inner.world.read().upgrade()
+    pub(crate) fn app(&self) -> Option<Arc<W>> {
+        self.inner.app.read().upgrade()
     }
 
     /// The highest generation that was assigned so far, according to the database.
@@ -225,7 +229,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
     }
 
     /// The steps of an operation of this kind. `None` if the kind is not registered.
-    pub fn plan(&self, kind: &str) -> Option<&'static [Step]> {
+    pub fn steps(&self, kind: &str) -> Option<&'static [Step]> {
         self.inner.registry.steps(kind)
     }
 
@@ -233,25 +237,26 @@ impl<W: Send + Sync + 'static> Runner<W> {
         self.inner.registry.kinds()
     }
 
-    /// Makes the runner look for work now. Call it after committing a [`Runner::submit_in`].
+    /// Makes the runner look for work now. Call it after committing a
+    /// [`OperationRunner::submit_in`].
     pub fn wake(&self) {
-        self.inner.nudge.notify_one();
+        self.inner.wakeup.notify_one();
     }
 
-    pub async fn get(&self, id: &OperationId) -> Result<View> {
+    pub async fn get(&self, id: &OperationId) -> Result<OperationView> {
         let record = self.inner.journal.get(id).await?;
         record
-            .map(|r| self.live(r.view()))
+            .map(|r| self.with_live_progress(r.view()))
             .ok_or_else(|| Error::not_found("operation", id.as_str()))
     }
 
     /// Newest first; `cursor` is a page's `next`.
     pub async fn list(
         &self,
-        filter: Filter,
+        filter: OperationFilter,
         cursor: Option<&str>,
         limit: usize,
-    ) -> Result<Page<View>> {
+    ) -> Result<OperationPage<OperationView>> {
         let parse = |c: &str| {
             OperationId::parse(c)
                 .ok_or_else(|| Error::malformed("the cursor does not belong to this list"))
@@ -262,37 +267,42 @@ impl<W: Send + Sync + 'static> Runner<W> {
         let more = records.len() > limit;
         records.truncate(limit);
         let next = records.last().filter(|_| more).map(|r| r.id.to_string());
-        Ok(Page { items: records.iter().map(|r| self.live(r.view())).collect(), next })
+        Ok(OperationPage {
+            items: records.iter().map(|r| self.with_live_progress(r.view())).collect(),
+            next,
+        })
     }
 
     /// The active operation that holds `key`'s lock: the exclusive one, else the oldest that shares
     /// it.
-    pub async fn holder(&self, key: &str) -> Result<Option<View>> {
-        Ok(self.inner.journal.holder(key).await?.map(|r| self.live(r.view())))
+    pub async fn lock_holder(&self, key: &str) -> Result<Option<OperationView>> {
+        Ok(self.inner.journal.lock_holder(key).await?.map(|r| self.with_live_progress(r.view())))
     }
 
     /// The active operation that prevents taking `lock` on `key`, if any.
-    pub async fn blocker(&self, key: &str, lock: crate::Lock) -> Result<Option<View>> {
-        Ok(self.inner.journal.blocker(key, lock).await?.map(|r| self.live(r.view())))
+    pub async fn blocker(&self, key: &str, lock: crate::LockMode) -> Result<Option<OperationView>> {
+        Ok(self.inner.journal.blocker(key, lock).await?.map(|r| self.with_live_progress(r.view())))
     }
 
     /// Whether the operation holds a lock of its own while it is active.
     #[cfg(feature = "harness")]
-    pub(crate) async fn locks(&self, id: &OperationId) -> Result<bool> {
-        Ok(self.inner.journal.get(id).await?.is_some_and(|r| r.lock != crate::Lock::None))
+    pub(crate) async fn holds_lock(&self, id: &OperationId) -> Result<bool> {
+        Ok(self.inner.journal.get(id).await?.is_some_and(|r| r.lock != crate::LockMode::None))
     }
 
     /// Adds the running step's latest progress from memory to the view.
-    fn live(&self, mut view: View) -> View {
+    fn with_live_progress(&self, mut view: OperationView) -> OperationView {
         let seen = self
             .inner
             .local
             .lock()
             .get(&view.id)
             .filter(|l| l.is_claimed)
-            .map(|l| (l.progress.seen(), l.progress.facts()));
+            .map(|l| (l.progress.snapshot(), l.progress.details()));
         if let Some((seen, facts)) = seen.filter(|(s, _)| {
-            view.status.is_active() && !s.step.is_empty() && view.status != crate::Status::Stuck
+            view.status.is_active()
+                && !s.step.is_empty()
+                && view.status != crate::ExecutionStatus::Stuck
         }) {
             view.step = Some(seen.step);
             view.percent = seen.percent;
@@ -304,7 +314,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
     /// Resolves when the runner has stopped after a fatal error, and returns that error; `None`
     /// after a crash injected by a test. The process should then exit, as a database whose disk
     /// fails cannot be trusted.
-    pub async fn died(&self) -> Option<Error> {
+    pub async fn fatal_error(&self) -> Option<Error> {
         self.inner.dead.cancelled().await;
         self.inner.fatal.lock().clone()
     }
@@ -321,9 +331,9 @@ impl<W: Send + Sync + 'static> Runner<W> {
     }
 
     /// Stops the runner at once and permanently, and keeps the first fatal error.
-    pub(crate) fn die(&self, why: Option<Error>) {
+    pub(crate) fn abort(&self, why: Option<Error>) {
         if let Some(e) = &why {
-            tracing::error!(error = %e, inside = e.inside, "the operations' journal failed; stopping");
+            tracing::error!(error = %e, inside = e.internal_detail, "the operations' journal failed; stopping");
         }
         let mut fatal = self.inner.fatal.lock();
         *fatal = fatal.take().or(why);
@@ -332,8 +342,8 @@ impl<W: Send + Sync + 'static> Runner<W> {
     }
 
     /// How long a step may go without progress.
-    pub fn stall(&self) -> Duration {
-        self.options().stall
+    pub fn stall_timeout(&self) -> Duration {
+        self.options().stall_timeout
     }
 
     pub(crate) fn options(&self) -> &RunnerOptions {
@@ -348,13 +358,13 @@ impl<W: Send + Sync + 'static> Runner<W> {
         Time(self.now().micros().saturating_add(self.inner.options.lease.as_micros() as i64))
     }
 
-    pub(crate) fn entry(&self, kind: &str) -> Option<Arc<dyn Erased<W>>> {
+    pub(crate) fn entry(&self, kind: &str) -> Option<Arc<dyn DynOperation<W>>> {
         self.inner.registry.get(kind)
     }
 
     /// Subscribes to the IDs of operations that have changed. A slow receiver misses some, so read
     /// their state from the journal.
-    pub fn changes(&self) -> broadcast::Receiver<OperationId> {
+    pub fn subscribe(&self) -> broadcast::Receiver<OperationId> {
         self.inner.changes.subscribe()
     }
 
@@ -365,10 +375,10 @@ impl<W: Send + Sync + 'static> Runner<W> {
     }
 
     /// Asks the fault injector what happens at this point. Never returns after a crash.
-    pub(crate) async fn verdict(&self, point: Point) -> Verdict {
-        let verdict = self.inner.options.faults.at(point).await;
-        if verdict == Verdict::Crash {
-            self.die(None);
+    pub(crate) async fn inject_fault(&self, point: FaultPoint) -> FaultAction {
+        let verdict = self.inner.options.faults.fault_at(point).await;
+        if verdict == FaultAction::Crash {
+            self.abort(None);
         }
         if self.inner.dead.is_cancelled() {
             // The task is dropped at this very place.
@@ -381,17 +391,19 @@ impl<W: Send + Sync + 'static> Runner<W> {
     pub(crate) async fn commit(
         &self,
         tx: Transaction<'static, Any>,
-        point: Point,
-    ) -> std::result::Result<(), NotCommitted> {
-        let stop = |e| Err(NotCommitted::Stop(Stop::Journal(e)));
-        let before = self.verdict(Point { when: When::BeforeCommit, ..point.clone() }).await;
-        if let Verdict::Fail(e) = before {
+        point: FaultPoint,
+    ) -> std::result::Result<(), CommitError> {
+        let stop = |e| Err(CommitError::Stop(RunStop::Journal(e)));
+        let before = self
+            .inject_fault(FaultPoint { when: FaultTiming::BeforeCommit, ..point.clone() })
+            .await;
+        if let FaultAction::Fail(e) = before {
             return stop(e);
         }
-        tx.commit().await.map_err(|e| match trouble(&e) {
-            Trouble::Again => NotCommitted::Again,
-            Trouble::Constraint => NotCommitted::Refused(store_error(e)),
-            _ => NotCommitted::Stop(Stop::of(e)),
+        tx.commit().await.map_err(|e| match classify_error(&e) {
+            DbErrorClass::Conflict => CommitError::Conflict,
+            DbErrorClass::Constraint => CommitError::Refused(store_error(e)),
+            _ => CommitError::Stop(RunStop::from_sql_error(e)),
         })?;
         let lost = || {
             Error::unavailable(
@@ -399,22 +411,25 @@ impl<W: Send + Sync + 'static> Runner<W> {
                 "Mainstay's database did not confirm the change",
             )
         };
-        match (before, self.verdict(Point { when: When::AfterCommit, ..point }).await) {
-            (Verdict::LoseReply, _) | (_, Verdict::LoseReply) => stop(lost()),
-            (_, Verdict::Fail(e)) => stop(e),
+        match (
+            before,
+            self.inject_fault(FaultPoint { when: FaultTiming::AfterCommit, ..point }).await,
+        ) {
+            (FaultAction::LoseReply, _) | (_, FaultAction::LoseReply) => stop(lost()),
+            (_, FaultAction::Fail(e)) => stop(e),
             _ => Ok(()),
         }
     }
 
     /// The error for a caller that waits for the write. If the disk has failed, the runner stops.
     pub(crate) fn write_error(&self, e: sqlx::Error) -> Error {
-        match Stop::of(e) {
-            Stop::Fatal(e) => {
-                self.die(Some(e.clone()));
+        match RunStop::from_sql_error(e) {
+            RunStop::Fatal(e) => {
+                self.abort(Some(e.clone()));
                 e
             }
-            Stop::Journal(e) => e,
-            Stop::Lost | Stop::Shutdown => Error::internal("not a store's error"),
+            RunStop::Journal(e) => e,
+            RunStop::Lost | RunStop::Shutdown => Error::internal("not a store's error"),
         }
     }
 
@@ -426,7 +441,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
         + Send
         + Sync,
     ) -> Result<T> {
-        for _ in 0..WRITES {
+        for _ in 0..MAX_WRITE_ATTEMPTS {
             if self.inner.dead.is_cancelled() {
                 let stopped = || {
                     Error::unavailable(
@@ -442,7 +457,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
                 Err(e) => Err(e),
             };
             match committed {
-                Err(e) if e.code == journal::BUSY => collision().await,
+                Err(e) if e.code == journal::BUSY => conflict_backoff().await,
                 other => return other,
             }
         }
@@ -451,9 +466,9 @@ impl<W: Send + Sync + 'static> Runner<W> {
 }
 
 /// How many times a write is attempted if it conflicts with other writers.
-pub(crate) const WRITES: u32 = 20;
+pub(crate) const MAX_WRITE_ATTEMPTS: u32 = 20;
 
 /// Sleeps for a short random time, so that two writers do not conflict again.
-pub(crate) async fn collision() {
+pub(crate) async fn conflict_backoff() {
     tokio::time::sleep(Duration::from_millis(rand::random_range(1..20))).await
 }

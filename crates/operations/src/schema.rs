@@ -7,7 +7,7 @@
 //! "Not ended" is `finished_at IS NULL`. The exclusive lock is a partial unique index over it, so
 //! that no code path, and no second control plane, can get around it.
 
-use crate::journal::{Database, store_error};
+use crate::journal::{JournalDatabase, store_error};
 use mainstay_model::{Error, ErrorCode, Result};
 use sqlx::Row;
 
@@ -56,7 +56,7 @@ const MIGRATIONS: &[&[&str]] = &[&[
 pub(crate) const VERSION: i64 = MIGRATIONS.len() as i64;
 
 /// Brings the tables to [`VERSION`], or refuses a newer store without touching it.
-pub(crate) async fn migrate(db: &dyn Database) -> Result<()> {
+pub(crate) async fn migrate(db: &dyn JournalDatabase) -> Result<()> {
     if is_current(db).await {
         return Ok(());
     }
@@ -85,7 +85,7 @@ pub(crate) async fn migrate(db: &dyn Database) -> Result<()> {
 }
 
 /// Lets a normal start avoid any write. An error only means that the migration has to run.
-async fn is_current(db: &dyn Database) -> bool {
+async fn is_current(db: &dyn JournalDatabase) -> bool {
     let row = sqlx::query("SELECT version FROM operation_schema").fetch_one(db.pool()).await;
     row.is_ok_and(|r| r.try_get("version").is_ok_and(|v: i64| v == VERSION))
 }

@@ -97,40 +97,40 @@ macro_rules! steps {
 
 /// The steps of an operation that runs some of its own, and then those of another operation.
 #[derive(Debug, Clone, Copy)]
-pub enum Chain<A, B> {
+pub enum ChainedSteps<A, B> {
     /// A step of the operation's own table. These run first.
     Own(A),
     /// A step of the other operation.
     Then(B),
 }
 
-impl<A: StepEnum, B: StepEnum> StepEnum for Chain<A, B> {
+impl<A: StepEnum, B: StepEnum> StepEnum for ChainedSteps<A, B> {
     const COUNT: usize = A::COUNT + B::COUNT;
 
     fn parse(name: &str) -> Option<Self> {
-        A::parse(name).map(Chain::Own).or_else(|| B::parse(name).map(Chain::Then))
+        A::parse(name).map(ChainedSteps::Own).or_else(|| B::parse(name).map(ChainedSteps::Then))
     }
 
     fn name(self) -> &'static str {
         match self {
-            Chain::Own(step) => step.name(),
-            Chain::Then(step) => step.name(),
+            ChainedSteps::Own(step) => step.name(),
+            ChainedSteps::Then(step) => step.name(),
         }
     }
 }
 
-impl<A: StepTable, B: StepTable> Chain<A, B> {
+impl<A: StepTable, B: StepTable> ChainedSteps<A, B> {
     /// The length of an array cannot depend on `A` and `B`, so the steps are followed by padding.
     const PADDED: &'static [Step] = &concat(A::ALL, B::ALL);
 }
 
-impl<A: StepTable, B: StepTable> StepTable for Chain<A, B> {
+impl<A: StepTable, B: StepTable> StepTable for ChainedSteps<A, B> {
     const ALL: &'static [Step] = Self::PADDED.split_at(A::COUNT + B::COUNT).0;
 
-    type Effect = Chain<A::Effect, B::Effect>;
-    type Db = Chain<A::Db, B::Db>;
-    type UndoEffect = Chain<A::UndoEffect, B::UndoEffect>;
-    type UndoDb = Chain<A::UndoDb, B::UndoDb>;
+    type Effect = ChainedSteps<A::Effect, B::Effect>;
+    type Db = ChainedSteps<A::Db, B::Db>;
+    type UndoEffect = ChainedSteps<A::UndoEffect, B::UndoEffect>;
+    type UndoDb = ChainedSteps<A::UndoDb, B::UndoDb>;
 }
 
 const MAX_CHAINED: usize = 32;

@@ -1,13 +1,13 @@
 //! Submits operations. The lock is taken in the transaction that inserts the row.
 
 use crate::{
-    faults::{Point, When},
-    journal::{self, Trouble, store_error, trouble},
-    lock::{Lock, Subject, held_by},
+    faults::{FaultPoint, FaultTiming},
+    journal::{self, DbErrorClass, classify_error, store_error},
+    lock::{LockMode, OperationSubject, locked_error},
     operation::Tx,
-    record::{Record, pending},
-    runner::{NotCommitted, Runner, Stop, WRITES, collision},
-    view::{Status, StepStatus},
+    record::{OperationRecord, pending_steps},
+    runner::{CommitError, MAX_WRITE_ATTEMPTS, OperationRunner, RunStop, conflict_backoff},
+    view::{ExecutionStatus, StepStatus},
 };
 use futures::FutureExt;
 use mainstay_model::{Error, OperationId, Result, Time};
@@ -15,18 +15,18 @@ use serde_json::Value;
 
 /// A request to run an operation.
 #[derive(Debug, Clone)]
-pub struct Submit {
+pub struct Submission {
     pub kind: &'static str,
     /// The operation's `State` as JSON.
     pub state: Value,
-    pub subject: Option<Subject>,
-    pub lock: Lock,
+    pub subject: Option<OperationSubject>,
+    pub lock: LockMode,
     pub requested_by: String,
 }
 
-impl<W: Send + Sync + 'static> Runner<W> {
+impl<W: Send + Sync + 'static> OperationRunner<W> {
     /// Stores the operation and takes its lock. It starts as soon as `max_parallel` allows.
-    pub async fn submit(&self, submit: Submit) -> Result<OperationId> {
+    pub async fn submit(&self, submit: Submission) -> Result<OperationId> {
         let me = self.clone();
         let id = self
             .write(move |tx| {
@@ -41,32 +41,37 @@ impl<W: Send + Sync + 'static> Runner<W> {
     }
 
     /// Like `submit`, but in the caller's transaction, so that a row and the operation for it are
-    /// created atomically. Call [`Runner::wake`] after the commit.
-    pub async fn submit_in(&self, tx: &mut Tx, submit: Submit) -> Result<OperationId> {
-        let record = self.record(
+    /// created atomically. Call [`OperationRunner::wake`] after the commit.
+    pub async fn submit_in(&self, tx: &mut Tx, submit: Submission) -> Result<OperationId> {
+        let record = self.new_record(
             submit.kind,
             submit.state,
             submit.subject,
             submit.lock,
             submit.requested_by,
         )?;
-        let key = record.cluster_key.clone().filter(|_| record.lock != Lock::None);
+        let key = record.cluster_key.clone().filter(|_| record.lock != LockMode::None);
         if let Some(key) = &key
             && let Some(holder) =
                 journal::blocker(tx, key, record.lock, None).await.map_err(store_error)?
         {
-            self.take_place(tx, &holder, &record).await?;
+            self.preempt(tx, &holder, &record).await?;
         }
         match journal::insert(tx, &record).await {
             Ok(()) => Ok(record.id),
-            Err(e) if trouble(&e) == Trouble::Constraint => Err(self.lost_race(key, e).await),
+            Err(e) if classify_error(&e) == DbErrorClass::Constraint => {
+                Err(self.lost_race_error(key, e).await)
+            }
             Err(e) => Err(self.write_error(e)),
         }
     }
 
     /// Takes the exclusive lock for a running operation that was submitted without one. Returns the
     /// operation that has to end first, if there is one.
-    pub(crate) async fn lock_alone(&self, id: &OperationId) -> Result<Option<Record>> {
+    pub(crate) async fn try_lock_exclusive(
+        &self,
+        id: &OperationId,
+    ) -> Result<Option<OperationRecord>> {
         let me = self.clone();
         let wanted = id.clone();
         self.write(move |tx| {
@@ -76,16 +81,16 @@ impl<W: Send + Sync + 'static> Runner<W> {
                 let own = journal::load(tx, &id).await.map_err(store_error)?;
                 let own = own.ok_or_else(|| Error::not_found("operation", id.as_str()))?;
                 let key = own.cluster_key.as_deref().unwrap_or_default();
-                if let Some(other) = journal::blocker(tx, key, Lock::Exclusive, Some(&id))
+                if let Some(other) = journal::blocker(tx, key, LockMode::Exclusive, Some(&id))
                     .await
                     .map_err(store_error)?
                 {
-                    if other.status != Status::Stuck {
+                    if other.status != ExecutionStatus::Stuck {
                         return Ok(Some(other));
                     }
-                    me.take_place(tx, &other, &own).await?;
+                    me.preempt(tx, &other, &own).await?;
                 }
-                journal::lock_alone(tx, &id).await.map_err(store_error)?;
+                journal::lock_exclusive(tx, &id).await.map_err(store_error)?;
                 Ok::<_, Error>(None)
             }
             .boxed()
@@ -95,22 +100,30 @@ impl<W: Send + Sync + 'static> Runner<W> {
 
     /// An error if the operation could not finish now. See
     /// [`Operation::check`](crate::Operation::check).
-    pub async fn check(&self, submit: &Submit) -> Result<()> {
-        match self.entry(submit.kind).zip(self.world()) {
+    pub async fn check(&self, submit: &Submission) -> Result<()> {
+        match self.entry(submit.kind).zip(self.app()) {
             Some((entry, world)) => entry.check(&world, &submit.state).await,
             None => Ok(()),
         }
     }
 
     /// Whether the operation is stuck and would be abandoned for another one that wants its lock.
-    pub async fn gives_way(&self, id: &OperationId) -> Result<bool> {
-        Ok(self.get(id).await?.status == Status::Stuck && self.choices(id).await?.would_give_way)
+    pub async fn can_preempt(&self, id: &OperationId) -> Result<bool> {
+        Ok(self.get(id).await?.status == ExecutionStatus::Stuck
+            && self.allowed_actions(id).await?.is_preemptible)
     }
 
     /// Abandons a stuck operation that holds the lock, if it allows that.
-    async fn take_place(&self, tx: &mut Tx, holder: &Record, next: &Record) -> Result<()> {
-        if holder.status != Status::Stuck || !self.choices_in(tx, holder).await?.would_give_way {
-            return Err(held_by(holder));
+    async fn preempt(
+        &self,
+        tx: &mut Tx,
+        holder: &OperationRecord,
+        next: &OperationRecord,
+    ) -> Result<()> {
+        if holder.status != ExecutionStatus::Stuck
+            || !self.allowed_actions_in(tx, holder).await?.is_preemptible
+        {
+            return Err(locked_error(holder));
         }
         self.abandon_in(
             tx,
@@ -122,35 +135,35 @@ impl<W: Send + Sync + 'static> Runner<W> {
 
     /// The error for a lock that was free at the check, but that the unique index refused. The
     /// transaction is aborted, so the holder is read outside of it.
-    async fn lost_race(&self, key: Option<String>, e: sqlx::Error) -> Error {
+    async fn lost_race_error(&self, key: Option<String>, e: sqlx::Error) -> Error {
         let Some(key) = key else { return store_error(e) };
-        match self.inner.journal.holder(&key).await {
-            Ok(Some(holder)) => held_by(&holder),
+        match self.inner.journal.lock_holder(&key).await {
+            Ok(Some(holder)) => locked_error(&holder),
             _ => Error::unavailable(journal::BUSY, "another operation started first; try again")
-                .with_inside(e),
+                .with_internal_detail(e),
         }
     }
 
-    fn record(
+    fn new_record(
         &self,
         kind: &str,
         state: Value,
-        subject: Option<Subject>,
-        lock: Lock,
+        subject: Option<OperationSubject>,
+        lock: LockMode,
         requested_by: String,
-    ) -> Result<Record> {
+    ) -> Result<OperationRecord> {
         let entry = self
             .entry(kind)
             .ok_or_else(|| Error::internal(format!("no operation of kind {kind} is registered")))?;
-        if lock != Lock::None && subject.is_none() {
+        if lock != LockMode::None && subject.is_none() {
             return Err(Error::internal(format!(
                 "operation {kind} wants a lock but has no subject"
             )));
         }
         // An unreadable state is refused now, instead of making the operation stuck later.
         entry.output(&state)?;
-        let idle = entry.idle_steps(&state)?;
-        let mut steps = pending(entry.steps());
+        let idle = entry.skipped_steps(&state)?;
+        let mut steps = pending_steps(entry.steps());
         for step in &mut steps {
             if idle.contains(&step.name.as_str()) {
                 step.status = StepStatus::Skipped;
@@ -160,7 +173,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
             Some(s) => (Some(s.project), Some(s.cluster), Some(s.key)),
             None => (None, None, None),
         };
-        Ok(Record {
+        Ok(OperationRecord {
             id: OperationId::new(),
             kind: kind.into(),
             version: entry.version(),
@@ -170,9 +183,9 @@ impl<W: Send + Sync + 'static> Runner<W> {
             lock,
             parent: None,
             child_key: None,
-            status: Status::Queued,
-            ending: None,
-            past_return: false,
+            status: ExecutionStatus::Queued,
+            rollback_cause: None,
+            past_no_return: false,
             cancelled_by: None,
             state,
             steps,
@@ -192,14 +205,14 @@ impl<W: Send + Sync + 'static> Runner<W> {
 
     /// Returns the child with this key, and submits it first unless it is active or has succeeded.
     /// It works under the parent's lock and takes none itself.
-    pub(crate) async fn child_of(
+    pub(crate) async fn ensure_child(
         &self,
         parent: &OperationId,
         key: &str,
         kind: &str,
         state: Value,
     ) -> Result<OperationId> {
-        for _ in 0..WRITES {
+        for _ in 0..MAX_WRITE_ATTEMPTS {
             let mut tx = self.inner.journal.begin().await?;
             if let Some(id) = journal::child(&mut tx, parent, key).await.map_err(store_error)? {
                 return Ok(id);
@@ -207,34 +220,39 @@ impl<W: Send + Sync + 'static> Runner<W> {
             let above = journal::load(&mut tx, parent).await.map_err(store_error)?;
             let above = above.ok_or_else(|| Error::not_found("operation", parent.as_str()))?;
             let mut record =
-                self.record(kind, state.clone(), None, Lock::None, above.requested_by)?;
+                self.new_record(kind, state.clone(), None, LockMode::None, above.requested_by)?;
             record.parent = Some(above.id);
             record.child_key = Some(key.into());
             (record.project, record.cluster, record.cluster_key) =
                 (above.project, above.cluster, above.cluster_key);
             match journal::insert(&mut tx, &record).await {
-                Err(e) if matches!(trouble(&e), Trouble::Again | Trouble::Constraint) => {
-                    collision().await;
+                Err(e)
+                    if matches!(
+                        classify_error(&e),
+                        DbErrorClass::Conflict | DbErrorClass::Constraint
+                    ) =>
+                {
+                    conflict_backoff().await;
                     continue;
                 }
                 inserted => inserted.map_err(|e| self.write_error(e))?,
             }
-            let point = Point {
+            let point = FaultPoint {
                 operation: parent.clone(),
                 kind: above.kind,
-                step: Point::CHILD.into(),
+                step: FaultPoint::CHILD.into(),
                 undo: false,
-                when: When::BeforeCommit,
+                when: FaultTiming::BeforeCommit,
             };
             match self.commit(tx, point).await {
                 Ok(()) => return Ok(record.id),
-                Err(NotCommitted::Again | NotCommitted::Refused(_)) => collision().await,
-                Err(NotCommitted::Stop(Stop::Fatal(e))) => {
-                    self.die(Some(e.clone()));
+                Err(CommitError::Conflict | CommitError::Refused(_)) => conflict_backoff().await,
+                Err(CommitError::Stop(RunStop::Fatal(e))) => {
+                    self.abort(Some(e.clone()));
                     return Err(e);
                 }
-                Err(NotCommitted::Stop(Stop::Journal(e))) => return Err(e),
-                Err(NotCommitted::Stop(Stop::Lost | Stop::Shutdown)) => {
+                Err(CommitError::Stop(RunStop::Journal(e))) => return Err(e),
+                Err(CommitError::Stop(RunStop::Lost | RunStop::Shutdown)) => {
                     return Err(Error::internal("a commit neither lost nor shut down"));
                 }
             }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Status {
+pub enum ExecutionStatus {
     Queued,
     Running,
     /// Rolling back: the steps are undone in reverse order.
@@ -19,33 +19,36 @@ pub enum Status {
     Cancelled,
 }
 
-impl Status {
-    pub const ALL: [Status; 7] = [
-        Status::Queued,
-        Status::Running,
-        Status::Unwinding,
-        Status::Succeeded,
-        Status::Failed,
-        Status::Stuck,
-        Status::Cancelled,
+impl ExecutionStatus {
+    pub const ALL: [ExecutionStatus; 7] = [
+        ExecutionStatus::Queued,
+        ExecutionStatus::Running,
+        ExecutionStatus::Unwinding,
+        ExecutionStatus::Succeeded,
+        ExecutionStatus::Failed,
+        ExecutionStatus::Stuck,
+        ExecutionStatus::Cancelled,
     ];
 
     pub fn as_str(self) -> &'static str {
         match self {
-            Status::Queued => "queued",
-            Status::Running => "running",
-            Status::Unwinding => "unwinding",
-            Status::Succeeded => "succeeded",
-            Status::Failed => "failed",
-            Status::Stuck => "stuck",
-            Status::Cancelled => "cancelled",
+            ExecutionStatus::Queued => "queued",
+            ExecutionStatus::Running => "running",
+            ExecutionStatus::Unwinding => "unwinding",
+            ExecutionStatus::Succeeded => "succeeded",
+            ExecutionStatus::Failed => "failed",
+            ExecutionStatus::Stuck => "stuck",
+            ExecutionStatus::Cancelled => "cancelled",
         }
     }
-    pub fn parse(s: &str) -> Option<Status> {
-        Status::ALL.into_iter().find(|v| v.as_str() == s)
+    pub fn parse(s: &str) -> Option<ExecutionStatus> {
+        ExecutionStatus::ALL.into_iter().find(|v| v.as_str() == s)
     }
     pub fn is_final(self) -> bool {
-        matches!(self, Status::Succeeded | Status::Failed | Status::Cancelled)
+        matches!(
+            self,
+            ExecutionStatus::Succeeded | ExecutionStatus::Failed | ExecutionStatus::Cancelled
+        )
     }
     /// Whether the operation has not ended, and so still holds its lock. A stuck operation is
     /// active too.
@@ -81,7 +84,7 @@ pub struct StepView {
 
 /// A snapshot of an operation's status and progress.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct View {
+pub struct OperationView {
     pub id: OperationId,
     pub kind: String,
     pub project: Option<String>,
@@ -90,14 +93,14 @@ pub struct View {
     /// The lock key: the cluster's ID.
     pub cluster_key: Option<String>,
     pub parent: Option<OperationId>,
-    pub status: Status,
+    pub status: ExecutionStatus,
     /// The step that runs, is undone, or failed.
     pub step: Option<String>,
     pub percent: u8,
     /// The latest progress message, for users.
     pub sentence: String,
     /// Machine-readable details that the running step has set with
-    /// [`Cx::set_facts`](crate::Cx::set_facts).
+    /// [`StepContext::set_facts`](crate::Cx::set_facts).
     pub facts: serde_json::Value,
     pub requested_by: String,
     pub created_at: Time,
@@ -111,17 +114,17 @@ pub struct View {
 
 /// Selects operations to list. A field that is `None` matches all.
 #[derive(Debug, Clone, Default)]
-pub struct Filter {
+pub struct OperationFilter {
     pub project: Option<String>,
     pub cluster_key: Option<String>,
     pub kind: Option<String>,
-    pub status: Option<Status>,
+    pub status: Option<ExecutionStatus>,
     pub active_only: bool,
 }
 
 /// One page of a list, newest first. `next` is the cursor of the following one.
 #[derive(Debug, Clone)]
-pub struct Page<T> {
+pub struct OperationPage<T> {
     pub items: Vec<T>,
     pub next: Option<String>,
 }

@@ -5,11 +5,11 @@
 //! later.
 
 use crate::{
-    runner::Runner,
-    view::{Status, View},
+    runner::OperationRunner,
+    view::{ExecutionStatus, OperationView},
 };
 use futures::{Stream, StreamExt, stream};
-use mainstay_model::{Error, Kind, OperationId, Result};
+use mainstay_model::{Error, ErrorKind, OperationId, Result};
 use std::time::Duration;
 use tokio::{
     sync::broadcast::{
@@ -20,20 +20,20 @@ use tokio::{
 };
 
 /// The minimum time between two reads, so that frequent progress reports do not cause a read each.
-const SPACING: Duration = Duration::from_millis(50);
+const MIN_READ_INTERVAL: Duration = Duration::from_millis(50);
 
 struct Watch<W> {
-    runner: Runner<W>,
+    runner: OperationRunner<W>,
     id: OperationId,
     changes: broadcast::Receiver<OperationId>,
-    last: Option<View>,
+    last: Option<OperationView>,
     read_at: Option<Instant>,
 }
 
-impl<W: Send + Sync + 'static> Runner<W> {
+impl<W: Send + Sync + 'static> OperationRunner<W> {
     /// Streams the current view, then a new one after each change, until the operation ends. A
     /// stuck operation has not ended. The stream is empty if there is no such operation.
-    pub fn watch(&self, id: &OperationId) -> impl Stream<Item = View> + Send + use<W> {
+    pub fn watch(&self, id: &OperationId) -> impl Stream<Item = OperationView> + Send + use<W> {
         let start = Watch {
             runner: self.clone(),
             id: id.clone(),
@@ -48,11 +48,11 @@ impl<W: Send + Sync + 'static> Runner<W> {
     }
 
     /// Waits until the operation has ended or is stuck.
-    pub async fn wait(&self, id: &OperationId) -> Result<View> {
+    pub async fn wait(&self, id: &OperationId) -> Result<OperationView> {
         self.get(id).await?;
         let mut views = Box::pin(self.watch(id));
         while let Some(view) = views.next().await {
-            if view.status.is_final() || view.status == Status::Stuck {
+            if view.status.is_final() || view.status == ExecutionStatus::Stuck {
                 return Ok(view);
             }
         }
@@ -61,7 +61,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
 }
 
 impl<W: Send + Sync + 'static> Watch<W> {
-    async fn next(&mut self) -> Option<View> {
+    async fn next(&mut self) -> Option<OperationView> {
         if self.last.as_ref().is_some_and(|last| last.status.is_final()) {
             return None;
         }
@@ -71,7 +71,7 @@ impl<W: Send + Sync + 'static> Watch<W> {
                     self.last = Some(view.clone());
                     return Some(view);
                 }
-                Err(e) if e.kind == Kind::NotFound => return None,
+                Err(e) if e.kind == ErrorKind::NotFound => return None,
                 // A temporary database error does not end the stream.
                 Ok(_) | Err(_) => self.change().await,
             }
@@ -79,9 +79,12 @@ impl<W: Send + Sync + 'static> Watch<W> {
     }
 
     /// Reads the view, and discards the pending notifications, which this read covers.
-    async fn read(&mut self) -> Result<View> {
+    async fn read(&mut self) -> Result<OperationView> {
         if let Some(at) = self.read_at {
-            tokio::time::sleep_until(at + SPACING.min(self.runner.options().poll)).await;
+            tokio::time::sleep_until(
+                at + MIN_READ_INTERVAL.min(self.runner.options().poll_interval),
+            )
+            .await;
         }
         while matches!(self.changes.try_recv(), Ok(_) | Err(TryRecvError::Lagged(_))) {}
         self.read_at = Some(Instant::now());
@@ -89,7 +92,7 @@ impl<W: Send + Sync + 'static> Watch<W> {
     }
 
     async fn change(&mut self) {
-        let poll = tokio::time::sleep(self.runner.options().poll);
+        let poll = tokio::time::sleep(self.runner.options().poll_interval);
         tokio::pin!(poll);
         loop {
             tokio::select! {

@@ -3,7 +3,7 @@
 pub mod deletions;
 pub mod drift;
 pub mod health;
-pub mod place;
+pub mod location;
 pub mod read_budget;
 pub mod regions;
 pub mod scrub;

@@ -8,7 +8,7 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::provider::{
     AcceptedOrder, FirewallRule, FoundMachine, INSTALLATION_LABEL, MACHINE_LABEL, NewMachine,
-    Provider, ProviderSpec, Spread,
+    Provider, ProviderSpec, SpreadStrategy,
 };
 use mainstay_logins::sigv4::encoded;
 use mainstay_model::{
@@ -318,7 +318,7 @@ impl Provider for DigitalOcean {
         found.ok_or_else(|| self.api.http.no_image(region, architecture))
     }
 
-    async fn find(&self, region: Option<&str>) -> Result<Vec<FoundMachine>> {
+    async fn list_machines(&self, region: Option<&str>) -> Result<Vec<FoundMachine>> {
         let mut droplets: Vec<Droplet> = self.api.list("/v2/droplets", "droplets", &[]).await?;
         droplets.retain(|droplet| {
             contains(&droplet.tags, &self.tag)
@@ -328,13 +328,13 @@ impl Provider for DigitalOcean {
         Ok(droplets.into_iter().map(|droplet| self.found(droplet)).collect())
     }
 
-    async fn get(&self, _: &str, remote_id: &str) -> Result<Option<FoundMachine>> {
+    async fn get_machine(&self, _: &str, remote_id: &str) -> Result<Option<FoundMachine>> {
         let path = format!("/v2/droplets/{}", names::numeric_id(remote_id)?);
         Ok(self.api.get::<Droplet>(&path, "droplet").await?.map(|droplet| self.found(droplet)))
     }
 
     /// Reserved addresses have no tags.
-    async fn leftovers(&self) -> Result<Vec<String>> {
+    async fn orphaned_resources(&self) -> Result<Vec<String>> {
         let mut volumes: Vec<Volume> = self.api.list("/v2/volumes", "volumes", &[]).await?;
         volumes.retain(|volume| {
             contains(&volume.tags, &self.tag)
@@ -343,8 +343,8 @@ impl Provider for DigitalOcean {
         Ok(volumes.iter().map(|volume| format!("volume {}", volume.id)).collect())
     }
 
-    async fn spread(&self, _: &str, _: &str) -> Result<Spread> {
-        Ok(Spread::Unsupported)
+    async fn spread_strategy(&self, _: &str, _: &str) -> Result<SpreadStrategy> {
+        Ok(SpreadStrategy::Unsupported)
     }
 
     async fn check_order(&self, _: &[FirewallRule], _: usize) -> Result<Vec<String>> {
@@ -354,7 +354,7 @@ impl Provider for DigitalOcean {
 
     async fn clean_up(&self) -> Result<()> {
         let _lock = self.api.http.lock_orders().await;
-        if self.find(None).await?.is_empty() {
+        if self.list_machines(None).await?.is_empty() {
             self.delete_keys().await.map_err(name_key_scopes)
         } else {
             Ok(())

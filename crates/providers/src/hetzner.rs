@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use jiff::Timestamp;
 use mainstay_drivers::provider::{
     AcceptedOrder, FirewallRule, FoundMachine, INSTALLATION_LABEL, MACHINE_LABEL, NewMachine,
-    Provider, ProviderSpec, Spread,
+    Provider, ProviderSpec, SpreadStrategy,
 };
 use mainstay_model::{
     Error, ErrorCode, Result,
@@ -44,7 +44,7 @@ struct Hetzner {
 }
 
 #[derive(Deserialize)]
-struct Named {
+struct NameOnly {
     name: String,
 }
 
@@ -59,8 +59,8 @@ struct Server {
     id: u64,
     name: String,
     status: String,
-    location: Named,
-    server_type: Named,
+    location: NameOnly,
+    server_type: NameOnly,
     public_net: PublicNet,
     labels: HashMap<String, String>,
 }
@@ -100,12 +100,12 @@ struct Deprecation {
 #[derive(Deserialize)]
 struct Pricing {
     currency: String,
-    primary_ips: Vec<Priced>,
-    server_types: Vec<Priced>,
+    primary_ips: Vec<PricedType>,
+    server_types: Vec<PricedType>,
 }
 
 #[derive(Deserialize)]
-struct Priced {
+struct PricedType {
     #[serde(alias = "type")]
     name: String,
     prices: Vec<LocalPrice>,
@@ -114,12 +114,12 @@ struct Priced {
 #[derive(Deserialize)]
 struct LocalPrice {
     location: String,
-    price_hourly: Amount,
-    price_monthly: Amount,
+    price_hourly: GrossPrice,
+    price_monthly: GrossPrice,
 }
 
 #[derive(Deserialize)]
-struct Amount {
+struct GrossPrice {
     gross: String,
 }
 
@@ -181,7 +181,7 @@ fn has_more(page: &Value, _: usize, _: usize) -> Option<bool> {
 
 impl Pricing {
     fn price(&self, plan: &str, region: &str) -> Option<Price> {
-        let gross = |list: &[Priced], name: &str| {
+        let gross = |list: &[PricedType], name: &str| {
             let price = list
                 .iter()
                 .find(|priced| priced.name == name)?
@@ -376,7 +376,7 @@ impl Provider for Hetzner {
         if exists { Ok(chosen.clone()) } else { Err(missing()) }
     }
 
-    async fn find(&self, region: Option<&str>) -> Result<Vec<FoundMachine>> {
+    async fn list_machines(&self, region: Option<&str>) -> Result<Vec<FoundMachine>> {
         let servers: Vec<Server> = self
             .api
             .list("/servers", "servers", &[("label_selector", self.selector().as_str())])
@@ -388,12 +388,12 @@ impl Provider for Hetzner {
             .collect())
     }
 
-    async fn get(&self, _: &str, remote_id: &str) -> Result<Option<FoundMachine>> {
+    async fn get_machine(&self, _: &str, remote_id: &str) -> Result<Option<FoundMachine>> {
         let path = format!("/servers/{}", names::numeric_id(remote_id)?);
         Ok(self.api.get::<Server>(&path, "server").await?.map(|server| self.found(server)))
     }
 
-    async fn leftovers(&self) -> Result<Vec<String>> {
+    async fn orphaned_resources(&self) -> Result<Vec<String>> {
         let selector = self.selector();
         let mut all = vec![];
         for (key, noun) in
@@ -413,8 +413,8 @@ impl Provider for Hetzner {
         Ok(all)
     }
 
-    async fn spread(&self, _: &str, _: &str) -> Result<Spread> {
-        Ok(Spread::Groups(orders::GROUP_SIZE))
+    async fn spread_strategy(&self, _: &str, _: &str) -> Result<SpreadStrategy> {
+        Ok(SpreadStrategy::Groups(orders::GROUP_SIZE))
     }
 
     async fn create(&self, new: &NewMachine) -> Result<AcceptedOrder> {
@@ -446,7 +446,7 @@ impl Provider for Hetzner {
     async fn clean_up(&self) -> Result<()> {
         let _lock = self.api.http.lock_orders().await;
         self.delete_empty_groups().await?;
-        if self.find(None).await?.is_empty() { self.delete_keys().await } else { Ok(()) }
+        if self.list_machines(None).await?.is_empty() { self.delete_keys().await } else { Ok(()) }
     }
 
     async fn destroy(&self, region: &str, remote_id: &str) -> Result<()> {
@@ -455,7 +455,10 @@ impl Provider for Hetzner {
         // A server is also locked while it is being deleted.
         let is_locked = reply.as_ref().is_err_and(|refusal| refusal.cause == Cause::Busy);
         if is_locked
-            && self.get(region, remote_id).await?.is_none_or(|found| found.state == "deleting")
+            && self
+                .get_machine(region, remote_id)
+                .await?
+                .is_none_or(|found| found.state == "deleting")
         {
             return Ok(());
         }

@@ -3,13 +3,13 @@
 
 use jiff::Timestamp;
 use mainstay_drivers::{
-    outgoing::{Outgoing, Route, host_and_port},
+    egress::{EgressPolicy, EgressRoute, host_and_port},
     provider::{AcceptedOrder, ProviderSpec},
     proxy,
 };
 use mainstay_model::{
     Error, ErrorCode, Result,
-    error::{Kind, shown},
+    error::{ErrorKind, sanitize},
 };
 use parking_lot::Mutex;
 use reqwest::{Certificate, Client, Method, Proxy, Url, header::HeaderMap, redirect::Policy};
@@ -204,7 +204,7 @@ impl Http {
     async fn client(&self, url: &Url) -> Result<Client> {
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         let port = url.port_or_known_default().unwrap_or_default();
-        let outgoing = Outgoing::new(self.spec.own_addresses.clone());
+        let outgoing = EgressPolicy::new(self.spec.own_addresses.clone());
         let route = outgoing
             .route("endpoint", url.scheme(), host, port)
             .await
@@ -218,10 +218,10 @@ impl Http {
             .pool_max_idle_per_host(0)
             .user_agent(concat!("Mainstay/", env!("CARGO_PKG_VERSION")));
         let builder = match route {
-            Route::Direct(addresses) => builder.resolve_to_addrs(host, &addresses),
-            Route::Proxy(at) => {
-                builder.proxy(Proxy::all(at.reveal()).map_err(|_| proxy::unusable(url.scheme()))?)
-            }
+            EgressRoute::Direct(addresses) => builder.resolve_to_addrs(host, &addresses),
+            EgressRoute::Proxy(at) => builder.proxy(
+                Proxy::all(at.reveal()).map_err(|_| proxy::invalid_url_error(url.scheme()))?,
+            ),
         };
         // Reading the system's certificates takes longer than a local request.
         let builder = if url.scheme() == "http" {
@@ -289,7 +289,7 @@ impl Http {
             Cause::Busy => not_ordered(e.with_code(ErrorCode::ProviderRefused)),
             Cause::SoldOut => e.with_hint(format!(
                 "choose another plan from `mainstay provider plans {name} --region {}`",
-                shown(region)
+                sanitize(region)
             )),
             _ => e,
         })
@@ -334,7 +334,7 @@ impl Http {
                 Error::conflict(ErrorCode::SoldOut, says("reports that the plan is sold out"))
             }
             Cause::RateLimit => Error::new(
-                Kind::TooMany,
+                ErrorKind::TooMany,
                 ErrorCode::ProviderRateLimit,
                 says("received too many requests"),
             ),
@@ -368,11 +368,11 @@ impl Http {
 
     pub fn no_image(&self, region: &str, architecture: &str) -> Error {
         let name = self.name();
-        let wanted = format!("for {} in {}", shown(architecture), shown(region));
+        let wanted = format!("for {} in {}", sanitize(architecture), sanitize(region));
         let e = match &self.spec.account.image {
             Some(image) => Error::invalid(
                 "image",
-                format!("provider {name} has no image \"{}\" {wanted}", shown(image)),
+                format!("provider {name} has no image \"{}\" {wanted}", sanitize(image)),
             ),
             None => Error::failed(
                 ErrorCode::ProviderRefused,
@@ -428,9 +428,8 @@ fn may_exist(e: Error) -> Error {
 /// For errors of `create` after which no machine exists: a transient kind would say that it may.
 pub fn not_ordered(e: Error) -> Error {
     match e.kind {
-        Kind::Unavailable | Kind::TimedOut => {
-            Error { kind: Kind::Failed, ..e }.with_hint("no machine was created; try again later")
-        }
+        ErrorKind::Unavailable | ErrorKind::TimedOut => Error { kind: ErrorKind::Failed, ..e }
+            .with_hint("no machine was created; try again later"),
         _ => e,
     }
 }
@@ -548,14 +547,14 @@ impl JsonApi {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use mainstay_model::{ProviderId, Secret, Time, provider::Account};
+    use mainstay_model::{ProviderId, Secret, Time, provider::ProviderAccount};
 
     fn opened(
         endpoint: Option<&str>,
         access_key: Option<&str>,
         needs_access_key: bool,
     ) -> Result<Http> {
-        let account = Account {
+        let account = ProviderAccount {
             id: ProviderId::new(),
             name: "cloud".into(),
             kind: "any".into(),
@@ -594,19 +593,22 @@ mod tests {
     fn a_create_is_transient_only_if_the_machine_may_exist() {
         let http = opened(None, None, false).unwrap();
         for (status, cause, kind, code) in [
-            (401, None, Kind::Conflict, ErrorCode::ProviderCredentials),
-            (403, Some(Cause::Quota), Kind::Conflict, ErrorCode::ProviderQuota),
-            (500, Some(Cause::SoldOut), Kind::Conflict, ErrorCode::SoldOut),
-            (404, Some(Cause::NotFound), Kind::Failed, ErrorCode::ProviderRefused),
-            (423, Some(Cause::Busy), Kind::Failed, ErrorCode::ProviderRefused),
-            (409, Some(Cause::Exists), Kind::Unavailable, ErrorCode::ProviderUnreachable),
-            (502, None, Kind::Unavailable, ErrorCode::ProviderUnreachable),
+            (401, None, ErrorKind::Conflict, ErrorCode::ProviderCredentials),
+            (403, Some(Cause::Quota), ErrorKind::Conflict, ErrorCode::ProviderQuota),
+            (500, Some(Cause::SoldOut), ErrorKind::Conflict, ErrorCode::SoldOut),
+            (404, Some(Cause::NotFound), ErrorKind::Failed, ErrorCode::ProviderRefused),
+            (423, Some(Cause::Busy), ErrorKind::Failed, ErrorCode::ProviderRefused),
+            (409, Some(Cause::Exists), ErrorKind::Unavailable, ErrorCode::ProviderUnreachable),
+            (502, None, ErrorKind::Unavailable, ErrorCode::ProviderUnreachable),
         ] {
             let e =
                 http.created(Err(Refusal::new(status, cause, "", "")), "r", |_| None).unwrap_err();
             assert_eq!((e.kind, e.code), (kind, code), "{status}");
         }
-        assert_eq!(http.created(Ok(vec![]), "r", |_| None).unwrap_err().kind, Kind::Unavailable);
+        assert_eq!(
+            http.created(Ok(vec![]), "r", |_| None).unwrap_err().kind,
+            ErrorKind::Unavailable
+        );
     }
 
     #[test]

@@ -10,8 +10,8 @@ mod ssh;
 
 pub use ssh::{OpenSsh, known_fingerprint};
 
-use mainstay_drivers::provider::{Provider, ProviderSpec, Providers};
-use mainstay_model::{Error, Result, error::shown};
+use mainstay_drivers::provider::{Provider, ProviderFactory, ProviderSpec};
+use mainstay_model::{Error, Result, error::sanitize};
 use std::sync::Arc;
 
 type Open = fn(&ProviderSpec) -> Result<Arc<dyn Provider>>;
@@ -25,7 +25,7 @@ pub fn kinds() -> Vec<&'static str> {
 
 pub struct OpenProviders;
 
-impl Providers for OpenProviders {
+impl ProviderFactory for OpenProviders {
     fn open(&self, spec: &ProviderSpec) -> Result<Arc<dyn Provider>> {
         let wanted = &spec.account.kind;
         let unknown = || {
@@ -33,7 +33,7 @@ impl Providers for OpenProviders {
                 "kind",
                 format!(
                     "\"{}\" is not a kind of provider; use {}",
-                    shown(wanted),
+                    sanitize(wanted),
                     kinds().join(", ")
                 ),
             )

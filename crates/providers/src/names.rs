@@ -1,7 +1,7 @@
 //! Names and notations that are the same at all providers.
 
 use mainstay_drivers::provider::NewMachine;
-use mainstay_model::{Error, MachineId, Result, error::shown, provider::ProviderRegion};
+use mainstay_model::{Error, MachineId, Result, error::sanitize, provider::ProviderRegion};
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     ops::RangeInclusive,
@@ -86,7 +86,7 @@ pub fn canonical_networks(networks: &[String]) -> Vec<String> {
 /// An ID is part of a URL, where anything but a number could name another resource.
 pub fn numeric_id(id: &str) -> Result<u64> {
     id.parse().map_err(|_| {
-        Error::internal(format!("the provider's ID \"{}\" is not a number", shown(id)))
+        Error::internal(format!("the provider's ID \"{}\" is not a number", sanitize(id)))
     })
 }
 
@@ -99,7 +99,7 @@ pub fn check_region(account: &str, regions: &[ProviderRegion], region: &str) -> 
 }
 
 pub fn unknown_region(account: &str, region: &str) -> Error {
-    Error::invalid("region", format!("provider {account} has no region \"{}\"", shown(region)))
+    Error::invalid("region", format!("provider {account} has no region \"{}\"", sanitize(region)))
         .with_hint(format!("`mainstay provider regions {account}` lists the regions"))
 }
 

@@ -1,14 +1,14 @@
 //! The RPC client, with which the control plane calls an agent.
 
 use crate::{
-    CONNECTION_WINDOW, Io, MAX_MESSAGE, PING, SILENCE, Verb,
-    message::{Event, Kind, PERFORM, Request},
+    CONNECTION_WINDOW, MAX_MESSAGE_BYTES, PING_INTERVAL, PING_TIMEOUT, PeerStream, Verb,
+    message::{CallEvent, CallEventKind, CallRequest, PERFORM_PATH},
 };
 use bytes::Bytes;
 use futures::{Stream, StreamExt, future::BoxFuture, stream};
 use hyper_util::rt::TokioIo;
-use mainstay_drivers::progress::{Progress, Snapshot};
-use mainstay_model::{Error, ErrorCode, Result, claim::Claim};
+use mainstay_drivers::progress::{Progress, ProgressSample};
+use mainstay_model::{Error, ErrorCode, Result, claim::LeadershipClaim};
 use parking_lot::Mutex;
 use std::{path::PathBuf, pin::Pin, sync::Arc, time::Duration};
 use tokio::{net::UnixStream, sync::mpsc};
@@ -22,70 +22,71 @@ use tonic_prost::ProstCodec;
 
 /// A connection to one agent. Cheap to clone; reconnects by itself.
 #[derive(Clone)]
-pub struct Agent {
+pub struct AgentClient {
     inner: Grpc<Channel>,
     /// The error message for a failed connection.
-    silent: Arc<str>,
+    unreachable_message: Arc<str>,
     claim: SharedClaim,
 }
 
 /// The control plane's claim, shared by its connections, so that a change applies to all their
 /// later calls.
 #[derive(Clone, Default)]
-pub struct SharedClaim(Arc<Mutex<Claim>>);
+pub struct SharedClaim(Arc<Mutex<LeadershipClaim>>);
 
 impl SharedClaim {
-    pub fn get(&self) -> Claim {
+    pub fn get(&self) -> LeadershipClaim {
         self.0.lock().clone()
     }
 
-    pub fn set(&self, claim: Claim) {
+    pub fn set(&self, claim: LeadershipClaim) {
         *self.0.lock() = claim;
     }
 }
 
 /// Makes a connection to another host.
-pub type Dial = Arc<dyn Fn() -> BoxFuture<'static, std::io::Result<Box<dyn Io>>> + Send + Sync>;
+pub type Dialer =
+    Arc<dyn Fn() -> BoxFuture<'static, std::io::Result<Box<dyn PeerStream>>> + Send + Sync>;
 
 /// The bytes that a streaming verb returns.
-pub type Chunks = Pin<Box<dyn Stream<Item = Result<Bytes>> + Send>>;
+pub type ChunkStream = Pin<Box<dyn Stream<Item = Result<Bytes>> + Send>>;
 
-impl Agent {
+impl AgentClient {
     /// A client for the local agent. Connects lazily: if the agent is not there yet, the first call
     /// fails.
-    pub fn on_socket(path: PathBuf) -> Result<Self> {
+    pub fn local(path: PathBuf) -> Result<Self> {
         let connect = tower::service_fn(move |_: Uri| {
             let path = path.clone();
             async move { UnixStream::connect(path).await.map(TokioIo::new) }
         });
         let endpoint =
             Endpoint::from_static("http://agent.invalid").connect_timeout(Duration::from_secs(5));
-        Ok(Self::over(endpoint.connect_with_connector_lazy(connect)))
+        Ok(Self::from_channel(endpoint.connect_with_connector_lazy(connect)))
     }
 
     /// A client for an agent on another host. `silent` is the error message if it cannot be
     /// reached.
-    pub fn dialing(dial: Dial, silent: &str) -> Self {
-        Self::over(channel(dial)).when_silent(silent)
+    pub fn remote(dial: Dialer, unreachable_message: &str) -> Self {
+        Self::from_channel(channel(dial)).with_unreachable_message(unreachable_message)
     }
 
     /// Sets the error message for an unreachable agent.
-    pub fn when_silent(self, silent: &str) -> Self {
-        Agent { silent: silent.into(), ..self }
+    pub fn with_unreachable_message(self, message: &str) -> Self {
+        AgentClient { unreachable_message: message.into(), ..self }
     }
 
     /// Makes every call carry this claim.
     pub fn with_claim(self, claim: &SharedClaim) -> Self {
-        Agent { claim: claim.clone(), ..self }
+        AgentClient { claim: claim.clone(), ..self }
     }
 
     /// A client over any channel; tests use one in memory.
-    pub fn over(channel: Channel) -> Self {
+    pub fn from_channel(channel: Channel) -> Self {
         let inner = Grpc::new(channel)
-            .max_decoding_message_size(MAX_MESSAGE)
-            .max_encoding_message_size(MAX_MESSAGE);
-        let silent = "the agent on this host does not answer; databases keep running, and Mainstay will retry".into();
-        Agent { inner, silent, claim: SharedClaim::default() }
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES);
+        let unreachable_message = "the agent on this host does not answer; databases keep running, and Mainstay will retry".into();
+        AgentClient { inner, unreachable_message, claim: SharedClaim::default() }
     }
 
     /// Calls a verb as part of `operation`, fenced by `generation`, and reports its progress to
@@ -96,28 +97,34 @@ impl Agent {
         operation: &str,
         generation: i64,
         verb: &V,
-        mut progress: impl FnMut(Snapshot) + Send,
+        mut progress: impl FnMut(ProgressSample) + Send,
     ) -> Result<V::Reply> {
-        read(&self.reply(request(operation, generation, verb)?, &mut progress).await?)
+        parse_reply(&self.reply(request(operation, generation, verb)?, &mut progress).await?)
     }
 
     /// Boxed and not generic over verbs, so that the gRPC code is not compiled again for each
     /// caller.
     fn reply<'a>(
         &'a self,
-        request: Request,
-        progress: &'a mut (dyn FnMut(Snapshot) + Send),
+        request: CallRequest,
+        progress: &'a mut (dyn FnMut(ProgressSample) + Send),
     ) -> BoxFuture<'a, Result<String>> {
         Box::pin(async move {
             let mut events = self.events(request, None).await?;
-            while let Some(event) = events.message().await.map_err(|e| lost(&self.silent, &e))? {
+            while let Some(event) = events
+                .message()
+                .await
+                .map_err(|e| transport_error(&self.unreachable_message, &e))?
+            {
                 match event.kind {
-                    Some(Kind::Progress(p)) => {
-                        progress(Snapshot { done: p.done, total: p.total, sentence: p.sentence })
-                    }
-                    Some(Kind::Reply(json)) => return Ok(json),
-                    Some(Kind::Error(json)) => return Err(read::<Error>(&json)?),
-                    Some(Kind::Chunk(_)) | None => {}
+                    Some(CallEventKind::Progress(p)) => progress(ProgressSample {
+                        done: p.done,
+                        total: p.total,
+                        sentence: p.sentence,
+                    }),
+                    Some(CallEventKind::Reply(json)) => return Ok(json),
+                    Some(CallEventKind::Error(json)) => return Err(parse_reply::<Error>(&json)?),
+                    Some(CallEventKind::Chunk(_)) | None => {}
                 }
             }
             Err(Error::unavailable(
@@ -129,125 +136,129 @@ impl Agent {
 
     /// Calls a verb outside any operation: at generation 0 and without progress. Despite the name,
     /// the verb may change or delete data.
-    pub async fn look<V: Verb>(&self, verb: &V) -> Result<V::Reply> {
+    pub async fn call<V: Verb>(&self, verb: &V) -> Result<V::Reply> {
         self.perform("", 0, verb, |_| {}).await
     }
 
     /// Calls a verb that streams bytes. The stream ends with an error if the verb fails.
-    pub async fn chunks<V: Verb>(&self, verb: &V) -> Result<Chunks> {
+    pub async fn call_streaming<V: Verb>(&self, verb: &V) -> Result<ChunkStream> {
         self.stream(request("", 0, verb)?, None, Progress::default()).await
     }
 
     /// Like `chunks`, and also streams `input` to the verb. `progress` is updated while the
     /// returned stream is read.
-    pub async fn exchange<V: Verb>(
+    pub async fn call_with_input<V: Verb>(
         &self,
         verb: &V,
         input: Option<mpsc::Receiver<Vec<u8>>>,
         progress: &Progress,
-    ) -> Result<Chunks> {
+    ) -> Result<ChunkStream> {
         self.stream(request("", 0, verb)?, input, progress.clone()).await
     }
 
     fn stream(
         &self,
-        request: Request,
+        request: CallRequest,
         input: Option<mpsc::Receiver<Vec<u8>>>,
         progress: Progress,
-    ) -> BoxFuture<'_, Result<Chunks>> {
+    ) -> BoxFuture<'_, Result<ChunkStream>> {
         let next = |(mut events, progress, silent): (
-            tonic::Streaming<Event>,
+            tonic::Streaming<CallEvent>,
             Progress,
             Arc<str>,
         )| async move {
             loop {
-                let Some(event) = events.message().await.map_err(|e| lost(&silent, &e))? else {
+                let Some(event) =
+                    events.message().await.map_err(|e| transport_error(&silent, &e))?
+                else {
                     return Err(Error::unavailable(
                         ErrorCode::AgentReplyLost,
                         "the agent stopped sending before the end",
                     ));
                 };
                 match event.kind {
-                    Some(Kind::Chunk(bytes)) => {
+                    Some(CallEventKind::Chunk(bytes)) => {
                         return Ok(Some((Bytes::from(bytes), (events, progress, silent))));
                     }
-                    Some(Kind::Error(json)) => return Err(read::<Error>(&json)?),
-                    Some(Kind::Reply(_)) => return Ok(None),
-                    Some(Kind::Progress(p)) if !p.sentence.is_empty() || p.done > 0 => {
-                        progress.show(&Snapshot {
+                    Some(CallEventKind::Error(json)) => return Err(parse_reply::<Error>(&json)?),
+                    Some(CallEventKind::Reply(_)) => return Ok(None),
+                    Some(CallEventKind::Progress(p)) if !p.sentence.is_empty() || p.done > 0 => {
+                        progress.mirror(&ProgressSample {
                             done: p.done,
                             total: p.total,
                             sentence: p.sentence,
                         });
                     }
-                    Some(Kind::Progress(_)) | None => {}
+                    Some(CallEventKind::Progress(_)) | None => {}
                 }
             }
         };
         Box::pin(async move {
             let events = self.events(request, input).await?;
-            Ok(Box::pin(stream::try_unfold((events, progress, self.silent.clone()), next))
-                as Chunks)
+            Ok(Box::pin(stream::try_unfold(
+                (events, progress, self.unreachable_message.clone()),
+                next,
+            )) as ChunkStream)
         })
     }
 
     async fn events(
         &self,
-        request: Request,
+        request: CallRequest,
         input: Option<mpsc::Receiver<Vec<u8>>>,
-    ) -> Result<tonic::Streaming<Event>> {
-        let request = Request { claim: self.claim.get().encode(), ..request };
+    ) -> Result<tonic::Streaming<CallEvent>> {
+        let request = CallRequest { claim: self.claim.get().encode(), ..request };
         let mut inner = self.inner.clone();
-        inner.ready().await.map_err(|e| lost(&self.silent, &e))?;
+        inner.ready().await.map_err(|e| transport_error(&self.unreachable_message, &e))?;
         let input = ReceiverStream::new(input.unwrap_or_else(|| mpsc::channel(1).1))
             .map(with_input as fn(_) -> _);
         let requests = tonic::Request::new(stream::iter([request]).chain(input));
         let answered = inner
             .streaming(
                 requests,
-                PathAndQuery::from_static(PERFORM),
-                ProstCodec::<Request, Event>::default(),
+                PathAndQuery::from_static(PERFORM_PATH),
+                ProstCodec::<CallRequest, CallEvent>::default(),
             )
             .await;
-        Ok(answered.map_err(|e| lost(&self.silent, &e))?.into_inner())
+        Ok(answered.map_err(|e| transport_error(&self.unreachable_message, &e))?.into_inner())
     }
 }
 
 /// HTTP/2 to another host. It connects when it is first used, and again after the connection was
 /// lost.
-pub fn channel(dial: Dial) -> Channel {
+pub fn channel(dial: Dialer) -> Channel {
     let connect = tower::service_fn(move |_: Uri| {
         let dialed = dial();
         async move { dialed.await.map(TokioIo::new) }
     });
     let endpoint = Endpoint::from_static("http://agent.invalid")
-        .http2_keep_alive_interval(PING)
-        .keep_alive_timeout(SILENCE);
+        .http2_keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_TIMEOUT);
     endpoint.initial_connection_window_size(CONNECTION_WINDOW).connect_with_connector_lazy(connect)
 }
 
-fn with_input(input: Vec<u8>) -> Request {
-    Request { input, ..Request::default() }
+fn with_input(input: Vec<u8>) -> CallRequest {
+    CallRequest { input, ..CallRequest::default() }
 }
 
-fn request<V: Verb>(operation: &str, generation: i64, verb: &V) -> Result<Request> {
+fn request<V: Verb>(operation: &str, generation: i64, verb: &V) -> Result<CallRequest> {
     let arguments = serde_json::to_string(verb).map_err(Error::internal)?;
-    Ok(Request {
+    Ok(CallRequest {
         verb: V::NAME.into(),
         arguments,
         operation: operation.into(),
         generation,
-        ..Request::default()
+        ..CallRequest::default()
     })
 }
 
-fn read<T: serde::de::DeserializeOwned>(json: &str) -> Result<T> {
+fn parse_reply<T: serde::de::DeserializeOwned>(json: &str) -> Result<T> {
     serde_json::from_str(json)
         .map_err(|e| Error::internal(format!("the agent's reply is not readable: {e}")))
 }
 
 /// The error for a transport failure, after which it is unknown whether the verb ran.
-fn lost(silent: &str, why: &(dyn std::error::Error + 'static)) -> Error {
+fn transport_error(silent: &str, why: &(dyn std::error::Error + 'static)) -> Error {
     let first = std::iter::successors(Some(why), |e| e.source()).last().unwrap_or(why);
-    Error::unavailable(ErrorCode::AgentUnreachable, silent).with_inside(first)
+    Error::unavailable(ErrorCode::AgentUnreachable, silent).with_internal_detail(first)
 }

@@ -5,11 +5,11 @@
 //! Written by hand: a protobuf compiler for these few fields took longer to build than the rest of
 //! this crate.
 
-pub const SERVICE: &str = "mainstay.agent.v1.Agent";
-pub const PERFORM: &str = "/mainstay.agent.v1.Agent/Perform";
+pub const SERVICE_NAME: &str = "mainstay.agent.v1.Agent";
+pub const PERFORM_PATH: &str = "/mainstay.agent.v1.Agent/Perform";
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Request {
+pub struct CallRequest {
     #[prost(string, tag = "1")]
     pub verb: String,
     #[prost(string, tag = "2")]
@@ -31,15 +31,15 @@ pub struct Request {
 /// One message of a response stream: any number of progress updates and chunks, then one reply or
 /// one error.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Event {
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4")]
-    pub kind: Option<Kind>,
+pub struct CallEvent {
+    #[prost(oneof = "CallEventKind", tags = "1, 2, 3, 4")]
+    pub kind: Option<CallEventKind>,
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]
-pub enum Kind {
+pub enum CallEventKind {
     #[prost(message, tag = "1")]
-    Progress(Progress),
+    Progress(ProgressEvent),
     #[prost(bytes, tag = "2")]
     Chunk(Vec<u8>),
     #[prost(string, tag = "3")]
@@ -49,7 +49,7 @@ pub enum Kind {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Progress {
+pub struct ProgressEvent {
     #[prost(uint64, tag = "1")]
     pub done: u64,
     #[prost(uint64, tag = "2")]

@@ -1,14 +1,14 @@
 //! The RPC server, which runs in the agent.
 
 use crate::{
-    CONNECTION_WINDOW, Io, MAX_MESSAGE, PING, SILENCE, Verb,
-    message::{self, Event, Kind, PERFORM, SERVICE},
-    verbs::Cancel,
+    CONNECTION_WINDOW, MAX_MESSAGE_BYTES, PING_INTERVAL, PING_TIMEOUT, PeerStream, Verb,
+    message::{self, CallEvent, CallEventKind, PERFORM_PATH, SERVICE_NAME},
+    verbs::CancelCalls,
 };
 use async_trait::async_trait;
 use futures::{Stream, StreamExt};
 use mainstay_drivers::progress::Progress;
-use mainstay_model::{Error, ErrorCode, Result, claim::Claim};
+use mainstay_model::{Error, ErrorCode, Result, claim::LeadershipClaim};
 use parking_lot::Mutex;
 use std::{
     convert::Infallible,
@@ -35,17 +35,17 @@ use tonic_prost::ProstCodec;
 
 /// One incoming call, with its arguments still as JSON.
 #[derive(Debug, Clone)]
-pub struct Call {
+pub struct IncomingCall {
     pub verb: String,
     pub arguments: String,
     pub operation: String,
     pub generation: i64,
-    pub claim: Claim,
+    pub claim: LeadershipClaim,
 }
 
-impl Call {
+impl IncomingCall {
     /// Parses the arguments as the verb `V`.
-    pub fn read<V: Verb>(&self) -> Result<V> {
+    pub fn parse<V: Verb>(&self) -> Result<V> {
         serde_json::from_str(&self.arguments).map_err(|e| {
             Error::malformed(format!("the arguments of {} are not readable: {e}", V::NAME))
         })
@@ -55,47 +55,47 @@ impl Call {
 /// The byte streams of one call: its output, and the caller's input. A slow reader applies
 /// backpressure; writing to one that has disconnected is an error.
 #[derive(Clone)]
-pub struct Out(
-    mpsc::Sender<Result<Event, Status>>,
-    Arc<tokio::sync::Mutex<Option<Streaming<message::Request>>>>,
+pub struct CallStreams(
+    mpsc::Sender<Result<CallEvent, Status>>,
+    Arc<tokio::sync::Mutex<Option<Streaming<message::CallRequest>>>>,
 );
 
-/// The reading end of `Out::pair`, which receives a performer's output without a transport.
-pub struct Heard(mpsc::Receiver<Result<Event, Status>>);
+/// The reading end of `CallStreams::pair`, which receives a performer's output without a transport.
+pub struct OutputReceiver(mpsc::Receiver<Result<CallEvent, Status>>);
 
-impl Heard {
+impl OutputReceiver {
     pub async fn next(&mut self) -> Option<Vec<u8>> {
         loop {
-            if let Some(Kind::Chunk(bytes)) = self.0.recv().await?.ok()?.kind {
+            if let Some(CallEventKind::Chunk(bytes)) = self.0.recv().await?.ok()?.kind {
                 return Some(bytes);
             }
         }
     }
 }
 
-impl Out {
+impl CallStreams {
     /// An output and the end to read it from, without a connection.
-    pub fn pair() -> (Out, Heard) {
+    pub fn pair() -> (CallStreams, OutputReceiver) {
         let (tx, rx) = mpsc::channel(8);
-        (Out(tx, Arc::default()), Heard(rx))
+        (CallStreams(tx, Arc::default()), OutputReceiver(rx))
     }
     /// The caller's next bytes. `None` both at the end of the input and if the caller is gone, so
     /// the payload must mark its own end.
-    pub async fn input(&self) -> Option<Vec<u8>> {
+    pub async fn read_input(&self) -> Option<Vec<u8>> {
         Some(self.1.lock().await.as_mut()?.message().await.ok()??.input)
     }
-    pub async fn chunk(&self, bytes: Vec<u8>) -> Result<()> {
-        let event = Event { kind: Some(Kind::Chunk(bytes)) };
+    pub async fn send_chunk(&self, bytes: Vec<u8>) -> Result<()> {
+        let event = CallEvent { kind: Some(CallEventKind::Chunk(bytes)) };
         self.0.send(Ok(event)).await.map_err(|_| {
             Error::unavailable(ErrorCode::ReaderGone, "the client closed the connection")
         })
     }
     /// Returns when the reader is gone.
-    pub async fn gone(&self) {
+    pub async fn closed(&self) {
         self.0.closed().await;
     }
-    pub fn blocking_chunk(&self, bytes: Vec<u8>) -> Result<()> {
-        let event = Event { kind: Some(Kind::Chunk(bytes)) };
+    pub fn blocking_send_chunk(&self, bytes: Vec<u8>) -> Result<()> {
+        let event = CallEvent { kind: Some(CallEventKind::Chunk(bytes)) };
         self.0.blocking_send(Ok(event)).map_err(|_| {
             Error::unavailable(ErrorCode::ReaderGone, "the client closed the connection")
         })
@@ -104,25 +104,30 @@ impl Out {
 
 /// Performs verbs. The returned text is the verb's reply as JSON.
 #[async_trait]
-pub trait Performer: Send + Sync + 'static {
-    async fn perform(&self, call: Call, progress: Progress, out: Out) -> Result<String>;
+pub trait VerbHandler: Send + Sync + 'static {
+    async fn perform(
+        &self,
+        call: IncomingCall,
+        progress: Progress,
+        out: CallStreams,
+    ) -> Result<String>;
 
     /// Whether the caller is allowed to call this verb.
-    fn admits(&self, _verb: &str) -> bool {
+    fn allows(&self, _verb: &str) -> bool {
         true
     }
 }
 
 #[derive(Clone, Default)]
-struct Service {
-    running: Arc<Running>,
+struct AgentService {
+    running: Arc<RunningCalls>,
 }
 
 /// The running calls with their operations, so that they can be cancelled.
 #[derive(Default)]
-struct Running(Mutex<Vec<(String, Progress, watch::Receiver<bool>)>>);
+struct RunningCalls(Mutex<Vec<(String, Progress, watch::Receiver<bool>)>>);
 
-impl Running {
+impl RunningCalls {
     fn begin(&self, operation: &str, progress: &Progress) -> watch::Sender<bool> {
         let (done, receiver) = watch::channel(false);
         let mut all = self.0.lock();
@@ -145,22 +150,22 @@ impl Running {
     }
 }
 
-type Events = Pin<Box<dyn Stream<Item = Result<Event, Status>> + Send>>;
+type EventStream = Pin<Box<dyn Stream<Item = Result<CallEvent, Status>> + Send>>;
 
-impl Service {
+impl AgentService {
     async fn perform(
         self,
-        request: Request<Streaming<message::Request>>,
-    ) -> Result<Response<Events>, Status> {
+        request: Request<Streaming<message::CallRequest>>,
+    ) -> Result<Response<EventStream>, Status> {
         let performer = request
             .extensions()
-            .get::<Arc<dyn Performer>>()
+            .get::<Arc<dyn VerbHandler>>()
             .cloned()
             .ok_or_else(|| Status::internal("no performer"))?;
         let mut input = request.into_inner();
         let r = input.message().await?.ok_or_else(|| Status::invalid_argument("no verb"))?;
-        let claim = Claim::decode(&r.claim).unwrap_or_default();
-        let call = Call {
+        let claim = LeadershipClaim::decode(&r.claim).unwrap_or_default();
+        let call = IncomingCall {
             verb: r.verb,
             arguments: r.arguments,
             operation: r.operation,
@@ -169,16 +174,21 @@ impl Service {
         };
         let (tx, rx) = mpsc::channel(8);
         // A separate task, so that the verb runs to its end even if the caller disconnects.
-        tokio::spawn(run(performer, self.running, call, Out(tx, Arc::new(Some(input).into()))));
+        tokio::spawn(run(
+            performer,
+            self.running,
+            call,
+            CallStreams(tx, Arc::new(Some(input).into())),
+        ));
         Ok(Response::new(Box::pin(ReceiverStream::new(rx))))
     }
 }
 
-impl NamedService for Service {
-    const NAME: &'static str = SERVICE;
+impl NamedService for AgentService {
+    const NAME: &'static str = SERVICE_NAME;
 }
 
-impl tower::Service<http::Request<Body>> for Service {
+impl tower::Service<http::Request<Body>> for AgentService {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future =
@@ -191,30 +201,35 @@ impl tower::Service<http::Request<Body>> for Service {
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let service = self.clone();
         Box::pin(async move {
-            if request.uri().path() != PERFORM {
+            if request.uri().path() != PERFORM_PATH {
                 return Ok(Status::unimplemented("the agent has one method").into_http());
             }
             let method = tower::service_fn(move |request| service.clone().perform(request));
             let mut grpc = Grpc::new(ProstCodec::default())
-                .apply_max_message_size_config(Some(MAX_MESSAGE), Some(MAX_MESSAGE));
+                .apply_max_message_size_config(Some(MAX_MESSAGE_BYTES), Some(MAX_MESSAGE_BYTES));
             Ok(grpc.streaming(method, request).await)
         })
     }
 }
 
-async fn run(performer: Arc<dyn Performer>, running: Arc<Running>, call: Call, out: Out) {
+async fn run(
+    performer: Arc<dyn VerbHandler>,
+    running: Arc<RunningCalls>,
+    call: IncomingCall,
+    out: CallStreams,
+) {
     let progress = Progress::default();
     let tx = out.0.clone();
     let work = tokio::spawn({
         let progress = progress.clone();
         async move {
-            if !performer.admits(&call.verb) {
+            if !performer.allows(&call.verb) {
                 return Err(Error::forbidden(
                     "this machine is not allowed to do that; if it was removed as a host, join it again",
                 ));
             }
-            if call.verb == Cancel::NAME {
-                running.cancel(&call.read::<Cancel>()?.operation).await;
+            if call.verb == CancelCalls::NAME {
+                running.cancel(&call.parse::<CancelCalls>()?.operation).await;
                 return Ok("{}".into());
             }
             let done = running.begin(&call.operation, &progress);
@@ -230,10 +245,10 @@ async fn run(performer: Arc<dyn Performer>, running: Arc<Running>, call: Call, o
         tokio::select! {
             end = &mut work => break end,
             _ = tick.tick() => {
-                let now = progress.look();
+                let now = progress.sample();
                 if said.as_ref() != Some(&now) {
-                    let p = message::Progress { done: now.done, total: now.total, sentence: now.sentence.clone() };
-                    let _ = tx.try_send(Ok(Event { kind: Some(Kind::Progress(p)) }));
+                    let p = message::ProgressEvent { done: now.done, total: now.total, sentence: now.sentence.clone() };
+                    let _ = tx.try_send(Ok(CallEvent { kind: Some(CallEventKind::Progress(p)) }));
                     said = Some(now);
                 }
             }
@@ -242,17 +257,17 @@ async fn run(performer: Arc<dyn Performer>, running: Arc<Running>, call: Call, o
     let end = end
         .unwrap_or_else(|panic| Err(Error::internal(format!("an agent verb panicked: {panic}"))));
     let kind = match end {
-        Ok(json) => Kind::Reply(json),
-        Err(e) => Kind::Error(serde_json::to_string(&e).unwrap_or_default()),
+        Ok(json) => CallEventKind::Reply(json),
+        Err(e) => CallEventKind::Error(serde_json::to_string(&e).unwrap_or_default()),
     };
-    let _ = tx.send(Ok(Event { kind: Some(kind) })).await;
+    let _ = tx.send(Ok(CallEvent { kind: Some(kind) })).await;
 }
 
 /// Serves `performer` on a Unix socket (0600) until `shutdown` resolves. Running calls continue in
 /// the background; the process decides how long it waits for them.
 pub async fn serve(
     socket: &Path,
-    performer: Arc<dyn Performer>,
+    performer: Arc<dyn VerbHandler>,
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<()> {
     use std::os::unix::fs::PermissionsExt;
@@ -260,9 +275,9 @@ pub async fn serve(
     let listener = UnixListener::bind(socket)?;
     std::fs::set_permissions(socket, std::fs::Permissions::from_mode(0o600))?;
     let connections = UnixListenerStream::new(listener)
-        .map(move |io| Ok::<_, std::io::Error>(Connection(Box::new(io?), performer.clone())));
+        .map(move |io| Ok::<_, std::io::Error>(CallerConnection(Box::new(io?), performer.clone())));
     tokio::select! {
-        served = Server::builder().add_service(Service::default()).serve_with_incoming(connections) => {
+        served = Server::builder().add_service(AgentService::default()).serve_with_incoming(connections) => {
             served.map_err(|e| Error::failed(ErrorCode::AgentSocket, format!("the agent's socket {} failed: {e}", socket.display())))
         }
         () = shutdown => Ok(()),
@@ -272,32 +287,32 @@ pub async fn serve(
 /// Serves connections from other hosts until the channel closes. Each connection comes with the
 /// performer for its caller.
 pub async fn serve_connections(
-    connections: mpsc::Receiver<(Box<dyn Io>, Arc<dyn Performer>)>,
+    connections: mpsc::Receiver<(Box<dyn PeerStream>, Arc<dyn VerbHandler>)>,
 ) -> Result<()> {
     let connections = ReceiverStream::new(connections)
-        .map(|(io, performer)| Ok::<_, std::io::Error>(Connection(io, performer)));
+        .map(|(io, performer)| Ok::<_, std::io::Error>(CallerConnection(io, performer)));
     let server = Server::builder()
-        .http2_keepalive_interval(Some(PING))
-        .http2_keepalive_timeout(Some(SILENCE));
+        .http2_keepalive_interval(Some(PING_INTERVAL))
+        .http2_keepalive_timeout(Some(PING_TIMEOUT));
     let mut server = server.initial_connection_window_size(CONNECTION_WINDOW);
     server
-        .add_service(Service::default())
+        .add_service(AgentService::default())
         .serve_with_incoming(connections)
         .await
         .map_err(Error::internal)
 }
 
-struct Connection(Box<dyn Io>, Arc<dyn Performer>);
+struct CallerConnection(Box<dyn PeerStream>, Arc<dyn VerbHandler>);
 
-impl Connected for Connection {
-    type ConnectInfo = Arc<dyn Performer>;
+impl Connected for CallerConnection {
+    type ConnectInfo = Arc<dyn VerbHandler>;
 
     fn connect_info(&self) -> Self::ConnectInfo {
         self.1.clone()
     }
 }
 
-impl AsyncRead for Connection {
+impl AsyncRead for CallerConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -307,7 +322,7 @@ impl AsyncRead for Connection {
     }
 }
 
-impl AsyncWrite for Connection {
+impl AsyncWrite for CallerConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

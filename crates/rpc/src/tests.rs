@@ -1,6 +1,9 @@
 //! Calls that share a connection between hosts.
 
-use crate::{Agent, Call, Dial, Io, Out, Performer, serve_connections, verbs::SendSpool};
+use crate::{
+    AgentClient, CallStreams, Dialer, IncomingCall, PeerStream, VerbHandler, serve_connections,
+    verbs::SendSpool,
+};
 use async_trait::async_trait;
 use futures::StreamExt;
 use mainstay_drivers::progress::Progress;
@@ -14,25 +17,27 @@ const CHUNK: usize = 64 << 10;
 struct Echo;
 
 #[async_trait]
-impl Performer for Echo {
-    async fn perform(&self, call: Call, _: Progress, out: Out) -> Result<String> {
-        let is_stalled = call.read::<SendSpool>()?.line == "stalled";
-        while let Some(chunk) = if is_stalled { Some(vec![0; CHUNK]) } else { out.input().await } {
-            out.chunk(chunk).await?;
+impl VerbHandler for Echo {
+    async fn perform(&self, call: IncomingCall, _: Progress, out: CallStreams) -> Result<String> {
+        let is_stalled = call.parse::<SendSpool>()?.line == "stalled";
+        while let Some(chunk) =
+            if is_stalled { Some(vec![0; CHUNK]) } else { out.read_input().await }
+        {
+            out.send_chunk(chunk).await?;
         }
         Ok("{}".into())
     }
 }
 
-fn connect() -> Agent {
-    let (connections, incoming) = mpsc::channel::<(Box<dyn Io>, Arc<dyn Performer>)>(1);
+fn connect() -> AgentClient {
+    let (connections, incoming) = mpsc::channel::<(Box<dyn PeerStream>, Arc<dyn VerbHandler>)>(1);
     tokio::spawn(serve_connections(incoming));
-    let dial: Dial = Arc::new(move || {
+    let dial: Dialer = Arc::new(move || {
         let (near, far) = tokio::io::duplex(CHUNK);
         assert!(connections.try_send((Box::new(far), Arc::new(Echo))).is_ok());
-        Box::pin(async { Ok(Box::new(near) as Box<dyn Io>) })
+        Box::pin(async { Ok(Box::new(near) as Box<dyn PeerStream>) })
     });
-    Agent::dialing(dial, "silent")
+    AgentClient::remote(dial, "silent")
 }
 
 #[tokio::test]
@@ -43,8 +48,10 @@ async fn calls_that_are_not_read_hold_no_other_up() {
         let mut stalled = vec![];
         for _ in 0..4 {
             let (send, input) = mpsc::channel(1);
-            let unread =
-                agent.exchange(&verb("stalled"), Some(input), &Progress::default()).await.unwrap();
+            let unread = agent
+                .call_with_input(&verb("stalled"), Some(input), &Progress::default())
+                .await
+                .unwrap();
             while timeout(Duration::from_millis(200), send.send(vec![0; CHUNK]))
                 .await
                 .is_ok_and(|sent| sent.is_ok())
@@ -52,8 +59,10 @@ async fn calls_that_are_not_read_hold_no_other_up() {
             stalled.push((send, unread));
         }
         let (send, input) = mpsc::channel(1);
-        let mut echoed =
-            agent.exchange(&verb("echoed"), Some(input), &Progress::default()).await.unwrap();
+        let mut echoed = agent
+            .call_with_input(&verb("echoed"), Some(input), &Progress::default())
+            .await
+            .unwrap();
         for _ in 0..100 {
             send.send(vec![1; CHUNK]).await.unwrap();
             assert_eq!(echoed.next().await.unwrap().unwrap().len(), CHUNK);

@@ -8,7 +8,7 @@ mod data;
 pub use data::*;
 use mainstay_drivers::storage::RepositoryRef;
 use mainstay_model::NodeId;
-use peers::Rights;
+use peers::RepositoryRights;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub trait Verb: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
@@ -23,25 +23,26 @@ pub trait Verb: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
 
     /// The repositories that the node's host needs for this verb, and the rights that it needs in
     /// them.
-    fn repositories(&mut self) -> (Vec<&mut RepositoryRef>, Rights) {
-        (vec![], Rights::default())
+    fn repositories(&mut self) -> (Vec<&mut RepositoryRef>, RepositoryRights) {
+        (vec![], RepositoryRights::default())
     }
 }
 
 /// Declares verbs as `Name { arguments } -> Reply`. `on` names the node whose host performs the
-/// verb, and `using` the function that returns its repositories.
+/// verb, and `using` the function that returns its repositories. `Name as "Other"` gives the name
+/// on the wire, which never changes, as agents may run other versions.
 macro_rules! verbs {
-    ($($(#[$doc:meta])* $name:ident { $($(#[$fdoc:meta])* $field:ident : $ty:ty),* $(,)? } -> $reply:ty
+    ($($(#[$doc:meta])* $name:ident $(as $wire:literal)? { $($(#[$fdoc:meta])* $field:ident : $ty:ty),* $(,)? } -> $reply:ty
         $(where on $($node:ident).+ $(, using $using:ident)?)?;)*) => {
         $($(#[$doc])* #[derive(Debug, Clone, Serialize, Deserialize)]
         pub struct $name { $($(#[$fdoc])* pub $field: $ty),* }
         impl Verb for $name {
-            const NAME: &'static str = stringify!($name);
+            const NAME: &'static str = [$($wire,)? stringify!($name)][0];
             type Reply = $reply;
             $(fn node(&self) -> Option<&NodeId> { Some(&self.$($node).+) }
-            $(fn repositories(&mut self) -> (Vec<&mut RepositoryRef>, Rights) { $using(self) })?)?
+            $(fn repositories(&mut self) -> (Vec<&mut RepositoryRef>, RepositoryRights) { $using(self) })?)?
         })*
-        pub(super) const NAMES: &[&str] = &[$(stringify!($name)),*];
+        pub(super) const NAMES: &[&str] = &[$($name::NAME),*];
     };
 }
 
@@ -74,26 +75,26 @@ pub use {
 
 /// The verbs that a dry run may call, because they change nothing.
 pub const READ_ONLY: &[&str] = &[
-    BuildLacks::NAME,
+    ListMissingBuilds::NAME,
     CheckAssertions::NAME,
     CheckConversion::NAME,
     CheckDatabase::NAME,
     CheckDelta::NAME,
     CheckEngine::NAME,
     CheckMigration::NAME,
-    CheckPart::NAME,
+    CheckExtract::NAME,
     CheckPooler::NAME,
     CheckSettings::NAME,
     CheckSize::NAME,
-    CheckTarget::NAME,
+    CheckRestoreTarget::NAME,
     CheckUser::NAME,
     CheckUserChange::NAME,
     CheckUserRemoval::NAME,
-    Describe::NAME,
+    DescribeAgent::NAME,
     DescribeGateway::NAME,
     DiscoverStorage::NAME,
-    Disks::NAME,
-    ExamineAttached::NAME,
+    ListDisks::NAME,
+    CheckAttached::NAME,
     ExamineHost::NAME,
     FindDeletions::NAME,
     FindLargeKeys::NAME,
@@ -108,50 +109,53 @@ pub const READ_ONLY: &[&str] = &[
     ListSessions::NAME,
     ListSlots::NAME,
     ListSnapshots::NAME,
-    Measure::NAME,
+    MeasureNodes::NAME,
     MeasureDiskUse::NAME,
     NameAccounts::NAME,
     NameSecondLogin::NAME,
-    NodeUsage::NAME,
+    GetNodeUsage::NAME,
     PlanUpgrade::NAME,
     PollRoutes::NAME,
-    Probe::NAME,
+    ProbeNodes::NAME,
     RecommendSettings::NAME,
-    ReplicasData::NAME,
+    GetReplicaPositions::NAME,
     ResolveBuild::NAME,
-    RouteStatuses::NAME,
+    ListRouteStatuses::NAME,
     SearchBuilds::NAME,
     ShowSettings::NAME,
-    SnapshotFacts::NAME,
-    StorageTraffic::NAME,
-    TrySettings::NAME,
-    UnloggedTables::NAME,
+    GetBackupMetadata::NAME,
+    GetStorageTraffic::NAME,
+    CheckSettingsFit::NAME,
+    ListUnloggedTables::NAME,
     VerifyBuild::NAME,
 ];
 
 /// The first [`crate::PROTOCOL`] version in which hosts support this verb.
-pub fn since(verb: &str) -> u32 {
+pub fn min_protocol(verb: &str) -> u32 {
     match verb {
         AllowRewind::NAME | RewindNode::NAME | StartRewound::NAME => 4,
         EndEvacuation::NAME | EvacuateNode::NAME | FindSoleCopies::NAME => 5,
         CheckAssertions::NAME
         | CountDatabase::NAME
-        | MaskBeside::NAME
-        | Reindex::NAME
+        | MaskStagedData::NAME
+        | RebuildIndexes::NAME
         | VerifySource::NAME => 2,
-        HoldLog::NAME
+        RetainWal::NAME
         | InstallEtcd::NAME
-        | ResumeLog::NAME
-        | SetWatch::NAME
-        | TakeOwnUser::NAME => 2,
-        ListPrepared::NAME | ReplicasData::NAME | TrySettings::NAME => 3,
+        | ResumeWalArchiving::NAME
+        | SetFirstHostWatch::NAME
+        | SwitchOsUser::NAME => 2,
+        ListPrepared::NAME | GetReplicaPositions::NAME | CheckSettingsFit::NAME => 3,
         CheckUserChange::NAME
         | DisconnectUser::NAME
         | ListConnections::NAME
         | NameSecondLogin::NAME
         | SetNodeCertificate::NAME => 4,
         DescribeGateway::NAME | EndOldConnections::NAME | ReplaceGateway::NAME => 4,
-        ListExtensionsIn::NAME | RestorePart::NAME | PrepareStop::NAME | SetExtensionIn::NAME => 4,
+        ListExtensionsIn::NAME
+        | StagePartialRestore::NAME
+        | PrepareStop::NAME
+        | SetExtensionIn::NAME => 4,
         verb if [builds::NAMES, inspect::NAMES, shards::NAMES, users::NAMES]
             .iter()
             .any(|names| names.contains(&verb)) =>
@@ -195,11 +199,11 @@ pub fn all() -> Vec<&'static str> {
 /// Cancels the running calls of an operation, and returns when they have ended. The RPC server
 /// handles it, not the agent behind it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Cancel {
+pub struct CancelCalls {
     pub operation: String,
 }
 
-impl Verb for Cancel {
+impl Verb for CancelCalls {
     const NAME: &'static str = "Cancel";
     type Reply = Done;
 }

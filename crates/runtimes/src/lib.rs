@@ -6,7 +6,7 @@ pub mod browser;
 pub mod layers;
 pub mod process;
 
-pub use layers::trace::Traced;
+pub use layers::trace::TracedRuntime;
 pub use process::{
     Options, ProcessRuntime,
     orphans::{Orphan, orphans},

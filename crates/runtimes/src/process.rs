@@ -7,11 +7,10 @@
 //! `mark`, `record`, `held`, `family`).
 
 mod cgroup;
-mod doing;
+mod error_context;
 mod exec;
 mod family;
 mod files;
-mod held;
 mod host;
 mod instances;
 mod limits;
@@ -26,12 +25,13 @@ mod replaced;
 mod sandbox;
 mod slot;
 mod spawn;
-mod stillness;
+mod stall;
 mod supervise;
+mod tracked_process;
 mod usage;
 
 use async_trait::async_trait;
-use doing::{Doing, blocking};
+use error_context::{ErrorContext, blocking};
 use instances::Core;
 use mainstay_drivers::runtime::*;
 use mainstay_model::{Error, ErrorCode, Result};
@@ -113,7 +113,7 @@ impl Runtime for ProcessRuntime {
 
     /// A running instance is never restarted for a changed spec: the new one is kept for its next
     /// start. As [`Runtime::ensure`] for the rest.
-    async fn ensure(&self, id: &InstanceId, spec: &InstanceSpec) -> Result<Instance> {
+    async fn ensure_running(&self, id: &InstanceId, spec: &InstanceSpec) -> Result<InstanceStatus> {
         self.core.ensure(id, spec).await
     }
 
@@ -135,7 +135,7 @@ impl Runtime for ProcessRuntime {
         self.core.known(id).await?.limiter.remove().await
     }
 
-    async fn limit(&self, id: &InstanceId, limits: Limits) -> Result<()> {
+    async fn set_limits(&self, id: &InstanceId, limits: ResourceLimits) -> Result<()> {
         let slot = self.core.known(id).await?;
         slot.limiter.set(limits, slot.record()).await
     }
@@ -145,27 +145,27 @@ impl Runtime for ProcessRuntime {
         slot.limiter.check(slot.record()).await
     }
 
-    async fn inspect(&self, id: &InstanceId) -> Result<Instance> {
+    async fn inspect(&self, id: &InstanceId) -> Result<InstanceStatus> {
         self.core.inspect(id).await
     }
 
-    async fn list(&self) -> Result<Vec<Instance>> {
+    async fn list(&self) -> Result<Vec<InstanceStatus>> {
         self.core.list().await
     }
 
-    fn watch(&self) -> broadcast::Receiver<InstanceEvent> {
+    fn subscribe(&self) -> broadcast::Receiver<InstanceEvent> {
         self.core.events.subscribe()
     }
 
-    fn guard_restarts(&self, guard: std::sync::Weak<dyn RestartGuard>) {
+    fn set_restart_guard(&self, guard: std::sync::Weak<dyn RestartGuard>) {
         self.core.guard.send_replace(Some(guard));
     }
 
-    async fn exec(&self, exec: Exec) -> Result<ExecOutput> {
-        exec::run(self.core.records.dir().to_owned(), exec, Streams::default()).await
+    async fn exec(&self, exec: ToolCommand) -> Result<ToolOutput> {
+        exec::run(self.core.records.dir().to_owned(), exec, ToolStreams::default()).await
     }
 
-    async fn exec_on(&self, exec: Exec, files: Streams) -> Result<ExecOutput> {
+    async fn exec_with_streams(&self, exec: ToolCommand, files: ToolStreams) -> Result<ToolOutput> {
         exec::run(self.core.records.dir().to_owned(), exec, files).await
     }
 
@@ -197,7 +197,7 @@ impl Runtime for ProcessRuntime {
         blocking(move || logs::tail(&record.spec.log_file, lines)).await
     }
 
-    async fn usage(&self, id: &InstanceId) -> Result<Usage> {
+    async fn usage(&self, id: &InstanceId) -> Result<ResourceUsage> {
         let own = self.core.known(id).await?.record();
         let companion = self.core.known(&id.companion()).await.ok().and_then(|c| c.record());
         let [own, companion] = [own, companion]
@@ -215,7 +215,7 @@ impl Runtime for ProcessRuntime {
         blocking(move || replaced::of(pid)).await
     }
 
-    async fn host(&self, data_dir: &Path) -> Result<HostFacts> {
+    async fn host_resources(&self, data_dir: &Path) -> Result<HostResources> {
         let data_dir = data_dir.to_owned();
         blocking(move || host::look(&data_dir)).await
     }

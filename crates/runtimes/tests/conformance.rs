@@ -5,7 +5,7 @@ mod common;
 
 use common::{Place, exec, id};
 use mainstay_drivers::runtime::*;
-use mainstay_model::Kind;
+use mainstay_model::ErrorKind;
 use mainstay_testkit::{assert_fast, eventually};
 use std::{
     os::unix::fs::PermissionsExt,
@@ -68,11 +68,11 @@ mod promise {
     pub async fn ensure_is_idempotent(place: &Place, driver: Open) {
         let runtime = open(place, driver);
         let spec = place.spec("/usr/bin/sleep", &["1000"]);
-        let first = runtime.ensure(&id("a"), &spec).await.expect("start");
+        let first = runtime.ensure_running(&id("a"), &spec).await.expect("start");
         assert_eq!(first.state, InstanceState::Running);
         assert!(first.pid.is_some());
         assert!(first.started_at.is_some());
-        assert_eq!(runtime.ensure(&id("a"), &spec).await.expect("again"), first);
+        assert_eq!(runtime.ensure_running(&id("a"), &spec).await.expect("again"), first);
         assert_eq!(runtime.inspect(&id("a")).await.expect("look"), first);
         assert_eq!(runtime.list().await.expect("list"), [first]);
         runtime.stop(&id("a"), StopMode::Graceful).await.expect("stop");
@@ -82,12 +82,13 @@ mod promise {
         let runtime = open(place, driver);
         let spec = place.spec("/usr/bin/sleep", &["1000"]);
         let (a, b) = (id("a"), id("a"));
-        let (one, two) = tokio::join!(runtime.ensure(&a, &spec), runtime.ensure(&b, &spec));
+        let (one, two) =
+            tokio::join!(runtime.ensure_running(&a, &spec), runtime.ensure_running(&b, &spec));
         assert_eq!(one.expect("one"), two.expect("two"));
         // A start that comes while a stop is under way waits for it and then starts.
         let (stopped, started) = tokio::join!(runtime.stop(&a, StopMode::Graceful), async {
             tokio::time::sleep(Duration::from_millis(1)).await;
-            runtime.ensure(&b, &spec).await
+            runtime.ensure_running(&b, &spec).await
         });
         stopped.expect("stop");
         let pid = started.expect("start").pid.expect("pid");
@@ -98,7 +99,7 @@ mod promise {
 
     pub async fn the_environment_and_the_output_are_the_specs(place: &Place, driver: Open) {
         let runtime = open(place, driver);
-        runtime.ensure(&id("a"), &place.spec("/usr/bin/env", &[])).await.expect("start");
+        runtime.ensure_running(&id("a"), &place.spec("/usr/bin/env", &[])).await.expect("start");
         eventually("the end", async || place.log().contains("COLOUR=blue")).await;
         let log = place.log();
         let others: Vec<&str> = log
@@ -109,7 +110,7 @@ mod promise {
         // Output goes to the end of what is there, errors too.
         runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
         runtime
-            .ensure(&id("a"), &place.spec("/usr/bin/cat", &["/no/such/file"]))
+            .ensure_running(&id("a"), &place.spec("/usr/bin/cat", &["/no/such/file"]))
             .await
             .expect("start");
         eventually("the message", async || place.log().contains("No such file")).await;
@@ -119,9 +120,12 @@ mod promise {
         assert!(last[0].contains("No such file"), "{last:?}");
         // There is nothing to read.
         runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
-        runtime.ensure(&id("a"), &place.spec("/usr/bin/wc", &["-c"])).await.expect("start");
+        runtime.ensure_running(&id("a"), &place.spec("/usr/bin/wc", &["-c"])).await.expect("start");
         eventually("the count", async || place.log().ends_with("\n0\n")).await;
-        assert_eq!(runtime.logs(&id("nobody"), 1).await.expect_err("unknown").kind, Kind::NotFound);
+        assert_eq!(
+            runtime.logs(&id("nobody"), 1).await.expect_err("unknown").kind,
+            ErrorKind::NotFound
+        );
     }
 
     pub async fn a_stop_is_idempotent_and_unknown_is_stopped(place: &Place, driver: Open) {
@@ -129,9 +133,9 @@ mod promise {
         runtime.stop(&id("a"), StopMode::Graceful).await.expect("unknown");
         assert_eq!(runtime.inspect(&id("a")).await.expect("look").state, InstanceState::Stopped);
         assert!(runtime.list().await.expect("list").is_empty());
-        let mut events = runtime.watch();
+        let mut events = runtime.subscribe();
         let pid = runtime
-            .ensure(&id("a"), &place.spec("/usr/bin/sleep", &["1000"]))
+            .ensure_running(&id("a"), &place.spec("/usr/bin/sleep", &["1000"]))
             .await
             .expect("start")
             .pid
@@ -148,9 +152,12 @@ mod promise {
         let seen = runtime.inspect(&id("a")).await.expect("look");
         assert_eq!((seen.state, seen.pid), (InstanceState::Stopped, None));
         assert!(events.try_recv().is_err(), "a stop on request is no event");
-        assert_eq!(runtime.reload(&id("a")).await.expect_err("not running").kind, Kind::Conflict);
+        assert_eq!(
+            runtime.reload(&id("a")).await.expect_err("not running").kind,
+            ErrorKind::Conflict
+        );
         for bad in ["", "../a", "a/b", "."] {
-            assert_eq!(runtime.inspect(&id(bad)).await.expect_err(bad).kind, Kind::Invalid);
+            assert_eq!(runtime.inspect(&id(bad)).await.expect_err(bad).kind, ErrorKind::Invalid);
         }
     }
 
@@ -159,7 +166,7 @@ mod promise {
         let mut spec = place.spec("/usr/bin/env", &["--ignore-signal=TERM", "sleep", "1000"]);
         spec.grace = Duration::from_millis(300);
         spec.env.insert("PATH".into(), "/usr/bin".into());
-        let pid = runtime.ensure(&id("a"), &spec).await.expect("start").pid.expect("pid");
+        let pid = runtime.ensure_running(&id("a"), &spec).await.expect("start").pid.expect("pid");
         eventually("sleep", async || {
             std::fs::read_to_string(format!("/proc/{pid}/comm")).ok().filter(|c| c == "sleep\n")
         })
@@ -190,7 +197,7 @@ mod promise {
         );
         let mut spec = place.spec("/usr/bin/python3", &["-c", &writes]);
         spec.grace = Duration::from_millis(500);
-        runtime.ensure(&id("a"), &spec).await.expect("start");
+        runtime.ensure_running(&id("a"), &spec).await.expect("start");
         eventually("the handler", async || place.log().contains("ready")).await;
         runtime.stop(&id("a"), StopMode::Graceful).await.expect("stop");
         assert!(done.exists(), "it was killed while it wrote");
@@ -201,7 +208,7 @@ mod promise {
         let mut spec = place.spec("/usr/bin/env", &["--ignore-signal=TERM", "sleep", "1000"]);
         spec.grace = Duration::from_secs(60);
         spec.env.insert("PATH".into(), "/usr/bin".into());
-        runtime.ensure(&id("a"), &spec).await.expect("start");
+        runtime.ensure_running(&id("a"), &spec).await.expect("start");
         let asked = Instant::now();
         runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
         assert!(asked.elapsed() < spec.grace);
@@ -210,11 +217,11 @@ mod promise {
 
     pub async fn an_instance_is_found_again(place: &Place, driver: Open) {
         let spec = place.spec("/usr/bin/sleep", &["1000"]);
-        let started = open(place, driver).ensure(&id("a"), &spec).await.expect("start");
+        let started = open(place, driver).ensure_running(&id("a"), &spec).await.expect("start");
         let runtime = open(place, driver);
         assert_eq!(runtime.list().await.expect("list"), std::slice::from_ref(&started));
-        assert_eq!(runtime.ensure(&id("a"), &spec).await.expect("ensure"), started);
-        let mut events = runtime.watch();
+        assert_eq!(runtime.ensure_running(&id("a"), &spec).await.expect("ensure"), started);
+        let mut events = runtime.subscribe();
         common::kill(started.pid.expect("pid"));
         let event = tokio::time::timeout(mainstay_testkit::wait::TIMEOUT, events.recv())
             .await
@@ -229,8 +236,9 @@ mod promise {
         let runtime = open(place, driver);
         let mut spec = place.spec("/usr/bin/sleep", &["1000"]);
         spec.restarts = 5;
-        let crashed = runtime.ensure(&id("crashed"), &spec).await.expect("start").pid.expect("pid");
-        runtime.ensure(&id("stopped"), &spec).await.expect("start");
+        let crashed =
+            runtime.ensure_running(&id("crashed"), &spec).await.expect("start").pid.expect("pid");
+        runtime.ensure_running(&id("stopped"), &spec).await.expect("start");
         runtime.stop(&id("stopped"), StopMode::Graceful).await.expect("stop");
         drop(runtime);
         common::kill(crashed);
@@ -249,7 +257,7 @@ mod promise {
             "whether it starts again is the caller's to say"
         );
         assert_eq!(
-            runtime.ensure(&id("crashed"), &spec).await.expect("start").state,
+            runtime.ensure_running(&id("crashed"), &spec).await.expect("start").state,
             InstanceState::Running
         );
         runtime.stop(&id("crashed"), StopMode::Kill).await.expect("stop");
@@ -257,10 +265,11 @@ mod promise {
 
     pub async fn a_crash_is_told_at_once_and_restarted_so_often(place: &Place, driver: Open) {
         let runtime = open(place, driver);
-        let mut events = runtime.watch();
+        let mut events = runtime.subscribe();
         let mut spec = place.spec("/usr/bin/sleep", &["1000"]);
         spec.restarts = 3;
-        let mut pid = runtime.ensure(&id("a"), &spec).await.expect("start").pid.expect("pid");
+        let mut pid =
+            runtime.ensure_running(&id("a"), &spec).await.expect("start").pid.expect("pid");
         for round in 0..4 {
             let killed = Instant::now();
             common::kill(pid);
@@ -301,8 +310,8 @@ mod promise {
         let runtime = open(place, driver);
         let mut spec = place.spec("/usr/bin/false", &[]);
         spec.restarts = 100;
-        let mut events = runtime.watch();
-        runtime.ensure(&id("a"), &spec).await.expect("start");
+        let mut events = runtime.subscribe();
+        runtime.ensure_running(&id("a"), &spec).await.expect("start");
         for _ in 0..3 {
             tokio::time::timeout(mainstay_testkit::wait::TIMEOUT, events.recv())
                 .await
@@ -319,13 +328,16 @@ mod promise {
     pub async fn a_changed_spec_waits_for_the_next_start(place: &Place, driver: Open) {
         let runtime = open(place, driver);
         let first = runtime
-            .ensure(&id("a"), &place.spec("/usr/bin/sleep", &["1000"]))
+            .ensure_running(&id("a"), &place.spec("/usr/bin/sleep", &["1000"]))
             .await
             .expect("start");
         let changed = place.spec("/usr/bin/sleep", &["2000"]);
-        assert_eq!(runtime.ensure(&id("a"), &changed).await.expect("ensure").pid, first.pid);
+        assert_eq!(
+            runtime.ensure_running(&id("a"), &changed).await.expect("ensure").pid,
+            first.pid
+        );
         runtime.stop(&id("a"), StopMode::Graceful).await.expect("stop");
-        let second = runtime.ensure(&id("a"), &changed).await.expect("start");
+        let second = runtime.ensure_running(&id("a"), &changed).await.expect("start");
         assert_ne!(second.pid, first.pid);
         let line =
             std::fs::read(format!("/proc/{}/cmdline", second.pid.expect("pid"))).expect("cmdline");
@@ -336,28 +348,30 @@ mod promise {
     pub async fn what_cannot_start_is_an_error(place: &Place, driver: Open) {
         let runtime = open(place, driver);
         let absent = runtime
-            .ensure(&id("a"), &place.spec("/no/such/program", &[]))
+            .ensure_running(&id("a"), &place.spec("/no/such/program", &[]))
             .await
             .expect_err("absent");
         assert!(absent.message.contains("/no/such/program"), "{absent}");
         assert!(absent.message.contains('a'), "{absent}");
         assert_eq!(runtime.inspect(&id("a")).await.expect("look").state, InstanceState::Stopped);
-        let relative =
-            runtime.ensure(&id("b"), &place.spec("sleep", &["1"])).await.expect_err("relative");
-        assert_eq!(relative.kind, Kind::Invalid);
+        let relative = runtime
+            .ensure_running(&id("b"), &place.spec("sleep", &["1"]))
+            .await
+            .expect_err("relative");
+        assert_eq!(relative.kind, ErrorKind::Invalid);
         let mut nowhere = place.spec("/usr/bin/sleep", &["1"]);
         nowhere.working_dir = place.path().join("missing");
-        runtime.ensure(&id("c"), &nowhere).await.expect_err("nowhere");
+        runtime.ensure_running(&id("c"), &nowhere).await.expect_err("nowhere");
         let mut unlogged = place.spec("/usr/bin/sleep", &["1"]);
         unlogged.log_file = place.path().join("missing/x.log");
-        let error = runtime.ensure(&id("d"), &unlogged).await.expect_err("no log");
+        let error = runtime.ensure_running(&id("d"), &unlogged).await.expect_err("no log");
         assert!(error.message.contains("missing"), "{error}");
     }
 
     pub async fn a_removed_instance_is_forgotten(place: &Place, driver: Open) {
         let runtime = open(place, driver);
         let pid = runtime
-            .ensure(&id("a"), &place.spec("/usr/bin/sleep", &["1000"]))
+            .ensure_running(&id("a"), &place.spec("/usr/bin/sleep", &["1000"]))
             .await
             .expect("start")
             .pid
@@ -411,7 +425,7 @@ mod promise {
         slow.timeout = Duration::from_millis(300);
         let began = Instant::now();
         let error = runtime.exec(slow).await.expect_err("too slow");
-        assert_eq!(error.kind, Kind::TimedOut);
+        assert_eq!(error.kind, ErrorKind::TimedOut);
         assert!(error.message.contains("timeout"));
         assert_fast("ending a slow tool", began.elapsed(), Duration::from_secs(5));
     }
@@ -424,7 +438,7 @@ mod promise {
             .expect("64 MiB");
         assert_eq!(out.stdout.len(), 64 << 20);
         let error = runtime.exec(exec("/usr/bin/cat", &["/dev/zero"])).await.expect_err("endless");
-        assert_eq!(error.kind, Kind::TooLarge);
+        assert_eq!(error.kind, ErrorKind::TooLarge);
         let names: Vec<String> = (0..5000).map(|i| format!("/no/such/file/at/all/{i}")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let out = runtime.exec(exec("/usr/bin/cat", &names)).await.expect("cat");
@@ -478,8 +492,8 @@ mod promise {
     pub async fn a_companion_counts_and_stops_with_its_instance(place: &Place, driver: Open) {
         let runtime = open(place, driver);
         let spec = place.spec("/usr/bin/sleep", &["1000"]);
-        runtime.ensure(&id("a"), &spec).await.expect("start");
-        runtime.ensure(&id("a").companion(), &spec).await.expect("start");
+        runtime.ensure_running(&id("a"), &spec).await.expect("start");
+        runtime.ensure_running(&id("a").companion(), &spec).await.expect("start");
         assert!(
             runtime.usage(&id("a")).await.expect("usage").open_files >= Some(6),
             "three of each"
@@ -493,9 +507,12 @@ mod promise {
 
     pub async fn usage_and_host_are_plausible(place: &Place, driver: Open) {
         let runtime = open(place, driver);
-        assert_eq!(runtime.usage(&id("a")).await.expect_err("not running").kind, Kind::Conflict);
+        assert_eq!(
+            runtime.usage(&id("a")).await.expect_err("not running").kind,
+            ErrorKind::Conflict
+        );
         let busy = place.spec("/usr/bin/timeout", &["1000", "/usr/bin/sha256sum", "/dev/zero"]);
-        runtime.ensure(&id("a"), &busy).await.expect("start");
+        runtime.ensure_running(&id("a"), &busy).await.expect("start");
         tokio::time::sleep(Duration::from_millis(800)).await;
         let usage = runtime.usage(&id("a")).await.expect("usage");
         assert!(usage.cpu_seconds > 0.01, "{usage:?}");
@@ -504,12 +521,12 @@ mod promise {
         assert!(usage.disk_read_bytes.is_some(), "our own may be looked at: {usage:?}");
         assert!(usage.disk_written_bytes.is_some(), "our own may be looked at: {usage:?}");
         runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
-        let host = runtime.host(place.path()).await.expect("host");
+        let host = runtime.host_resources(place.path()).await.expect("host");
         assert!(host.cpus > 0);
         assert!(host.memory_bytes > 1 << 26);
         assert!(host.disk_total_bytes >= host.disk_free_bytes);
         assert!(host.boot_id.len() == 36);
         assert_eq!(host.is_root, rustix::process::geteuid().is_root());
-        runtime.host(std::path::Path::new("/no/such/place")).await.expect_err("absent");
+        runtime.host_resources(std::path::Path::new("/no/such/place")).await.expect_err("absent");
     }
 }

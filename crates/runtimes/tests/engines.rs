@@ -94,7 +94,7 @@ async fn postgresql_is_held_with_all_its_backends() {
     let mut place = Place::new();
     let runtime = open(&place);
     let spec = postgres(&*runtime, &place).await;
-    let pid = runtime.ensure(&id("pg"), &spec).await.expect("start").pid.expect("pid");
+    let pid = runtime.ensure_running(&id("pg"), &spec).await.expect("start").pid.expect("pid");
     ready(&*runtime, &place).await;
     let backends =
         eventually("the backends", async || Some(children(pid)).filter(|c| c.len() >= 4)).await;
@@ -130,7 +130,7 @@ async fn postgresql_is_held_with_all_its_backends() {
     let runtime = open(&place);
     let state = runtime.list().await.expect("list").remove(0).state;
     assert!(matches!(state, InstanceState::Crashed { .. }), "{state:?}");
-    let again = runtime.ensure(&id("pg"), &spec).await.expect("start").pid.expect("pid");
+    let again = runtime.ensure_running(&id("pg"), &spec).await.expect("start").pid.expect("pid");
     assert!(backends.iter().all(|b| !lives(*b)), "two incarnations never touch the same data");
     ready(&*runtime, &place).await;
 
@@ -140,7 +140,7 @@ async fn postgresql_is_held_with_all_its_backends() {
     assert!(backends.iter().all(|b| !lives(*b)));
     let log = runtime.logs(&id("pg"), 1).await.expect("logs");
     assert!(log[0].contains("database system is shut down"), "{log:?}");
-    let pid = runtime.ensure(&id("pg"), &spec).await.expect("start").pid.expect("pid");
+    let pid = runtime.ensure_running(&id("pg"), &spec).await.expect("start").pid.expect("pid");
     ready(&*runtime, &place).await;
     let backends = children(pid);
     runtime.stop(&id("pg"), StopMode::Kill).await.expect("kill");
@@ -180,7 +180,7 @@ async fn postgresql_starts_over_stale_lock_files_but_never_twice() {
     let pid = first.id().cast_signed();
     place.mind(pid);
     ready(&*runtime, &place).await;
-    let second = runtime.ensure(&id("pg"), &spec).await.expect("start").pid;
+    let second = runtime.ensure_running(&id("pg"), &spec).await.expect("start").pid;
     eventually("the refusal", async || {
         std::fs::read_to_string(&spec.log_file).ok().filter(|l| l.contains("already exists"))
     })
@@ -195,7 +195,7 @@ async fn postgresql_starts_over_stale_lock_files_but_never_twice() {
     let backends = children(pid);
     first.kill().expect("kill");
     eventually("its end", async || has_ended(pid) && backends.iter().all(|b| has_ended(*b))).await;
-    runtime.ensure(&id("pg"), &spec).await.expect("start");
+    runtime.ensure_running(&id("pg"), &spec).await.expect("start");
     ready(&*runtime, &place).await;
     first.wait().expect("reap");
 
@@ -207,7 +207,7 @@ async fn postgresql_starts_over_stale_lock_files_but_never_twice() {
         std::fs::write(file, lock.replacen(&pid.to_string(), &other.id().to_string(), 1))
             .expect("a lock");
     }
-    runtime.ensure(&id("pg"), &spec).await.expect("start");
+    runtime.ensure_running(&id("pg"), &spec).await.expect("start");
     ready(&*runtime, &place).await;
     assert!(other.try_wait().expect("its state").is_none(), "the other process is left alone");
     runtime.stop(&id("pg"), StopMode::Graceful).await.expect("stop");
@@ -231,7 +231,7 @@ async fn redis_is_found_though_it_overwrites_its_environment() {
     );
     (spec.user, spec.working_dir, spec.log_file) =
         (Some("redis".into()), dir.clone(), dir.join("log"));
-    let pid = runtime.ensure(&id("rd"), &spec).await.expect("start").pid.expect("pid");
+    let pid = runtime.ensure_running(&id("rd"), &spec).await.expect("start").pid.expect("pid");
     eventually("the socket", async || socket.exists()).await;
     let is_marked = || {
         std::fs::read(format!("/proc/{pid}/environ"))

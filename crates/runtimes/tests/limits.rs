@@ -11,10 +11,11 @@ async fn an_instance_is_held_to_its_limits() {
     let place = Place::new();
     let id = id(&format!("limited-{}", std::process::id()));
     let runtime = (mainstay_runtimes::all()[0].open)(place.state()).unwrap();
-    let limits = Limits { cpus: 1, memory_bytes: 32 << 20 };
+    let limits = ResourceLimits { cpus: 1, memory_bytes: 32 << 20 };
     let group = format!("/sys/fs/cgroup/mainstay/{id}");
-    let running = runtime.ensure(&id, &place.spec("/usr/bin/sleep", &["1000"])).await.unwrap();
-    if let Err(e) = runtime.limit(&id, limits).await {
+    let running =
+        runtime.ensure_running(&id, &place.spec("/usr/bin/sleep", &["1000"])).await.unwrap();
+    if let Err(e) = runtime.set_limits(&id, limits).await {
         runtime.remove(&id).await.unwrap();
         assert_eq!(e.code, "no_cgroups");
         return mainstay_testkit::skipped(&format!("limits of plans: {e}"));
@@ -33,13 +34,13 @@ async fn an_instance_is_held_to_its_limits() {
     let runtime = (mainstay_runtimes::all()[0].open)(place.state()).unwrap();
     // Memory that a process has before it is moved into its group is not counted.
     let fill = "until grep -q /mainstay/limited- /proc/$$/cgroup; do sleep 0.1; done; exec dd if=/dev/zero of=/dev/null bs=64M";
-    runtime.ensure(&id, &place.spec("/bin/sh", &["-c", fill])).await.unwrap();
+    runtime.ensure_running(&id, &place.spec("/bin/sh", &["-c", fill])).await.unwrap();
     eventually("it is killed at its memory limit", async || {
         !saw(read("memory.events")).contains("oom_kill 0")
     })
     .await;
     assert_eq!(read("memory.swap.max"), "0\n");
-    let names_limit = |instance: Instance| {
+    let names_limit = |instance: InstanceStatus| {
         instance.crash.is_some_and(|crash| crash.detail.contains("memory limit of 32MB"))
     };
     eventually("the crash names the limit", async || {

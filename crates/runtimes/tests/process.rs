@@ -5,7 +5,7 @@ mod common;
 
 use common::{Place, children, exec, has_ended, id, lives, parent, session, start_ticks, state};
 use mainstay_drivers::runtime::*;
-use mainstay_runtimes::{Options, ProcessRuntime, Traced};
+use mainstay_runtimes::{Options, ProcessRuntime, TracedRuntime};
 use mainstay_testkit::{assert_fast, eventually};
 use serde_json::json;
 use std::{
@@ -23,7 +23,7 @@ async fn stranger(place: &mut Place) -> i32 {
     let other = Place::new();
     let runtime = ProcessRuntime::new(other.state(), Options::default()).expect("a runtime");
     let pid = runtime
-        .ensure(&id("stranger"), &other.spec("/usr/bin/sleep", &["1000"]))
+        .ensure_running(&id("stranger"), &other.spec("/usr/bin/sleep", &["1000"]))
         .await
         .expect("start")
         .pid
@@ -38,7 +38,7 @@ async fn an_instance_is_nobodys_child_in_effect() {
     let place = Place::new();
     let runtime = open(&place);
     let pid = runtime
-        .ensure(&id("a"), &place.spec("/usr/bin/sleep", &["1000"]))
+        .ensure_running(&id("a"), &place.spec("/usr/bin/sleep", &["1000"]))
         .await
         .expect("start")
         .pid
@@ -78,7 +78,7 @@ async fn a_stranger_with_a_reused_pid_is_never_signalled() {
     let ticks = start_ticks(stranger).expect("ticks");
     for phase in ["running", "stopping", "crashed", "stopped", "starting"] {
         let runtime = open(&place);
-        runtime.ensure(&id("a"), &spec).await.expect("start");
+        runtime.ensure_running(&id("a"), &spec).await.expect("start");
         runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
         drop(runtime);
         forged(&place, ticks - 1, phase);
@@ -89,7 +89,7 @@ async fn a_stranger_with_a_reused_pid_is_never_signalled() {
         assert_ne!(seen.state, InstanceState::Running, "{phase}");
         assert!(runtime.reload(&id("a")).await.is_err());
         runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
-        let started = runtime.ensure(&id("a"), &spec).await.expect("start");
+        let started = runtime.ensure_running(&id("a"), &spec).await.expect("start");
         assert_ne!(started.pid, Some(stranger));
         runtime.remove(&id("a")).await.expect("remove");
         assert!(lives(stranger), "{phase}");
@@ -101,7 +101,7 @@ async fn a_record_of_before_a_reboot_names_nobody() {
     let mut place = Place::new();
     let runtime = open(&place);
     let spec = place.spec("/usr/bin/sleep", &["1000"]);
-    let pid = runtime.ensure(&id("a"), &spec).await.expect("start").pid.expect("pid");
+    let pid = runtime.ensure_running(&id("a"), &spec).await.expect("start").pid.expect("pid");
     place.mind(pid);
     drop(runtime);
     place.forge("a", |r| r["boot_id"] = json!("00000000-0000-0000-0000-000000000000"));
@@ -119,7 +119,7 @@ async fn a_record_of_before_a_reboot_names_nobody() {
 async fn a_process_whose_pid_was_never_recorded_is_found_by_its_mark() {
     let place = Place::new();
     let spec = place.spec("/usr/bin/timeout", &["1000", "/usr/bin/sleep", "1000"]);
-    let started = open(&place).ensure(&id("a"), &spec).await.expect("start");
+    let started = open(&place).ensure_running(&id("a"), &spec).await.expect("start");
     let intent = |r: &mut serde_json::Value| {
         r["main"] = json!(null);
         r["phase"] = json!("starting");
@@ -128,7 +128,7 @@ async fn a_process_whose_pid_was_never_recorded_is_found_by_its_mark() {
     let runtime = open(&place);
     let found = runtime.list().await.expect("list").remove(0);
     assert_eq!((found.pid, &found.state), (started.pid, &InstanceState::Running));
-    assert_eq!(runtime.ensure(&id("a"), &spec).await.expect("ensure").pid, started.pid);
+    assert_eq!(runtime.ensure_running(&id("a"), &spec).await.expect("ensure").pid, started.pid);
     assert_eq!(
         place.record("a")["main"]["pid"].as_i64(),
         started.pid.map(i64::from),
@@ -149,7 +149,7 @@ async fn a_stop_takes_along_who_left_the_session() {
     // As PostgreSQL's backends: a child in a session of its own, deaf to the signal for the parent.
     let spec = place.spec("/usr/bin/setsid", &["--fork", "--wait", "/usr/bin/sleep", "1000"]);
     for mode in [StopMode::Graceful, StopMode::Kill] {
-        let pid = runtime.ensure(&id("a"), &spec).await.expect("start").pid.expect("pid");
+        let pid = runtime.ensure_running(&id("a"), &spec).await.expect("start").pid.expect("pid");
         let child = eventually("the child", async || {
             children(pid).first().copied().filter(|c| session(*c) == Some(*c))
         })
@@ -168,8 +168,8 @@ async fn what_a_crashed_instance_left_is_ended_before_it_starts_again() {
     let runtime = open(&place);
     let mut spec = place.spec("/usr/bin/setsid", &["--fork", "--wait", "/usr/bin/sleep", "1000"]);
     spec.restarts = 1;
-    let mut events = runtime.watch();
-    let pid = runtime.ensure(&id("a"), &spec).await.expect("start").pid.expect("pid");
+    let mut events = runtime.subscribe();
+    let pid = runtime.ensure_running(&id("a"), &spec).await.expect("start").pid.expect("pid");
     let child = eventually("the child", async || {
         children(pid).first().copied().filter(|c| session(*c) == Some(*c))
     })
@@ -190,10 +190,10 @@ async fn an_instance_that_ran_for_a_while_is_counted_anew() {
     let place = Place::new();
     let options = Options { steady_after: Duration::from_millis(300), ..Options::default() };
     let runtime = ProcessRuntime::new(place.state(), options).expect("a runtime");
-    let mut events = runtime.watch();
+    let mut events = runtime.subscribe();
     let mut spec = place.spec("/usr/bin/sleep", &["0.5"]);
     spec.restarts = 1;
-    runtime.ensure(&id("a"), &spec).await.expect("start");
+    runtime.ensure_running(&id("a"), &spec).await.expect("start");
     for _ in 0..3 {
         assert!(matches!(
             events.recv().await.expect("event"),
@@ -211,7 +211,7 @@ async fn a_stop_goes_on_when_nobody_waits_for_it() {
     let runtime = open(&place);
     let mut spec = place.spec("/usr/bin/env", &["--ignore-signal=TERM", "/usr/bin/sleep", "1000"]);
     spec.grace = Duration::from_secs(3);
-    let pid = runtime.ensure(&id("a"), &spec).await.expect("start").pid.expect("pid");
+    let pid = runtime.ensure_running(&id("a"), &spec).await.expect("start").pid.expect("pid");
     eventually("it ignores the signal", async || {
         std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name == "sleep\n")
     })
@@ -232,11 +232,11 @@ async fn a_stop_goes_on_when_nobody_waits_for_it() {
 async fn a_stop_that_we_did_not_live_to_see_is_no_crash() {
     let place = Place::new();
     let spec = place.spec("/usr/bin/sleep", &["1000"]);
-    let pid = open(&place).ensure(&id("a"), &spec).await.expect("start").pid.expect("pid");
+    let pid = open(&place).ensure_running(&id("a"), &spec).await.expect("start").pid.expect("pid");
     place.forge("a", |r| r["phase"] = json!("stopping"));
     let runtime = open(&place);
     assert_eq!(runtime.inspect(&id("a")).await.expect("look").pid, Some(pid));
-    let again = runtime.ensure(&id("a"), &spec).await.expect("start");
+    let again = runtime.ensure_running(&id("a"), &spec).await.expect("start");
     assert!(again.pid != Some(pid), "the stop is finished before the start");
     assert!(!lives(pid), "the stop is finished before the start");
     drop(runtime);
@@ -251,19 +251,19 @@ async fn a_damaged_record_hides_no_other_and_starts_nothing_twice() {
     let place = Place::new();
     let runtime = open(&place);
     let spec = place.spec("/usr/bin/sleep", &["1000"]);
-    runtime.ensure(&id("good"), &spec).await.expect("start");
+    runtime.ensure_running(&id("good"), &spec).await.expect("start");
     std::fs::write(place.state().join("bad.json"), "{").expect("write");
     drop(runtime);
     let runtime = open(&place);
     assert_eq!(runtime.list().await.expect("list").len(), 1);
-    let error = runtime.ensure(&id("bad"), &spec).await.expect_err("damaged");
+    let error = runtime.ensure_running(&id("bad"), &spec).await.expect_err("damaged");
     assert!(error.message.contains("bad.json"), "{error}");
     assert!(error.message.contains("delete the file"), "{error}");
     runtime.stop(&id("good"), StopMode::Kill).await.expect("stop");
 }
 
 /// `timeout --foreground` stays in our group and waits for a child of its own.
-fn grandchild(seconds: &str) -> Exec {
+fn grandchild(seconds: &str) -> ToolCommand {
     exec(
         "/usr/bin/timeout",
         &["--foreground", "7000", "/usr/bin/setsid", "--fork", "--wait", "/usr/bin/sleep", seconds],
@@ -350,7 +350,7 @@ async fn logs_are_kept_small_under_a_running_instance() {
     };
     let runtime = ProcessRuntime::new(place.state(), options).expect("a runtime");
     runtime
-        .ensure(&id("a"), &place.spec("/usr/bin/timeout", &["2", "/usr/bin/yes"]))
+        .ensure_running(&id("a"), &place.spec("/usr/bin/timeout", &["2", "/usr/bin/yes"]))
         .await
         .expect("start");
     eventually("two old ones", async || place.path().join("out.log.2").exists()).await;
@@ -370,9 +370,11 @@ async fn logs_are_kept_small_under_a_running_instance() {
 #[tokio::test]
 async fn the_traced_runtime_is_the_runtime() {
     let place = Place::new();
-    let traced = Traced::new(open(&place));
-    let started =
-        traced.ensure(&id("a"), &place.spec("/usr/bin/sleep", &["1000"])).await.expect("start");
+    let traced = TracedRuntime::new(open(&place));
+    let started = traced
+        .ensure_running(&id("a"), &place.spec("/usr/bin/sleep", &["1000"]))
+        .await
+        .expect("start");
     assert_eq!(traced.list().await.expect("list"), [started]);
     traced.stop(&id("a"), StopMode::Graceful).await.expect("stop");
     assert_eq!(traced.inspect(&id("a")).await.expect("look").state, InstanceState::Stopped);
@@ -387,7 +389,7 @@ async fn a_life_cut_short() {
     let runtime = ProcessRuntime::new(dir.join("state"), Options::default()).expect("a runtime");
     let mut spec = Place::new().spec("/usr/bin/sleep", &["1000"]);
     (spec.working_dir, spec.log_file) = (dir.clone(), dir.join("out.log"));
-    runtime.ensure(&id("a"), &spec).await.expect("start");
+    runtime.ensure_running(&id("a"), &spec).await.expect("start");
     rustix::process::kill_current_process_group(rustix::process::Signal::KILL).expect("kill");
 }
 
@@ -400,7 +402,7 @@ async fn killing_us_with_all_our_group_stops_nothing() {
     life.env.insert("TEST_PLACE".into(), place.path().to_str().expect("path").into());
     assert_eq!(open(&outer).exec(life).await.expect("run").status, -9);
     let runtime = open(&place);
-    let mut events = runtime.watch();
+    let mut events = runtime.subscribe();
     let found = runtime.list().await.expect("list").remove(0);
     let pid = found.pid.expect("alive");
     assert!(lives(pid));
@@ -461,7 +463,7 @@ mod as_root {
         let mut spec = place.spec("/usr/bin/sleep", &["1000"]);
         (spec.user, spec.working_dir, spec.log_file) =
             (Some(USER.into()), dir.clone(), dir.join("node.log"));
-        let pid = runtime.ensure(&id("a"), &spec).await.expect("start").pid.expect("pid");
+        let pid = runtime.ensure_running(&id("a"), &spec).await.expect("start").pid.expect("pid");
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("status");
         let line = |key: &str| {
             status
@@ -481,7 +483,7 @@ mod as_root {
         whoami.user = Some(USER.into());
         assert_eq!(runtime.exec(whoami).await.expect("id").stdout, format!("{uid}\n").into_bytes());
         spec.user = Some("no-such-user".into());
-        let error = runtime.ensure(&id("b"), &spec).await.expect_err("no user");
+        let error = runtime.ensure_running(&id("b"), &spec).await.expect_err("no user");
         assert!(error.message.contains("no-such-user"), "{error}");
     }
 
@@ -539,10 +541,10 @@ mod as_root {
         runtime.put_dir(Some(USER), &node.join("log"), 0o777).await.expect_err("onto a link");
         let mut spec = place.spec("/usr/bin/sleep", &["1"]);
         spec.log_file = node.join("log/out");
-        runtime.ensure(&id("a"), &spec).await.expect_err("a log through a link");
+        runtime.ensure_running(&id("a"), &spec).await.expect_err("a log through a link");
         std::os::unix::fs::symlink(secret.join("f"), node.join("out")).expect("link");
         spec.log_file = node.join("out");
-        runtime.ensure(&id("a"), &spec).await.expect_err("a log that is a link");
+        runtime.ensure_running(&id("a"), &spec).await.expect_err("a log that is a link");
         assert_eq!(std::fs::read_dir(&secret).expect("dir").count(), 0);
         assert_eq!(std::fs::metadata(&secret).expect("stat").uid(), 0);
         // A link of root's own, in a place only root writes to, is how data directories are moved.
@@ -563,13 +565,13 @@ async fn what_is_offline_reaches_nobody_and_what_is_in_the_background_comes_last
     ear.set_nonblocking(true).expect("not waiting");
     let port = ear.local_addr().expect("its address").port().to_string();
     let mut spec = place.spec("/usr/bin/redis-cli", &["-h", "127.0.0.1", "-p", &port, "PING"]);
-    runtime.ensure(&id("a"), &spec).await.expect("start");
+    runtime.ensure_running(&id("a"), &spec).await.expect("start");
     eventually("somebody calls", async || ear.accept().ok()).await;
     runtime.remove(&id("a")).await.expect("remove");
 
     if rustix::process::geteuid().is_root() {
         spec.offline = true;
-        runtime.ensure(&id("b"), &spec).await.expect("start");
+        runtime.ensure_running(&id("b"), &spec).await.expect("start");
         eventually("it says why not", async || place.log().contains("Could not connect")).await;
         assert!(ear.accept().is_err(), "it reached this host");
         runtime.remove(&id("b")).await.expect("remove");
@@ -577,15 +579,17 @@ async fn what_is_offline_reaches_nobody_and_what_is_in_the_background_comes_last
 
     let mut spec = place.spec("/usr/bin/sleep", &["1000"]);
     (spec.offline, spec.background) = (true, true);
-    let seen = runtime.ensure(&id("c"), &spec).await.expect("start");
+    let seen = runtime.ensure_running(&id("c"), &spec).await.expect("start");
     let pid = seen.pid.expect("pid");
     assert_eq!(seen.is_offline, rustix::process::geteuid().is_root());
     let of =
         |file: &str| std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
     assert_eq!(of("oom_score_adj").trim(), "1000");
     runtime.stop(&id("c"), StopMode::Kill).await.expect("stop");
-    let fresh =
-        runtime.ensure(&id("d"), &place.spec("/usr/bin/sleep", &["1000"])).await.expect("start");
+    let fresh = runtime
+        .ensure_running(&id("d"), &place.spec("/usr/bin/sleep", &["1000"]))
+        .await
+        .expect("start");
     assert!(!fresh.is_offline, "only the child leaves our network, never we");
     runtime.stop(&id("d"), StopMode::Kill).await.expect("stop");
 }

@@ -9,7 +9,9 @@
 #![allow(clippy::result_large_err, reason = "the product's one error is as large as it is")]
 
 use mainstay_drivers::{Result, engine::Chunking, progress::Progress, storage::*};
-use mainstay_model::{BackupId, ClusterId, ProjectId, Secret, StorageId, Time, backup::Facts};
+use mainstay_model::{
+    BackupId, ClusterId, ProjectId, Secret, StorageId, Time, backup::BackupMetadata,
+};
 use mainstay_storages::OpenStorages;
 use std::{
     fs, io,
@@ -35,30 +37,35 @@ impl Directory {
         Ok(())
     }
 
-    fn entry(&mut self, path: PathBuf) -> io::Result<Entry> {
+    fn entry(&mut self, path: PathBuf) -> io::Result<SourceEntry> {
         let full = self.root.join(&path);
         let meta = full.symlink_metadata()?;
         let kind = if meta.is_dir() {
             self.list(&path)?;
-            EntryKind::Dir
+            SourceEntryKind::Dir
         } else if meta.is_symlink() {
-            EntryKind::Symlink { target: fs::read_link(&full)? }
+            SourceEntryKind::Symlink { target: fs::read_link(&full)? }
         } else {
-            let open: Opener = Box::new(move || Ok(Box::new(fs::File::open(full)?)));
-            EntryKind::File { size: Some(meta.len()), may_vanish: false, open, keep: Keep::Nothing }
+            let open: FileOpener = Box::new(move || Ok(Box::new(fs::File::open(full)?)));
+            SourceEntryKind::File {
+                size: Some(meta.len()),
+                may_vanish: false,
+                open,
+                reuse: BaseReuse::Nothing,
+            }
         };
         let mtime = Time(meta.mtime() * 1_000_000 + meta.mtime_nsec() / 1000);
-        Ok(Entry { path, mode: meta.mode(), mtime, kind })
+        Ok(SourceEntry { path, mode: meta.mode(), mtime, kind })
     }
 }
 
-impl Source for Directory {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for Directory {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         let path = self.left.pop()?;
         Some(self.entry(path).map_err(Into::into))
     }
-    fn finish(&mut self) -> Result<Facts> {
-        Ok(Facts::default())
+    fn finish(&mut self) -> Result<BackupMetadata> {
+        Ok(BackupMetadata::default())
     }
     fn expected_bytes(&self) -> Option<u64> {
         None
@@ -67,14 +74,14 @@ impl Source for Directory {
 
 struct Target(PathBuf);
 
-impl Sink for Target {
-    fn dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
+impl SnapshotSink for Target {
+    fn create_dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
         fs::create_dir_all(self.0.join(&entry.path))
     }
-    fn symlink(&self, entry: &SnapshotEntry, target: &Path) -> io::Result<()> {
+    fn create_symlink(&self, entry: &SnapshotEntry, target: &Path) -> io::Result<()> {
         std::os::unix::fs::symlink(target, self.0.join(&entry.path))
     }
-    fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
+    fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
         Ok(Box::new(Plain(fs::File::create(self.0.join(&entry.path))?)))
     }
 }
@@ -103,7 +110,7 @@ async fn main() -> Result<()> {
         storage: StorageSpec {
             id: StorageId::new(),
             name: "here".into(),
-            place: Place::Local { path: place.into() },
+            place: StorageLocation::Local { path: place.into() },
             secret: None,
             limits: Default::default(),
             edition: 1,
@@ -143,7 +150,7 @@ async fn main() -> Result<()> {
                 }
                 _ => println!(
                     "{} bytes good",
-                    storage.verify(&latest, Depth::Data, &progress).await?
+                    storage.verify(&latest, ScrubDepth::Data, &progress).await?
                 ),
             }
         }

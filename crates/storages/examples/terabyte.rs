@@ -7,7 +7,9 @@
 #![allow(clippy::result_large_err, reason = "the product's one error is as large as it is")]
 
 use mainstay_drivers::{Result, engine::Chunking, progress::Progress, storage::*};
-use mainstay_model::{BackupId, ClusterId, ProjectId, Secret, StorageId, Time, backup::Facts};
+use mainstay_model::{
+    BackupId, ClusterId, ProjectId, Secret, StorageId, Time, backup::BackupMetadata,
+};
 use mainstay_storages::OpenStorages;
 use std::{
     fs,
@@ -43,34 +45,41 @@ struct Database {
     base: Option<String>,
 }
 
-impl Source for Database {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for Database {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         let file = self.files.next()?;
         let day = self.day;
         let is_whole = self.is_whole;
         let changed = (0..CHUNKS_IN_FILE)
             .filter(|chunk| is_changed(*chunk))
             .map(|chunk| chunk * CHUNK..(chunk + 1) * CHUNK);
-        let keep =
-            if self.base.is_some() { Keep::Except(changed.collect()) } else { Keep::Nothing };
-        let open: Opener =
+        let reuse = if self.base.is_some() {
+            BaseReuse::Except(changed.collect())
+        } else {
+            BaseReuse::Nothing
+        };
+        let open: FileOpener =
             Box::new(move || Ok(Box::new(Cursor::new(content(file, day, is_whole)))));
-        let kind =
-            EntryKind::File { size: Some(CHUNKS_IN_FILE * CHUNK), may_vanish: false, open, keep };
-        Some(Ok(Entry {
+        let kind = SourceEntryKind::File {
+            size: Some(CHUNKS_IN_FILE * CHUNK),
+            may_vanish: false,
+            open,
+            reuse,
+        };
+        Some(Ok(SourceEntry {
             path: format!("base/{file:06}").into(),
             mode: 0o600,
             mtime: Time(0),
             kind,
         }))
     }
-    fn finish(&mut self) -> Result<Facts> {
-        Ok(Facts::default())
+    fn finish(&mut self) -> Result<BackupMetadata> {
+        Ok(BackupMetadata::default())
     }
     fn expected_bytes(&self) -> Option<u64> {
         None
     }
-    fn base(&self) -> Option<&str> {
+    fn base_snapshot(&self) -> Option<&str> {
         self.base.as_deref()
     }
 }
@@ -78,14 +87,14 @@ impl Source for Database {
 /// Compares each file with what it has to be on the last day.
 struct Compare(Cursor<Vec<u8>>);
 
-impl Sink for Compare {
-    fn dir(&self, _: &SnapshotEntry) -> io::Result<()> {
+impl SnapshotSink for Compare {
+    fn create_dir(&self, _: &SnapshotEntry) -> io::Result<()> {
         Ok(())
     }
-    fn symlink(&self, _: &SnapshotEntry, _: &Path) -> io::Result<()> {
+    fn create_symlink(&self, _: &SnapshotEntry, _: &Path) -> io::Result<()> {
         Ok(())
     }
-    fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
+    fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
         let file = entry
             .path
             .to_string_lossy()
@@ -123,7 +132,7 @@ async fn main() -> Result<()> {
     let dir = std::path::PathBuf::from(std::env::args().nth(1).expect("a directory"));
     let gigabytes: u64 = std::env::args().nth(2).map_or(1000, |n| n.parse().expect("gigabytes"));
     let files = 0..gigabytes * 1_000_000_000 / (CHUNKS_IN_FILE * CHUNK * 1024);
-    let place = Place::Local { path: dir.join("repository") };
+    let place = StorageLocation::Local { path: dir.join("repository") };
     let reference = RepositoryRef {
         storage: StorageSpec {
             id: StorageId::new(),
@@ -163,13 +172,13 @@ async fn main() -> Result<()> {
     // What the days in between add to the index, without the time that their backups would take.
     let between = put(files.end..files.end * DAYS, 1, false, None).await?;
     let last = measure("backup on the last day", async {
-        storage.bases().expect("restic has bases").base(&first, &[]).await?;
+        storage.bases().expect("restic has bases").load_base(&first, &[]).await?;
         put(files, DAYS, false, Some(first)).await
     });
     let last = last.await?;
     measure("its restore", storage.get(&last, Arc::new(Compare(Cursor::default())), &progress))
         .await?;
-    measure("upload of WAL", put_as(LOG, 0..1, DAYS + 1, false, None)).await?;
+    measure("upload of WAL", put_as(WAL_KIND, 0..1, DAYS + 1, false, None)).await?;
     storage.delete(&[between]).await?;
     measure("prune of a third of the chunks", storage.prune()).await.map(drop)
 }

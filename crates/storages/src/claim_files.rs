@@ -4,11 +4,11 @@
 
 use crate::{
     OpenStorages,
-    place::{S3, Sftp, local},
-    pool::Lane,
+    backends::{S3, Sftp, local},
+    pool::PoolLane,
 };
 use bytes::Bytes;
-use mainstay_drivers::storage::{Place, StorageSpec};
+use mainstay_drivers::storage::{StorageLocation, StorageSpec};
 use mainstay_model::{Error, Result};
 use std::{
     fs::{self, OpenOptions},
@@ -24,10 +24,10 @@ impl OpenStorages {
         self.is_here(spec)?;
         if let Some(root) = spec.place.directory() {
             let dir = root.join(DIRECTORY);
-            return self.pool.run(Lane::Ask, move |_| list_directory(&dir)).await;
+            return self.pool.run(PoolLane::Ask, move |_| list_directory(&dir)).await;
         }
         match &spec.place {
-            Place::S3(place) => {
+            StorageLocation::S3(place) => {
                 let s3 = S3::new(self.bucket(spec, place)?, DIRECTORY);
                 let list = move |_| {
                     let objects = s3.client.wait(s3.below(&s3.prefix))?;
@@ -37,44 +37,48 @@ impl OpenStorages {
                         .map(String::from)
                         .collect())
                 };
-                self.pool.run(Lane::Ask, list).await
+                self.pool.run(PoolLane::Ask, list).await
             }
-            Place::Sftp(place) => {
+            StorageLocation::Sftp(place) => {
                 let sftp = Sftp::new(self.link(spec, place)?, DIRECTORY);
                 let files = self
                     .pool
-                    .run(Lane::Ask, move |_| sftp.link.wait(sftp.entries(&sftp.root)))
+                    .run(PoolLane::Ask, move |_| sftp.link.wait(sftp.entries(&sftp.root)))
                     .await?;
                 Ok(files.into_iter().flatten().map(|file| file.filename).collect())
             }
-            Place::Borg(place) => self.borg(&spec.place)?.list_claims(spec, place).await,
-            Place::Local { .. } | Place::Snapshot { .. } => Ok(vec![]),
+            StorageLocation::Borg(place) => self.borg(&spec.place)?.list_claims(spec, place).await,
+            StorageLocation::Local { .. } | StorageLocation::Reflink { .. } => Ok(vec![]),
         }
     }
 
     pub(crate) async fn add_claim_file(&self, spec: &StorageSpec, name: String) -> Result<()> {
         if let Some(root) = spec.place.directory().map(Path::to_owned) {
-            return self.pool.run(Lane::Ask, move |_| add_to_directory(&root, &name)).await;
+            return self.pool.run(PoolLane::Ask, move |_| add_to_directory(&root, &name)).await;
         }
         let content = [Bytes::from_static(CONTENT)];
         match &spec.place {
-            Place::S3(place) => {
+            StorageLocation::S3(place) => {
                 let s3 = S3::new(self.bucket(spec, place)?, DIRECTORY);
                 let key = format!("{}{name}", s3.prefix);
                 self.pool
-                    .run(Lane::Ask, move |_| s3.client.wait(s3.put(&key, &content, None)).map(drop))
+                    .run(PoolLane::Ask, move |_| {
+                        s3.client.wait(s3.put(&key, &content, None)).map(drop)
+                    })
                     .await
             }
-            Place::Sftp(place) => {
+            StorageLocation::Sftp(place) => {
                 let sftp = Sftp::new(self.link(spec, place)?, DIRECTORY);
                 let add = move |_| {
                     sftp.link.wait(sftp.make_dirs(&format!("{}/tmp", sftp.root)))?;
                     sftp.link.wait(sftp.put(&format!("{}/{name}", sftp.root), &content)).map(drop)
                 };
-                self.pool.run(Lane::Ask, add).await
+                self.pool.run(PoolLane::Ask, add).await
             }
-            Place::Borg(place) => self.borg(&spec.place)?.add_claim(spec, place, &name).await,
-            Place::Local { .. } | Place::Snapshot { .. } => Ok(()),
+            StorageLocation::Borg(place) => {
+                self.borg(&spec.place)?.add_claim(spec, place, &name).await
+            }
+            StorageLocation::Local { .. } | StorageLocation::Reflink { .. } => Ok(()),
         }
     }
 }

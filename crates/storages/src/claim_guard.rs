@@ -5,14 +5,16 @@ use crate::OpenStorages;
 use async_trait::async_trait;
 use mainstay_drivers::{
     claims::StorageClaims,
+    object_versions::{ExpectedRepository, ForeignDeletion, UndeleteReport},
     progress::Progress,
-    storage::{RepositoryRef, Spot, Storage, StorageReport, StorageSpec, Storages, Versions},
+    storage::{
+        ObjectVersions, RepositoryId, RepositoryRef, Storage, StorageReport, StorageSpec, Storages,
+    },
     traffic::MeterReading,
-    versions::{Deletion, Expected, Undeleted},
 };
 use mainstay_model::{
     ClusterId, Result, StorageId, Time,
-    claim::{Claim, Replaced},
+    claim::{LeadershipClaim, ReplacementCause},
 };
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
@@ -32,14 +34,14 @@ const BEFORE_HEALTH_CHECK: Duration = Duration::from_secs(3);
 
 pub struct ClaimGuard {
     inner: OpenStorages,
-    own: Mutex<Option<Own>>,
+    own: Mutex<Option<OwnClaim>>,
     checks: Mutex<HashMap<StorageId, Checks>>,
-    replaced: Mutex<Option<Replaced>>,
+    replaced: Mutex<Option<ReplacementCause>>,
 }
 
 #[derive(Clone)]
-struct Own {
-    claim: Claim,
+struct OwnClaim {
+    claim: LeadershipClaim,
     key: [u8; 32],
 }
 
@@ -56,18 +58,19 @@ fn is_within(time: Option<SystemTime>, limit: Duration) -> bool {
     time.and_then(|time| time.elapsed().ok()).is_some_and(|age| age < limit)
 }
 
-impl Own {
+impl OwnClaim {
     /// The signature keeps others who can write to the storage from stopping Mainstay, and tells
     /// installations apart.
-    fn file_name(&self, claim: &Claim) -> String {
+    fn file_name(&self, claim: &LeadershipClaim) -> String {
         let text = claim.encode();
         let signature = Sha256::new().chain_update(self.key).chain_update(&text).finalize();
         format!("{text}_{}", hex::encode(&signature[..16]))
     }
 
-    fn highest(&self, names: &[String]) -> Option<Claim> {
+    fn highest(&self, names: &[String]) -> Option<LeadershipClaim> {
         let signed = |name: &String| {
-            Claim::decode(name.rsplit_once('_')?.0).filter(|claim| self.file_name(claim) == *name)
+            LeadershipClaim::decode(name.rsplit_once('_')?.0)
+                .filter(|claim| self.file_name(claim) == *name)
         };
         names.iter().filter_map(signed).max()
     }
@@ -75,7 +78,7 @@ impl Own {
 
 /// The storage as it is now, also if it shows its bucket as of an earlier time.
 fn present(spec: &StorageSpec) -> Result<StorageSpec> {
-    Ok(StorageSpec { place: spec.place.clone().at(None)?, ..spec.clone() })
+    Ok(StorageSpec { place: spec.place.clone().with_as_of(None)?, ..spec.clone() })
 }
 
 impl ClaimGuard {
@@ -97,7 +100,7 @@ impl ClaimGuard {
     }
 
     fn refuse_if_replaced(&self) -> Result<()> {
-        self.replaced.lock().as_ref().map_or(Ok(()), |replaced| Err(replaced.refusal()))
+        self.replaced.lock().as_ref().map_or(Ok(()), |replaced| Err(replaced.to_error()))
     }
 
     /// An error if the storage has a higher claim, or if that is unknown.
@@ -112,7 +115,7 @@ impl ClaimGuard {
         self.note(spec, |checks| checks.started_at = started_at);
         let highest = own.highest(&self.inner.list_claim_files(spec).await?).unwrap_or_default();
         if highest > own.claim {
-            self.refuse_all(Replaced::By {
+            self.refuse_all(ReplacementCause::By {
                 claim: highest,
                 source: format!("storage {}", spec.name),
             });
@@ -125,7 +128,7 @@ impl ClaimGuard {
     }
 
     /// A failure stops nothing, as a restore must work with a read-only key.
-    async fn publish(&self, spec: &StorageSpec, own: &Own) {
+    async fn publish(&self, spec: &StorageSpec, own: &OwnClaim) {
         let failed_at = self.checks(spec).write_failed_at;
         if is_within(failed_at, RETRY_AFTER) {
             return;
@@ -137,7 +140,7 @@ impl ClaimGuard {
         if failed_at.is_none() {
             let name = &spec.name;
             tracing::warn!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "storage {name} does not say yet that the old Mainstay was replaced; keep that one off: {e}"
             );
         }
@@ -146,12 +149,12 @@ impl ClaimGuard {
 
 #[async_trait]
 impl StorageClaims for ClaimGuard {
-    fn enforce(&self, claim: Claim, key: [u8; 32]) {
-        *self.own.lock() = Some(Own { claim, key });
+    fn enforce(&self, claim: LeadershipClaim, key: [u8; 32]) {
+        *self.own.lock() = Some(OwnClaim { claim, key });
         self.checks.lock().clear();
     }
 
-    async fn highest(&self, spec: &StorageSpec) -> Result<Option<Claim>> {
+    async fn highest(&self, spec: &StorageSpec) -> Result<Option<LeadershipClaim>> {
         let names = self.inner.list_claim_files(&present(spec)?).await?;
         Ok(self.own.lock().as_ref().and_then(|own| own.highest(&names)))
     }
@@ -163,11 +166,11 @@ impl StorageClaims for ClaimGuard {
         self.admit(spec, max_age).await
     }
 
-    fn refuse_all(&self, replaced: Replaced) {
+    fn refuse_all(&self, replaced: ReplacementCause) {
         self.replaced.lock().get_or_insert(replaced);
     }
 
-    fn replaced(&self) -> Option<Replaced> {
+    fn replaced(&self) -> Option<ReplacementCause> {
         self.replaced.lock().clone()
     }
 }
@@ -191,7 +194,7 @@ impl Storages for ClaimGuard {
         self.inner.check(spec).await
     }
 
-    async fn discover(&self, spec: &StorageSpec) -> Result<Vec<Spot>> {
+    async fn discover(&self, spec: &StorageSpec) -> Result<Vec<RepositoryId>> {
         self.inner.discover(spec).await
     }
 
@@ -205,19 +208,19 @@ impl Storages for ClaimGuard {
         self.inner.reopen(repository, create).await
     }
 
-    fn limit(&self, spec: &StorageSpec) {
-        self.inner.limit(spec);
+    fn set_limits(&self, spec: &StorageSpec) {
+        self.inner.set_limits(spec);
     }
 
-    fn with_new_damage(&self) -> Vec<(StorageId, ClusterId)> {
-        self.inner.with_new_damage()
+    fn newly_damaged(&self) -> Vec<(StorageId, ClusterId)> {
+        self.inner.newly_damaged()
     }
 
     fn traffic(&self) -> Vec<MeterReading> {
         self.inner.traffic()
     }
 
-    fn versions(&self) -> Option<&dyn Versions> {
+    fn versions(&self) -> Option<&dyn ObjectVersions> {
         Some(self)
     }
 
@@ -228,13 +231,13 @@ impl Storages for ClaimGuard {
 }
 
 #[async_trait]
-impl Versions for ClaimGuard {
-    async fn deletions(
+impl ObjectVersions for ClaimGuard {
+    async fn find_deletions(
         &self,
         spec: &StorageSpec,
-        expected: Option<Vec<Expected>>,
-    ) -> Result<Option<Vec<Deletion>>> {
-        self.inner.deletions(spec, expected).await
+        expected: Option<Vec<ExpectedRepository>>,
+    ) -> Result<Option<Vec<ForeignDeletion>>> {
+        self.inner.find_deletions(spec, expected).await
     }
 
     async fn undelete(
@@ -242,7 +245,7 @@ impl Versions for ClaimGuard {
         spec: &StorageSpec,
         as_of: Time,
         progress: &Progress,
-    ) -> Result<Undeleted> {
+    ) -> Result<UndeleteReport> {
         self.admit(&present(spec)?, VALID_FOR).await?;
         self.inner.undelete(spec, as_of, progress).await
     }
@@ -254,9 +257,9 @@ mod tests {
 
     #[test]
     fn only_claims_with_the_installations_signature_count() {
-        let own = Own { claim: Claim::default(), key: [1; 32] };
-        let stranger = Own { key: [2; 32], ..own.clone() };
-        let [low, high] = [9, 10].map(|number| Claim::new(number, Time(5), "db-1"));
+        let own = OwnClaim { claim: LeadershipClaim::default(), key: [1; 32] };
+        let stranger = OwnClaim { key: [2; 32], ..own.clone() };
+        let [low, high] = [9, 10].map(|number| LeadershipClaim::new(number, Time(5), "db-1"));
         let rows = [
             (vec![], None),
             (vec![own.file_name(&high), own.file_name(&low)], Some(&high)),

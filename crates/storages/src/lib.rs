@@ -12,44 +12,44 @@
     reason = "the product's one error is as large as it is; it is rare and boxed nowhere"
 )]
 
+mod backends;
 mod borg;
 mod claim_files;
 pub mod claim_guard;
 mod memory;
 mod meter;
-mod place;
 mod pool;
 mod rate_limiter;
 mod record;
+mod reflink;
 mod repository;
 mod restic;
-mod snapshot;
 mod source;
 mod versions;
 mod workers;
 
+pub use backends::{read_only::ReadOnly, s3::open_bucket};
 pub use borg::Borg;
 pub use memory::MemoryStorages;
-pub use place::{read_only::ReadOnly, s3::open_bucket};
 pub use record::{NAME as RECORD_FILE, Record};
 
 use async_trait::async_trait;
-use mainstay_drivers::storage::{
-    Place, RepositoryRef, S3Place, STORAGE_EMPTY, SftpPlace, Spot, Storage, StorageReport,
-    StorageSpec, Storages,
-};
-use mainstay_model::{ClusterId, Error, ErrorCode, Kind, Result, StorageId, backup::Check};
-use parking_lot::Mutex;
-use place::{
-    Local, Objects, S3, Sftp, check, local,
+use backends::{
+    LocalObjects, Objects, S3, Sftp, check, local,
     s3::{self, Limits},
     sftp,
 };
-use pool::{Lane, Pool};
-use rate_limiter::Paces;
-use repository::{Way, directory, handle_of, site_name, unlimited};
-use restic::{Clock, Opening, Owner, Restic, Site};
-use snapshot::Snapshots;
+use mainstay_drivers::storage::{
+    RepositoryId, RepositoryRef, S3Location, STORAGE_EMPTY, SftpLocation, Storage, StorageLocation,
+    StorageReport, StorageSpec, Storages,
+};
+use mainstay_model::{ClusterId, Error, ErrorCode, ErrorKind, Result, StorageId, backup::Check};
+use parking_lot::Mutex;
+use pool::{Pool, PoolLane};
+use rate_limiter::RateLimiters;
+use reflink::Snapshots;
+use repository::{OpenMode, directory, handle_of, site_name, unlimited};
+use restic::{Clock, OpenParameters, Owner, RepoState, Restic};
 use std::{
     collections::{BTreeSet, HashMap},
     path::{Path, PathBuf},
@@ -61,7 +61,7 @@ use std::{
 pub const KINDS: &[&str] = &["local", "s3", "sftp", "snapshot"];
 
 /// Of a kind that a newer Mainstay wrote down.
-fn unknown_kind(place: &Place) -> Error {
+fn unknown_kind(place: &StorageLocation) -> Error {
     Error::invalid("kind", format!("this agent does not support storages of kind {}", place.kind()))
 }
 
@@ -80,7 +80,7 @@ pub struct OpenStorages {
     buckets: Mutex<HashMap<StorageId, (StorageSpec, Arc<s3::Client>)>>,
     /// The same for connections to SFTP servers.
     links: Mutex<HashMap<StorageId, (StorageSpec, Arc<sftp::Link>)>>,
-    paces: Paces,
+    paces: RateLimiters,
     uploads: Option<s3::Notes>,
     /// Whose locks in repositories are ours.
     owner: Owner,
@@ -98,7 +98,7 @@ pub struct OpenStorages {
 /// All of this process's users of one repository, and its open handles by the hash of the key.
 #[derive(Default)]
 struct Repository {
-    site: Arc<Site>,
+    site: Arc<RepoState>,
     /// The storages through which it was opened, with its cluster.
     owners: Mutex<BTreeSet<(StorageId, ClusterId)>>,
     open: tokio::sync::Mutex<HashMap<[u8; 32], Arc<Restic>>>,
@@ -217,7 +217,7 @@ impl OpenStorages {
     async fn is_meant(&self, spec: &StorageSpec) -> Result<()> {
         let directory = spec.place.directory();
         // Behind ssh Borg lists repositories only if it was allowed to keep a list of them.
-        let is_silent = directory.is_none() && matches!(spec.place, Place::Borg(_));
+        let is_silent = directory.is_none() && matches!(spec.place, StorageLocation::Borg(_));
         if !spec.holds_backups
             || is_silent
             || directory.is_none_or(Path::exists) && !self.discover(spec).await?.is_empty()
@@ -228,7 +228,7 @@ impl OpenStorages {
         let at =
             directory.map_or_else(|| "the directory".into(), |path| path.display().to_string());
         let (at, advice) = match spec.place {
-            Place::S3(_) => (
+            StorageLocation::S3(_) => (
                 "the bucket".into(),
                 "If it has versioning, `mainstay storage check` shows how to get them back",
             ),
@@ -241,14 +241,14 @@ impl OpenStorages {
         Err(Error::unavailable(STORAGE_EMPTY, message))
     }
 
-    async fn open_as(&self, repository: &RepositoryRef, way: Way) -> Result<Arc<dyn Storage>> {
-        if let Place::Borg(place) = &repository.storage.place {
+    async fn open_as(&self, repository: &RepositoryRef, way: OpenMode) -> Result<Arc<dyn Storage>> {
+        if let StorageLocation::Borg(place) = &repository.storage.place {
             return self
                 .borg(&repository.storage.place)?
                 .open(repository, place, self.paces.of(&repository.storage), way)
                 .await;
         }
-        if let Place::Snapshot { path } = &repository.storage.place {
+        if let StorageLocation::Reflink { path } = &repository.storage.place {
             return self.snapshots(repository, path, way).await;
         }
         let objects = self.objects(repository)?;
@@ -262,7 +262,7 @@ impl OpenStorages {
             open.clear();
         }
         shared.owners.lock().insert((repository.storage.id.clone(), repository.cluster.clone()));
-        let opening = Opening {
+        let opening = OpenParameters {
             objects,
             keys: repository.keys.clone(),
             chunking: repository.chunking,
@@ -275,8 +275,9 @@ impl OpenStorages {
             clock: self.clock.clone(),
         };
         let pool = self.pool.clone();
-        let opened =
-            Arc::new(self.pool.run(Lane::Ask, move |_| Restic::open(opening, way, pool)).await?);
+        let opened = Arc::new(
+            self.pool.run(PoolLane::Ask, move |_| Restic::open(opening, way, pool)).await?,
+        );
         open.insert(key, opened.clone());
         Ok(opened)
     }
@@ -285,13 +286,13 @@ impl OpenStorages {
         &self,
         repository: &RepositoryRef,
         root: &Path,
-        way: Way,
+        way: OpenMode,
     ) -> Result<Arc<dyn Storage>> {
-        let shelf = snapshot::SnapshotDirectory::new(directory(root, repository)?);
+        let shelf = reflink::SnapshotDirectory::new(directory(root, repository)?);
         let pool = self.pool.clone();
         self.pool
-            .run(Lane::Ask, move |_| match shelf.exists() {
-                false if way != Way::OrNew => {
+            .run(PoolLane::Ask, move |_| match shelf.exists() {
+                false if way != OpenMode::OrNew => {
                     Err(Error::not_found("repository", &shelf.location()))
                 }
                 there => {
@@ -305,7 +306,7 @@ impl OpenStorages {
             .await
     }
 
-    fn borg(&self, place: &Place) -> Result<&borg::Repositories> {
+    fn borg(&self, place: &StorageLocation) -> Result<&borg::Repositories> {
         self.borg.as_ref().ok_or_else(|| unknown_kind(place))
     }
 
@@ -313,21 +314,21 @@ impl OpenStorages {
     fn objects(&self, repository: &RepositoryRef) -> Result<Arc<dyn Objects>> {
         let storage = &repository.storage;
         let objects: Arc<dyn Objects> = match &storage.place {
-            Place::Local { path } => {
-                Arc::new(Local::new(directory(path, repository)?, self.paces.of(storage)))
+            StorageLocation::Local { path } => {
+                Arc::new(LocalObjects::new(directory(path, repository)?, self.paces.of(storage)))
             }
-            Place::S3(place) => {
-                Arc::new(S3::new(self.bucket(storage, place)?, &repository.below()))
+            StorageLocation::S3(place) => {
+                Arc::new(S3::new(self.bucket(storage, place)?, &repository.relative_path()))
             }
-            Place::Sftp(place) => {
-                Arc::new(Sftp::new(self.link(storage, place)?, &repository.below()))
+            StorageLocation::Sftp(place) => {
+                Arc::new(Sftp::new(self.link(storage, place)?, &repository.relative_path()))
             }
             other => return Err(unknown_kind(other)),
         };
         Ok(self.read_only.as_ref().map_or(objects.clone(), |read_only| read_only.wrap(objects)))
     }
 
-    fn bucket(&self, spec: &StorageSpec, place: &S3Place) -> Result<Arc<s3::Client>> {
+    fn bucket(&self, spec: &StorageSpec, place: &S3Location) -> Result<Arc<s3::Client>> {
         let mut buckets = self.buckets.lock();
         let pace = self.paces.of(spec);
         if let Some((_, client)) =
@@ -342,7 +343,7 @@ impl OpenStorages {
         Ok(client)
     }
 
-    fn link(&self, spec: &StorageSpec, place: &SftpPlace) -> Result<Arc<sftp::Link>> {
+    fn link(&self, spec: &StorageSpec, place: &SftpLocation) -> Result<Arc<sftp::Link>> {
         let mut links = self.links.lock();
         let pace = self.paces.of(spec);
         if let Some((_, link)) = links.get(&spec.id).filter(|(known, _)| *known == unlimited(spec))
@@ -391,10 +392,10 @@ impl Storages for OpenStorages {
             });
         }
         match spec.place.clone() {
-            Place::Local { path } => {
-                self.pool.run(Lane::Ask, move |_| Ok(check::check(&path))).await
+            StorageLocation::Local { path } => {
+                self.pool.run(PoolLane::Ask, move |_| Ok(check::check(&path))).await
             }
-            Place::S3(place) => {
+            StorageLocation::S3(place) => {
                 // A user is waiting, so the limit is shorter than for a backup.
                 let limits = Limits { patience: self.limits.patience / 4, ..self.limits };
                 let pace = self.paces.of(spec);
@@ -402,9 +403,9 @@ impl Storages for OpenStorages {
                     s3::Client::new(&spec.name, &place, spec.secret.as_ref(), limits, pace)?;
                 let client =
                     Arc::new(client.noting(self.uploads.as_ref().map(|notes| notes.of(&spec.id))));
-                self.pool.run(Lane::Ask, move |_| Ok(S3::check(client))).await
+                self.pool.run(PoolLane::Ask, move |_| Ok(S3::check(client))).await
             }
-            Place::Sftp(place) => {
+            StorageLocation::Sftp(place) => {
                 let pace = self.paces.of(spec);
                 let link = Arc::new(sftp::Link::new(
                     &spec.name,
@@ -413,33 +414,33 @@ impl Storages for OpenStorages {
                     self.limits.patience / 4,
                     pace,
                 )?);
-                self.pool.run(Lane::Ask, move |_| Sftp::check(link)).await
+                self.pool.run(PoolLane::Ask, move |_| Sftp::check(link)).await
             }
-            Place::Borg(place) => self.borg(&spec.place)?.check(spec, &place).await,
-            Place::Snapshot { path } => {
+            StorageLocation::Borg(place) => self.borg(&spec.place)?.check(spec, &place).await,
+            StorageLocation::Reflink { path } => {
                 let nodes = self.nodes.clone().filter(|n| n.is_dir());
                 self.pool
-                    .run(Lane::Ask, move |_| Ok(snapshot::check(&path, nodes.as_deref())))
+                    .run(PoolLane::Ask, move |_| Ok(reflink::check(&path, nodes.as_deref())))
                     .await
             }
         }
     }
 
-    async fn discover(&self, spec: &StorageSpec) -> Result<Vec<Spot>> {
+    async fn discover(&self, spec: &StorageSpec) -> Result<Vec<RepositoryId>> {
         self.is_here(spec)?;
         match spec.place.clone() {
-            Place::Local { path } | Place::Snapshot { path } => {
-                self.pool.run(Lane::Ask, move |_| local::repositories(&path)).await
+            StorageLocation::Local { path } | StorageLocation::Reflink { path } => {
+                self.pool.run(PoolLane::Ask, move |_| local::repositories(&path)).await
             }
-            Place::S3(place) => {
+            StorageLocation::S3(place) => {
                 let client = self.bucket(spec, &place)?;
-                self.pool.run(Lane::Ask, move |_| S3::repositories(client)).await
+                self.pool.run(PoolLane::Ask, move |_| S3::repositories(client)).await
             }
-            Place::Sftp(place) => {
+            StorageLocation::Sftp(place) => {
                 let link = self.link(spec, &place)?;
-                self.pool.run(Lane::Ask, move |_| Sftp::repositories(link)).await
+                self.pool.run(PoolLane::Ask, move |_| Sftp::repositories(link)).await
             }
-            Place::Borg(place) => self.borg(&spec.place)?.discover(spec, &place).await,
+            StorageLocation::Borg(place) => self.borg(&spec.place)?.discover(spec, &place).await,
         }
     }
 
@@ -447,14 +448,14 @@ impl Storages for OpenStorages {
         let storage = &repository.storage;
         self.is_here(storage)?;
         let way = match create {
-            true if storage.holds_backups => Way::ToWrite,
-            true => Way::OrNew,
-            false => Way::AsItIs,
+            true if storage.holds_backups => OpenMode::ToWrite,
+            true => OpenMode::OrNew,
+            false => OpenMode::AsItIs,
         };
         match self.open_as(repository, way).await {
-            Err(e) if e.kind == Kind::NotFound && storage.holds_backups => {
+            Err(e) if e.kind == ErrorKind::NotFound && storage.holds_backups => {
                 self.is_meant(storage).await?;
-                if create { self.open_as(repository, Way::OrNew).await } else { Err(e) }
+                if create { self.open_as(repository, OpenMode::OrNew).await } else { Err(e) }
             }
             opened => opened,
         }
@@ -464,7 +465,7 @@ impl Storages for OpenStorages {
         self.paces.readings()
     }
 
-    fn versions(&self) -> Option<&dyn mainstay_drivers::storage::Versions> {
+    fn versions(&self) -> Option<&dyn mainstay_drivers::storage::ObjectVersions> {
         Some(self)
     }
 
@@ -478,14 +479,14 @@ impl Storages for OpenStorages {
         self.open(repository, create).await
     }
 
-    fn limit(&self, spec: &StorageSpec) {
+    fn set_limits(&self, spec: &StorageSpec) {
         self.paces.of(spec);
         if let Some((_, client)) = self.buckets.lock().get(&spec.id) {
             client.renew(spec);
         }
     }
 
-    fn with_new_damage(&self) -> Vec<(StorageId, ClusterId)> {
+    fn newly_damaged(&self) -> Vec<(StorageId, ClusterId)> {
         let all = self.repositories.lock();
         let damaged = all.values().filter(|repository| repository.site.has_new_damage());
         damaged.flat_map(|repository| repository.owners.lock().clone()).collect()
@@ -493,15 +494,15 @@ impl Storages for OpenStorages {
 
     async fn remove(&self, repository: &RepositoryRef) -> Result<()> {
         self.is_here(&repository.storage)?;
-        if let Place::Borg(place) = &repository.storage.place {
+        if let StorageLocation::Borg(place) = &repository.storage.place {
             return self
                 .borg(&repository.storage.place)?
                 .remove(repository, place, self.paces.of(&repository.storage))
                 .await;
         }
-        if let Place::Snapshot { path } = &repository.storage.place {
-            let shelf = snapshot::SnapshotDirectory::new(directory(path, repository)?);
-            return self.pool.run(Lane::Ask, move |_| shelf.destroy()).await;
+        if let StorageLocation::Reflink { path } = &repository.storage.place {
+            let shelf = reflink::SnapshotDirectory::new(directory(path, repository)?);
+            return self.pool.run(PoolLane::Ask, move |_| shelf.destroy()).await;
         }
         let objects = self.objects(repository)?;
         let shared = self.shared(&site_name(objects.as_ref(), &repository.storage.place));
@@ -510,7 +511,7 @@ impl Storages for OpenStorages {
         open.clear();
         shared.owners.lock().clear();
         self.pool
-            .run(Lane::Ask, move |_| {
+            .run(PoolLane::Ask, move |_| {
                 let _held = held;
                 objects.destroy()
             })

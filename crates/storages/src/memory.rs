@@ -4,20 +4,23 @@
 use crate::{
     KINDS,
     record::Record,
-    source::{Counted, Order, Pending, Tally, Ticket, admit_label, cancelled},
+    source::{
+        CountingReader, FileTicket, PathOrderCheck, Tally, UnopenedFile, admit_label, cancelled,
+    },
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     progress::Progress,
     storage::{
-        Base, Bases, Depth, EntryKind, Held, Keep, Keys, RepositoryKeys, RepositoryRef, Sink,
-        Snapshot, SnapshotEntry, SnapshotEntryKind, SnapshotLabel, Source, Spot, Storage,
-        StorageReport, StorageSpec, StorageUsage, Storages, Stored,
+        BaseFile, BaseReuse, BaseSnapshot, BaseSnapshots, KeyManager, RepositoryId, RepositoryKeys,
+        RepositoryRef, ScrubDepth, Snapshot, SnapshotEntry, SnapshotEntryKind, SnapshotLabel,
+        SnapshotSink, SnapshotSource, SourceEntryKind, Storage, StorageReport, StorageSpec,
+        StorageUsage, Storages, StoredSnapshot,
     },
 };
 use mainstay_model::{
     ClusterId, Error, ErrorCode, ProjectId, Result, Secret, StorageId, Time,
-    backup::{Check, Facts},
+    backup::{BackupMetadata, Check},
 };
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
@@ -48,13 +51,13 @@ pub struct Memory {
 #[derive(Default)]
 struct State {
     keys: Vec<Secret>,
-    snapshots: BTreeMap<String, Kept>,
+    snapshots: BTreeMap<String, MemorySnapshot>,
 }
 
 #[derive(Clone)]
-struct Kept {
+struct MemorySnapshot {
     record: Record,
-    stored: Stored,
+    stored: StoredSnapshot,
     entries: Vec<(SnapshotEntry, Arc<Vec<u8>>, [u8; 32])>,
 }
 
@@ -76,7 +79,7 @@ impl Storages for MemoryStorages {
         })
     }
 
-    async fn discover(&self, spec: &StorageSpec) -> Result<Vec<Spot>> {
+    async fn discover(&self, spec: &StorageSpec) -> Result<Vec<RepositoryId>> {
         let all = self.repositories.lock();
         let here = all
             .keys()
@@ -115,7 +118,7 @@ fn all_keys(keys: &RepositoryKeys) -> Vec<Secret> {
 }
 
 impl Memory {
-    fn find(&self, snapshot: &str) -> Result<Kept> {
+    fn find(&self, snapshot: &str) -> Result<MemorySnapshot> {
         self.state
             .lock()
             .snapshots
@@ -124,7 +127,7 @@ impl Memory {
             .ok_or_else(|| Error::not_found("snapshot", snapshot))
     }
 
-    fn known(&self, label: &SnapshotLabel) -> Option<Stored> {
+    fn known(&self, label: &SnapshotLabel) -> Option<StoredSnapshot> {
         self.state
             .lock()
             .snapshots
@@ -137,15 +140,15 @@ impl Memory {
 /// Reads the source, one file after the other.
 fn read(
     label: &SnapshotLabel,
-    mut source: Box<dyn Source>,
-    base: Option<Kept>,
+    mut source: Box<dyn SnapshotSource>,
+    base: Option<MemorySnapshot>,
     progress: &Progress,
-) -> Result<Kept> {
+) -> Result<MemorySnapshot> {
     admit_label(label)?;
-    progress.say("reading");
-    progress.total(source.expected_bytes().unwrap_or(0));
+    progress.start_phase("reading");
+    progress.set_total(source.expected_bytes().unwrap_or(0));
     let tally = Tally::new(progress, Arc::default());
-    let mut order = Order::on_a_base(base.is_some());
+    let mut order = PathOrderCheck::on_a_base(base.is_some());
     let mut entries = Vec::new();
     while let Some(entry) = source.next() {
         let entry = entry?;
@@ -153,24 +156,29 @@ fn read(
         tally.verdict()?;
         let mut bytes = Vec::new();
         let kind = match entry.kind {
-            EntryKind::Dir => SnapshotEntryKind::Dir,
-            EntryKind::Symlink { target } => SnapshotEntryKind::Symlink { target },
-            EntryKind::File { may_vanish, open, size, keep } => {
-                let kept = keep.bytes(size.unwrap_or_default());
-                let pending = Pending {
+            SourceEntryKind::Dir => SnapshotEntryKind::Dir,
+            SourceEntryKind::Symlink { target } => SnapshotEntryKind::Symlink { target },
+            SourceEntryKind::File { may_vanish, open, size, reuse } => {
+                let kept = reuse.reused_bytes(size.unwrap_or_default());
+                let pending = UnopenedFile {
                     path: entry.path.clone(),
                     may_vanish,
                     open,
                     kept,
-                    ticket: Ticket::new(&tally),
+                    ticket: FileTicket::new(&tally),
                 };
                 let Some(mut reader) = opened(pending, &tally)? else { continue };
                 reader
                     .read_to_end(&mut bytes)
                     .map_err(|e| tally.verdict().err().unwrap_or_else(|| e.into()))?;
-                if keep != Keep::Nothing {
-                    bytes =
-                        woven(base.as_ref(), &entry.path, &keep, &bytes, size.unwrap_or_default())?;
+                if reuse != BaseReuse::Nothing {
+                    bytes = woven(
+                        base.as_ref(),
+                        &entry.path,
+                        &reuse,
+                        &bytes,
+                        size.unwrap_or_default(),
+                    )?;
                 }
                 SnapshotEntryKind::File { size: bytes.len() as u64 }
             }
@@ -190,9 +198,9 @@ fn read(
 
 /// What is kept, from the base, with what is new between.
 fn woven(
-    base: Option<&Kept>,
+    base: Option<&MemorySnapshot>,
     path: &Path,
-    keep: &Keep,
+    keep: &BaseReuse,
     fresh: &[u8],
     size: u64,
 ) -> Result<Vec<u8>> {
@@ -206,12 +214,12 @@ fn woven(
         base.and_then(|b| b.entries.iter().find(|(e, ..)| e.path == path)).ok_or_else(lost)?;
     let mut out = old.to_vec();
     let mut fresh = fresh;
-    let changed = if let Keep::Except(changed) = keep { &changed[..] } else { &[] };
+    let changed = if let BaseReuse::Except(changed) = keep { &changed[..] } else { &[] };
     // Beyond the old end all is new.
     let grown = changed.last().is_some_and(|r| r.start <= old.len() as u64 && r.end == size);
     if old.len() as u64 != size
         && !grown
-        && !(matches!(keep, Keep::Except(_)) && size < old.len() as u64)
+        && !(matches!(keep, BaseReuse::Except(_)) && size < old.len() as u64)
     {
         return Err(lost());
     }
@@ -225,16 +233,16 @@ fn woven(
     Ok(out)
 }
 
-fn opened(pending: Pending, tally: &Tally) -> Result<Option<Counted>> {
+fn opened(pending: UnopenedFile, tally: &Tally) -> Result<Option<CountingReader>> {
     pending.open().map_err(|e| tally.verdict().err().unwrap_or_else(|| e.into()))
 }
 
 fn kept(
     label: &SnapshotLabel,
-    facts: Facts,
+    facts: BackupMetadata,
     tally: &Tally,
     entries: Vec<(SnapshotEntry, Arc<Vec<u8>>, [u8; 32])>,
-) -> Kept {
+) -> MemorySnapshot {
     let data_bytes = tally.bytes();
     let files = tally.files();
     let record = Record {
@@ -247,7 +255,7 @@ fn kept(
     };
     let mut checks = record.checks.clone();
     checks.push(Check::new("read_back", true, "kept in memory"));
-    let stored = Stored {
+    let stored = StoredSnapshot {
         snapshot: hex::encode(Sha256::digest(label.backup.as_str())),
         facts: record.facts.clone(),
         data_bytes,
@@ -256,7 +264,7 @@ fn kept(
         checks,
         verified_at: Time::from(jiff::Timestamp::now()),
     };
-    Kept { record, stored, entries }
+    MemorySnapshot { record, stored, entries }
 }
 
 #[async_trait]
@@ -264,16 +272,16 @@ impl Storage for Memory {
     async fn put(
         &self,
         label: &SnapshotLabel,
-        source: Box<dyn Source>,
+        source: Box<dyn SnapshotSource>,
         progress: &Progress,
-    ) -> Result<Stored> {
+    ) -> Result<StoredSnapshot> {
         if let Some(stored) = self.known(label) {
             return Ok(stored);
         }
         let label = label.clone();
         let progress = progress.clone();
         let lost = |e: Error| Error::failed(ErrorCode::BaseLost, e.message);
-        let base = source.base().map(|id| self.find(id)).transpose().map_err(lost)?;
+        let base = source.base_snapshot().map(|id| self.find(id)).transpose().map_err(lost)?;
         let kept = tokio::task::spawn_blocking(move || read(&label, source, base, &progress))
             .await
             .map_err(Error::internal)??;
@@ -292,8 +300,13 @@ impl Storage for Memory {
         Ok(self.find(snapshot)?.entries.into_iter().map(|(e, _, _)| e).collect())
     }
 
-    async fn get(&self, snapshot: &str, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
-        progress.say("restoring");
+    async fn get(
+        &self,
+        snapshot: &str,
+        sink: Arc<dyn SnapshotSink>,
+        progress: &Progress,
+    ) -> Result<()> {
+        progress.start_phase("restoring");
         for (entry, bytes, _) in self.find(snapshot)?.entries {
             if progress.is_cancelled() {
                 return Err(cancelled());
@@ -302,10 +315,10 @@ impl Storage for Memory {
                 continue;
             }
             match &entry.kind {
-                SnapshotEntryKind::Dir => sink.dir(&entry)?,
-                SnapshotEntryKind::Symlink { target } => sink.symlink(&entry, target)?,
+                SnapshotEntryKind::Dir => sink.create_dir(&entry)?,
+                SnapshotEntryKind::Symlink { target } => sink.create_symlink(&entry, target)?,
                 SnapshotEntryKind::File { .. } => {
-                    let mut out = sink.file(&entry)?;
+                    let mut out = sink.create_file(&entry)?;
                     out.write(&bytes)?;
                     out.finish()?;
                     progress.add(bytes.len() as u64);
@@ -315,13 +328,13 @@ impl Storage for Memory {
         Ok(())
     }
 
-    async fn facts(&self, snapshot: &str) -> Result<(SnapshotLabel, Facts)> {
+    async fn metadata(&self, snapshot: &str) -> Result<(SnapshotLabel, BackupMetadata)> {
         let record = self.find(snapshot)?.record;
         Ok((record.label, record.facts))
     }
 
     async fn list(&self) -> Result<Vec<Snapshot>> {
-        let one = |(id, k): (&String, &Kept)| Snapshot {
+        let one = |(id, k): (&String, &MemorySnapshot)| Snapshot {
             id: id.clone(),
             label: k.record.label.clone(),
             time: k.stored.verified_at,
@@ -333,7 +346,12 @@ impl Storage for Memory {
         Ok(list)
     }
 
-    async fn verify(&self, snapshot: &str, _depth: Depth, _progress: &Progress) -> Result<u64> {
+    async fn verify(
+        &self,
+        snapshot: &str,
+        _depth: ScrubDepth,
+        _progress: &Progress,
+    ) -> Result<u64> {
         let kept = self.find(snapshot)?;
         match kept
             .entries
@@ -366,17 +384,17 @@ impl Storage for Memory {
         Vec::new()
     }
 
-    fn keys(&self) -> Option<&dyn Keys> {
+    fn keys(&self) -> Option<&dyn KeyManager> {
         Some(self)
     }
 
-    fn bases(&self) -> Option<&dyn Bases> {
+    fn bases(&self) -> Option<&dyn BaseSnapshots> {
         Some(self)
     }
 }
 
 #[async_trait]
-impl Keys for Memory {
+impl KeyManager for Memory {
     async fn ensure_keys(&self, keys: &RepositoryKeys) -> Result<()> {
         self.state.lock().keys = all_keys(keys);
         Ok(())
@@ -400,17 +418,21 @@ impl Keys for Memory {
 }
 
 #[async_trait]
-impl Bases for Memory {
-    async fn base(&self, snapshot: &str, lists: &[&str]) -> Result<Base> {
+impl BaseSnapshots for Memory {
+    async fn load_base(&self, snapshot: &str, lists: &[&str]) -> Result<BaseSnapshot> {
         let found = self.find(snapshot)?;
-        let mut base =
-            Base { facts: found.record.facts, files: HashMap::new(), lists: HashMap::new() };
+        let mut base = BaseSnapshot {
+            facts: found.record.facts,
+            files: HashMap::new(),
+            manifests: HashMap::new(),
+        };
         for (entry, bytes, _) in found.entries {
             let SnapshotEntryKind::File { size } = entry.kind else { continue };
             if lists.iter().any(|list| entry.path == Path::new(list)) {
-                base.lists.insert(entry.path.clone(), bytes.to_vec());
+                base.manifests.insert(entry.path.clone(), bytes.to_vec());
             }
-            base.files.insert(entry.path, Held { size, mtime: entry.mtime, piece: Some(PIECE) });
+            base.files
+                .insert(entry.path, BaseFile { size, mtime: entry.mtime, chunk_size: Some(PIECE) });
         }
         Ok(base)
     }

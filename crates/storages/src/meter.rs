@@ -1,12 +1,12 @@
 //! Counts the requests and bytes of one storage.
 
-use mainstay_drivers::traffic::{MeterReading, Traffic};
+use mainstay_drivers::traffic::{MeterReading, TrafficCounters};
 use mainstay_model::StorageId;
 use parking_lot::Mutex;
 
 pub struct Meter {
     id: u64,
-    total: Mutex<Traffic>,
+    total: Mutex<TrafficCounters>,
 }
 
 impl Default for Meter {
@@ -16,17 +16,17 @@ impl Default for Meter {
 }
 
 impl Meter {
-    pub fn add(&self, more: Traffic) {
+    pub fn add(&self, more: TrafficCounters) {
         let mut total = self.total.lock();
         *total = total.plus(more);
     }
 
     pub fn sent(&self, bytes: usize) {
-        self.add(Traffic { sent: bytes as u64, ..Traffic::default() });
+        self.add(TrafficCounters { sent: bytes as u64, ..TrafficCounters::default() });
     }
 
     pub fn received(&self, bytes: usize) {
-        self.add(Traffic { received: bytes as u64, ..Traffic::default() });
+        self.add(TrafficCounters { received: bytes as u64, ..TrafficCounters::default() });
     }
 
     pub fn read(&self, storage: &StorageId) -> MeterReading {

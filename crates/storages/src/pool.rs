@@ -1,7 +1,7 @@
 //! Runs the blocking work of storages. It uses few threads on purpose: a backup must not starve the
 //! database that it backs up, and reads (restore tests, restores) must not wait behind writes.
 
-use mainstay_drivers::{background::leave_a_processor, progress::Progress};
+use mainstay_drivers::{background::exclude_one_cpu, progress::Progress};
 use mainstay_model::{Error, Result};
 use std::sync::{
     Arc,
@@ -19,7 +19,7 @@ pub struct Pool {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub enum Lane {
+pub enum PoolLane {
     /// Backups. How many run at once is for who starts them to say: the copies of one backup read
     /// the same source together, and one that waited here would hold up those that do not.
     Write,
@@ -31,15 +31,15 @@ pub enum Lane {
     Ask,
 }
 
-impl Lane {
+impl PoolLane {
     /// The lane for reading: it depends on whether a user is waiting.
-    pub fn reading(progress: &Progress) -> Lane {
-        if progress.is_quiet() { Lane::Quiet } else { Lane::Read }
+    pub fn reading(progress: &Progress) -> PoolLane {
+        if progress.is_background() { PoolLane::Quiet } else { PoolLane::Read }
     }
 
     /// What it runs is background work.
     pub fn is_last(self) -> bool {
-        matches!(self, Lane::Write | Lane::Quiet)
+        matches!(self, PoolLane::Write | PoolLane::Quiet)
     }
 }
 
@@ -56,7 +56,7 @@ thread_local! {
     static ASKING: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 
-/// Whether this thread works in [`Lane::Ask`], whose callers do not wait for long.
+/// Whether this thread works in [`PoolLane::Ask`], whose callers do not wait for long.
 pub fn is_asking() -> bool {
     ASKING.get()
 }
@@ -72,21 +72,21 @@ impl Drop for Abandon {
 
 impl Pool {
     /// Runs `work`; the flag it gets turns true when the caller goes away before the end.
-    pub async fn run<T, F>(&self, lane: Lane, work: F) -> Result<T>
+    pub async fn run<T, F>(&self, lane: PoolLane, work: F) -> Result<T>
     where
         T: Send + 'static,
         F: FnOnce(Arc<AtomicBool>) -> Result<T> + Send + 'static,
     {
         let semaphore = match lane {
-            Lane::Read | Lane::Quiet => Some(&self.reads),
-            Lane::Write | Lane::Ask => None,
+            PoolLane::Read | PoolLane::Quiet => Some(&self.reads),
+            PoolLane::Write | PoolLane::Ask => None,
         };
         let permit = match semaphore {
             Some(s) => Some(s.clone().acquire_owned().await.map_err(Error::internal)?),
             None => None,
         };
         let work = move |flag| {
-            ASKING.set(matches!(lane, Lane::Ask));
+            ASKING.set(matches!(lane, PoolLane::Ask));
             work(flag)
         };
         let flag = Arc::new(AtomicBool::new(false));
@@ -115,7 +115,7 @@ async fn last<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'stat
     let runtime = Handle::current();
     std::thread::Builder::new().name("backup".into()).spawn(move || {
         let _inside = runtime.enter();
-        leave_a_processor();
+        exclude_one_cpu();
         // Fails if the caller is gone.
         let _ = tell.send(work());
     })?;

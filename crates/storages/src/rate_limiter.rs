@@ -29,19 +29,19 @@ const LOOK: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub struct RateLimiter {
-    line: Mutex<Line>,
+    line: Mutex<LimiterState>,
     moved: AtomicU64,
     pub meter: Meter,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Lane {
+pub enum TrafficClass {
     Bulk,
     Express,
 }
 
 #[derive(Default, Clone, Copy)]
-struct Line {
+struct LimiterState {
     rate: Option<u64>,
     /// When all that was booked will be through.
     free: Option<Instant>,
@@ -51,7 +51,7 @@ struct Line {
     turn: u64,
 }
 
-impl Line {
+impl LimiterState {
     /// Books `bytes` at `now`; when they may go.
     fn book(&mut self, bytes: u64, now: Instant) -> Instant {
         let Some(rate) = self.rate else { return now };
@@ -61,10 +61,11 @@ impl Line {
     }
 
     /// What overtakes is booked too, so that those who come later wait for it.
-    fn book_in(&mut self, lane: Lane, bytes: u64, now: Instant) -> Instant {
+    fn book_in(&mut self, lane: TrafficClass, bytes: u64, now: Instant) -> Instant {
         let in_turn = self.book(bytes, now);
         let early = self.express.unwrap_or(now).max(now);
-        let Some(rate) = self.rate.filter(|_| lane == Lane::Express && early < in_turn) else {
+        let Some(rate) = self.rate.filter(|_| lane == TrafficClass::Express && early < in_turn)
+        else {
             return in_turn;
         };
         self.express = Some(early + Duration::from_secs_f64(2.0 * bytes as f64 / rate as f64));
@@ -77,7 +78,7 @@ impl RateLimiter {
     pub fn set(&self, rate: Option<u64>) {
         let mut line = self.line.lock();
         if line.rate != rate {
-            *line = Line { rate, free: None, express: None, turn: line.turn + 1 };
+            *line = LimiterState { rate, free: None, express: None, turn: line.turn + 1 };
         }
     }
 
@@ -91,7 +92,12 @@ impl RateLimiter {
     }
 
     /// How long is still to be waited; `booked` remembers what was booked, and at which rate.
-    fn wait(&self, lane: Lane, bytes: usize, booked: &mut Option<(Instant, u64)>) -> Duration {
+    fn wait(
+        &self,
+        lane: TrafficClass,
+        bytes: usize,
+        booked: &mut Option<(Instant, u64)>,
+    ) -> Duration {
         let now = Instant::now();
         let mut line = self.line.lock();
         let turn = line.turn;
@@ -109,10 +115,10 @@ impl RateLimiter {
 
     /// Lets a piece through when its time has come; `alive` is called while it waits.
     pub async fn pass(&self, bytes: usize, alive: impl Fn()) {
-        self.pass_in(Lane::Bulk, bytes, alive).await;
+        self.pass_in(TrafficClass::Bulk, bytes, alive).await;
     }
 
-    pub async fn pass_in(&self, lane: Lane, bytes: usize, alive: impl Fn()) {
+    pub async fn pass_in(&self, lane: TrafficClass, bytes: usize, alive: impl Fn()) {
         let mut booked = None;
         loop {
             let wait = self.wait(lane, bytes, &mut booked);
@@ -131,7 +137,7 @@ impl RateLimiter {
             let piece = left.min(PIECE);
             let mut booked = None;
             loop {
-                let wait = self.wait(Lane::Bulk, piece, &mut booked);
+                let wait = self.wait(TrafficClass::Bulk, piece, &mut booked);
                 if wait.is_zero() {
                     break;
                 }
@@ -145,9 +151,9 @@ impl RateLimiter {
 
 /// One for each storage: all that goes there must be seen together.
 #[derive(Default)]
-pub struct Paces(Mutex<HashMap<StorageId, Arc<RateLimiter>>>);
+pub struct RateLimiters(Mutex<HashMap<StorageId, Arc<RateLimiter>>>);
 
-impl Paces {
+impl RateLimiters {
     /// The storage's, at the rate that `spec` says.
     pub fn of(&self, spec: &StorageSpec) -> Arc<RateLimiter> {
         let pace = self.0.lock().entry(spec.id.clone()).or_default().clone();
@@ -166,7 +172,7 @@ mod tests {
 
     /// When each of the pieces of senders that send one after the other went, in seconds of a clock
     /// of its own.
-    fn sent(line: &mut Line, begun: Instant, senders: &[(usize, u64)]) -> Vec<Vec<f64>> {
+    fn sent(line: &mut LimiterState, begun: Instant, senders: &[(usize, u64)]) -> Vec<Vec<f64>> {
         let mut went = vec![vec![]; senders.len()];
         let mut ready = vec![begun; senders.len()];
         while let Some(next) =
@@ -178,8 +184,8 @@ mod tests {
         went
     }
 
-    fn at(rate: u64) -> Line {
-        Line { rate: Some(rate), ..Line::default() }
+    fn at(rate: u64) -> LimiterState {
+        LimiterState { rate: Some(rate), ..LimiterState::default() }
     }
 
     #[test]
@@ -225,7 +231,7 @@ mod tests {
         line.book(1_000_000, now);
         let mut waits = |lane| line.book_in(lane, 10_000, now).duration_since(now).as_millis();
         assert_eq!(
-            [waits(Lane::Express), waits(Lane::Express), waits(Lane::Bulk)],
+            [waits(TrafficClass::Express), waits(TrafficClass::Express), waits(TrafficClass::Bulk)],
             [0, 200, 10_200]
         );
     }

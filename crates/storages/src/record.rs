@@ -4,7 +4,7 @@
 use mainstay_drivers::storage::{SnapshotEntry, SnapshotLabel};
 use mainstay_model::{
     Error, Result,
-    backup::{Check, Facts},
+    backup::{BackupMetadata, Check},
 };
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ pub const LIST: &str = "mainstay.files";
 pub struct Record {
     pub version: u32,
     pub label: SnapshotLabel,
-    pub facts: Facts,
+    pub facts: BackupMetadata,
     /// Bytes and files of the source, without this file.
     pub data_bytes: u64,
     pub files: u64,
@@ -38,7 +38,7 @@ impl Record {
 
 /// One line of `mainstay.files`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Listed {
+pub struct ListedFile {
     #[serde(flatten)]
     pub entry: SnapshotEntry,
     /// Of a file's content.
@@ -46,7 +46,7 @@ pub struct Listed {
     pub sha256: Option<String>,
 }
 
-pub fn to_lines(files: &[Listed]) -> Result<Vec<u8>> {
+pub fn to_lines(files: &[ListedFile]) -> Result<Vec<u8>> {
     let mut out = Vec::new();
     for file in files {
         serde_json::to_writer(&mut out, file).map_err(Error::internal)?;
@@ -55,7 +55,7 @@ pub fn to_lines(files: &[Listed]) -> Result<Vec<u8>> {
     Ok(out)
 }
 
-pub fn from_lines(bytes: &[u8], snapshot: &str) -> Result<Vec<Listed>> {
+pub fn from_lines(bytes: &[u8], snapshot: &str) -> Result<Vec<ListedFile>> {
     let parse = |line| {
         serde_json::from_slice(line).map_err(|e| {
             Error::integrity(format!("{LIST} of snapshot {snapshot} is not readable: {e}"))

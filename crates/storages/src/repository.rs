@@ -1,7 +1,7 @@
 //! How a repository of any format is named, found and opened.
 
-use crate::place::{Objects, local};
-use mainstay_drivers::storage::{Place, RepositoryRef, StorageSpec, directory_name};
+use crate::backends::{Objects, local};
+use mainstay_drivers::storage::{RepositoryRef, StorageLocation, StorageSpec, directory_name};
 use mainstay_model::{Error, Result};
 use sha2::{Digest, Sha256};
 use std::{
@@ -11,7 +11,7 @@ use std::{
 
 /// How a repository is opened.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum OpenMode {
     AsItIs,
     /// With all its keys.
     ToWrite,
@@ -54,7 +54,7 @@ pub(crate) fn directory(root: &Path, repository: &RepositoryRef) -> Result<PathB
 }
 
 /// What is known about a repository as it was must not be mixed with what is known about it now.
-pub(crate) fn site_name(objects: &dyn Objects, place: &Place) -> String {
+pub(crate) fn site_name(objects: &dyn Objects, place: &StorageLocation) -> String {
     place
         .as_of()
         .map_or_else(|| objects.location(), |time| format!("{} as of {time}", objects.location()))

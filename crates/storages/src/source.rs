@@ -3,11 +3,11 @@
 
 use crate::record;
 use mainstay_drivers::{
-    chunks::ChunkHead,
+    chunks::ChunkHeader,
     progress::Progress,
-    storage::{Entry, EntryKind, Keep, SnapshotLabel},
+    storage::{BaseReuse, SnapshotLabel, SourceEntry, SourceEntryKind},
 };
-use mainstay_model::{Error, ErrorCode, Result, backup::Check, text::count};
+use mainstay_model::{Error, ErrorCode, Result, backup::Check, text::pluralize};
 use parking_lot::{Condvar, Mutex};
 use std::{
     io::{self, Read},
@@ -99,12 +99,15 @@ impl Tally {
 
     /// What can be said about the source once it was read.
     pub fn checks(&self) -> Vec<Check> {
-        let mut said =
-            format!("{}, {} bytes, all read completely", count(self.files(), "file"), self.bytes());
+        let mut said = format!(
+            "{}, {} bytes, all read completely",
+            pluralize(self.files(), "file"),
+            self.bytes()
+        );
         if self.kept() > 0 {
             said = format!(
                 "{}, {} bytes: {} bytes are unchanged since the previous backup and were reused, the rest was read completely",
-                count(self.files(), "file"),
+                pluralize(self.files(), "file"),
                 self.bytes(),
                 self.kept()
             );
@@ -113,7 +116,7 @@ impl Tally {
         if vanished > 0 {
             said.push_str(&format!(
                 "; deleted while the backup ran, which is normal for this database: {}",
-                count(vanished, "file")
+                pluralize(vanished, "file")
             ));
         }
         vec![Check::new("source_read", true, said)]
@@ -135,16 +138,16 @@ impl Tally {
 }
 
 /// Held by a file from the moment it is handed out until its reader is gone.
-pub struct Ticket(Arc<Tally>);
+pub struct FileTicket(Arc<Tally>);
 
-impl Ticket {
+impl FileTicket {
     pub fn new(tally: &Arc<Tally>) -> Self {
         *tally.unread.lock() += 1;
-        Ticket(tally.clone())
+        FileTicket(tally.clone())
     }
 }
 
-impl Drop for Ticket {
+impl Drop for FileTicket {
     fn drop(&mut self) {
         *self.0.unread.lock() -= 1;
         self.0.read.notify_all();
@@ -152,24 +155,24 @@ impl Drop for Ticket {
 }
 
 /// A file of the source, before it is opened.
-pub struct Pending {
+pub struct UnopenedFile {
     pub path: PathBuf,
     pub may_vanish: bool,
-    pub open: mainstay_drivers::storage::Opener,
+    pub open: mainstay_drivers::storage::FileOpener,
     /// Bytes of it that the storage takes from the base instead.
     pub kept: u64,
-    pub ticket: Ticket,
+    pub ticket: FileTicket,
 }
 
-impl Pending {
+impl UnopenedFile {
     /// `None` for a file that was allowed to vanish and did.
-    pub fn open(self) -> io::Result<Option<Counted>> {
+    pub fn open(self) -> io::Result<Option<CountingReader>> {
         let tally = self.ticket.0.clone();
         if tally.is_over() {
             return Err(io::Error::other("the backup has ended"));
         }
         match (self.open)() {
-            Ok(inner) => Ok(Some(Counted {
+            Ok(inner) => Ok(Some(CountingReader {
                 inner,
                 path: self.path,
                 seen: 0,
@@ -194,28 +197,28 @@ fn unreadable(doing: &str, path: &Path, e: &io::Error) -> Error {
         ErrorCode::SourceUnreadable,
         format!("{doing} {} for the backup: {e}", path.display()),
     )
-    .with_inside(format!("{e:?}"))
+    .with_internal_detail(format!("{e:?}"))
 }
 
 /// A reader that counts. The field order matters: the reader is gone before its ticket is given
 /// back, because a source may wait for exactly that.
-pub struct Counted {
+pub struct CountingReader {
     inner: Box<dyn Read + Send>,
     path: PathBuf,
     seen: u64,
     kept: u64,
     ended: bool,
-    ticket: Ticket,
+    ticket: FileTicket,
 }
 
-impl Counted {
+impl CountingReader {
     /// Reads the next head of a file that comes as chunks. Content that is left out counts as read,
     /// since its source has read it.
-    pub fn next_chunk(&mut self) -> io::Result<Option<ChunkHead>> {
-        let head = self.checked(ChunkHead::read)?;
+    pub fn next_chunk(&mut self) -> io::Result<Option<ChunkHeader>> {
+        let head = self.checked(ChunkHeader::read)?;
         match head {
             None => self.count_end(),
-            Some(ChunkHead { size, has_content: false, .. }) => self.count_bytes(size.into()),
+            Some(ChunkHeader { size, has_content: false, .. }) => self.count_bytes(size.into()),
             Some(_) => {}
         }
         Ok(head)
@@ -251,7 +254,7 @@ impl Counted {
     }
 }
 
-impl Read for Counted {
+impl Read for CountingReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let read = self.checked(|inner| inner.read(buf))?;
         match read {
@@ -262,7 +265,7 @@ impl Read for Counted {
     }
 }
 
-impl Drop for Counted {
+impl Drop for CountingReader {
     fn drop(&mut self) {
         let tally = &self.ticket.0;
         if !self.ended && !tally.is_over() {
@@ -290,18 +293,18 @@ pub fn plain(path: &Path) -> std::result::Result<(), &'static str> {
 /// Refuses paths that are not relative and plain, and entries out of order: a tree that is
 /// assembled from such would hold a directory twice.
 #[derive(Default)]
-pub struct Order {
+pub struct PathOrderCheck {
     last: Option<PathBuf>,
     /// Whether files may be taken over from an earlier snapshot.
     based: bool,
 }
 
-impl Order {
+impl PathOrderCheck {
     pub fn on_a_base(based: bool) -> Self {
-        Order { based, ..Order::default() }
+        PathOrderCheck { based, ..PathOrderCheck::default() }
     }
 
-    pub fn admit(&mut self, entry: &Entry) -> Result<()> {
+    pub fn admit(&mut self, entry: &SourceEntry) -> Result<()> {
         let path = &entry.path;
         let refuse = |why: &str| {
             Err(Error::failed(
@@ -318,9 +321,9 @@ impl Order {
         if !self.based
             && !matches!(
                 &entry.kind,
-                EntryKind::File { keep: Keep::Nothing, .. }
-                    | EntryKind::Dir
-                    | EntryKind::Symlink { .. }
+                SourceEntryKind::File { reuse: BaseReuse::Nothing, .. }
+                    | SourceEntryKind::Dir
+                    | SourceEntryKind::Symlink { .. }
             )
         {
             return refuse("it refers to an earlier snapshot, but there is none");
@@ -345,11 +348,11 @@ pub fn admit_label(label: &SnapshotLabel) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use mainstay_drivers::storage::EntryKind;
+    use mainstay_drivers::storage::SourceEntryKind;
     use mainstay_model::Time;
 
-    fn dir(path: &str) -> Entry {
-        Entry { path: path.into(), mode: 0o700, mtime: Time(0), kind: EntryKind::Dir }
+    fn dir(path: &str) -> SourceEntry {
+        SourceEntry { path: path.into(), mode: 0o700, mtime: Time(0), kind: SourceEntryKind::Dir }
     }
 
     #[test]
@@ -366,9 +369,9 @@ mod tests {
             "mainstay.json/x",
             "mainstay.files",
         ] {
-            assert!(Order::default().admit(&dir(bad)).is_err(), "{bad}");
+            assert!(PathOrderCheck::default().admit(&dir(bad)).is_err(), "{bad}");
         }
-        let mut order = Order::default();
+        let mut order = PathOrderCheck::default();
         for good in ["a", "a/b", "a/b/c", "a-b", "b"] {
             order.admit(&dir(good)).expect(good);
         }
@@ -379,12 +382,12 @@ mod tests {
     #[test]
     fn a_reader_that_is_put_away_early_fails_the_backup() {
         let tally = Tally::new(&Progress::default(), Arc::default());
-        let pending = Pending {
+        let pending = UnopenedFile {
             path: "x".into(),
             may_vanish: false,
             open: Box::new(|| Ok(Box::new(io::Cursor::new(vec![1; 10])))),
             kept: 0,
-            ticket: Ticket::new(&tally),
+            ticket: FileTicket::new(&tally),
         };
         let mut reader = pending.open().unwrap().unwrap();
         reader.read_exact(&mut [0; 4]).unwrap();

@@ -2,17 +2,17 @@
 
 use crate::{
     OpenStorages,
-    place::{
+    backends::{
         Objects, S3,
         s3::{Client, Limits},
     },
-    pool::Lane,
+    pool::PoolLane,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
+    object_versions::{ExpectedRepository, ForeignDeletion, UndeleteReport},
     progress::Progress,
-    storage::{Place, S3Place, StorageSpec, Versions},
-    versions::{Deletion, Expected, Undeleted},
+    storage::{ObjectVersions, S3Location, StorageLocation, StorageSpec},
 };
 use mainstay_model::{Error, Result, Time};
 use std::sync::Arc;
@@ -20,8 +20,8 @@ use std::sync::Arc;
 impl OpenStorages {
     /// For the bucket as it is now, whichever time the storage shows. `None` for other kinds.
     fn present(&self, spec: &StorageSpec, limits: Limits) -> Result<Option<Arc<Client>>> {
-        let Place::S3(place) = &spec.place else { return Ok(None) };
-        let place = S3Place { as_of: None, ..place.clone() };
+        let StorageLocation::S3(place) = &spec.place else { return Ok(None) };
+        let place = S3Location { as_of: None, ..place.clone() };
         Ok(Some(Arc::new(Client::new(
             &spec.name,
             &place,
@@ -33,12 +33,12 @@ impl OpenStorages {
 }
 
 #[async_trait]
-impl Versions for OpenStorages {
-    async fn deletions(
+impl ObjectVersions for OpenStorages {
+    async fn find_deletions(
         &self,
         spec: &StorageSpec,
-        expected: Option<Vec<Expected>>,
-    ) -> Result<Option<Vec<Deletion>>> {
+        expected: Option<Vec<ExpectedRepository>>,
+    ) -> Result<Option<Vec<ForeignDeletion>>> {
         // A user is waiting.
         let Some(client) =
             self.present(spec, Limits { patience: self.limits.patience / 4, ..self.limits })?
@@ -47,7 +47,7 @@ impl Versions for OpenStorages {
         };
         let edition = spec.edition;
         self.pool
-            .run(Lane::Ask, move |_| S3::find_deletions(&client, expected.as_deref(), edition))
+            .run(PoolLane::Ask, move |_| S3::find_deletions(&client, expected.as_deref(), edition))
             .await
     }
 
@@ -56,13 +56,13 @@ impl Versions for OpenStorages {
         spec: &StorageSpec,
         as_of: Time,
         progress: &Progress,
-    ) -> Result<Undeleted> {
+    ) -> Result<UndeleteReport> {
         let client = self
             .present(spec, self.limits)?
             .ok_or_else(|| Error::invalid("storage", "only s3 keeps old versions"))?;
         let lister = client.clone();
-        let mut done = Undeleted::default();
-        for spot in self.pool.run(Lane::Ask, move |_| S3::repositories_ever(lister)).await? {
+        let mut done = UndeleteReport::default();
+        for spot in self.pool.run(PoolLane::Ask, move |_| S3::repositories_ever(lister)).await? {
             let objects = S3::at(client.clone(), &spot);
             let progress = progress.clone();
             let location = objects.location();
@@ -72,7 +72,7 @@ impl Versions for OpenStorages {
                 let _held = held;
                 objects.undelete_as_of(as_of, &progress)
             };
-            match self.pool.run(Lane::Write, work).await? {
+            match self.pool.run(PoolLane::Write, work).await? {
                 Some(count) => done.objects += count,
                 None => done.skipped.push(location),
             }

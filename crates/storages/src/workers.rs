@@ -2,7 +2,7 @@
 //! a few are under way at a time.
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
-use mainstay_drivers::background::SpareProcessor;
+use mainstay_drivers::background::SpareCpu;
 use mainstay_model::{Error, Result};
 use std::{
     collections::VecDeque,
@@ -37,7 +37,7 @@ struct Job<I, O> {
     is_on_spare: Arc<AtomicBool>,
 }
 
-struct Pending<I, O> {
+struct PendingJob<I, O> {
     input: Arc<I>,
     reply: Receiver<Result<O>>,
     is_on_spare: Arc<AtomicBool>,
@@ -46,7 +46,7 @@ struct Pending<I, O> {
 pub struct Workers<I, O> {
     work: Work<I, O>,
     queue: Channel<Job<I, O>>,
-    pending: VecDeque<Pending<I, O>>,
+    pending: VecDeque<PendingJob<I, O>>,
     window: usize,
     threads: Vec<JoinHandle<()>>,
 }
@@ -76,7 +76,7 @@ impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
     /// Adds a thread for the time in which the processor that was left to the databases is idle.
     /// The work must have no effects, as it may be done twice.
     pub fn with_spare_processor(self) -> Result<Self> {
-        if let Some(spare) = SpareProcessor::find() {
+        if let Some(spare) = SpareCpu::find() {
             let jobs = self.queue.1.clone();
             let work = self.work.clone();
             // Never joined: it may stand still for long.
@@ -96,13 +96,13 @@ impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
         let job =
             Job { input: Arc::downgrade(&input), reply: sender, is_on_spare: is_on_spare.clone() };
         self.queue.0.send(job).map_err(|_| ended_early())?;
-        self.pending.push_back(Pending { input, reply, is_on_spare });
+        self.pending.push_back(PendingJob { input, reply, is_on_spare });
         Ok(oldest)
     }
 
     /// The oldest input with its result; `None` if nothing is under way.
     pub fn pop(&mut self) -> Result<Option<(Arc<I>, O)>> {
-        let Some(Pending { input, reply, is_on_spare }) = self.pending.pop_front() else {
+        let Some(PendingJob { input, reply, is_on_spare }) = self.pending.pop_front() else {
             return Ok(None);
         };
         let result = loop {

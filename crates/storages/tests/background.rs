@@ -45,12 +45,13 @@ impl io::Read for Looking {
     }
 }
 
-fn looking(seen: &Seen) -> Box<dyn Source> {
+fn looking(seen: &Seen) -> Box<dyn SnapshotSource> {
     let seen = seen.clone();
-    let open: Opener =
+    let open: FileOpener =
         Box::new(move || Ok(Box::new(Looking(seen, io::Cursor::new(noise(5, 3_000_000))))));
-    let kind = EntryKind::File { size: None, may_vanish: false, open, keep: Keep::Nothing };
-    list([Step::Entry(Entry {
+    let kind =
+        SourceEntryKind::File { size: None, may_vanish: false, open, reuse: BaseReuse::Nothing };
+    list([Step::Entry(SourceEntry {
         path: "a".into(),
         mode: 0o600,
         mtime: mainstay_model::Time(0),
@@ -60,14 +61,14 @@ fn looking(seen: &Seen) -> Box<dyn Source> {
 
 struct Listening(Arc<Mutex<Vec<u32>>>);
 
-impl Sink for Listening {
-    fn dir(&self, _: &SnapshotEntry) -> io::Result<()> {
+impl SnapshotSink for Listening {
+    fn create_dir(&self, _: &SnapshotEntry) -> io::Result<()> {
         Ok(())
     }
-    fn symlink(&self, _: &SnapshotEntry, _: &std::path::Path) -> io::Result<()> {
+    fn create_symlink(&self, _: &SnapshotEntry, _: &std::path::Path) -> io::Result<()> {
         Ok(())
     }
-    fn file(&self, _: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
+    fn create_file(&self, _: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
         self.0.lock().unwrap().push(mine());
         Ok(Box::new(Void::default()))
     }
@@ -124,7 +125,7 @@ async fn borg_is_the_first_to_go_when_memory_runs_out() {
     let children = Arc::new(Mutex::new(vec![]));
     let found = children.clone();
     let at = dir.path().to_str().unwrap().to_owned();
-    let open: Opener = Box::new(move || {
+    let open: FileOpener = Box::new(move || {
         for (pid, line) in
             borg::processes_with(&at).into_iter().filter(|(_, line)| line.contains(" create "))
         {
@@ -135,8 +136,9 @@ async fn borg_is_the_first_to_go_when_memory_runs_out() {
         }
         Ok(Box::new(io::Cursor::new(vec![1; 1000])))
     });
-    let kind = EntryKind::File { size: None, may_vanish: false, open, keep: Keep::Nothing };
-    let source = list([Step::Entry(Entry {
+    let kind =
+        SourceEntryKind::File { size: None, may_vanish: false, open, reuse: BaseReuse::Nothing };
+    let source = list([Step::Entry(SourceEntry {
         path: "a".into(),
         mode: 0o600,
         mtime: mainstay_model::Time(0),

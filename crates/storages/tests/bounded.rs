@@ -17,7 +17,7 @@ fn peak() -> u64 {
 async fn a_large_stream_goes_through_little_memory() {
     const BYTES: u64 = 300 << 20;
     let place = local(Chunking::Fixed(1 << 20)).await;
-    let open: Opener = Box::new(|| Ok(Box::new(Noise { state: 1, left: BYTES })));
+    let open: FileOpener = Box::new(|| Ok(Box::new(Noise { state: 1, left: BYTES })));
     let stored = place
         .storage
         .put(&label(), list([file_with("dump", None, false, open)]), &quiet())
@@ -28,7 +28,7 @@ async fn a_large_stream_goes_through_little_memory() {
     let sink = Void::default();
     place.storage.get(&stored.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap();
     assert_eq!(sink.0.load(Ordering::Relaxed), BYTES);
-    place.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+    place.storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     let all = peak();
     eprintln!("peak after the backup {written} MiB, after restore and verification {all} MiB");
     assert!(all < 320, "{written} MiB after the backup, {all} MiB in all");

@@ -5,7 +5,7 @@ mod common;
 
 use common::{borg, moto::Moto, sftp::SftpServer, *};
 use mainstay_drivers::{engine::Chunking, storage::*};
-use mainstay_model::limits::Limits;
+use mainstay_model::storage_limits::StorageLimits;
 use mainstay_storages::OpenStorages;
 use std::{sync::Arc, time::Instant};
 
@@ -14,21 +14,21 @@ const RATE: u64 = 2_000_000;
 const BYTES: usize = 2_500_000;
 
 fn held(reference: RepositoryRef) -> RepositoryRef {
-    let limits = Limits { bandwidth: Some(RATE), ..Limits::default() };
+    let limits = StorageLimits { bandwidth: Some(RATE), ..StorageLimits::default() };
     RepositoryRef { storage: StorageSpec { limits, ..reference.storage }, ..reference }
 }
 
-fn source(seed: u64) -> Box<dyn Source> {
+fn source(seed: u64) -> Box<dyn SnapshotSource> {
     list([file("a", noise(seed, BYTES)), file("b", noise(seed + 1, 1000))])
 }
 
 /// Does `work`; how many bytes it moved, and that they took their time. The tenth is what a pause
 /// before it leaves over.
 async fn in_time<T>(storage: &Arc<dyn Storage>, work: impl Future<Output = T>) -> (T, u64) {
-    let before = storage.moved();
+    let before = storage.transferred_bytes();
     let begun = Instant::now();
     let done = work.await;
-    let moved = storage.moved() - before;
+    let moved = storage.transferred_bytes() - before;
     let seconds = begun.elapsed().as_secs_f64();
     let least = (moved as f64 - 2.0 * 65_536.0) / RATE as f64 - 0.2;
     assert!(
@@ -64,7 +64,8 @@ async fn keeps_to_its_rate(storages: &OpenStorages, reference: RepositoryRef) {
     let writing = quiet();
     let both = async {
         let put = async { other.put(&label(), source(3), &writing).await };
-        let (one, two) = tokio::join!(storage.verify(&stored.snapshot, Depth::Data, &reading), put);
+        let (one, two) =
+            tokio::join!(storage.verify(&stored.snapshot, ScrubDepth::Data, &reading), put);
         one.unwrap();
         two.unwrap();
     };
@@ -72,11 +73,11 @@ async fn keeps_to_its_rate(storages: &OpenStorages, reference: RepositoryRef) {
     assert!(shared as usize >= 3 * BYTES, "{shared}");
 
     // Another rate needs no other handle, and none at all is none.
-    let free = StorageSpec { limits: Limits::default(), ..reference.storage.clone() };
-    storages.limit(&free);
-    storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+    let free = StorageSpec { limits: StorageLimits::default(), ..reference.storage.clone() };
+    storages.set_limits(&free);
+    storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     let again = storages.open(&RepositoryRef { storage: free, ..reference }, false).await.unwrap();
-    assert!(again.moved() > shared);
+    assert!(again.transferred_bytes() > shared);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -126,6 +127,7 @@ async fn a_borg_repository_of_another_machine() {
         "{:?}",
         begun.elapsed()
     );
-    let (got, _) = in_time(&storage, storage.verify(&stored.snapshot, Depth::Data, &quiet())).await;
+    let (got, _) =
+        in_time(&storage, storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet())).await;
     got.unwrap();
 }

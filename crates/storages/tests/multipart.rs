@@ -8,7 +8,7 @@ mod common;
 
 use common::{moto::Moto, *};
 use mainstay_drivers::storage::*;
-use mainstay_model::limits::Limits;
+use mainstay_model::storage_limits::StorageLimits;
 use mainstay_storages::OpenStorages;
 use std::{
     path::{Path, PathBuf},
@@ -23,7 +23,7 @@ fn storages(notes: &Path) -> OpenStorages {
     OpenStorages::new().with_parts(5 << 20).with_uploads(notes.into())
 }
 
-fn large() -> Box<dyn Source> {
+fn large() -> Box<dyn SnapshotSource> {
     list([file("a", noise(41, 40 << 20))])
 }
 
@@ -83,7 +83,7 @@ async fn killed() -> Option<Stand> {
     let notes = tempfile::tempdir().unwrap();
     let reference = server.reference("parts");
     // Slowly, so that there is a middle.
-    let limits = Limits { bandwidth: Some(6_000_000), ..Limits::default() };
+    let limits = StorageLimits { bandwidth: Some(6_000_000), ..StorageLimits::default() };
     let slow = RepositoryRef {
         storage: StorageSpec { limits, ..reference.storage.clone() },
         ..reference.clone()
@@ -103,7 +103,7 @@ async fn the_next_process_takes_it_back_and_makes_the_backup() {
     assert_eq!(unfinished(&s.server), []);
     assert!(storage.list().await.unwrap().is_empty(), "half a backup is none");
     let stored = storage.put(&label(), large(), &quiet()).await.unwrap();
-    storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+    storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     assert_eq!(unfinished(&s.server), []);
     // Whose locks are its own is noted for good.
     let left: Vec<_> =

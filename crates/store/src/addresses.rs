@@ -1,7 +1,7 @@
 //! Allocates the host numbers of the installation's loopback blocks, and records their owners.
 
 use crate::error::error;
-use mainstay_model::{Error, ErrorCode, Kind, Result};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use sqlx::{AnyConnection, Row};
 
 /// 256 blocks of 254 addresses.
@@ -25,7 +25,7 @@ pub async fn take(conn: &mut AnyConnection, owner: &str, first_host_number: i64)
         let message = format!(
             "all {LAST} addresses of this installation are in use; delete clusters or nodes that you no longer need"
         );
-        return Err(Error::new(Kind::NoSpace, ErrorCode::NoAddress, message));
+        return Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoAddress, message));
     }
     let insert = sqlx::query("INSERT INTO addresses (owner, host_number) VALUES ($1, $2)")
         .bind(owner)

@@ -51,7 +51,7 @@ pub struct Head {
 /// Appends `entry`, cut to size ([`AuditEntry::clipped`]). To be called in the write that does
 /// what it tells of.
 pub async fn append(conn: &mut AnyConnection, entry: &AuditEntry) -> Result<()> {
-    let entry = entry.clone().clipped();
+    let entry = entry.clone().truncated();
     let (last, previous) = read_head(conn).await?;
     let text = doc::write(&entry)?;
     let seq = last + 1;

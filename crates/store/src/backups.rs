@@ -57,7 +57,7 @@ pub async fn insert(conn: &mut AnyConnection, backup: &Backup) -> Result<()> {
 }
 
 fn lapses(backup: &Backup) -> i64 {
-    backup.lapses_at().map_or(i64::MAX, Time::micros)
+    backup.next_expiry().map_or(i64::MAX, Time::micros)
 }
 
 fn schedule(backup: &Backup) -> &str {
@@ -269,7 +269,8 @@ pub async fn made_with(conn: &mut AnyConnection, build: &str, limit: i64) -> Res
         .await
         .map_err(error)?;
     let mut backups: Vec<Backup> = doc::read_all(&rows)?;
-    backups.retain(|backup| mainstay_model::build::ids(&backup.engine_version).contains(&build));
+    backups
+        .retain(|backup| mainstay_model::build::build_ids(&backup.engine_version).contains(&build));
     Ok(backups)
 }
 
@@ -298,7 +299,7 @@ pub async fn with_doubtful(conn: &mut AnyConnection) -> Result<Vec<ClusterId>> {
     rows.into_iter().map(ClusterId::try_from).collect()
 }
 
-/// Clusters with a backup that time alone may let go by now ([`Backup::lapses_at`]).
+/// Clusters with a backup that time alone may let go by now ([`Backup::next_expiry`]).
 pub async fn lapsed(conn: &mut AnyConnection, now: Time) -> Result<BTreeSet<ClusterId>> {
     let rows: Vec<String> =
         sqlx::query_scalar(LAPSED).bind(now.micros()).fetch_all(conn).await.map_err(error)?;

@@ -8,13 +8,13 @@
 //! SQLite and PostgreSQL have different trigger syntax, so the triggers are not in a migration.
 //! Whenever a store is opened, those that differ from [`WATCHED`] are recreated.
 
-use crate::{Kind, error::error};
+use crate::{StoreKind, error::error};
 use mainstay_model::Result;
 use sqlx::{AnyConnection, AssertSqlSafe, Row};
 
 /// One object whose row, or the row of a part of it, was written or removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Change {
+pub struct ChangeNote {
     pub seq: i64,
     pub noun: String,
     pub id: String,
@@ -23,7 +23,7 @@ pub struct Change {
 
 /// Which object a row belongs to, by columns of the row. Where the row has no project, it is looked
 /// up by the cluster's id.
-struct Watched {
+struct WatchedTable {
     table: &'static str,
     noun: &'static str,
     id: &'static str,
@@ -41,11 +41,11 @@ const fn watched(
     noun: &'static str,
     id: &'static str,
     project: Project,
-) -> Watched {
-    Watched { table, noun, id, project }
+) -> WatchedTable {
+    WatchedTable { table, noun, id, project }
 }
 
-const WATCHED: &[Watched] = &[
+const WATCHED: &[WatchedTable] = &[
     watched("clusters", "cluster", "id", Project::Column("project")),
     watched("nodes", "cluster", "cluster", Project::OfCluster),
     watched("backups", "backup", "id", Project::Column("project")),
@@ -64,9 +64,9 @@ const WATCHED: &[Watched] = &[
 ];
 
 /// Makes the triggers that are missing. SQLite keeps them as they were written.
-pub(crate) async fn watch(conn: &mut AnyConnection, kind: Kind) -> Result<()> {
+pub(crate) async fn watch(conn: &mut AnyConnection, kind: StoreKind) -> Result<()> {
     let statements = match kind {
-        Kind::Sqlite => {
+        StoreKind::Sqlite => {
             let there: Vec<String> =
                 sqlx::query_scalar("SELECT sql FROM sqlite_master WHERE type = 'trigger'")
                     .fetch_all(&mut *conn)
@@ -78,7 +78,7 @@ pub(crate) async fn watch(conn: &mut AnyConnection, kind: Kind) -> Result<()> {
                 .map(|(name, trigger)| format!("DROP TRIGGER IF EXISTS {name}; {trigger};"))
                 .collect::<Vec<_>>()
         }
-        Kind::Postgres => {
+        StoreKind::Postgres => {
             std::iter::once(FUNCTION.to_string()).chain(WATCHED.iter().flat_map(postgres)).collect()
         }
     };
@@ -91,9 +91,9 @@ pub(crate) async fn watch(conn: &mut AnyConnection, kind: Kind) -> Result<()> {
 const VERBS: [(&str, &str); 3] = [("insert", "NEW"), ("update", "NEW"), ("delete", "OLD")];
 
 /// Names and statements.
-fn sqlite(w: &Watched) -> [(String, String); 3] {
+fn sqlite(w: &WatchedTable) -> [(String, String); 3] {
     let trigger = |(verb, row): (&str, &str)| {
-        let Watched { table, noun, id, .. } = w;
+        let WatchedTable { table, noun, id, .. } = w;
         let project = match w.project {
             Project::Column(column) => format!("{row}.{column}"),
             Project::OfCluster => format!("(SELECT project FROM clusters WHERE id = {row}.{id})"),
@@ -135,8 +135,8 @@ const FUNCTION: &str =
         RETURN NULL;
     END $$";
 
-fn postgres(w: &Watched) -> Vec<String> {
-    let Watched { table, noun, id, .. } = w;
+fn postgres(w: &WatchedTable) -> Vec<String> {
+    let WatchedTable { table, noun, id, .. } = w;
     let project = match w.project {
         Project::Column(column) => column,
         Project::OfCluster => "",
@@ -160,13 +160,13 @@ pub async fn head(conn: &mut AnyConnection) -> Result<i64> {
 }
 
 /// What changed after `seq`, the oldest change first. Each object once.
-pub async fn since(conn: &mut AnyConnection, seq: i64, limit: i64) -> Result<Vec<Change>> {
+pub async fn since(conn: &mut AnyConnection, seq: i64, limit: i64) -> Result<Vec<ChangeNote>> {
     let sql = "SELECT seq, noun, id, project FROM changes WHERE seq > $1 ORDER BY seq LIMIT $2";
     let rows = sqlx::query(sql).bind(seq).bind(limit).fetch_all(conn).await.map_err(error)?;
     let text = |row: &sqlx::any::AnyRow, i: usize| row.try_get::<String, _>(i).map_err(error);
     rows.iter()
         .map(|row| {
-            Ok(Change {
+            Ok(ChangeNote {
                 seq: row.try_get(0).map_err(error)?,
                 noun: text(row, 1)?,
                 id: text(row, 2)?,

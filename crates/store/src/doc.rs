@@ -15,9 +15,10 @@ pub(crate) fn write<T: Serialize>(noun: &T) -> Result<String> {
 pub(crate) fn read<T: DeserializeOwned>(row: &AnyRow) -> Result<T> {
     let text: &str = row.try_get(0).map_err(error)?;
     serde_json::from_str(text).map_err(|e| {
-        let noun =
-            std::any::type_name::<T>().rsplit("::").next().unwrap_or_default().to_lowercase();
-        Error::integrity(format!("a {noun} in Mainstay's database is not readable: {e}"))
+        let noun = std::any::type_name::<T>().rsplit("::").next().unwrap_or_default();
+        Error::integrity(format!(
+            "a record of the type {noun} in Mainstay's database is not readable: {e}"
+        ))
     })
 }
 

@@ -4,18 +4,19 @@
 //! full disk, a busy or unreachable store, and an I/O error. The last has the code `store_failed`:
 //! after a failed fsync the state on disk is unknown, so the process must stop rather than retry.
 
-use mainstay_model::{Error, ErrorCode, Kind, Result};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use sqlx::{Any, Transaction, error::DatabaseError};
 
 /// What a failed query means to us.
 pub fn error(e: sqlx::Error) -> Error {
     match &e {
         sqlx::Error::Database(d) => database(d.as_ref()),
-        sqlx::Error::Io(io) => unavailable("lost the connection to Mainstay's database").with_inside(io),
-        sqlx::Error::Tls(_) => {
-            unavailable("no TLS connection to Mainstay's database; check its certificate and the sslmode in its URL").with_inside(&e)
+        sqlx::Error::Io(io) => unavailable("lost the connection to Mainstay's database").with_internal_detail(io),
+        sqlx::Error::Tls(_) => unavailable("no TLS connection to Mainstay's database; check its certificate and the sslmode in its URL")
+            .with_internal_detail(&e),
+        sqlx::Error::PoolTimedOut => {
+            Error::unavailable(ErrorCode::StoreBusy, "Mainstay's database is busy; try again").with_internal_detail(&e)
         }
-        sqlx::Error::PoolTimedOut => Error::unavailable(ErrorCode::StoreBusy, "Mainstay's database is busy; try again").with_inside(&e),
         sqlx::Error::PoolClosed => unavailable("Mainstay is stopping"),
         sqlx::Error::Configuration(_) => Error::failed(ErrorCode::StoreUrl, format!("the URL of Mainstay's database does not work: {e}")),
         _ => Error::internal(format!("store: {e}")),
@@ -23,7 +24,7 @@ pub fn error(e: sqlx::Error) -> Error {
 }
 
 /// Commits, with the error mapped. Where it fails because the connection broke, whether it was
-/// committed is not known: [`Kind::Unavailable`].
+/// committed is not known: [`ErrorKind::Unavailable`].
 pub async fn commit(tx: Transaction<'static, Any>) -> Result<()> {
     crate::dry_run::before_effect().await;
     tx.commit().await.map_err(error)
@@ -32,7 +33,9 @@ pub async fn commit(tx: Transaction<'static, Any>) -> Result<()> {
 /// As [`error`], but a value that is taken already becomes a conflict with `code` and `message`.
 pub(crate) fn taken(e: sqlx::Error, code: ErrorCode, message: impl FnOnce() -> String) -> Error {
     match e.as_database_error() {
-        Some(d) if d.is_unique_violation() => Error::conflict(code, message()).with_inside(d),
+        Some(d) if d.is_unique_violation() => {
+            Error::conflict(code, message()).with_internal_detail(d)
+        }
         _ => error(e),
     }
 }
@@ -48,19 +51,22 @@ fn unavailable(message: &str) -> Error {
 
 fn database(d: &dyn DatabaseError) -> Error {
     if d.is_unique_violation() {
-        return Error::conflict(ErrorCode::AlreadyExists, "it already exists").with_inside(d);
+        return Error::conflict(ErrorCode::AlreadyExists, "it already exists")
+            .with_internal_detail(d);
     }
     if d.is_foreign_key_violation() {
         let message =
             "this change refers to an object that no longer exists, or that is still in use";
-        return Error::conflict(ErrorCode::Reference, message).with_inside(d);
+        return Error::conflict(ErrorCode::Reference, message).with_internal_detail(d);
     }
     let code = d.code().unwrap_or_default();
     let known = match code.parse::<i32>() {
         Ok(number) if code.len() != 5 => sqlite(number),
         _ => postgres(&code),
     };
-    known.unwrap_or_else(|| Error::internal("store")).with_inside(format!("store: {code} {d}"))
+    known
+        .unwrap_or_else(|| Error::internal("store"))
+        .with_internal_detail(format!("store: {code} {d}"))
 }
 
 /// By SQLite's extended result codes; the low byte is the primary one.
@@ -128,7 +134,7 @@ fn postgres(code: &str) -> Option<Error> {
 
 fn no_space() -> Error {
     Error::new(
-        Kind::NoSpace,
+        ErrorKind::NoSpace,
         ErrorCode::NoSpace,
         "no disk space left for Mainstay's database; free some space, and Mainstay continues",
     )
@@ -147,17 +153,17 @@ mod tests {
 
     #[test]
     fn codes_become_kinds() {
-        let rows: [(Option<Error>, Kind, &str); 10] = [
-            (sqlite(13), Kind::NoSpace, "no_space"),
-            (sqlite(4874), Kind::NoSpace, "no_space"),
-            (sqlite(1034), Kind::Failed, "store_failed"),
-            (sqlite(5), Kind::Unavailable, "store_busy"),
-            (sqlite(517), Kind::Unavailable, "store_busy"),
-            (sqlite(26), Kind::Integrity, "integrity"),
-            (postgres("53100"), Kind::NoSpace, "no_space"),
-            (postgres("57P01"), Kind::Unavailable, "store_unavailable"),
-            (postgres("40001"), Kind::Unavailable, "store_busy"),
-            (postgres("58030"), Kind::Failed, "store_failed"),
+        let rows: [(Option<Error>, ErrorKind, &str); 10] = [
+            (sqlite(13), ErrorKind::NoSpace, "no_space"),
+            (sqlite(4874), ErrorKind::NoSpace, "no_space"),
+            (sqlite(1034), ErrorKind::Failed, "store_failed"),
+            (sqlite(5), ErrorKind::Unavailable, "store_busy"),
+            (sqlite(517), ErrorKind::Unavailable, "store_busy"),
+            (sqlite(26), ErrorKind::Integrity, "integrity"),
+            (postgres("53100"), ErrorKind::NoSpace, "no_space"),
+            (postgres("57P01"), ErrorKind::Unavailable, "store_unavailable"),
+            (postgres("40001"), ErrorKind::Unavailable, "store_busy"),
+            (postgres("58030"), ErrorKind::Failed, "store_failed"),
         ];
         for (e, kind, code) in rows {
             let e = e.expect(code);

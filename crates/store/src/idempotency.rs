@@ -8,7 +8,7 @@ use sqlx::{AnyConnection, Row};
 pub const KEPT_DAYS: i64 = 1;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Begin {
+pub enum IdempotencyStatus {
     /// Not seen before; noted as in progress. Ends with [`finish`] or [`abandon`].
     New,
     /// Done before, with this answer.
@@ -27,7 +27,7 @@ pub async fn begin(
     actor: &str,
     request_hash: &str,
     now: Time,
-) -> Result<Begin> {
+) -> Result<IdempotencyStatus> {
     forget(conn, key, actor, now).await?;
     let row = sqlx::query(
         "SELECT request_hash, status, body FROM idempotency WHERE actor = $1 AND name = $2",
@@ -39,14 +39,14 @@ pub async fn begin(
     .map_err(error)?;
     let Some(row) = row else {
         insert(conn, key, actor, request_hash, now).await?;
-        return Ok(Begin::New);
+        return Ok(IdempotencyStatus::New);
     };
     if row.try_get::<&str, _>(0).map_err(error)? != request_hash {
-        return Ok(Begin::Mismatch);
+        return Ok(IdempotencyStatus::Mismatch);
     }
     let status: Option<i64> = row.try_get(1).map_err(error)?;
     let body: Option<String> = row.try_get(2).map_err(error)?;
-    Ok(status.map_or(Begin::InProgress, |status| Begin::Replay {
+    Ok(status.map_or(IdempotencyStatus::InProgress, |status| IdempotencyStatus::Replay {
         status,
         body: body.unwrap_or_default(),
     }))

@@ -12,17 +12,17 @@ const WATCHES_WITHIN: i64 = 30;
 
 /// The row, as it was at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Beat(Option<String>);
+pub struct LeaseHeartbeat(Option<String>);
 
-impl Beat {
+impl LeaseHeartbeat {
     /// 0 if nobody has led yet.
     pub fn term(&self) -> i64 {
         self.0.as_deref().and_then(|text| text.split(' ').next()?.parse().ok()).unwrap_or(0)
     }
 }
 
-pub(crate) async fn beat(conn: &mut AnyConnection) -> Result<Beat> {
-    kv::get(conn, NAME).await.map(Beat)
+pub(crate) async fn beat(conn: &mut AnyConnection) -> Result<LeaseHeartbeat> {
+    kv::get(conn, NAME).await.map(LeaseHeartbeat)
 }
 
 /// A connection of its own, which waits for no other write. It changes no table's definition.
@@ -35,13 +35,13 @@ impl Lease {
         open::single(url).map(Lease)
     }
 
-    pub async fn look(&self) -> Result<Beat> {
+    pub async fn look(&self) -> Result<LeaseHeartbeat> {
         beat(&mut *self.0.acquire().await.map_err(error)?).await
     }
 
     /// The new term, unless the row has changed since it was `seen`. No write of an earlier term
     /// succeeds afterwards.
-    pub async fn take(&self, seen: &Beat) -> Result<Option<i64>> {
+    pub async fn take(&self, seen: &LeaseHeartbeat) -> Result<Option<i64>> {
         let pool = self.0.clone();
         let seen = seen.clone();
         // In a task, as `Store::begin` explains.
@@ -97,7 +97,7 @@ impl Lease {
 
 /// What a database has before Mainstay changes anything in it.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum DatabaseStatus {
     /// Nothing, or what an interrupted move has left.
     Free,
     /// A control plane has led there.
@@ -107,27 +107,28 @@ pub enum Found {
 }
 
 /// The error is the server's or the network's own sentence.
-pub async fn inspect(url: &str) -> Result<Found, String> {
+pub async fn inspect(url: &str) -> Result<DatabaseStatus, String> {
     sqlx::any::install_default_drivers();
     let ask = async {
         let mut conn = <AnyConnection as sqlx::Connection>::connect(url).await?;
         let sql = "SELECT tablename::text FROM pg_tables WHERE schemaname = current_schema() ORDER BY tablename <> 'store_schema' LIMIT 1";
         match sqlx::query_scalar::<_, String>(sql).fetch_optional(&mut conn).await? {
-            Some(table) if table != "store_schema" => Ok(Found::Foreign(table)),
+            Some(table) if table != "store_schema" => Ok(DatabaseStatus::Foreign(table)),
             Some(_) => Ok(if beat(&mut conn).await.is_ok_and(|beat| beat.term() == 0) {
-                Found::Free
+                DatabaseStatus::Free
             } else {
-                Found::InUse
+                DatabaseStatus::InUse
             }),
             None => sqlx::raw_sql("BEGIN; CREATE TABLE store_schema (); ROLLBACK")
                 .execute(&mut conn)
                 .await
-                .map(|_| Found::Free),
+                .map(|_| DatabaseStatus::Free),
         }
     };
-    let answer: sqlx::Result<Found> = tokio::time::timeout(std::time::Duration::from_secs(10), ask)
-        .await
-        .map_err(|_| "no answer within 10 s")?;
+    let answer: sqlx::Result<DatabaseStatus> =
+        tokio::time::timeout(std::time::Duration::from_secs(10), ask)
+            .await
+            .map_err(|_| "no answer within 10 s")?;
     answer.map_err(|e| e.as_database_error().map_or_else(|| e.to_string(), |e| e.message().into()))
 }
 

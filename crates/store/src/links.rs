@@ -1,10 +1,10 @@
 //! Links that can be used once. Only their hash is stored.
 
 use crate::{doc, error::error};
-use mainstay_model::{LinkId, ProjectId, Result, Time, UserId, user::Link};
+use mainstay_model::{LinkId, ProjectId, Result, Time, UserId, user::OneTimeLink};
 use sqlx::AnyConnection;
 
-pub async fn insert(conn: &mut AnyConnection, link: &Link, hash: &str) -> Result<()> {
+pub async fn insert(conn: &mut AnyConnection, link: &OneTimeLink, hash: &str) -> Result<()> {
     let sql = "INSERT INTO links (id, hash, project, user_id, expires_at, doc) VALUES ($1, $2, $3, $4, $5, $6)";
     sqlx::query(sql)
         .bind(link.id.as_str())
@@ -19,7 +19,11 @@ pub async fn insert(conn: &mut AnyConnection, link: &Link, hash: &str) -> Result
         .map_err(error)
 }
 
-pub async fn by_hash(conn: &mut AnyConnection, hash: &str, now: Time) -> Result<Option<Link>> {
+pub async fn by_hash(
+    conn: &mut AnyConnection,
+    hash: &str,
+    now: Time,
+) -> Result<Option<OneTimeLink>> {
     let sql = "SELECT doc FROM links WHERE hash = $1 AND expires_at > $2";
     let row =
         sqlx::query(sql).bind(hash).bind(now.micros()).fetch_optional(conn).await.map_err(error)?;
@@ -41,7 +45,7 @@ pub async fn of_project(
     conn: &mut AnyConnection,
     project: &ProjectId,
     now: Time,
-) -> Result<Vec<Link>> {
+) -> Result<Vec<OneTimeLink>> {
     let sql = "SELECT doc FROM links WHERE project = $1 AND expires_at > $2 ORDER BY id";
     doc::read_all(
         &sqlx::query(sql)
@@ -54,7 +58,7 @@ pub async fn of_project(
 }
 
 /// Those that lead to no project: the first administrator's, and new passwords.
-pub async fn of_nobody(conn: &mut AnyConnection) -> Result<Vec<Link>> {
+pub async fn of_nobody(conn: &mut AnyConnection) -> Result<Vec<OneTimeLink>> {
     doc::read_all(
         &sqlx::query("SELECT doc FROM links WHERE project IS NULL ORDER BY id")
             .fetch_all(conn)

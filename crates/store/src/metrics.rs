@@ -1,11 +1,11 @@
 //! The resource usage of nodes: one row for each time interval, covering all nodes.
 
 use crate::{doc, error::error};
-use mainstay_model::{Result, metrics::Bucket};
+use mainstay_model::{Result, metrics::MetricsBucket};
 use sqlx::AnyConnection;
 
 /// In place of the one there.
-pub async fn put(conn: &mut AnyConnection, bucket: &Bucket) -> Result<()> {
+pub async fn put(conn: &mut AnyConnection, bucket: &MetricsBucket) -> Result<()> {
     let sql = "INSERT INTO metrics (seconds, started_at, doc) VALUES ($1, $2, $3) \
         ON CONFLICT (seconds, started_at) DO UPDATE SET doc = excluded.doc";
     let query = sqlx::query(sql).bind(bucket.seconds).bind(bucket.at);
@@ -13,13 +13,17 @@ pub async fn put(conn: &mut AnyConnection, bucket: &Bucket) -> Result<()> {
 }
 
 /// All that begin then or later, oldest first.
-pub async fn since(conn: &mut AnyConnection, then: i64) -> Result<Vec<Bucket>> {
+pub async fn since(conn: &mut AnyConnection, then: i64) -> Result<Vec<MetricsBucket>> {
     let sql = "SELECT doc FROM metrics WHERE started_at >= $1 ORDER BY started_at, seconds";
     doc::read_all(&sqlx::query(sql).bind(then).fetch_all(conn).await.map_err(error)?)
 }
 
 /// Takes away those of this length that begin before then, and returns them, oldest first.
-pub async fn take_before(conn: &mut AnyConnection, seconds: i64, then: i64) -> Result<Vec<Bucket>> {
+pub async fn take_before(
+    conn: &mut AnyConnection,
+    seconds: i64,
+    then: i64,
+) -> Result<Vec<MetricsBucket>> {
     let sql = "SELECT doc FROM metrics WHERE seconds = $1 AND started_at < $2 ORDER BY started_at";
     let taken = doc::read_all(
         &sqlx::query(sql).bind(seconds).bind(then).fetch_all(&mut *conn).await.map_err(error)?,

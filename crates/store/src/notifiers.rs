@@ -7,7 +7,7 @@ use crate::{
     secrets,
 };
 use mainstay_model::{
-    Error, ErrorCode, Name, NotifierId, ProjectId, Result, Secret, Time, notice::Events,
+    Error, ErrorCode, Name, NotifierId, ProjectId, Result, Secret, Time, notification::EventFilter,
 };
 use serde::{Deserialize, Serialize};
 use sqlx::AnyConnection;
@@ -23,7 +23,7 @@ pub struct NotifierRow {
     pub kind: String,
     /// Where it sends to, as it may be shown.
     pub target: String,
-    pub events: Events,
+    pub events: EventFilter,
     /// Nothing new is given to one that is not; what waits, waits.
     pub enabled: bool,
     /// Counts the changes of the URL and the secret, which are not in this row.
@@ -32,12 +32,12 @@ pub struct NotifierRow {
     pub created_at: Time,
     pub delivered_at: Option<Time>,
     /// What its newest attempt came to, where it failed.
-    pub failing: Option<Failing>,
+    pub failing: Option<FailureStreak>,
 }
 
 /// A row of failed attempts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Failing {
+pub struct FailureStreak {
     pub since: Time,
     pub failures: u32,
     pub error: String,

@@ -18,16 +18,16 @@ use std::{path::Path, pin::Pin, str::FromStr, sync::Arc, time::Duration};
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'a>>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum StoreKind {
     Sqlite,
     Postgres,
 }
 
-impl Kind {
-    fn of(url: &str) -> Result<Kind> {
+impl StoreKind {
+    fn of(url: &str) -> Result<StoreKind> {
         match url.split_once(':').map(|(scheme, _)| scheme) {
-            Some("sqlite") => Ok(Kind::Sqlite),
-            Some("postgres" | "postgresql") => Ok(Kind::Postgres),
+            Some("sqlite") => Ok(StoreKind::Sqlite),
+            Some("postgres" | "postgresql") => Ok(StoreKind::Postgres),
             // The URL itself is not shown: it may hold a password.
             _ => Err(Error::failed(
                 ErrorCode::StoreUrl,
@@ -65,7 +65,7 @@ pub struct Store(Arc<Inner>);
 struct Inner {
     readers: AnyPool,
     writer: AnyPool,
-    kind: Kind,
+    kind: StoreKind,
     sealer: Sealer,
     term: std::sync::OnceLock<i64>,
 }
@@ -77,7 +77,7 @@ impl Store {
     /// Opens the store at `url` (`sqlite:///absolute/path` or `postgres://..`), creates or
     /// migrates its tables, and checks that `sealer` has the key its secrets were sealed with.
     pub async fn open(url: &str, sealer: Sealer) -> Result<Store> {
-        let kind = Kind::of(url)?;
+        let kind = StoreKind::of(url)?;
         let writer = writer(url, kind).await?;
         schema::migrate(&writer, kind).await?;
         let readers = pool(kind, true).max_connections(READERS).connect_lazy_with(options(url)?);
@@ -111,7 +111,7 @@ impl Store {
     }
 
     async fn begin(&self) -> Result<Transaction<'static, Any>> {
-        if self.0.kind == Kind::Sqlite {
+        if self.0.kind == StoreKind::Sqlite {
             return self.0.writer.begin_with("BEGIN IMMEDIATE").await.map_err(error);
         }
         // In a task: if sqlx is dropped while it begins, it returns the connection to the pool
@@ -172,14 +172,14 @@ impl Store {
         &self.0.sealer
     }
 
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> StoreKind {
         self.0.kind
     }
 
     /// Writes the whole store, as of one moment, to the new file `target`, which only its owner may
     /// read. What goes on meanwhile is not held up for longer than the copy takes.
     pub async fn copy_to(&self, target: &Path) -> Result<()> {
-        if self.0.kind == Kind::Postgres {
+        if self.0.kind == StoreKind::Postgres {
             let why = "a database in PostgreSQL is copied row by row";
             return Err(Error::conflict(ErrorCode::StoreNotCopied, why));
         }
@@ -225,9 +225,9 @@ fn options(url: &str) -> Result<AnyConnectOptions> {
 }
 
 /// The pool of one connection that all writes go through.
-pub(crate) async fn writer(url: &str, kind: Kind) -> Result<AnyPool> {
+pub(crate) async fn writer(url: &str, kind: StoreKind) -> Result<AnyPool> {
     sqlx::any::install_default_drivers();
-    if kind == Kind::Sqlite {
+    if kind == StoreKind::Sqlite {
         sqlite::prepare(url)?;
     }
     let pool = pool(kind, false).max_connections(1).acquire_timeout(TURN);
@@ -239,30 +239,30 @@ pub(crate) async fn writer(url: &str, kind: Kind) -> Result<AnyPool> {
 /// One connection to PostgreSQL, made at the first use.
 pub(crate) fn single(url: &str) -> Result<AnyPool> {
     sqlx::any::install_default_drivers();
-    match Kind::of(url)? {
-        Kind::Postgres => Ok(pool(Kind::Postgres, false)
+    match StoreKind::of(url)? {
+        StoreKind::Postgres => Ok(pool(StoreKind::Postgres, false)
             .max_connections(1)
             .acquire_timeout(Duration::from_millis(1500))
             .connect_lazy_with(options(url)?)),
-        Kind::Sqlite => Err(Error::failed(
+        StoreKind::Sqlite => Err(Error::failed(
             ErrorCode::StoreUrl,
             "only a database in PostgreSQL can have several control planes",
         )),
     }
 }
 
-fn pool(kind: Kind, read_only: bool) -> PoolOptions<Any> {
+fn pool(kind: StoreKind, read_only: bool) -> PoolOptions<Any> {
     let settings: &'static [&'static str] = match kind {
-        Kind::Sqlite => &SQLITE,
-        Kind::Postgres => &POSTGRES,
+        StoreKind::Sqlite => &SQLITE,
+        StoreKind::Postgres => &POSTGRES,
     };
     let read_only = read_only.then_some(match kind {
-        Kind::Sqlite => "PRAGMA query_only = ON",
-        Kind::Postgres => "SET default_transaction_read_only = on",
+        StoreKind::Sqlite => "PRAGMA query_only = ON",
+        StoreKind::Postgres => "SET default_transaction_read_only = on",
     });
     PoolOptions::new()
         // A file does not go away between two queries; a server does.
-        .test_before_acquire(kind == Kind::Postgres)
+        .test_before_acquire(kind == StoreKind::Postgres)
         // On a full disk SQLite ends the transaction by itself; the ROLLBACK that follows fails and
         // sqlx counts the connection as in a transaction for ever. Without this check the one
         // writer would stay unusable after there is space again.
@@ -283,7 +283,7 @@ fn pool(kind: Kind, read_only: bool) -> PoolOptions<Any> {
 mod tests {
     use super::*;
     use crate::kv;
-    use mainstay_model::Kind as ErrorKind;
+    use mainstay_model::ErrorKind;
 
     async fn pragma(store: &Store, sql: &'static str) {
         sqlx::raw_sql(sql).execute(&store.0.writer).await.unwrap();

@@ -5,7 +5,7 @@
 //! its own row for each notification, and delivers its rows in order.
 
 use crate::{doc, error::error};
-use mainstay_model::{Error, NoticeId, NotifierId, Result, Time, notice::Notice};
+use mainstay_model::{Error, NotificationId, NotifierId, Result, Time, notification::Notification};
 use serde::{Deserialize, Serialize};
 use sqlx::{AnyConnection, Row};
 
@@ -21,7 +21,7 @@ pub enum DeliveryStatus {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Delivery {
     pub notifier: NotifierId,
-    pub notice: Notice,
+    pub notice: Notification,
     pub status: DeliveryStatus,
     pub tries: u32,
     /// Of the newest try, where it failed.
@@ -36,7 +36,11 @@ pub struct Counts {
 }
 
 /// A second time it changes nothing.
-pub async fn add(conn: &mut AnyConnection, notifier: &NotifierId, notice: &Notice) -> Result<()> {
+pub async fn add(
+    conn: &mut AnyConnection,
+    notifier: &NotifierId,
+    notice: &Notification,
+) -> Result<()> {
     let delivery = Delivery {
         notifier: notifier.clone(),
         notice: notice.clone(),
@@ -68,7 +72,7 @@ pub async fn head(conn: &mut AnyConnection, notifier: &NotifierId) -> Result<Opt
 pub async fn head_except(
     conn: &mut AnyConnection,
     notifier: &NotifierId,
-    delivered: &[NoticeId],
+    delivered: &[NotificationId],
 ) -> Result<Option<Delivery>> {
     let sql = "SELECT doc FROM outbox WHERE notifier = $1 AND status = 'pending' ORDER BY notice LIMIT $2";
     let rows = sqlx::query(sql)
@@ -84,7 +88,7 @@ pub async fn head_except(
 pub async fn get(
     conn: &mut AnyConnection,
     notifier: &NotifierId,
-    notice: &NoticeId,
+    notice: &NotificationId,
 ) -> Result<Delivery> {
     let select = sqlx::query("SELECT doc FROM outbox WHERE notifier = $1 AND notice = $2")
         .bind(notifier.as_str())

@@ -3,8 +3,8 @@
 
 use crate::{doc, error::error, retention::Notes};
 use mainstay_model::{
-    ClusterId, Error, Result, StorageId, alert::Alert, backup::Backup, drill::DrillRecord,
-    node::Node, schedule::Schedule,
+    ClusterId, Error, Result, StorageId, alert::Alert, backup::Backup, node::Node,
+    restore_test::RestoreTestRecord, schedule::Schedule,
 };
 use sqlx::{AnyConnection, AssertSqlSafe, Row, any::AnyRow};
 use std::collections::HashMap;
@@ -20,8 +20,8 @@ pub struct Overview {
     /// The storages with a good copy of that backup, or of a good one that is at most `recent_days`
     /// older.
     pub recent_storages: Vec<StorageId>,
-    pub newest_drill: Option<DrillRecord>,
-    pub passed_drill: Option<DrillRecord>,
+    pub newest_drill: Option<RestoreTestRecord>,
+    pub passed_drill: Option<RestoreTestRecord>,
     pub retention: Notes,
     /// The open alerts that are about the cluster or name it, newest first.
     pub alerts: Vec<Alert>,

@@ -88,7 +88,7 @@ fn decode<K: DeserializeOwned>(list: &str, cursor: &str) -> Result<K> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use mainstay_model::Kind;
+    use mainstay_model::ErrorKind;
 
     #[test]
     fn only_a_lists_own_cursors_are_read() {
@@ -96,7 +96,7 @@ mod tests {
         assert_eq!(decode::<(i64, String)>("backups", &c), Ok((7, "bk_1".into())));
         for bad in [c.as_str(), "", "%%%", "e30", "../../etc/passwd"] {
             let e = decode::<(i64, String)>("audit", bad).expect_err(bad);
-            assert_eq!((e.kind, e.code.as_str()), (Kind::Malformed, "invalid_cursor"));
+            assert_eq!((e.kind, e.code.as_str()), (ErrorKind::Malformed, "invalid_cursor"));
         }
     }
 

@@ -4,7 +4,9 @@ use crate::{
     doc,
     error::{error, taken},
 };
-use mainstay_model::{Error, ErrorCode, Name, Project, ProjectId, Result, Time, project::DEFAULT};
+use mainstay_model::{
+    Error, ErrorCode, Name, Project, ProjectId, Result, Time, project::DEFAULT_NAME,
+};
 use sqlx::AnyConnection;
 
 pub async fn insert(conn: &mut AnyConnection, project: &Project) -> Result<()> {
@@ -52,10 +54,10 @@ pub async fn list(conn: &mut AnyConnection) -> Result<Vec<Project>> {
 
 /// The project that is meant where none is named; created if it is missing.
 pub async fn ensure_default(conn: &mut AnyConnection, now: Time) -> Result<Project> {
-    match by_name(conn, DEFAULT).await {
-        Err(e) if e.kind == mainstay_model::Kind::NotFound => {
+    match by_name(conn, DEFAULT_NAME).await {
+        Err(e) if e.kind == mainstay_model::ErrorKind::NotFound => {
             let project =
-                Project { id: ProjectId::new(), name: Name::parse(DEFAULT)?, created_at: now };
+                Project { id: ProjectId::new(), name: Name::parse(DEFAULT_NAME)?, created_at: now };
             insert(conn, &project).await?;
             Ok(project)
         }

@@ -5,7 +5,7 @@ use crate::{
     error::{error, taken},
     secrets,
 };
-use mainstay_model::{Error, ErrorCode, ProviderId, Result, Secret, provider::Account};
+use mainstay_model::{Error, ErrorCode, ProviderId, Result, Secret, provider::ProviderAccount};
 use sqlx::AnyConnection;
 
 const SECRET: &str = "provider";
@@ -14,7 +14,7 @@ const SECRET: &str = "provider";
 pub async fn put(
     conn: &mut AnyConnection,
     sealer: &Sealer,
-    account: &Account,
+    account: &ProviderAccount,
     secret: &Secret,
 ) -> Result<()> {
     let sql = "INSERT INTO providers (id, name, doc) VALUES ($1, $2, $3) ON CONFLICT (id) DO UPDATE SET doc = excluded.doc";
@@ -29,7 +29,7 @@ pub async fn put(
     secrets::put(conn, sealer, account.id.as_str(), SECRET, secret).await
 }
 
-pub async fn get(conn: &mut AnyConnection, id: &ProviderId) -> Result<Account> {
+pub async fn get(conn: &mut AnyConnection, id: &ProviderId) -> Result<ProviderAccount> {
     let row = sqlx::query("SELECT doc FROM providers WHERE id = $1")
         .bind(id.as_str())
         .fetch_optional(conn)
@@ -45,7 +45,7 @@ pub async fn secret(conn: &mut AnyConnection, sealer: &Sealer, id: &ProviderId) 
 }
 
 /// Oldest first.
-pub async fn all(conn: &mut AnyConnection) -> Result<Vec<Account>> {
+pub async fn all(conn: &mut AnyConnection) -> Result<Vec<ProviderAccount>> {
     doc::read_all(
         &sqlx::query("SELECT doc FROM providers ORDER BY id")
             .fetch_all(conn)

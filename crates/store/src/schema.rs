@@ -4,7 +4,7 @@
 //! Mainstay would not understand its data, and might write data that the newer one cannot read. As
 //! a migration cannot be undone, an SQLite file is copied first.
 
-use crate::{Kind, changes, error::error, sqlite};
+use crate::{StoreKind, changes, error::error, sqlite};
 use mainstay_model::{Error, ErrorCode, Result};
 use sqlx::{AnyConnection, AnyPool, Connection};
 
@@ -44,7 +44,7 @@ const VERSIONS: &str = "CREATE TABLE IF NOT EXISTS store_schema (
     applied_at BIGINT NOT NULL
 )";
 
-pub(crate) async fn migrate(pool: &AnyPool, kind: Kind) -> Result<()> {
+pub(crate) async fn migrate(pool: &AnyPool, kind: StoreKind) -> Result<()> {
     migrate_to(pool, kind, MIGRATIONS).await?;
     let mut conn = pool.acquire().await.map_err(error)?;
     let mut tx = conn.begin().await.map_err(error)?;
@@ -52,7 +52,7 @@ pub(crate) async fn migrate(pool: &AnyPool, kind: Kind) -> Result<()> {
     tx.commit().await.map_err(error)
 }
 
-async fn migrate_to(pool: &AnyPool, kind: Kind, known: &[Migration]) -> Result<()> {
+async fn migrate_to(pool: &AnyPool, kind: StoreKind, known: &[Migration]) -> Result<()> {
     let mut conn = pool.acquire().await.map_err(error)?;
     let newest = known.last().map_or(0, |m| m.version);
     let present = version(&mut conn, kind).await?;
@@ -60,7 +60,7 @@ async fn migrate_to(pool: &AnyPool, kind: Kind, known: &[Migration]) -> Result<(
     if present == newest {
         return Ok(());
     }
-    if present > 0 && kind == Kind::Sqlite {
+    if present > 0 && kind == StoreKind::Sqlite {
         let copy = sqlite::copy(&mut conn, &format!("before-version-{newest}")).await?;
         tracing::info!(
             "copied Mainstay's database to {} before upgrading it from version {present} to {newest}",
@@ -71,13 +71,13 @@ async fn migrate_to(pool: &AnyPool, kind: Kind, known: &[Migration]) -> Result<(
 }
 
 /// In one transaction: both databases roll table definitions back as well.
-async fn apply(conn: &mut AnyConnection, kind: Kind, known: &[Migration]) -> Result<()> {
+async fn apply(conn: &mut AnyConnection, kind: StoreKind, known: &[Migration]) -> Result<()> {
     let begin = match kind {
-        Kind::Sqlite => "BEGIN IMMEDIATE",
-        Kind::Postgres => "BEGIN",
+        StoreKind::Sqlite => "BEGIN IMMEDIATE",
+        StoreKind::Postgres => "BEGIN",
     };
     let mut tx = conn.begin_with(begin).await.map_err(error)?;
-    if kind == Kind::Postgres {
+    if kind == StoreKind::Postgres {
         sqlx::raw_sql(MIGRATION_LOCK).execute(&mut *tx).await.map_err(error)?;
     }
     sqlx::raw_sql(VERSIONS).execute(&mut *tx).await.map_err(error)?;
@@ -106,12 +106,12 @@ async fn record(conn: &mut AnyConnection, m: &Migration) -> Result<()> {
 }
 
 /// 0 for an empty store.
-async fn version(conn: &mut AnyConnection, kind: Kind) -> Result<i64> {
+async fn version(conn: &mut AnyConnection, kind: StoreKind) -> Result<i64> {
     let exists = match kind {
-        Kind::Sqlite => {
+        StoreKind::Sqlite => {
             "SELECT count(*) FROM sqlite_master WHERE type = 'table' AND name = 'store_schema'"
         }
-        Kind::Postgres => {
+        StoreKind::Postgres => {
             "SELECT count(*) FROM pg_catalog.pg_tables WHERE schemaname = current_schema() AND tablename = 'store_schema'"
         }
     };
@@ -161,7 +161,7 @@ mod tests {
         let mut definitions = vec![];
         for _ in 0..2 {
             Store::open(&url, Sealer::from_key([1; 32])).await.unwrap().close().await;
-            let pool = open::writer(&url, Kind::Sqlite).await.unwrap();
+            let pool = open::writer(&url, StoreKind::Sqlite).await.unwrap();
             definitions.push(count(&pool, "PRAGMA schema_version").await.unwrap());
             pool.close().await;
         }
@@ -175,16 +175,16 @@ mod tests {
         let url = sqlite::url(&file).unwrap();
         drop(Store::open(&url, Sealer::from_key([1; 32])).await.unwrap());
 
-        let pool = open::writer(&url, Kind::Sqlite).await.unwrap();
+        let pool = open::writer(&url, StoreKind::Sqlite).await.unwrap();
         for _ in 0..2 {
-            migrate_to(&pool, Kind::Sqlite, &[next(LATER)]).await.unwrap();
+            migrate_to(&pool, StoreKind::Sqlite, &[next(LATER)]).await.unwrap();
             assert_eq!(count(&pool, "SELECT count(*) FROM later").await, Ok(1));
         }
         pool.close().await;
 
         let copy = dir.path().join(format!("a b%.db.before-version-{}", NEWEST + 1));
         assert_eq!(std::fs::metadata(&copy).unwrap().permissions().mode() & 0o777, 0o600);
-        let old = open::writer(&sqlite::url(&copy).unwrap(), Kind::Sqlite).await.unwrap();
+        let old = open::writer(&sqlite::url(&copy).unwrap(), StoreKind::Sqlite).await.unwrap();
         assert_eq!(count(&old, "SELECT max(version) FROM store_schema").await, Ok(NEWEST));
         old.close().await;
 
@@ -199,10 +199,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let url = sqlite::url(&dir.path().join("store.db")).unwrap();
         drop(Store::open(&url, Sealer::from_key([1; 32])).await.unwrap());
-        let pool = open::writer(&url, Kind::Sqlite).await.unwrap();
+        let pool = open::writer(&url, StoreKind::Sqlite).await.unwrap();
         let sql = "CREATE TABLE half (n BIGINT); CREATE TABLE projects (n BIGINT)";
         let broken = Migration { version: NEWEST + 2, name: "broken", sql };
-        assert!(migrate_to(&pool, Kind::Sqlite, &[next(LATER), broken]).await.is_err());
+        assert!(migrate_to(&pool, StoreKind::Sqlite, &[next(LATER), broken]).await.is_err());
         assert_eq!(count(&pool, "SELECT max(version) FROM store_schema").await, Ok(NEWEST));
         assert_eq!(
             count(&pool, "SELECT count(*) FROM sqlite_master WHERE name IN ('half', 'later')")

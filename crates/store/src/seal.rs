@@ -9,7 +9,7 @@ use aws_lc_rs::{
     rand,
 };
 use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
-use mainstay_model::{Error, Result, Seal};
+use mainstay_model::{Error, Result, SecretCipher};
 use std::sync::Arc;
 
 /// Says which algorithm sealed a text, should there ever be a second one.
@@ -70,11 +70,11 @@ impl Sealer {
     }
 }
 
-impl Seal for Sealer {
-    fn seal(&self, owner: &str, kind: &str, plain: &[u8]) -> Result<String> {
+impl SecretCipher for Sealer {
+    fn encrypt(&self, owner: &str, kind: &str, plain: &[u8]) -> Result<String> {
         Sealer::seal(self, owner, kind, plain)
     }
-    fn open(&self, owner: &str, kind: &str, sealed: &str) -> Result<Vec<u8>> {
+    fn decrypt(&self, owner: &str, kind: &str, sealed: &str) -> Result<Vec<u8>> {
         Sealer::open(self, owner, kind, sealed)
     }
 }

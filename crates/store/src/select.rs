@@ -18,7 +18,7 @@ pub(crate) struct Select {
 }
 
 impl Select {
-    /// Starts with `SELECT .. FROM ..`, without a `WHERE`.
+    /// Starts with `SELECT .. KEY_FROM ..`, without a `WHERE`.
     pub(crate) fn new(start: &'static str) -> Self {
         Select { sql: start.into(), args: AnyArguments::default(), bound: 0, conditions: 0 }
     }

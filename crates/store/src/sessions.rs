@@ -1,25 +1,25 @@
 //! Sign-in sessions, looked up by the hash of the browser's token.
 
 use crate::error::error;
-use mainstay_model::{Error, Result, SessionId, Time, UserId, user::Session};
+use mainstay_model::{Error, Result, SessionId, Time, UserId, user::UserSession};
 use sqlx::{AnyConnection, Row, any::AnyRow};
 
-fn read(row: &AnyRow) -> Result<Session> {
+fn read(row: &AnyRow) -> Result<UserSession> {
     let text = |i: usize| row.try_get::<String, _>(i).map_err(error);
     let time = |i: usize| row.try_get::<i64, _>(i).map(Time::from_micros).map_err(error);
     let damaged = || Error::integrity("a session in Mainstay's database is not readable");
-    Ok(Session {
+    Ok(UserSession {
         id: SessionId::parse(&text(0)?).ok_or_else(damaged)?,
         user: UserId::parse(&text(1)?).ok_or_else(damaged)?,
         created_at: time(2)?,
         last_seen_at: time(3)?,
         expires_at: time(4)?,
         from: text(5)?,
-        agent: text(6)?,
+        user_agent: text(6)?,
     })
 }
 
-pub async fn insert(conn: &mut AnyConnection, session: &Session, hash: &str) -> Result<()> {
+pub async fn insert(conn: &mut AnyConnection, session: &UserSession, hash: &str) -> Result<()> {
     let sql = "INSERT INTO sessions (id, hash, user_id, created_at, last_seen_at, expires_at, from_address, agent) \
                VALUES ($1, $2, $3, $4, $5, $6, $7, $8)";
     sqlx::query(sql)
@@ -30,7 +30,7 @@ pub async fn insert(conn: &mut AnyConnection, session: &Session, hash: &str) -> 
         .bind(session.last_seen_at.micros())
         .bind(session.expires_at.micros())
         .bind(session.from.as_str())
-        .bind(session.agent.as_str())
+        .bind(session.user_agent.as_str())
         .execute(conn)
         .await
         .map(drop)
@@ -38,7 +38,7 @@ pub async fn insert(conn: &mut AnyConnection, session: &Session, hash: &str) -> 
 }
 
 /// Whether it is still good is for the caller to say.
-pub async fn by_hash(conn: &mut AnyConnection, hash: &str) -> Result<Option<Session>> {
+pub async fn by_hash(conn: &mut AnyConnection, hash: &str) -> Result<Option<UserSession>> {
     let sql = "SELECT id, user_id, created_at, last_seen_at, expires_at, from_address, agent FROM sessions WHERE hash = $1";
     sqlx::query(sql)
         .bind(hash)
@@ -50,7 +50,7 @@ pub async fn by_hash(conn: &mut AnyConnection, hash: &str) -> Result<Option<Sess
         .transpose()
 }
 
-pub async fn get(conn: &mut AnyConnection, id: &SessionId) -> Result<Option<Session>> {
+pub async fn get(conn: &mut AnyConnection, id: &SessionId) -> Result<Option<UserSession>> {
     let sql = "SELECT id, user_id, created_at, last_seen_at, expires_at, from_address, agent FROM sessions WHERE id = $1";
     sqlx::query(sql)
         .bind(id.as_str())
@@ -63,7 +63,7 @@ pub async fn get(conn: &mut AnyConnection, id: &SessionId) -> Result<Option<Sess
 }
 
 /// A user's, the newest first.
-pub async fn of_user(conn: &mut AnyConnection, user: &UserId) -> Result<Vec<Session>> {
+pub async fn of_user(conn: &mut AnyConnection, user: &UserId) -> Result<Vec<UserSession>> {
     let sql = "SELECT id, user_id, created_at, last_seen_at, expires_at, from_address, agent FROM sessions \
                WHERE user_id = $1 ORDER BY created_at DESC, id DESC";
     sqlx::query(sql)

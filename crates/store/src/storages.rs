@@ -6,8 +6,8 @@ use crate::{
     error::{error, taken},
 };
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, Name, ProjectId, Result, StorageId, Time, backup::LastCheck,
-    limits::Limits, log::Archive,
+    ClusterId, Error, ErrorCode, Name, ProjectId, Result, StorageId, Time, backup::LastHealthCheck,
+    storage_limits::StorageLimits, wal::WalArchiveState,
 };
 use serde::{Deserialize, Serialize};
 use sqlx::{AnyConnection, Row};
@@ -24,7 +24,7 @@ pub struct StorageRow {
     pub place: serde_json::Value,
     pub created_at: Time,
     #[serde(default)]
-    pub limits: Limits,
+    pub limits: StorageLimits,
     /// Which of the repositories that lie beside each other in the place are meant.
     #[serde(default = "first")]
     pub edition: u32,
@@ -32,7 +32,7 @@ pub struct StorageRow {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub followed_by: Option<StorageId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_check: Option<LastCheck>,
+    pub last_check: Option<LastHealthCheck>,
     /// Whether the storage survives the loss of this machine, if its owner said so. Otherwise its
     /// kind decides.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -99,7 +99,7 @@ pub async fn list(conn: &mut AnyConnection, project: &ProjectId) -> Result<Vec<S
 }
 
 /// The state of each cluster's WAL archive, which has the failed uploads to each storage.
-pub async fn wal_archives(conn: &mut AnyConnection) -> Result<Vec<(ClusterId, Archive)>> {
+pub async fn wal_archives(conn: &mut AnyConnection) -> Result<Vec<(ClusterId, WalArchiveState)>> {
     let rows = sqlx::query("SELECT doc, cluster FROM log_archives ORDER BY cluster")
         .fetch_all(conn)
         .await

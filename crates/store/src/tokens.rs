@@ -5,7 +5,7 @@ use crate::{
     error::{error, taken},
 };
 use mainstay_model::{
-    Error, ErrorCode, ProjectId, Result, Time, TokenId, UserId, copy::CopyScope, role::Role,
+    Error, ErrorCode, ProjectId, Result, Time, TokenId, UserId, cluster_copy::CopyScope, role::Role,
 };
 use sqlx::{AnyConnection, Row, any::AnyRow};
 

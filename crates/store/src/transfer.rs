@@ -1,6 +1,6 @@
 //! Copies all rows between a store in a file and one in PostgreSQL, in either direction.
 
-use crate::{Kind, Store, error::error, kv, lease};
+use crate::{Store, StoreKind, error::error, kv, lease};
 use futures::TryStreamExt;
 use mainstay_model::Result;
 use sqlx::{AnyConnection, AssertSqlSafe, Row, ValueRef};
@@ -18,7 +18,7 @@ type Column = (String, String, String);
 /// Replaces all rows of `to` by those that `from` has at one moment. Both must have the same
 /// tables.
 pub async fn transfer(from: &Store, to: &Store) -> Result<()> {
-    let (postgres, file) = if from.kind() == Kind::Postgres { (from, to) } else { (to, from) };
+    let (postgres, file) = if from.kind() == StoreKind::Postgres { (from, to) } else { (to, from) };
     let mut columns: Vec<Column> =
         sqlx::query_as(COLUMNS).fetch_all(postgres.pool()).await.map_err(error)?;
     let ours: Vec<String> = sqlx::query_scalar("SELECT name FROM sqlite_master")
@@ -26,7 +26,7 @@ pub async fn transfer(from: &Store, to: &Store) -> Result<()> {
         .await
         .map_err(error)?;
     columns.retain(|(table, ..)| ours.contains(table));
-    let begin = if from.kind() == Kind::Postgres {
+    let begin = if from.kind() == StoreKind::Postgres {
         "BEGIN ISOLATION LEVEL REPEATABLE READ"
     } else {
         "BEGIN"

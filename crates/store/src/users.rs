@@ -6,7 +6,7 @@ use crate::{
 };
 use mainstay_model::{
     Error, ErrorCode, Result, UserId,
-    user::{User, key},
+    user::{User, lookup_key},
 };
 use sqlx::{AnyConnection, Row};
 
@@ -14,8 +14,8 @@ pub async fn insert(conn: &mut AnyConnection, user: &User, password: &str) -> Re
     let sql = "INSERT INTO users (id, name_key, email_key, created_at, password, doc) VALUES ($1, $2, $3, $4, $5, $6)";
     sqlx::query(sql)
         .bind(user.id.as_str())
-        .bind(key(&user.name))
-        .bind(key(&user.email))
+        .bind(lookup_key(&user.name))
+        .bind(lookup_key(&user.email))
         .bind(user.created_at.micros())
         .bind(password)
         .bind(doc::write(user)?)
@@ -34,8 +34,8 @@ pub async fn update(conn: &mut AnyConnection, user: &User) -> Result<()> {
     let sql = "UPDATE users SET name_key = $2, email_key = $3, doc = $4 WHERE id = $1";
     let update = sqlx::query(sql)
         .bind(user.id.as_str())
-        .bind(key(&user.name))
-        .bind(key(&user.email))
+        .bind(lookup_key(&user.name))
+        .bind(lookup_key(&user.email))
         .bind(doc::write(user)?);
     let done = update.execute(conn).await;
     let done = done.map_err(|e| {
@@ -83,7 +83,7 @@ pub async fn get(conn: &mut AnyConnection, id: &UserId) -> Result<User> {
 /// By name or e-mail address, with the password's hash.
 pub async fn named(conn: &mut AnyConnection, name: &str) -> Result<Option<(User, String)>> {
     let sql = "SELECT doc, password FROM users WHERE name_key = $1 OR email_key = $1";
-    let row = sqlx::query(sql).bind(key(name)).fetch_optional(conn).await.map_err(error)?;
+    let row = sqlx::query(sql).bind(lookup_key(name)).fetch_optional(conn).await.map_err(error)?;
     row.map(|row| Ok((doc::read(&row)?, row.try_get(1).map_err(error)?))).transpose()
 }
 

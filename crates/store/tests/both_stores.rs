@@ -4,28 +4,31 @@ mod support;
 
 use futures::future::BoxFuture;
 use mainstay_model::{
-    AlertId, AuditResult, BackupId, ClusterId, Error, ErrorCode, Kind as ErrorKind, LinkId, NodeId,
-    NoticeId, NotifierId, ProjectId, Secret, SessionId, StorageId, TokenId, UserId,
-    alert::{Alert, AlertKind, Condition},
-    backup::{Backup, BackupKind, BackupStatus, Deleting, Drill, Proof, ReadFrom},
-    cluster::{Bin, Cluster},
+    AlertId, AuditResult, BackupId, ClusterId, Error, ErrorCode, ErrorKind, LinkId, NodeId,
+    NotificationId, NotifierId, ProjectId, Secret, SessionId, StorageId, TokenId, UserId,
+    alert::{Alert, AlertCondition, AlertKind},
+    backup::{
+        Backup, BackupKind, BackupStatus, PendingDeletion, ReadPreference, RestoreTest,
+        Verification,
+    },
+    cluster::{Cluster, RecycleBinEntry},
     credentials::{Accounts, Credentials},
-    left_behind::LeftBehind,
-    log::{Archive, Line, Part},
-    metrics::{Bucket, Usage},
+    metrics::{MetricValues, MetricsBucket},
     node::NodeStatus,
-    notice::{Events, Notice, NoticeKind},
-    reading::Reading,
+    notification::{EventFilter, Notification, NotificationKind},
     restore::{Restore, RestoreStatus},
     retention::BackupPolicy,
     role::Role,
-    user::{Link, LinkKind, Session, User},
+    scrub::ScrubRecord,
+    undeletable::UndeletableObject,
+    user::{LinkKind, OneTimeLink, User, UserSession},
+    wal::{WalArchiveState, WalChain, WalPart},
 };
 use mainstay_store::{
-    Kind, Page, Paging, Sealer, Store, accounts, addresses, alerts, audit, backups, clusters,
-    commit, error, idempotency, kv, left_behind, links, log, members, metrics, nodes, notifiers,
-    outbox, projects, readings, restores, retention, secrets, sessions, sqlite_url, storages,
-    tokens, users,
+    Page, Paging, Sealer, Store, StoreKind, accounts, addresses, alerts, audit, backups, clusters,
+    commit, error, idempotency, kv, links, members, metrics, nodes, notifiers, outbox, projects,
+    restores, retention, scrubs, secrets, sessions, sqlite_url, storages, tokens,
+    undeletable_objects, users, wal,
 };
 use std::collections::BTreeSet;
 use support::*;
@@ -87,7 +90,7 @@ async fn on_sqlite() {
     let dir = tempfile::tempdir().unwrap();
     for (name, body) in BODIES {
         let url = sqlite_url(&dir.path().join(format!("{name}.db"))).unwrap();
-        run(name, *body, url, Kind::Sqlite).await;
+        run(name, *body, url, StoreKind::Sqlite).await;
     }
 }
 
@@ -96,11 +99,11 @@ async fn on_postgres() {
     let server = tokio::task::spawn_blocking(Server::start).await.unwrap();
     for (name, body) in BODIES {
         let url = server.url(name).await;
-        run(name, *body, url, Kind::Postgres).await;
+        run(name, *body, url, StoreKind::Postgres).await;
     }
 }
 
-async fn run(name: &str, body: Body, url: String, kind: Kind) {
+async fn run(name: &str, body: Body, url: String, kind: StoreKind) {
     let store = Store::open(&url, key()).await.unwrap_or_else(|e| panic!("{name}: {e:?}"));
     assert_eq!(store.kind(), kind);
     let place = Place { store: store.clone(), url };
@@ -286,10 +289,10 @@ async fn backup_queries(p: Place) {
     let far = storage(&cluster.project, "far");
     let good = backup(&cluster, at(1), &[&near, &far]);
     let mut newer = backup(&cluster, at(2), &[&near]);
-    (newer.status, newer.kind, newer.proof) =
-        (BackupStatus::Failed, BackupKind::Scheduled, Proof::None);
+    (newer.status, newer.kind, newer.verification) =
+        (BackupStatus::Failed, BackupKind::Scheduled, Verification::None);
     newer.copies[0].status = BackupStatus::Running;
-    let suspicious = backups_proof(backup(&cluster, at(3), &[&far]), Proof::Suspicious);
+    let suspicious = backups_proof(backup(&cluster, at(3), &[&far]), Verification::Suspicious);
     write!(p.store, |tx| {
         for b in [&good, &newer, &suspicious] {
             backups::insert(&mut tx, b).await.unwrap();
@@ -343,7 +346,7 @@ async fn backup_queries(p: Place) {
     write!(p.store, |tx| {
         a_copy_that_may_go_before_its_backup(&mut tx, &good).await;
         newer.copies[0].status = BackupStatus::Failed;
-        newer.drill = Some(Drill { at: at(4), ok: true, seconds: 1.5 });
+        newer.restore_test = Some(RestoreTest { at: at(4), ok: true, seconds: 1.5 });
         backups::update(&mut tx, &newer).await.unwrap();
         backups::delete(&mut tx, &suspicious.id).await.unwrap();
         assert_eq!(backups::with_doubtful(&mut tx).await.unwrap(), []);
@@ -419,8 +422,8 @@ async fn in_storage(conn: &mut sqlx::AnyConnection, storage: &StorageId) -> Vec<
     backups::list(conn, &filter, &Paging::default()).await.unwrap().items
 }
 
-fn backups_proof(mut backup: Backup, proof: Proof) -> Backup {
-    backup.proof = proof;
+fn backups_proof(mut backup: Backup, proof: Verification) -> Backup {
+    backup.verification = proof;
     backup
 }
 
@@ -432,7 +435,7 @@ async fn retention_queries(p: Place) {
         manual_keep_last: Some(3),
         manual_limit: true,
         min_keep: 4,
-        from: ReadFrom::Primary,
+        from: ReadPreference::Primary,
     };
     let notes = retention::Notes { at: at(5), warnings: vec!["a 'quoted' warning".into()] };
     write!(p.store, |tx| {
@@ -461,10 +464,10 @@ async fn retention_queries(p: Place) {
     write!(p.store, |tx| {
         two.status = BackupStatus::Failed;
         one.status = BackupStatus::Deleting;
-        one.deleting = Some(Deleting {
+        one.deleting = Some(PendingDeletion {
             until: at(9),
             reason: "its time ended".into(),
-            was: BackupStatus::Completed,
+            previous_status: BackupStatus::Completed,
         });
         backups::update(&mut tx, &one).await.unwrap();
         backups::update(&mut tx, &two).await.unwrap();
@@ -478,7 +481,7 @@ async fn retention_queries(p: Place) {
         assert_eq!(retention::policy(&mut tx, &cluster.id).await.unwrap(), BackupPolicy::default());
         let mut gone = cluster.clone();
         (gone.deleted_at, gone.bin) =
-            (Some(at(6)), Some(Bin { until: Some(at(7)), nodes: 2, shards: None }));
+            (Some(at(6)), Some(RecycleBinEntry { until: Some(at(7)), nodes: 2, shards: None }));
         clusters::update(&mut tx, &gone).await.unwrap();
         assert_eq!(clusters::in_bin(&mut tx).await.unwrap(), std::slice::from_ref(&gone));
         assert_eq!(
@@ -495,13 +498,13 @@ async fn retention_queries(p: Place) {
 async fn log_queries(p: Place) {
     let cluster = stored_cluster(&p.store, "shop").await;
     let storage = StorageId::new();
-    let part = |until| Part {
+    let part = |until| WalPart {
         id: BackupId::new(),
         cluster: cluster.id.clone(),
         storage: storage.clone(),
         snapshot: "it's".into(),
-        line: "l".into(),
-        line_started_at: at(0),
+        chain_id: "l".into(),
+        chain_started_at: at(0),
         history: "s/1".into(),
         from: 1,
         to: u64::from(u32::MAX) << 8,
@@ -509,44 +512,52 @@ async fn log_queries(p: Place) {
         stored_at: until,
         first: "1".into(),
         last: "2".into(),
-        pieces: 2,
+        segments: 2,
         bytes: 32,
         lock: None,
         damage: None,
     };
     let old = part(at(1));
     let mut new = part(at(2));
-    let archive =
-        Archive { line: Some(Line { id: "l".into(), started_at: at(0) }), ..Archive::default() };
+    let archive = WalArchiveState {
+        chain: Some(WalChain { id: "l".into(), started_at: at(0) }),
+        ..WalArchiveState::default()
+    };
     write!(p.store, |tx| {
-        assert_eq!(log::archive(&mut tx, &cluster.id).await.unwrap(), None);
-        for archive in [&Archive::default(), &archive] {
-            log::put_archive(&mut tx, &cluster.id, archive).await.unwrap();
+        assert_eq!(wal::archive_state(&mut tx, &cluster.id).await.unwrap(), None);
+        for archive in [&WalArchiveState::default(), &archive] {
+            wal::put_archive_state(&mut tx, &cluster.id, archive).await.unwrap();
         }
         for part in [&new, &old] {
-            log::put_part(&mut tx, part).await.unwrap();
+            wal::put_part(&mut tx, part).await.unwrap();
         }
         new.until = at(3);
-        log::put_part(&mut tx, &new).await.unwrap();
+        wal::put_part(&mut tx, &new).await.unwrap();
     });
     let mut conn = p.store.read().await.unwrap();
-    assert_eq!(log::archive(&mut conn, &cluster.id).await.unwrap(), Some(archive));
-    assert_eq!(log::clusters(&mut conn).await.unwrap(), std::slice::from_ref(&cluster.id));
-    assert_eq!(log::parts(&mut conn, &cluster.id).await.unwrap(), [old.clone(), new.clone()]);
+    assert_eq!(wal::archive_state(&mut conn, &cluster.id).await.unwrap(), Some(archive));
     assert_eq!(
-        log::clusters_in(&mut conn, &storage).await.unwrap(),
+        wal::archiving_clusters(&mut conn).await.unwrap(),
         std::slice::from_ref(&cluster.id)
     );
-    assert_eq!(log::clusters_in(&mut conn, &StorageId::new()).await.unwrap(), []);
+    assert_eq!(wal::parts(&mut conn, &cluster.id).await.unwrap(), [old.clone(), new.clone()]);
+    assert_eq!(
+        wal::clusters_in(&mut conn, &storage).await.unwrap(),
+        std::slice::from_ref(&cluster.id)
+    );
+    assert_eq!(wal::clusters_in(&mut conn, &StorageId::new()).await.unwrap(), []);
     drop(conn);
     write!(p.store, |tx| {
-        log::remove_part(&mut tx, &old.id).await.unwrap();
-        log::remove_part(&mut tx, &old.id).await.unwrap();
-        assert_eq!(log::with_parts(&mut tx).await.unwrap(), std::slice::from_ref(&cluster.id));
-        log::remove_archive(&mut tx, &cluster.id).await.unwrap();
-        assert_eq!(log::clusters(&mut tx).await.unwrap(), []);
-        log::delete_of_cluster(&mut tx, &cluster.id).await.unwrap();
-        assert_eq!(log::parts(&mut tx, &cluster.id).await.unwrap(), []);
+        wal::remove_part(&mut tx, &old.id).await.unwrap();
+        wal::remove_part(&mut tx, &old.id).await.unwrap();
+        assert_eq!(
+            wal::clusters_with_parts(&mut tx).await.unwrap(),
+            std::slice::from_ref(&cluster.id)
+        );
+        wal::remove_archive_state(&mut tx, &cluster.id).await.unwrap();
+        assert_eq!(wal::archiving_clusters(&mut tx).await.unwrap(), []);
+        wal::delete_of_cluster(&mut tx, &cluster.id).await.unwrap();
+        assert_eq!(wal::parts(&mut tx, &cluster.id).await.unwrap(), []);
     });
 }
 
@@ -554,7 +565,7 @@ async fn left_behind_queries(p: Place) {
     let cluster = stored_cluster(&p.store, "shop").await;
     let one = StorageId::new();
     let two = StorageId::new();
-    let left = |storage: &StorageId, snapshot: Option<&str>, tried| LeftBehind {
+    let left = |storage: &StorageId, snapshot: Option<&str>, tried| UndeletableObject {
         storage: storage.clone(),
         cluster: cluster.id.clone(),
         cluster_name: "shop".into(),
@@ -570,34 +581,34 @@ async fn left_behind_queries(p: Place) {
     let other = left(&two, Some("it's"), 3);
     write!(p.store, |tx| {
         for all in [&part, &other, &whole] {
-            left_behind::put(&mut tx, all).await.unwrap();
+            undeletable_objects::put(&mut tx, all).await.unwrap();
         }
         part.tried_at = at(5);
-        left_behind::put(&mut tx, &part).await.unwrap();
+        undeletable_objects::put(&mut tx, &part).await.unwrap();
     });
     let mut conn = p.store.read().await.unwrap();
     assert_eq!(
-        left_behind::of_storage(&mut conn, &one).await.unwrap(),
+        undeletable_objects::of_storage(&mut conn, &one).await.unwrap(),
         [whole.clone(), part.clone()]
     );
-    assert_eq!(left_behind::of_cluster(&mut conn, &cluster.id).await.unwrap().len(), 3);
-    assert_eq!(left_behind::of_cluster(&mut conn, &ClusterId::new()).await.unwrap(), []);
+    assert_eq!(undeletable_objects::of_cluster(&mut conn, &cluster.id).await.unwrap().len(), 3);
+    assert_eq!(undeletable_objects::of_cluster(&mut conn, &ClusterId::new()).await.unwrap(), []);
     assert_eq!(
-        left_behind::tried_before(&mut conn, at(3)).await.unwrap(),
+        undeletable_objects::tried_before(&mut conn, at(3)).await.unwrap(),
         [whole.clone(), other.clone()]
     );
     drop(conn);
     write!(p.store, |tx| {
-        left_behind::remove(&mut tx, &whole).await.unwrap();
-        left_behind::remove(&mut tx, &whole).await.unwrap();
-        left_behind::remove_of_storage(&mut tx, &two).await.unwrap();
-        assert_eq!(left_behind::of_cluster(&mut tx, &cluster.id).await.unwrap(), [part]);
+        undeletable_objects::remove(&mut tx, &whole).await.unwrap();
+        undeletable_objects::remove(&mut tx, &whole).await.unwrap();
+        undeletable_objects::remove_of_storage(&mut tx, &two).await.unwrap();
+        assert_eq!(undeletable_objects::of_cluster(&mut tx, &cluster.id).await.unwrap(), [part]);
     });
 }
 
 async fn reading_queries(p: Place) {
     let cluster = stored_cluster(&p.store, "shop").await;
-    let reading = |name: &str| Reading {
+    let reading = |name: &str| ScrubRecord {
         project: cluster.project.clone(),
         cluster: cluster.id.clone(),
         cluster_name: "shop".into(),
@@ -612,34 +623,31 @@ async fn reading_queries(p: Place) {
     let mut one = reading("one");
     let two = reading("two");
     write!(p.store, |tx| {
-        readings::put(&mut tx, &two).await.unwrap();
-        readings::put(&mut tx, &one).await.unwrap();
+        scrubs::put(&mut tx, &two).await.unwrap();
+        scrubs::put(&mut tx, &one).await.unwrap();
         (one.at, one.error) = (at(2), None);
-        readings::put(&mut tx, &one).await.unwrap();
+        scrubs::put(&mut tx, &one).await.unwrap();
     });
     let mut conn = p.store.read().await.unwrap();
-    assert_eq!(
-        readings::get(&mut conn, &cluster.id, &one.storage).await.unwrap(),
-        Some(one.clone())
-    );
-    assert_eq!(readings::get(&mut conn, &cluster.id, &StorageId::new()).await.unwrap(), None);
-    assert_eq!(readings::all(&mut conn).await.unwrap().len(), 2);
+    assert_eq!(scrubs::get(&mut conn, &cluster.id, &one.storage).await.unwrap(), Some(one.clone()));
+    assert_eq!(scrubs::get(&mut conn, &cluster.id, &StorageId::new()).await.unwrap(), None);
+    assert_eq!(scrubs::all(&mut conn).await.unwrap().len(), 2);
     drop(conn);
     write!(p.store, |tx| {
         for _ in 0..2 {
-            readings::remove(&mut tx, &two).await.unwrap();
+            scrubs::remove(&mut tx, &two).await.unwrap();
         }
-        assert_eq!(readings::all(&mut tx).await.unwrap(), [one]);
+        assert_eq!(scrubs::all(&mut tx).await.unwrap(), [one]);
     });
 }
 
 async fn metrics_queries(p: Place) {
     let bucket = |at: i64, seconds: i64, used: f64| {
-        let usage = Usage {
+        let usage = MetricValues {
             average: vec![Some(used), None],
             maximum: vec![Some(f64::from(u32::MAX) * 1e6), None],
         };
-        Bucket { at, seconds, nodes: [(NodeId::new(), usage)].into() }
+        MetricsBucket { at, seconds, nodes: [(NodeId::new(), usage)].into() }
     };
     let old = bucket(300, 300, 1.25);
     let new = bucket(7200, 300, 3.0);
@@ -685,7 +693,7 @@ async fn old_restores_are_pruned(p: Place) {
         restores::prune(&mut tx, at(10)).await.unwrap();
         // Their texts have to suit both stores too; the control plane's tests show what they
         // delete.
-        mainstay_store::drills::prune(&mut tx, at(10)).await.unwrap();
+        mainstay_store::restore_test_results::prune(&mut tx, at(10)).await.unwrap();
         mainstay_store::groups::prune_backups(&mut tx, at(10)).await.unwrap();
     });
     let left =
@@ -873,15 +881,15 @@ fn user(name: &str) -> User {
     }
 }
 
-fn session(user: &User) -> Session {
-    Session {
+fn session(user: &User) -> UserSession {
+    UserSession {
         id: SessionId::new(),
         user: user.id.clone(),
         created_at: NOW,
         last_seen_at: NOW,
         expires_at: NOW.plus_days(7),
         from: "127.0.0.1".into(),
-        agent: "x".into(),
+        user_agent: "x".into(),
     }
 }
 
@@ -947,7 +955,7 @@ async fn session_queries(p: Place) {
     let one = session(&ada);
     let two = session(&ada);
     let other = session(&bob);
-    let link = Link {
+    let link = OneTimeLink {
         id: LinkId::new(),
         kind: LinkKind::Invitation,
         project: Some(project.id.clone()),
@@ -958,7 +966,7 @@ async fn session_queries(p: Place) {
         expires_at: NOW.plus_days(1),
         made_by: "user:Ada".into(),
     };
-    let reset = Link {
+    let reset = OneTimeLink {
         id: LinkId::new(),
         kind: LinkKind::Password,
         project: None,
@@ -1095,29 +1103,38 @@ async fn audit_tampering(p: Place) {
 }
 
 async fn idempotency_queries(p: Place) {
-    use idempotency::Begin;
+    use idempotency::IdempotencyStatus;
     write!(p.store, |tx| {
-        assert_eq!(idempotency::begin(&mut tx, "k", "a", "h", at(0)).await, Ok(Begin::New));
-        assert_eq!(idempotency::begin(&mut tx, "k", "a", "h", at(1)).await, Ok(Begin::InProgress));
+        assert_eq!(
+            idempotency::begin(&mut tx, "k", "a", "h", at(0)).await,
+            Ok(IdempotencyStatus::New)
+        );
+        assert_eq!(
+            idempotency::begin(&mut tx, "k", "a", "h", at(1)).await,
+            Ok(IdempotencyStatus::InProgress)
+        );
         assert_eq!(
             idempotency::begin(&mut tx, "k", "a", "other", at(1)).await,
-            Ok(Begin::Mismatch)
+            Ok(IdempotencyStatus::Mismatch)
         );
         assert_eq!(
             idempotency::begin(&mut tx, "k", "b", "h", at(1)).await,
-            Ok(Begin::New),
+            Ok(IdempotencyStatus::New),
             "another actor's key is another"
         );
         idempotency::finish(&mut tx, "k", "a", 202, "{\"id\":1}").await.unwrap();
         idempotency::abandon(&mut tx, "k", "a").await.unwrap();
-        let replay = Begin::Replay { status: 202, body: "{\"id\":1}".into() };
+        let replay = IdempotencyStatus::Replay { status: 202, body: "{\"id\":1}".into() };
         assert_eq!(idempotency::begin(&mut tx, "k", "a", "h", at(2)).await, Ok(replay));
         assert_eq!(
             idempotency::begin(&mut tx, "k", "a", "other", at(2)).await,
-            Ok(Begin::Mismatch)
+            Ok(IdempotencyStatus::Mismatch)
         );
         idempotency::abandon(&mut tx, "k", "b").await.unwrap();
-        assert_eq!(idempotency::begin(&mut tx, "k", "b", "h", at(3)).await, Ok(Begin::New));
+        assert_eq!(
+            idempotency::begin(&mut tx, "k", "b", "h", at(3)).await,
+            Ok(IdempotencyStatus::New)
+        );
         assert_eq!(idempotency::abandon_all(&mut tx).await, Ok(1));
         assert_eq!(
             idempotency::finish(&mut tx, "k", "b", 200, "").await.expect_err("not begun").kind,
@@ -1126,7 +1143,7 @@ async fn idempotency_queries(p: Place) {
         assert_eq!(idempotency::forget_old(&mut tx, at(0).plus_days(1)).await, Ok(0));
         assert_eq!(
             idempotency::begin(&mut tx, "k", "a", "new", at(1).plus_days(1)).await,
-            Ok(Begin::New),
+            Ok(IdempotencyStatus::New),
             "a day later it is free"
         );
         assert_eq!(idempotency::forget_old(&mut tx, at(9).plus_days(2)).await, Ok(1));
@@ -1138,9 +1155,9 @@ async fn idempotency_queries(p: Place) {
             write!(store, |tx| idempotency::begin(&mut tx, "once", "a", "h", NOW).await.unwrap())
         })
     });
-    let got: Vec<Begin> =
+    let got: Vec<IdempotencyStatus> =
         futures::future::join_all(tries).await.into_iter().map(Result::unwrap).collect();
-    assert_eq!(got.iter().filter(|b| **b == Begin::New).count(), 1, "{got:?}");
+    assert_eq!(got.iter().filter(|b| **b == IdempotencyStatus::New).count(), 1, "{got:?}");
 }
 
 async fn kv_queries(p: Place) {
@@ -1380,7 +1397,7 @@ async fn stored_notifier(store: &Store, name: &str) -> notifiers::NotifierRow {
         name: mainstay_model::Name::parse(name).unwrap(),
         kind: "webhook".into(),
         target: HOSTILE[0].into(),
-        events: Events::All,
+        events: EventFilter::All,
         enabled: true,
         created_at: NOW,
         delivered_at: None,
@@ -1398,12 +1415,12 @@ async fn stored_notifier(store: &Store, name: &str) -> notifiers::NotifierRow {
     row
 }
 
-fn notice(project: &ProjectId) -> Notice {
-    Notice {
+fn notice(project: &ProjectId) -> Notification {
+    Notification {
         link: None,
-        id: NoticeId::new(),
+        id: NotificationId::new(),
         project: project.clone(),
-        kind: NoticeKind::BackupFailed,
+        kind: NotificationKind::BackupFailed,
         at: NOW,
         cluster: Some("shop".into()),
         object_kind: "backup".into(),
@@ -1417,13 +1434,13 @@ fn notice(project: &ProjectId) -> Notice {
 async fn notifier_queries(p: Place) {
     let mut row = stored_notifier(&p.store, "ops").await;
     let other = stored_notifier(&p.store, "boss").await;
-    row.failing = Some(notifiers::Failing {
+    row.failing = Some(notifiers::FailureStreak {
         since: NOW,
         failures: 3,
         error: HOSTILE[3].into(),
         next_at: at(10),
     });
-    (row.events, row.enabled) = (Events::Only([NoticeKind::Failover].into()), false);
+    (row.events, row.enabled) = (EventFilter::Only([NotificationKind::Failover].into()), false);
     write!(p.store, |tx| notifiers::update(&mut tx, &row).await.unwrap());
     let mut conn = p.store.read().await.unwrap();
     assert_eq!(notifiers::get(&mut conn, &row.id).await.unwrap(), row);
@@ -1509,7 +1526,7 @@ async fn alert_queries(p: Place) {
     let cluster = stored_cluster(&p.store, "shop").await;
     let alert = |kind, raised_at| Alert {
         id: AlertId::new(),
-        condition: Condition {
+        condition: AlertCondition {
             project: cluster.project.clone(),
             kind,
             object_kind: "cluster".into(),

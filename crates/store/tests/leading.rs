@@ -7,7 +7,7 @@ mod support;
 use futures::FutureExt;
 use mainstay_store::{
     Sealer, Store, commit, kv,
-    lease::{Found, Lease, inspect},
+    lease::{DatabaseStatus, Lease, inspect},
     projects, sqlite_url, transfer,
 };
 use std::time::Duration;
@@ -27,13 +27,13 @@ async fn put(store: &Store, value: &str) -> mainstay_model::Result<()> {
 async fn one_leads_and_only_its_writes_succeed() {
     let server = tokio::task::spawn_blocking(Server::start).await.unwrap();
     let url = server.url("shared").await;
-    assert_eq!(inspect(&url).await, Ok(Found::Free));
+    assert_eq!(inspect(&url).await, Ok(DatabaseStatus::Free));
     assert!(inspect(&format!("{url}-missing")).await.unwrap_err().contains("does not exist"));
     let store = open(&url).await;
     let lease = Lease::at(&url).unwrap();
     let empty = lease.look().await.unwrap();
     assert_eq!([lease.take(&empty).await, lease.take(&empty).await], [Ok(Some(1)), Ok(None)]);
-    assert_eq!(inspect(&url).await, Ok(Found::InUse));
+    assert_eq!(inspect(&url).await, Ok(DatabaseStatus::InUse));
     store.lead_in(1);
     for micros in 0..200 {
         // Fused, because on a busy machine the first poll may already finish it.

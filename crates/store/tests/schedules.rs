@@ -4,18 +4,18 @@
 mod support;
 
 use mainstay_model::{
-    AlertId, BackupId, ClusterId, DrillId, Kind as ErrorKind, Name, ProjectId, ScheduleId,
-    StorageId, Time,
-    alert::{Alert, AlertKind, Condition},
+    AlertId, BackupId, ClusterId, ErrorKind, Name, ProjectId, RestoreTestId, ScheduleId, StorageId,
+    Time,
+    alert::{Alert, AlertCondition, AlertKind},
     backup::{Backup, BackupKind, BackupStatus},
     cluster::Cluster,
-    drill::{DrillRecord, DrillResult},
+    restore_test::{RestoreTestOutcome, RestoreTestRecord},
     retention::Retention,
     schedule::{RunStatus, Schedule, ScheduleRun, Timing},
 };
 use mainstay_store::{
-    Paging, Sealer, Store, alerts, backups, commit, drills, nodes, overviews, schedules,
-    sqlite_url, storages,
+    Paging, Sealer, Store, alerts, backups, commit, nodes, overviews, restore_test_results,
+    schedules, sqlite_url, storages,
 };
 use support::*;
 
@@ -59,7 +59,7 @@ fn schedule(cluster: &Cluster, name: &str, next_at: Option<Time>) -> Schedule {
         name: Name::parse(name).unwrap(),
         enabled: next_at.is_some(),
         timing: Timing::new(Timing::every_day(), [3].into(), "UTC").unwrap(),
-        retention: Retention::days(7),
+        retention: Retention::from_days(7),
         storages: vec![],
         copy_retention: Default::default(),
         done_until: at(0),
@@ -268,62 +268,80 @@ async fn claims_of_two(a: &Store, b: &Store) {
 async fn drills_of_a_cluster(store: &Store) {
     let shop = stored_cluster(store, "shop").await;
     let other = stored_cluster(store, "other").await;
-    let drill = |cluster: &Cluster, seconds| DrillRecord {
+    let drill = |cluster: &Cluster, seconds| RestoreTestRecord {
         storage: None,
-        id: DrillId::new(),
+        id: RestoreTestId::new(),
         project: cluster.project.clone(),
         cluster: cluster.id.clone(),
         backup: BackupId::new(),
         engine_version: "15.4".into(),
         at: at(seconds),
-        result: DrillResult::NotDone,
+        result: RestoreTestOutcome::NotDone,
         seconds: None,
         reason: Some(HOSTILE[0].into()),
         checks: vec![],
     };
     let mut tx = store.begin_write().await.unwrap();
-    let all: Vec<DrillRecord> = (0..205).map(|i| drill(&shop, i)).collect();
+    let all: Vec<RestoreTestRecord> = (0..205).map(|i| drill(&shop, i)).collect();
     for one in &all {
-        drills::insert(&mut tx, one).await.unwrap();
+        restore_test_results::insert(&mut tx, one).await.unwrap();
     }
-    drills::insert(&mut tx, &drill(&other, 0)).await.unwrap();
-    let first = drills::list(&mut tx, &shop.id, &Paging { limit: 2, cursor: None }).await.unwrap();
+    restore_test_results::insert(&mut tx, &drill(&other, 0)).await.unwrap();
+    let first = restore_test_results::list(&mut tx, &shop.id, &Paging { limit: 2, cursor: None })
+        .await
+        .unwrap();
     assert_eq!(first.items, [all[204].clone(), all[203].clone()], "newest first");
     let rest =
-        drills::list(&mut tx, &shop.id, &Paging { limit: 500, cursor: first.next }).await.unwrap();
+        restore_test_results::list(&mut tx, &shop.id, &Paging { limit: 500, cursor: first.next })
+            .await
+            .unwrap();
     assert_eq!(
         (rest.items.len(), rest.items.last()),
         (198, Some(&all[5])),
         "the newest two hundred are remembered"
     );
-    assert_eq!(drills::list(&mut tx, &other.id, &Paging::default()).await.unwrap().items.len(), 1);
-    let tries = drills::last_tries(&mut tx).await.unwrap();
+    assert_eq!(
+        restore_test_results::list(&mut tx, &other.id, &Paging::default())
+            .await
+            .unwrap()
+            .items
+            .len(),
+        1
+    );
+    let tries = restore_test_results::last_tries(&mut tx).await.unwrap();
     assert!(tries.len() == 2, "{tries:?}");
     assert!(tries.contains(&(shop.id.clone(), at(204))), "{tries:?}");
     assert!(tries.contains(&(other.id.clone(), at(0))), "{tries:?}");
 
     assert_eq!(
-        drills::failed_since(&mut tx, &shop.id).await.unwrap(),
+        restore_test_results::failed_since(&mut tx, &shop.id).await.unwrap(),
         None,
         "what was not done says nothing"
     );
-    let ended = |seconds, result| DrillRecord { result, ..drill(&shop, seconds) };
-    let passed = ended(300, DrillResult::Passed);
-    let failed = ended(301, DrillResult::Failed);
-    let later = ended(302, DrillResult::NotDone);
+    let ended = |seconds, result| RestoreTestRecord { result, ..drill(&shop, seconds) };
+    let passed = ended(300, RestoreTestOutcome::Passed);
+    let failed = ended(301, RestoreTestOutcome::Failed);
+    let later = ended(302, RestoreTestOutcome::NotDone);
     for one in [&passed, &failed, &later] {
-        drills::insert(&mut tx, one).await.unwrap();
+        restore_test_results::insert(&mut tx, one).await.unwrap();
     }
     let shown = overviews::read(&mut tx, &[&other.id, &shop.id], 7).await.unwrap();
     assert_eq!(shown[0].passed_drill, None);
     assert_eq!(shown[1].passed_drill.as_ref(), Some(&passed));
     assert_eq!(shown[1].newest_drill, Some(later));
-    assert_eq!(drills::last_passed(&mut tx, &shop.id).await.unwrap(), Some(passed));
-    assert_eq!(drills::failed_since(&mut tx, &shop.id).await.unwrap(), Some(failed));
-    assert_eq!(drills::failed_since(&mut tx, &other.id).await.unwrap(), None);
-    assert_eq!(drills::with_failures(&mut tx).await.unwrap(), std::slice::from_ref(&shop.id));
-    drills::insert(&mut tx, &ended(303, DrillResult::Passed)).await.unwrap();
-    assert_eq!(drills::failed_since(&mut tx, &shop.id).await.unwrap(), None, "it passed since");
+    assert_eq!(restore_test_results::last_passed(&mut tx, &shop.id).await.unwrap(), Some(passed));
+    assert_eq!(restore_test_results::failed_since(&mut tx, &shop.id).await.unwrap(), Some(failed));
+    assert_eq!(restore_test_results::failed_since(&mut tx, &other.id).await.unwrap(), None);
+    assert_eq!(
+        restore_test_results::with_failures(&mut tx).await.unwrap(),
+        std::slice::from_ref(&shop.id)
+    );
+    restore_test_results::insert(&mut tx, &ended(303, RestoreTestOutcome::Passed)).await.unwrap();
+    assert_eq!(
+        restore_test_results::failed_since(&mut tx, &shop.id).await.unwrap(),
+        None,
+        "it passed since"
+    );
     commit(tx).await.unwrap();
 }
 
@@ -363,15 +381,15 @@ async fn overview_queries(store: &Store) {
         acknowledged_by: None,
         cleared_at: None,
     };
-    let own = alert(Condition::of_cluster(&shop, AlertKind::NodeDown, "down".into()), NOW);
+    let own = alert(AlertCondition::for_cluster(&shop, AlertKind::NodeDown, "down".into()), NOW);
     let cleared = Alert { cleared_at: Some(NOW), ..alert(own.condition.clone(), NOW) };
-    let of_host = Condition::of_object(
+    let of_host = AlertCondition::for_object(
         &shop.project,
         AlertKind::HostUnreachable,
         ("host", "h", "h"),
         "silent".into(),
     );
-    let shared = alert(Condition { clusters: vec![shop.id.clone()], ..of_host }, at(1));
+    let shared = alert(AlertCondition { clusters: vec![shop.id.clone()], ..of_host }, at(1));
     for one in [&own, &cleared, &shared] {
         alerts::insert(&mut tx, one).await.unwrap();
     }

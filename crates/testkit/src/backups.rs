@@ -2,11 +2,11 @@
 
 use mainstay_model::{
     BackupId, ClusterId, ClusterName, ProjectId, StorageId, Time,
-    backup::{self, Backup, Facts},
+    backup::{self, Backup, BackupMetadata},
 };
 
 /// A completed and verified backup, without copies.
-pub fn backup(bytes: u64, facts: Facts) -> Backup {
+pub fn backup(bytes: u64, facts: BackupMetadata) -> Backup {
     Backup {
         id: BackupId::new(),
         project: ProjectId::new(),
@@ -16,7 +16,7 @@ pub fn backup(bytes: u64, facts: Facts) -> Backup {
         schedule: None,
         part_of: None,
         status: backup::BackupStatus::Completed,
-        proof: backup::Proof::Verified,
+        verification: backup::Verification::Verified,
         description: String::new(),
         engine: "e".into(),
         engine_version: facts.engine_version.clone(),
@@ -27,17 +27,17 @@ pub fn backup(bytes: u64, facts: Facts) -> Backup {
         pinned: false,
         deleting: None,
         data_bytes: Some(bytes),
-        facts: Some(facts),
+        metadata: Some(facts),
         checks: vec![],
-        drill: None,
+        restore_test: None,
         error: None,
         copies: vec![],
     }
 }
 
 /// A verified copy.
-pub fn good_copy(storage: &StorageId) -> backup::Copy {
-    backup::Copy {
+pub fn good_copy(storage: &StorageId) -> backup::StoredCopy {
+    backup::StoredCopy {
         storage: storage.clone(),
         storage_name: "s".into(),
         kind: "local".into(),

@@ -3,12 +3,12 @@
 
 use crate::Faults;
 use async_trait::async_trait;
-use mainstay_drivers::{Result, endpoint::Endpoint};
+use mainstay_drivers::{Result, endpoint::GatewayControl};
 use mainstay_model::{
     ClusterId, Error, ErrorCode,
     connection::ConnectionReport,
-    fleet::{TunnelProblems, Tunnels},
-    route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
+    fleet::{TunnelConfig, TunnelProblems},
+    route::{ClusterRoute, MovedSessions, PasswordVerifiers, RouteStatus},
 };
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, net::SocketAddr};
@@ -37,7 +37,7 @@ fn status(route: &ClusterRoute) -> RouteStatus {
     RouteStatus {
         generation: route.generation,
         held: route.read_write.target.is_held(),
-        listens: route.listens(),
+        listens: route.listen_addresses(),
         tls: true,
         require_tls: route.require_tls,
         ..RouteStatus::default()
@@ -45,16 +45,16 @@ fn status(route: &ClusterRoute) -> RouteStatus {
 }
 
 #[async_trait]
-impl Endpoint for FakeEndpoint {
+impl GatewayControl for FakeEndpoint {
     async fn set_gates(
         &self,
         _: &mainstay_model::NodeId,
-        _: &[mainstay_model::leader::Gate],
+        _: &[mainstay_model::leader::LeaseGate],
     ) -> Result<()> {
         Ok(())
     }
 
-    async fn pause_sessions(&self, _: &ClusterId, _: Verifiers, _: u64) -> Result<()> {
+    async fn pause_sessions(&self, _: &ClusterId, _: PasswordVerifiers, _: u64) -> Result<()> {
         Ok(())
     }
 
@@ -66,11 +66,11 @@ impl Endpoint for FakeEndpoint {
         Ok(ConnectionReport { has_certificate: true, ..ConnectionReport::default() })
     }
 
-    async fn set_tunnels(&self, _: &Tunnels) -> Result<TunnelProblems> {
+    async fn set_tunnels(&self, _: &TunnelConfig) -> Result<TunnelProblems> {
         Ok(TunnelProblems::new())
     }
 
-    async fn set(&self, route: &ClusterRoute) -> Result<RouteStatus> {
+    async fn set_route(&self, route: &ClusterRoute) -> Result<RouteStatus> {
         self.faults.before("endpoint.set").await?;
         {
             let mut routes = self.routes.lock();
@@ -88,19 +88,19 @@ impl Endpoint for FakeEndpoint {
         Ok(status(route))
     }
 
-    async fn remove(&self, cluster: &ClusterId) -> Result<()> {
+    async fn remove_route(&self, cluster: &ClusterId) -> Result<()> {
         self.faults.before("endpoint.remove").await?;
         self.routes.lock().remove(cluster);
         self.faults.after("endpoint.remove")
     }
 
-    async fn statuses(&self) -> Result<BTreeMap<String, RouteStatus>> {
+    async fn route_statuses(&self) -> Result<BTreeMap<String, RouteStatus>> {
         self.faults.before("endpoint.statuses").await?;
         Ok(self.routes.lock().values().map(|r| (r.cluster.to_string(), status(r))).collect())
     }
 
     /// Nobody else lives in this world.
-    async fn stranger_at(
+    async fn foreign_listener(
         &self,
         _address: SocketAddr,
         _expected: Option<i32>,

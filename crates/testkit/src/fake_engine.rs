@@ -16,51 +16,51 @@ mod database;
 mod extensions;
 mod extract;
 pub mod failures;
+mod fake_settings;
 mod handover;
-mod hold;
 mod members;
 pub mod migration;
 mod replicas;
 mod rewind;
 mod script;
 pub mod shards;
-mod shelves;
 mod upgrade;
 mod upkeep;
 mod users;
 pub mod voters;
 mod wal_archive;
+mod write_barrier;
 
 use crate::{FakeRuntime, Faults, fake_runtime};
 use async_trait::async_trait;
 pub use database::Database;
 use database::{append_to_log, log_length, position_of, write_db, write_log};
-use hold::HELD;
+use fake_settings::settings_file;
 use mainstay_drivers::{
     Result,
     engine::{
-        Abilities, AssertionQueries, Chunking, Configured, Engine, Exposure, Info, Installed, Node,
-        Service, Settings, Upstream,
+        AssertionQueries, Capabilities, Chunking, ClusterPeer, ConfigureOutcome, Engine,
+        EngineInfo, Exposure, InstalledEngine, Node, ServiceSpec, SettingsManager,
     },
     peers::PeerPorts,
     runtime::{InstanceId, InstanceSpec, Runtime, Signal},
 };
 use mainstay_model::{
     Error, ErrorCode, NodeId, Time,
-    cluster::Mode,
+    cluster::ClusterMode,
     engine::{EngineCategory, Parameter},
-    node::{EngineState, NodeRole, Observed},
+    node::{EngineState, NodeObservation, NodeRole},
 };
 pub use members::GROUP;
 pub use members::MEMBER;
 use parking_lot::Mutex;
-use shelves::settings_file;
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
+use write_barrier::HELD;
 
 pub use database::{read_db, read_log};
 
@@ -115,7 +115,7 @@ pub fn both(runtime: &Arc<FakeRuntime>, faults: &Faults) -> [Arc<FakeEngine>; 2]
 fn comes_up(machine: &FakeRuntime, spec: &InstanceSpec) -> Result<(), String> {
     let data = PathBuf::from(fake_runtime::argument(spec, "--data").unwrap_or_default());
     read_db(&data).map_err(|e| format!("no database in {}: {e}", data.display()))?;
-    shelves::fit(spec)?;
+    fake_settings::fit(spec)?;
     failures::refuse_broken(&data)?;
     let address = fake_runtime::argument(spec, "--listen");
     if address.is_some() && data.join(RECOVERY).exists() {
@@ -210,7 +210,7 @@ impl FakeEngine {
         self.servers().into_iter().find(|s| s.data == data)
     }
 
-    fn listening(&self, upstream: &Upstream) -> Option<Server> {
+    fn listening(&self, upstream: &ClusterPeer) -> Option<Server> {
         let address = listen(upstream.address, upstream.port);
         let found = self
             .runtime
@@ -255,14 +255,14 @@ impl FakeEngine {
     }
 
     /// Whether the link of a replica is up: its upstream runs and its own log is no other history.
-    fn linked(&self, data: &Path, upstream: &Upstream) -> Option<u64> {
+    fn linked(&self, data: &Path, upstream: &ClusterPeer) -> Option<u64> {
         let source = self.listening(upstream)?;
         let rows = read_log(data);
         let theirs = read_log(&source.data);
         theirs.starts_with(&rows).then(|| (theirs.len() - rows.len()) as u64)
     }
 
-    fn observe(&self, node: &Node, now: Time) -> Result<Observed> {
+    fn observe(&self, node: &Node, now: Time) -> Result<NodeObservation> {
         let _world = self.world.lock();
         self.replicate()?;
         let Some(server) = self.server_on(&node.paths.data) else {
@@ -270,7 +270,7 @@ impl FakeEngine {
         };
         let db = read_db(&server.data)?;
         let lag = db.upstream.as_ref().map(|u| self.linked(&server.data, u));
-        let mut seen = Observed::unknown(now, "");
+        let mut seen = NodeObservation::unknown(now, "");
         seen.detail = (lag == Some(None))
             .then(|| "its upstream does not answer or has another history".into());
         seen.state = if server.starting { EngineState::Starting } else { EngineState::Ready };
@@ -281,7 +281,7 @@ impl FakeEngine {
         seen.connections = Some(0);
         seen.replicas = self.followers(node);
         seen.shard = shards::state(&server, &db);
-        seen.waiting = self.waiting(&server.id, node);
+        seen.pending_settings = self.waiting(&server.id, node);
         Ok(seen)
     }
 
@@ -307,7 +307,7 @@ impl FakeEngine {
 
     fn change_upstream(
         &self,
-        upstream: &Upstream,
+        upstream: &ClusterPeer,
         change: impl FnOnce(&mut Database),
     ) -> Result<()> {
         match self.listening(upstream) {
@@ -340,15 +340,19 @@ fn accounts_of(node: &Node) -> BTreeMap<String, String> {
 
 #[async_trait]
 impl Engine for FakeEngine {
-    fn info(&self) -> Info {
+    fn info(&self) -> EngineInfo {
         let pausing = self.style == Style::Pausing;
-        Info {
+        EngineInfo {
             name: self.name(),
             title: if pausing { "Memo" } else { "Ledger" },
             category: EngineCategory::Databases,
             purpose: "Lines of text, for tests.",
             default_port: if pausing { 7001 } else { 7002 },
-            modes: if pausing { &Mode::ALL } else { &[Mode::Single, Mode::PrimaryReplica] },
+            modes: if pausing {
+                &ClusterMode::ALL
+            } else {
+                &[ClusterMode::Single, ClusterMode::PrimaryReplica]
+            },
             install_hint: "it comes with the testkit",
             chunking: Chunking::Fixed(64 * 1024),
             url_scheme: self.name(),
@@ -356,15 +360,15 @@ impl Engine for FakeEngine {
             download_extension: if pausing { "log" } else { "tar.zst" },
             peer_ports: Some(PeerPorts::NONE),
             patch_numbers: pausing.then_some(1),
-            ..Info::DEFAULT
+            ..EngineInfo::DEFAULT
         }
     }
 
-    async fn discover(&self, _: &dyn Runtime, _: &[PathBuf]) -> Vec<Installed> {
+    async fn discover(&self, _: &dyn Runtime, _: &[PathBuf]) -> Vec<InstalledEngine> {
         if self.faults.before("engine.discover").await.is_err() {
             return vec![];
         }
-        let one = |version: &str| Installed {
+        let one = |version: &str| InstalledEngine {
             version: version.into(),
             bin_dir: PROGRAM.into(),
             user: None,
@@ -373,19 +377,19 @@ impl Engine for FakeEngine {
         VERSIONS.map(one).into()
     }
 
-    async fn probe(&self, node: &Node, now: Time) -> Observed {
+    async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
         if let Err(e) = self.faults.before("engine.probe").await {
-            return Observed::unknown(now, e.message);
+            return NodeObservation::unknown(now, e.message);
         }
-        self.observe(node, now).unwrap_or_else(|e| Observed::unknown(now, e.message))
+        self.observe(node, now).unwrap_or_else(|e| NodeObservation::unknown(now, e.message))
     }
 
-    async fn started(&self, _: &Node) -> Result<()> {
+    async fn after_start(&self, _: &Node) -> Result<()> {
         self.faults.before("engine.started").await
     }
 
-    fn abilities(&self) -> Abilities<'_> {
-        Abilities {
+    fn capabilities(&self) -> Capabilities<'_> {
+        Capabilities {
             server: Some(self),
             replicas: Some(self),
             failover: Some(self),
@@ -393,14 +397,14 @@ impl Engine for FakeEngine {
             backups: Some(self),
             accounts: (!self.is_attached()).then_some(self),
             incremental: Some(self),
-            consistency: Some(self),
+            write_barrier: Some(self),
             assertion_queries: Some(self),
             wal_archive: (self.style == Style::Halting).then_some(self),
             console: Some(self),
             extensions: Some(self),
             extract: Some(self),
             upgrades: Some(self),
-            upkeep: Some(self),
+            maintenance: Some(self),
             users: Some(self),
             databases: Some(self),
             scripts: Some(self),
@@ -408,44 +412,44 @@ impl Engine for FakeEngine {
             attached: self.is_attached().then_some(self),
             multi_primary: (self.style == Style::Pausing).then_some(self),
             sharding: (self.style == Style::Pausing).then_some(self),
-            ..Abilities::default()
+            ..Capabilities::default()
         }
     }
 }
 
 #[async_trait]
-impl Settings for FakeEngine {
+impl SettingsManager for FakeEngine {
     fn parameters(&self, _: &str) -> Vec<Parameter> {
-        if self.is_attached() { attached::parameters() } else { shelves::parameters() }
+        if self.is_attached() { attached::parameters() } else { fake_settings::parameters() }
     }
 
-    async fn configure(&self, node: &Node) -> Result<Configured> {
+    async fn configure(&self, node: &Node) -> Result<ConfigureOutcome> {
         self.faults.before("engine.configure").await?;
         let wanted = settings_file(node);
         let old = std::fs::read_to_string(&wanted.path).unwrap_or_default();
         let new = String::from_utf8_lossy(&wanted.content).into_owned();
         if old == new {
-            return Ok(Configured::Unchanged);
+            return Ok(ConfigureOutcome::Unchanged);
         }
         node.runtime.put_files(node.installed.user.as_deref(), vec![wanted]).await?;
         let shelves =
             |text: &str| text.lines().find(|l| l.starts_with("shelves")).map(String::from);
         if shelves(&old) != shelves(&new) {
-            return Ok(Configured::RestartNeeded);
+            return Ok(ConfigureOutcome::RestartNeeded);
         }
         node.runtime.reload(&InstanceId(node.plan.id.to_string())).await?;
         self.faults.after("engine.configure")?;
-        Ok(Configured::Reloaded)
+        Ok(ConfigureOutcome::Reloaded)
     }
 
-    async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+    async fn current_settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
         Ok(self.in_force(node))
     }
 }
 
 #[async_trait]
-impl mainstay_drivers::engine::Server for FakeEngine {
-    fn service(&self, node: &Node) -> Service {
+impl mainstay_drivers::engine::ManagedServer for FakeEngine {
+    fn service(&self, node: &Node) -> ServiceSpec {
         let mut args = vec!["--data".into(), node.paths.data.to_string_lossy().into_owned()];
         match node.exposure {
             Exposure::Served => {
@@ -459,7 +463,7 @@ impl mainstay_drivers::engine::Server for FakeEngine {
         if node.plan.shard.is_some() && node.exposure == Exposure::Served {
             args.extend([shards::SHARD_OF.into(), node.plan.cluster.to_string()]);
         }
-        args.extend(shelves::arguments(node));
+        args.extend(fake_settings::arguments(node));
         let spec = InstanceSpec {
             program: self.program(),
             args,
@@ -476,7 +480,7 @@ impl mainstay_drivers::engine::Server for FakeEngine {
             slow_log_file: None,
             sandbox: None,
         };
-        Service { files: vec![settings_file(node)], spec, ready_within: Duration::ZERO }
+        ServiceSpec { files: vec![settings_file(node)], spec, ready_within: Duration::ZERO }
     }
 
     async fn bootstrap(&self, node: &Node) -> Result<()> {
@@ -500,11 +504,11 @@ impl mainstay_drivers::engine::Server for FakeEngine {
 
 #[async_trait]
 impl AssertionQueries for FakeEngine {
-    fn form(&self) -> &'static str {
+    fn syntax(&self) -> &'static str {
         "`count`, or the beginning of rows"
     }
 
-    async fn ask(&self, node: &Node, question: &str, _: Duration) -> Result<String> {
+    async fn run_query(&self, node: &Node, question: &str, _: Duration) -> Result<String> {
         self.faults.before("engine.ask").await?;
         let server = self
             .server_on(&node.paths.data)

@@ -2,8 +2,10 @@
 //! `refuses` or `hangs`.
 
 use async_trait::async_trait;
-use mainstay_drivers::notifier::{Channel, Notifier, NotifierSpec, Notifiers, Sent};
-use mainstay_model::{Error, ErrorCode, Result, Time, notice::Notice};
+use mainstay_drivers::notifier::{
+    NotificationChannel, Notifier, NotifierFactory, NotifierSpec, SendReceipt,
+};
+use mainstay_model::{Error, ErrorCode, Result, Time, notification::Notification};
 use parking_lot::Mutex;
 use std::{net::SocketAddr, sync::Arc};
 
@@ -21,20 +23,20 @@ pub enum Mood {
 
 #[derive(Default)]
 pub struct FakeNotifiers {
-    sent: Arc<Mutex<Vec<(String, Notice)>>>,
+    sent: Arc<Mutex<Vec<(String, Notification)>>>,
     mood: Arc<Mutex<Mood>>,
 }
 
 struct Fake {
     name: String,
     does: String,
-    sent: Arc<Mutex<Vec<(String, Notice)>>>,
+    sent: Arc<Mutex<Vec<(String, Notification)>>>,
     mood: Arc<Mutex<Mood>>,
 }
 
 impl FakeNotifiers {
     /// What arrived at the notifier of this name, in order.
-    pub fn sent(&self, name: &str) -> Vec<Notice> {
+    pub fn sent(&self, name: &str) -> Vec<Notification> {
         self.sent
             .lock()
             .iter()
@@ -49,13 +51,13 @@ impl FakeNotifiers {
     }
 }
 
-impl Notifiers for FakeNotifiers {
+impl NotifierFactory for FakeNotifiers {
     fn kinds(&self) -> Vec<&'static str> {
         vec!["webhook"]
     }
 
     fn open(&self, spec: &NotifierSpec, _: Vec<SocketAddr>) -> Result<Arc<dyn Notifier>> {
-        let Channel::Webhook(hook) = &spec.channel else {
+        let NotificationChannel::Webhook(hook) = &spec.channel else {
             return Err(Error::invalid("kind", "only webhooks here"));
         };
         Ok(Arc::new(Fake {
@@ -81,7 +83,7 @@ impl Notifier for Fake {
         Ok(())
     }
 
-    async fn send(&self, notice: &Notice, _: Time) -> Result<Sent> {
+    async fn send(&self, notice: &Notification, _: Time) -> Result<SendReceipt> {
         match self.does.as_str() {
             "hangs" => std::future::pending().await,
             "refuses" => Err(Error::failed(ErrorCode::Refused, "it does not want that")),
@@ -91,7 +93,7 @@ impl Notifier for Fake {
 }
 
 impl Fake {
-    async fn hear(&self, notice: &Notice) -> Result<Sent> {
+    async fn hear(&self, notice: &Notification) -> Result<SendReceipt> {
         let mood = *self.mood.lock();
         if mood == Mood::Away {
             return Err(Error::unavailable("away".into(), "nobody answers"));
@@ -103,6 +105,6 @@ impl Fake {
         let refusals = Vec::from_iter(
             (mood == Mood::RefusesOne).then(|| "gone@example.com: no such user".to_string()),
         );
-        Ok(Sent { answer: "taken".into(), refusals })
+        Ok(SendReceipt { response: "taken".into(), refusals })
     }
 }

@@ -10,8 +10,8 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     runtime::{
-        Exec, ExecOutput, FileSpec, HostFacts, Instance, InstanceEvent, InstanceId, InstanceSpec,
-        InstanceState, Runtime, StopMode, Streams, Usage,
+        FileSpec, HostResources, InstanceEvent, InstanceId, InstanceSpec, InstanceState,
+        InstanceStatus, ResourceUsage, Runtime, StopMode, ToolCommand, ToolOutput, ToolStreams,
     },
 };
 use mainstay_model::{Error, ErrorCode, Time, node::Crash};
@@ -192,9 +192,9 @@ impl FakeRuntime {
         machine.processes.insert(id.clone(), process);
     }
 
-    fn instance(&self, id: &InstanceId) -> Instance {
+    fn instance(&self, id: &InstanceId) -> InstanceStatus {
         match self.machine.lock().processes.get(id) {
-            Some(p) => Instance {
+            Some(p) => InstanceStatus {
                 id: id.clone(),
                 state: p.state.clone(),
                 pid: p.runs().then_some(p.pid),
@@ -204,7 +204,7 @@ impl FakeRuntime {
                 is_offline: p.runs() && p.spec.offline,
                 crash: p.crash.clone(),
             },
-            None => Instance {
+            None => InstanceStatus {
                 id: id.clone(),
                 state: InstanceState::Stopped,
                 pid: None,
@@ -231,7 +231,7 @@ impl Runtime for FakeRuntime {
         "fake"
     }
 
-    async fn ensure(&self, id: &InstanceId, spec: &InstanceSpec) -> Result<Instance> {
+    async fn ensure_running(&self, id: &InstanceId, spec: &InstanceSpec) -> Result<InstanceStatus> {
         self.faults.before("runtime.ensure").await?;
         let same =
             self.machine.lock().processes.get(id).is_some_and(|p| p.runs() && p.spec == *spec);
@@ -268,32 +268,36 @@ impl Runtime for FakeRuntime {
         self.faults.after("runtime.remove")
     }
 
-    async fn inspect(&self, id: &InstanceId) -> Result<Instance> {
+    async fn inspect(&self, id: &InstanceId) -> Result<InstanceStatus> {
         self.faults.before("runtime.inspect").await?;
         Ok(self.instance(id))
     }
 
-    async fn list(&self) -> Result<Vec<Instance>> {
+    async fn list(&self) -> Result<Vec<InstanceStatus>> {
         self.faults.before("runtime.list").await?;
         let ids: Vec<_> = self.machine.lock().processes.keys().cloned().collect();
         Ok(ids.iter().map(|id| self.instance(id)).collect())
     }
 
-    fn watch(&self) -> broadcast::Receiver<InstanceEvent> {
+    fn subscribe(&self) -> broadcast::Receiver<InstanceEvent> {
         self.events.subscribe()
     }
 
     /// This machine has no tools.
-    async fn exec(&self, exec: Exec) -> Result<ExecOutput> {
+    async fn exec(&self, exec: ToolCommand) -> Result<ToolOutput> {
         self.faults.before("runtime.exec").await?;
-        Ok(ExecOutput {
+        Ok(ToolOutput {
             status: 127,
             stdout: vec![],
             stderr: format!("{}: no such program", exec.program.display()),
         })
     }
 
-    async fn exec_on(&self, exec: Exec, _files: Streams) -> Result<ExecOutput> {
+    async fn exec_with_streams(
+        &self,
+        exec: ToolCommand,
+        _files: ToolStreams,
+    ) -> Result<ToolOutput> {
         self.exec(exec).await
     }
 
@@ -321,10 +325,10 @@ impl Runtime for FakeRuntime {
         Ok(all[all.len().saturating_sub(lines)..].to_vec())
     }
 
-    async fn usage(&self, id: &InstanceId) -> Result<Usage> {
+    async fn usage(&self, id: &InstanceId) -> Result<ResourceUsage> {
         let running = self.instance(id).state == InstanceState::Running;
         Ok(if running {
-            Usage {
+            ResourceUsage {
                 cpu_seconds: 0.5,
                 memory_bytes: 1 << 20,
                 open_files: Some(8),
@@ -332,13 +336,13 @@ impl Runtime for FakeRuntime {
                 disk_written_bytes: Some(0),
             }
         } else {
-            Usage::default()
+            ResourceUsage::default()
         })
     }
 
-    async fn host(&self, _data_dir: &Path) -> Result<HostFacts> {
+    async fn host_resources(&self, _data_dir: &Path) -> Result<HostResources> {
         let machine = self.machine.lock();
-        Ok(HostFacts {
+        Ok(HostResources {
             cpus: 2,
             memory_bytes: 4 << 30,
             disk_total_bytes: 200 << 30,

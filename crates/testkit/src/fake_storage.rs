@@ -4,7 +4,7 @@
 
 mod damage;
 
-mod able;
+mod capabilities;
 
 use crate::{Faults, now};
 use async_trait::async_trait;
@@ -12,14 +12,15 @@ use mainstay_drivers::{
     Result,
     progress::Progress,
     storage::{
-        Base, Bases, Depth, EntryKind, Held, Keep, Keys, Locks, RepositoryKeys, RepositoryRef,
-        Sink, Snapshot, SnapshotEntry, SnapshotEntryKind, SnapshotLabel, Source, Spot, Storage,
-        StorageReport, StorageSpec, StorageUsage, Storages, Stored, parse_directory,
+        BaseFile, BaseReuse, BaseSnapshot, BaseSnapshots, KeyManager, ObjectLocks, RepositoryId,
+        RepositoryKeys, RepositoryRef, ScrubDepth, Snapshot, SnapshotEntry, SnapshotEntryKind,
+        SnapshotLabel, SnapshotSink, SnapshotSource, SourceEntryKind, Storage, StorageReport,
+        StorageSpec, StorageUsage, Storages, StoredSnapshot, parse_directory,
     },
 };
 use mainstay_model::{
     Error, ErrorCode, ProjectId, Secret, Time,
-    backup::{Check, Facts},
+    backup::{BackupMetadata, Check},
 };
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
@@ -57,7 +58,7 @@ struct Kept {
     /// It cannot be deleted before this time.
     locked: Option<Time>,
     label: SnapshotLabel,
-    stored: Stored,
+    stored: StoredSnapshot,
     entries: Vec<Piece>,
 }
 
@@ -88,7 +89,7 @@ fn place(spec: &StorageSpec) -> &str {
 }
 
 fn address(r: &RepositoryRef) -> String {
-    format!("{}/{}", place(&r.storage), r.below())
+    format!("{}/{}", place(&r.storage), r.relative_path())
 }
 
 async fn on_a_thread<T: Send + 'static>(
@@ -147,7 +148,7 @@ impl Storages for FakeStorages {
         vec!["local"]
     }
 
-    fn versions(&self) -> Option<&dyn mainstay_drivers::storage::Versions> {
+    fn versions(&self) -> Option<&dyn mainstay_drivers::storage::ObjectVersions> {
         Some(self)
     }
 
@@ -177,7 +178,7 @@ impl Storages for FakeStorages {
         Ok(StorageReport { rows, free_bytes: Some(free), total_bytes: Some(200 << 30) })
     }
 
-    async fn discover(&self, spec: &StorageSpec) -> Result<Vec<Spot>> {
+    async fn discover(&self, spec: &StorageSpec) -> Result<Vec<RepositoryId>> {
         self.faults.before("storage.discover").await?;
         let ids = |address: &String| {
             let mut parts = address.strip_prefix(place(spec))?.split('/').skip(1);
@@ -249,13 +250,13 @@ fn piece(entry: SnapshotEntry, bytes: Vec<u8>) -> Piece {
 
 /// Reads a source to its end. Any error of it is the error of the backup.
 fn read(
-    mut source: Box<dyn Source>,
+    mut source: Box<dyn SnapshotSource>,
     base: Option<&Kept>,
     progress: &Progress,
     pace: impl Fn() -> Result<()>,
-) -> Result<(Vec<Piece>, Facts)> {
+) -> Result<(Vec<Piece>, BackupMetadata)> {
     let mut pieces = vec![];
-    progress.total(source.expected_bytes().unwrap_or(0));
+    progress.set_total(source.expected_bytes().unwrap_or(0));
     while let Some(entry) = source.next() {
         let entry = entry?;
         pace()?;
@@ -264,9 +265,9 @@ fn read(
         }
         let mut bytes = vec![];
         let kind = match entry.kind {
-            EntryKind::Dir => SnapshotEntryKind::Dir,
-            EntryKind::Symlink { target } => SnapshotEntryKind::Symlink { target },
-            EntryKind::File { open, keep: Keep::Whole, .. } => {
+            SourceEntryKind::Dir => SnapshotEntryKind::Dir,
+            SourceEntryKind::Symlink { target } => SnapshotEntryKind::Symlink { target },
+            SourceEntryKind::File { open, reuse: BaseReuse::Whole, .. } => {
                 open()?.read_to_end(&mut bytes)?;
                 assert!(bytes.is_empty(), "what is kept was read all the same");
                 let lost = || {
@@ -278,7 +279,7 @@ fn read(
                 bytes = old.bytes.to_vec();
                 SnapshotEntryKind::File { size: bytes.len() as u64 }
             }
-            EntryKind::File { open, may_vanish, .. } => {
+            SourceEntryKind::File { open, may_vanish, .. } => {
                 match open().and_then(|mut reader| reader.read_to_end(&mut bytes)) {
                     Ok(_) => SnapshotEntryKind::File { size: bytes.len() as u64 },
                     Err(e) if may_vanish && e.kind() == std::io::ErrorKind::NotFound => continue,
@@ -337,7 +338,7 @@ impl FakeStorage {
         }
     }
 
-    fn stored(&self, label: &SnapshotLabel) -> Option<Stored> {
+    fn stored(&self, label: &SnapshotLabel) -> Option<StoredSnapshot> {
         self.repository
             .snapshots
             .lock()
@@ -355,13 +356,13 @@ fn good(piece: &Piece) -> Result<()> {
 }
 
 /// Writes one entry, a few bytes at a time.
-fn deliver(piece: &Piece, sink: &dyn Sink, pace: Duration) -> Result<()> {
+fn deliver(piece: &Piece, sink: &dyn SnapshotSink, pace: Duration) -> Result<()> {
     good(piece)?;
     match &piece.entry.kind {
-        SnapshotEntryKind::Dir => sink.dir(&piece.entry)?,
-        SnapshotEntryKind::Symlink { target } => sink.symlink(&piece.entry, target)?,
+        SnapshotEntryKind::Dir => sink.create_dir(&piece.entry)?,
+        SnapshotEntryKind::Symlink { target } => sink.create_symlink(&piece.entry, target)?,
         SnapshotEntryKind::File { .. } => {
-            let mut file = sink.file(&piece.entry)?;
+            let mut file = sink.create_file(&piece.entry)?;
             for chunk in piece.bytes.chunks(1_000) {
                 std::thread::sleep(pace);
                 file.write(chunk)?;
@@ -377,9 +378,9 @@ impl Storage for FakeStorage {
     async fn put(
         &self,
         label: &SnapshotLabel,
-        source: Box<dyn Source>,
+        source: Box<dyn SnapshotSource>,
         progress: &Progress,
-    ) -> Result<Stored> {
+    ) -> Result<StoredSnapshot> {
         self.faults.before("storage.put").await?;
         if let Some(there) = self.stored(label) {
             return Ok(there);
@@ -388,13 +389,13 @@ impl Storage for FakeStorage {
         let label = label.clone();
         let pace = self.pace(progress);
         let lost = |e: Error| Error::failed(ErrorCode::BaseLost, e.message);
-        let base = source.base().map(|id| self.find(id)).transpose().map_err(lost)?;
+        let base = source.base_snapshot().map(|id| self.find(id)).transpose().map_err(lost)?;
         let (entries, facts) =
             on_a_thread(move || read(source, base.as_ref(), &reading, pace)).await?;
         let data_bytes = entries.iter().map(|p| p.bytes.len() as u64).sum();
         let snapshot =
             hex::encode(&Sha256::digest(format!("{}/{}", label.backup, label.cluster))[..8]);
-        let stored = Stored {
+        let stored = StoredSnapshot {
             snapshot: snapshot.clone(),
             facts,
             data_bytes,
@@ -418,7 +419,12 @@ impl Storage for FakeStorage {
     }
 
     /// Directories first, then files from three threads.
-    async fn get(&self, snapshot: &str, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
+    async fn get(
+        &self,
+        snapshot: &str,
+        sink: Arc<dyn SnapshotSink>,
+        progress: &Progress,
+    ) -> Result<()> {
         self.faults.before("storage.get").await?;
         let kept = self.find(snapshot)?;
         let faults = self.faults.clone();
@@ -453,7 +459,7 @@ impl Storage for FakeStorage {
         .await
     }
 
-    async fn facts(&self, snapshot: &str) -> Result<(SnapshotLabel, Facts)> {
+    async fn metadata(&self, snapshot: &str) -> Result<(SnapshotLabel, BackupMetadata)> {
         self.faults.before("storage.facts").await?;
         let kept = self.find(snapshot)?;
         Ok((kept.label, kept.stored.facts))
@@ -471,12 +477,12 @@ impl Storage for FakeStorage {
         Ok(all)
     }
 
-    async fn verify(&self, snapshot: &str, depth: Depth, _: &Progress) -> Result<u64> {
+    async fn verify(&self, snapshot: &str, depth: ScrubDepth, _: &Progress) -> Result<u64> {
         self.faults.before("storage.verify").await?;
         let kept = self.find(snapshot)?;
         let mut known = self.repository.damaged.lock();
         for piece in &kept.entries {
-            if depth != Depth::Structure || known.contains(&piece.hash) {
+            if depth != ScrubDepth::Structure || known.contains(&piece.hash) {
                 good(piece).inspect_err(|_| {
                     known.insert(piece.hash.clone());
                 })?;
@@ -515,7 +521,7 @@ impl Storage for FakeStorage {
         })
     }
 
-    async fn free(&self) -> Result<Option<u64>> {
+    async fn free_bytes(&self) -> Result<Option<u64>> {
         self.faults.before("storage.free").await?;
         Ok(Some(if self.faults.is_on(&format!("storage.full.{}", self.name)) {
             1 << 20
@@ -524,7 +530,7 @@ impl Storage for FakeStorage {
         }))
     }
 
-    fn moved(&self) -> u64 {
+    fn transferred_bytes(&self) -> u64 {
         match self.faults.is_on(&format!("storage.crawls.{}", self.name)) {
             true => self.looked.fetch_add(1, Ordering::Relaxed),
             false => 0,
@@ -535,15 +541,15 @@ impl Storage for FakeStorage {
         vec![format!("fake-restore --password-file {key_file} {snapshot} --target {target}")]
     }
 
-    fn keys(&self) -> Option<&dyn Keys> {
+    fn keys(&self) -> Option<&dyn KeyManager> {
         Some(self)
     }
 
-    fn bases(&self) -> Option<&dyn Bases> {
+    fn bases(&self) -> Option<&dyn BaseSnapshots> {
         Some(self)
     }
 
-    fn locks(&self) -> Option<&dyn Locks> {
+    fn locks(&self) -> Option<&dyn ObjectLocks> {
         Some(self)
     }
 }

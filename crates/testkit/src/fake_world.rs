@@ -9,9 +9,9 @@ use crate::{
     fake_storage,
 };
 use mainstay_drivers::{
-    engine::{Chunking, Engine, NodePlan, Upstream},
+    engine::{Chunking, ClusterPeer, Engine, NodePlan},
     runtime::InstanceId,
-    storage::{Place, RepositoryKeys, RepositoryRef, SnapshotLabel, StorageSpec},
+    storage::{RepositoryKeys, RepositoryRef, SnapshotLabel, StorageLocation, StorageSpec},
 };
 use mainstay_model::{
     BackupId, ClusterId, ClusterName, NodeId, ProjectId, Secret, StorageId,
@@ -77,7 +77,7 @@ impl FakeWorld {
         let storage = StorageSpec {
             id: StorageId::new(),
             name: "local".into(),
-            place: Place::Local { path: dir.path().join("storage") },
+            place: StorageLocation::Local { path: dir.path().join("storage") },
             secret: None,
             limits: Default::default(),
             edition: 1,
@@ -140,20 +140,20 @@ impl FakeWorld {
                 admin: Secret::new("admins-password"),
                 replication: Secret::new("links-password"),
             },
-            keeps_log: false,
+            archives_wal: false,
             limits: None,
             allow_list: vec![],
             server_defaults: true,
             locale: None,
             peers: None,
             shard: None,
-            far: Default::default(),
+            remote_nodes: Default::default(),
             endpoint: None,
         }
     }
 
-    pub fn upstream(&self, plan: &NodePlan) -> Upstream {
-        Upstream {
+    pub fn upstream(&self, plan: &NodePlan) -> ClusterPeer {
+        ClusterPeer {
             node: plan.id.clone(),
             name: plan.name.clone(),
             address: plan.address,

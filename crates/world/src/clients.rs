@@ -3,8 +3,8 @@
 //! at once.
 
 use mainstay_drivers::runtime::InstanceId;
-use mainstay_model::{ClusterId, NodeId, Result, Time, route::Target};
-use mainstay_operations::{Faults, Point, Verdict, When};
+use mainstay_model::{ClusterId, NodeId, Result, Time, route::RouteTarget};
+use mainstay_operations::{FaultAction, FaultInjector, FaultPoint, FaultTiming};
 use mainstay_testkit::{
     FakeWorld,
     fake_engine::{GROUP, MEMBER, PAUSES, read_db, shards::SHARD_OF},
@@ -51,17 +51,17 @@ pub(super) fn is_clients(row: &str) -> bool {
 
 struct Watching {
     clients: Arc<Clients>,
-    inner: Arc<dyn Faults>,
+    inner: Arc<dyn FaultInjector>,
 }
 
 #[async_trait::async_trait]
-impl Faults for Watching {
-    async fn at(&self, point: Point) -> Verdict {
+impl FaultInjector for Watching {
+    async fn fault_at(&self, point: FaultPoint) -> FaultAction {
         // Outside of the store nothing changes between the others.
-        if matches!(point.when, When::BeforeStep | When::AfterEffectBeforeRecord) {
+        if matches!(point.when, FaultTiming::BeforeStep | FaultTiming::AfterEffectBeforeRecord) {
             self.clients.turn(&format!("{} {} {:?}", point.kind, point.step, point.when));
         }
-        self.inner.at(point).await
+        self.inner.fault_at(point).await
     }
 }
 
@@ -71,7 +71,7 @@ impl Clients {
     }
 
     /// Faults whose every question gives the clients their turn.
-    pub fn watching(self: &Arc<Self>, inner: Arc<dyn Faults>) -> Arc<dyn Faults> {
+    pub fn watching(self: &Arc<Self>, inner: Arc<dyn FaultInjector>) -> Arc<dyn FaultInjector> {
         Arc::new(Watching { clients: self.clone(), inner })
     }
 
@@ -121,13 +121,13 @@ impl Clients {
         }
         for (cluster, route) in self.outside.endpoint.routes() {
             let session = match &route.read_write.target {
-                Target::To(to) => state
+                RouteTarget::To(to) => state
                     .sessions
                     .remove(&cluster)
                     .filter(|n| to.iter().any(|a| listens(&processes, n, &a.to_string())))
                     .or_else(|| to.iter().find_map(|a| node_at(&processes, &a.to_string()))),
-                Target::Hold => state.sessions.remove(&cluster),
-                Target::HoldAndCut | Target::Closed => None,
+                RouteTarget::Hold => state.sessions.remove(&cluster),
+                RouteTarget::HoldAndCut | RouteTarget::Closed => None,
             };
             state.sessions.remove(&cluster);
             let Some(node) = session else { continue };

@@ -1,21 +1,24 @@
 //! A provider and its machines. A machine that joins gets the world's one agent.
 
 use async_trait::async_trait;
-use mainstay_control::{App, app::agents::Network, requests::hosts::join};
+use mainstay_control::{App, app::agents::HostNetwork, requests::hosts::join};
 use mainstay_drivers::{
     progress::Progress,
     provider::{
-        AcceptedOrder, FirewallRule, FoundMachine, NewMachine, Provider, ProviderSpec, Providers,
-        Spread,
+        AcceptedOrder, FirewallRule, FoundMachine, NewMachine, Provider, ProviderFactory,
+        ProviderSpec, SpreadStrategy,
     },
-    ssh::{Joining, MachineEtcd, MachineFacts, PublicKey, Remote, SignIn, Ssh},
+    ssh::{
+        JoinArguments, MachineEtcd, MachineInspection, RemoteMachine, SshClient, SshCredential,
+        SshPublicKey,
+    },
 };
 use mainstay_model::{
     Error, ErrorCode, HostId, Result, Secret, Time,
     fleet::{Host, JoinToken, SshLogin},
     provider::{MachinePlan, ProviderRegion},
 };
-use mainstay_rpc::verbs::peers::Join;
+use mainstay_rpc::verbs::peers::JoinInstallation;
 use mainstay_testkit::Faults;
 use parking_lot::Mutex;
 use std::{
@@ -31,7 +34,7 @@ pub struct FakeMachine {
     pub found: FoundMachine,
     pub is_gone: bool,
     pub host_key: String,
-    pub facts: MachineFacts,
+    pub facts: MachineInspection,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -56,7 +59,7 @@ impl FakeCloud {
     }
 }
 
-impl Providers for FakeCloud {
+impl ProviderFactory for FakeCloud {
     fn open(&self, spec: &ProviderSpec) -> Result<Arc<dyn Provider>> {
         if spec.account.kind == "hetzner" {
             Ok(Arc::new(self.clone()))
@@ -90,7 +93,7 @@ impl Provider for FakeCloud {
         Ok("debian".into())
     }
 
-    async fn find(&self, _: Option<&str>) -> Result<Vec<FoundMachine>> {
+    async fn list_machines(&self, _: Option<&str>) -> Result<Vec<FoundMachine>> {
         Ok(self
             .running()
             .into_iter()
@@ -99,7 +102,7 @@ impl Provider for FakeCloud {
             .collect())
     }
 
-    async fn get(&self, _: &str, remote_id: &str) -> Result<Option<FoundMachine>> {
+    async fn get_machine(&self, _: &str, remote_id: &str) -> Result<Option<FoundMachine>> {
         Ok(self
             .running()
             .into_iter()
@@ -107,12 +110,12 @@ impl Provider for FakeCloud {
             .find(|found| found.remote_id == remote_id))
     }
 
-    async fn leftovers(&self) -> Result<Vec<String>> {
+    async fn orphaned_resources(&self) -> Result<Vec<String>> {
         Ok(vec![])
     }
 
-    async fn spread(&self, _: &str, _: &str) -> Result<Spread> {
-        Ok(Spread::Unsupported)
+    async fn spread_strategy(&self, _: &str, _: &str) -> Result<SpreadStrategy> {
+        Ok(SpreadStrategy::Unsupported)
     }
 
     async fn create(&self, new: &NewMachine) -> Result<AcceptedOrder> {
@@ -134,7 +137,7 @@ impl Provider for FakeCloud {
             machine: Some(id),
             is_labelled: true,
         };
-        let facts = MachineFacts {
+        let facts = MachineInspection {
             architecture: plan.architecture,
             glibc: Some("2.41".into()),
             has_systemd: true,
@@ -170,13 +173,13 @@ impl Provider for FakeCloud {
 }
 
 #[async_trait]
-impl Ssh for FakeCloud {
-    fn new_key(&self) -> Result<Secret> {
+impl SshClient for FakeCloud {
+    fn generate_key(&self) -> Result<Secret> {
         Ok(mainstay_control::app::new_password())
     }
 
-    fn public_key(&self, private: &Secret) -> Result<PublicKey> {
-        Ok(PublicKey {
+    fn public_key(&self, private: &Secret) -> Result<SshPublicKey> {
+        Ok(SshPublicKey {
             line: "ssh-ed25519 AAAA mainstay".into(),
             fingerprint: private.reveal().into(),
         })
@@ -185,9 +188,9 @@ impl Ssh for FakeCloud {
     async fn connect(
         &self,
         to: &SshLogin,
-        _: &SignIn,
+        _: &SshCredential,
         _: Vec<SocketAddr>,
-    ) -> Result<Box<dyn Remote>> {
+    ) -> Result<Box<dyn RemoteMachine>> {
         let machine = self
             .running()
             .into_iter()
@@ -213,24 +216,24 @@ impl Connected {
 }
 
 #[async_trait]
-impl Remote for Connected {
+impl RemoteMachine for Connected {
     fn addresses(&self) -> (IpAddr, IpAddr) {
         (FIRST_HOST, self.with(|machine| machine.found.address.unwrap_or(FIRST_HOST)))
     }
 
-    async fn facts(&self) -> Result<MachineFacts> {
+    async fn inspect(&self) -> Result<MachineInspection> {
         Ok(self.with(|machine| machine.facts.clone()))
     }
 
-    async fn etcd(&self) -> Result<MachineEtcd> {
+    async fn inspect_etcd(&self) -> Result<MachineEtcd> {
         Ok(MachineEtcd { has_apt: true, ..Default::default() })
     }
 
-    async fn authorize(&self, _: &PublicKey) -> Result<()> {
+    async fn authorize(&self, _: &SshPublicKey) -> Result<()> {
         Ok(())
     }
 
-    async fn revoke(&self, _: &PublicKey) -> Result<()> {
+    async fn revoke(&self, _: &SshPublicKey) -> Result<()> {
         Ok(())
     }
 
@@ -251,7 +254,7 @@ impl Remote for Connected {
         Ok(())
     }
 
-    async fn join(&self, joining: &Joining) -> Result<()> {
+    async fn join(&self, joining: &JoinArguments) -> Result<()> {
         let app =
             self.0.app.lock().upgrade().ok_or_else(|| {
                 Error::unavailable(ErrorCode::ServerUnreachable, "no control plane")
@@ -260,10 +263,10 @@ impl Remote for Connected {
         let name = joining.name.clone();
         let address = self.addresses().1;
         let public_key = self.1.to_string();
-        let protocol = mainstay_rpc::PROTOCOL;
+        let protocol = mainstay_rpc::PROTOCOL_VERSION;
         let joined = join::join(
             &app,
-            Join {
+            JoinInstallation {
                 secret,
                 public_key,
                 name,
@@ -287,7 +290,7 @@ impl Remote for Connected {
         Ok(())
     }
 
-    async fn log(&self) -> Result<String> {
+    async fn last_log_message(&self) -> Result<String> {
         Ok(String::new())
     }
 
@@ -300,16 +303,16 @@ impl Remote for Connected {
 /// Every host is the agent at this socket.
 pub(super) struct OneAgent(pub PathBuf, pub Arc<crate::hosts::Hosts>);
 
-impl Network for OneAgent {
-    fn agent(&self, host: &Host) -> mainstay_rpc::Agent {
+impl HostNetwork for OneAgent {
+    fn agent_client(&self, host: &Host) -> mainstay_rpc::AgentClient {
         self.1.agent(host, self.0.clone())
     }
 
-    fn fingerprint(&self) -> Result<String> {
+    fn ca_fingerprint(&self) -> Result<String> {
         Ok("0".repeat(64))
     }
 
-    fn sign(&self, _: &Host, _: &str) -> Result<(String, Time)> {
+    fn sign_host(&self, _: &Host, _: &str) -> Result<(String, Time)> {
         Ok((String::new(), mainstay_testkit::now().plus_days(90)))
     }
 

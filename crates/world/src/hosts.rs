@@ -4,7 +4,7 @@
 use async_trait::async_trait;
 use mainstay_drivers::storage::{RepositoryRef, Storage, StorageReport, StorageSpec, Storages};
 use mainstay_model::{HostId, Result, fleet::Host};
-use mainstay_rpc::{Agent, Dial, Io, verbs::peers::Ticket};
+use mainstay_rpc::{AgentClient, Dialer, PeerStream, verbs::peers::RepositoryTicket};
 use mainstay_store::Sealer;
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc};
@@ -43,15 +43,15 @@ impl Hosts {
         self.0.lock().entry(host.clone()).or_default().clone()
     }
 
-    pub(crate) fn agent(self: &Arc<Self>, host: &Host, socket: PathBuf) -> Agent {
+    pub(crate) fn agent(self: &Arc<Self>, host: &Host, socket: PathBuf) -> AgentClient {
         let hosts = self.clone();
         let id = host.id.clone();
-        let dial: Dial = Arc::new(move || Box::pin(connect(hosts.link(&id), socket.clone())));
-        Agent::dialing(dial, &format!("host {} does not answer", host.name))
+        let dial: Dialer = Arc::new(move || Box::pin(connect(hosts.link(&id), socket.clone())));
+        AgentClient::remote(dial, &format!("host {} does not answer", host.name))
     }
 }
 
-async fn connect(link: CancellationToken, socket: PathBuf) -> io::Result<Box<dyn Io>> {
+async fn connect(link: CancellationToken, socket: PathBuf) -> io::Result<Box<dyn PeerStream>> {
     if link.is_cancelled() {
         return Err(io::ErrorKind::HostUnreachable.into());
     }
@@ -73,14 +73,16 @@ pub struct Relay {
 impl Relay {
     fn redeem(&self, repository: &RepositoryRef) -> RepositoryRef {
         let open = |host: HostId| {
-            self.sealer.open(host.as_str(), Ticket::KIND, repository.keys.own.reveal()).ok()
+            self.sealer
+                .open(host.as_str(), RepositoryTicket::KIND, repository.keys.own.reveal())
+                .ok()
         };
         let ticket = self
             .hosts
             .ids()
             .into_iter()
             .find_map(open)
-            .and_then(|json| serde_json::from_slice::<Ticket>(&json).ok());
+            .and_then(|json| serde_json::from_slice::<RepositoryTicket>(&json).ok());
         ticket.map_or_else(|| repository.clone(), |ticket| ticket.repository)
     }
 }

@@ -7,16 +7,16 @@
 
 mod clients;
 pub mod cloud;
-mod facts;
 pub mod hosts;
+mod invariants;
 mod snapshot;
 
 pub use clients::{Ack, Clients};
 pub use cloud::FakeCloud;
 
-use mainstay_agent::{Agent, Parts as AgentParts};
+use mainstay_agent::{Agent, AgentConfig as AgentParts};
 use mainstay_control::{
-    Actor, App, Options, Parts,
+    Actor, App, AppDependencies, ControlOptions,
     requests::{
         self,
         clusters::{
@@ -24,7 +24,7 @@ use mainstay_control::{
             create::{self, NewCluster},
         },
     },
-    state::{
+    services::{
         self,
         backups::new_backup,
         clusters::topology::{self, Topology},
@@ -36,11 +36,14 @@ use mainstay_drivers::storage::Storages;
 use mainstay_model::{
     Error, NodeId, OperationId, Result,
     backup::Backup,
-    cluster::{Cluster, Mode},
+    cluster::{Cluster, ClusterMode},
     project::Project,
-    route::Target,
+    route::RouteTarget,
 };
-use mainstay_operations::{Clock, Point, Retry, Runner, RunnerOptions, Status, SystemClock, View};
+use mainstay_operations::{
+    Clock, ExecutionStatus, FaultPoint, OperationRunner, OperationView, RetryPolicy, RunnerOptions,
+    SystemClock,
+};
 use mainstay_store::{Sealer, Store};
 use mainstay_testkit::{FakeNotifiers, FakeWorld, fake_engine::read_log};
 use parking_lot::Mutex;
@@ -87,7 +90,7 @@ pub struct Desk {
     pub shards: AtomicU32,
     /// The periodic tasks with their state. They run only when a test runs them.
     pub tasks: Vec<Periodic>,
-    unsaved: deliver::Unsaved,
+    unsaved: deliver::UnsavedDeliveries,
     shutdown: CancellationToken,
 }
 
@@ -95,7 +98,11 @@ pub struct Desk {
 /// attempts outlast that.
 pub fn patient() -> RunnerOptions {
     RunnerOptions {
-        retry: Retry { tries: 16, base: Duration::from_millis(1), max: Duration::from_millis(500) },
+        retry: RetryPolicy {
+            max_attempts: 16,
+            base: Duration::from_millis(1),
+            max: Duration::from_millis(500),
+        },
         ..hasty()
     }
 }
@@ -104,10 +111,10 @@ pub fn patient() -> RunnerOptions {
 pub fn hasty() -> RunnerOptions {
     let ms = Duration::from_millis;
     RunnerOptions {
-        retry: Retry { tries: 3, base: ms(1), max: ms(4) },
-        grace: ms(100),
+        retry: RetryPolicy { max_attempts: 3, base: ms(1), max: ms(4) },
+        shutdown_grace: ms(100),
         cancel_grace: ms(200),
-        poll: ms(10),
+        poll_interval: ms(10),
         ..RunnerOptions::default()
     }
 }
@@ -241,21 +248,21 @@ impl World {
     pub async fn open(&self, mut options: RunnerOptions) -> Result<Arc<App>> {
         options.faults = self.clients.watching(options.faults);
         let copies = self.outside.data_dir().join(mainstay_agent::COPIES);
-        let parts = Parts {
+        let parts = AppDependencies {
             store: self.store(),
-            agent: mainstay_rpc::Agent::on_socket(self.socket())?,
+            agent: mainstay_rpc::AgentClient::local(self.socket())?,
             clock: self.clock.lock().clone(),
-            options: Options {
+            options: ControlOptions {
                 catch_up_ms: 2_000,
-                group_gather_ms: 1_000,
+                group_barrier_ms: 1_000,
                 machine_timeout: Duration::from_millis(500),
                 default_storage: self.outside.scratch().join("storage"),
-                control_plane_copies: self
-                    .backs_itself_up
-                    .load(Ordering::Relaxed)
-                    .then_some(copies),
-                settle: self.stall.lock().unwrap_or(Options::default().settle),
-                ..Options::default()
+                self_backup_dir: self.backs_itself_up.load(Ordering::Relaxed).then_some(copies),
+                node_start_timeout: self
+                    .stall
+                    .lock()
+                    .unwrap_or(ControlOptions::default().node_start_timeout),
+                ..ControlOptions::default()
             },
             runner_options: options,
             notifiers: self.notifiers.clone(),
@@ -266,7 +273,7 @@ impl World {
         *self.cloud.app.lock() = Arc::downgrade(&app);
         let steps = |kind| {
             app.runner
-                .plan(kind)
+                .steps(kind)
                 .unwrap_or_default()
                 .iter()
                 .filter(|step| step.disrupts)
@@ -280,17 +287,15 @@ impl World {
     }
 
     /// Whether the step is marked as one that disrupts clients.
-    pub fn disrupts(&self, point: &Point) -> bool {
+    pub fn disrupts(&self, point: &FaultPoint) -> bool {
         self.disrupting.lock().iter().any(|(kind, step)| *kind == point.kind && *step == point.step)
     }
 
     /// Whether an endpoint keeps its clients waiting.
     pub fn has_paused_clients(&self) -> bool {
-        self.outside
-            .endpoint
-            .routes()
-            .values()
-            .any(|route| matches!(route.read_write.target, Target::Hold | Target::HoldAndCut))
+        self.outside.endpoint.routes().values().any(|route| {
+            matches!(route.read_write.target, RouteTarget::Hold | RouteTarget::HoldAndCut)
+        })
     }
 
     /// For this control plane and all later ones.
@@ -318,7 +323,7 @@ impl World {
         Ok(Desk {
             app,
             tasks,
-            unsaved: deliver::Unsaved::default(),
+            unsaved: deliver::UnsavedDeliveries::default(),
             equals: AtomicBool::new(false),
             shards: AtomicU32::new(0),
             shutdown,
@@ -401,8 +406,8 @@ pub fn wish(name: &str, engine: &str, replicas: u32) -> NewCluster {
 }
 
 /// Until the operation has ended or is stuck.
-pub async fn ended(runner: &Runner<App>, id: &OperationId) -> Result<View> {
-    let over = |v: &View| v.status.is_final() || v.status == Status::Stuck;
+pub async fn ended(runner: &OperationRunner<App>, id: &OperationId) -> Result<OperationView> {
+    let over = |v: &OperationView| v.status.is_final() || v.status == ExecutionStatus::Stuck;
     loop {
         let view = tokio::time::timeout(Duration::from_secs(30), runner.wait(id))
             .await
@@ -430,10 +435,10 @@ impl Desk {
     }
 
     /// Waits for the end, which must be a good one.
-    pub async fn done(&self, id: &OperationId) -> Result<View> {
+    pub async fn done(&self, id: &OperationId) -> Result<OperationView> {
         let view = ended(&self.app.runner, id).await?;
         match view.status {
-            Status::Succeeded => Ok(view),
+            ExecutionStatus::Succeeded => Ok(view),
             _ => Err(view
                 .error
                 .clone()
@@ -443,7 +448,7 @@ impl Desk {
     }
 
     pub async fn deploy(&self, name: &str, engine: &str, replicas: u32) -> Result<Cluster> {
-        let mode = self.equals.load(Ordering::Relaxed).then_some(Mode::MultiPrimary);
+        let mode = self.equals.load(Ordering::Relaxed).then_some(ClusterMode::MultiPrimary);
         let shards = Some(self.shards.load(Ordering::Relaxed)).filter(|shards| *shards > 0);
         let wish = NewCluster { mode, shards, ..wish(name, engine, replicas) };
         let (_, id) =
@@ -461,7 +466,7 @@ impl Desk {
         )
         .await?;
         self.done(&id).await?;
-        state::backups::get(&self.app, &backup.id).await
+        services::backups::get(&self.app, &backup.id).await
     }
 
     pub async fn close(self) {

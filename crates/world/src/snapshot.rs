@@ -48,11 +48,11 @@ impl World {
         let mut log_parts = vec![];
         for cluster in &clusters {
             log_parts
-                .extend(store::log::parts(&mut conn, &cluster.id).await?.into_iter().map(|p| p.id));
-            let places = store::log::archive(&mut conn, &cluster.id)
+                .extend(store::wal::parts(&mut conn, &cluster.id).await?.into_iter().map(|p| p.id));
+            let places = store::wal::archive_state(&mut conn, &cluster.id)
                 .await?
                 .into_iter()
-                .flat_map(|a| a.places.into_values());
+                .flat_map(|a| a.storages.into_values());
             log_parts.extend(places.flat_map(|p| p.garbage).map(|g| g.part));
         }
         Ok(Rows { clusters, nodes, backups, restores, addresses, log_parts })
@@ -127,7 +127,7 @@ fn write_rows(text: &mut String, rows: &Rows, without: &BTreeSet<BackupId>) -> s
         write!(
             text,
             "cluster {} {} {} {} {:?} {:?} {:?} ({:?})",
-            c.id, c.name, c.engine, c.version, c.mode, c.wanted, c.phase, c.phase_reason
+            c.id, c.name, c.engine, c.version, c.mode, c.desired_state, c.phase, c.phase_reason
         )?;
         write!(text, " primary {:?} at {} and {:?}", c.primary, c.read_write, c.read_only)?;
         write!(text, " requires TLS {}", c.setup.require_tls)?;
@@ -137,7 +137,7 @@ fn write_rows(text: &mut String, rows: &Rows, without: &BTreeSet<BackupId>) -> s
             c.settings,
             c.allow_list,
             c.deleted_at.is_some(),
-            c.log.is_some()
+            c.pitr.is_some()
         )?;
     }
     for n in &rows.nodes {
@@ -150,13 +150,13 @@ fn write_rows(text: &mut String, rows: &Rows, without: &BTreeSet<BackupId>) -> s
         write!(
             text,
             "backup {} of {} {:?} {:?} {:?} {checks:?} error {:?}",
-            b.id, b.cluster, b.kind, b.status, b.proof, b.error
+            b.id, b.cluster, b.kind, b.status, b.verification, b.error
         )?;
         write!(
             text,
             " finished {} drill {:?} pinned {}",
             b.finished_at.is_some(),
-            b.drill.as_ref().map(|d| d.ok),
+            b.restore_test.as_ref().map(|d| d.ok),
             b.pinned
         )?;
         let copies = b.copies.iter().map(|c| {

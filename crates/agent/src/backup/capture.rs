@@ -2,31 +2,34 @@
 //! a snapshot only when it is complete, so a failure leaves nothing to clean up.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     backup::{
-        copies::{Copies, PATIENCE, moving, within},
-        group_barrier::{self, MemberSource, Party, WritersOf},
-        lag_throttle::{EVERY, LagThrottle, Throttled},
+        copies::{Copies, STORAGE_TIMEOUT, moving, within},
+        group_barrier::{self, BarrierMember, MemberSource, NodeWriters},
+        lag_throttle::{EVERY, LagThrottle, ThrottledSource},
         snapshot_copy,
     },
     host::files::blocking,
     host::tree::tree_bytes,
-    node::{lifecycle::refuse_past, registry::Wanted, volumes::DATA},
+    node::{lifecycle::refuse_past, registry::DesiredRunState, volumes::DATA},
     peers::barrier::FarMember,
     text,
 };
 use mainstay_drivers::{
     engine::{Backups, Node, NodePlan},
     storage::{
-        Known, RepositoryRef, Source, Storage, StorageReport, StorageUsage, Stored,
-        refuses_deletion,
+        BaseBackup, RepositoryRef, SnapshotSource, Storage, StorageReport, StorageUsage,
+        StoredSnapshot, refuses_deletion,
     },
 };
-use mainstay_model::{Error, ErrorCode, Kind, Result, backup::Facts, node::Observed};
+use mainstay_model::{
+    Error, ErrorCode, ErrorKind, Result, backup::BackupMetadata, node::NodeObservation,
+};
 use mainstay_rpc::verbs::{
-    Capture, CheckStorage, CopySnapshot, DeleteSnapshots, Deleted, Done, EnsureKeys, GroupBarrier,
-    LagLimits, LimitStorage, ListSnapshots, LockSnapshot, Locked, ManualCommands, RemoveRepository,
-    RepositoryUsage, SnapshotFacts, Verified, VerifySnapshot,
+    CaptureBackup, CheckStorage, CopySnapshot, DeleteOutcome, DeleteSnapshots, Done, EnsureKeys,
+    GetBackupMetadata, GetManualCommands, GetRepositoryUsage, GroupBarrier, LagLimits,
+    LimitStorage, ListSnapshots, LockSnapshot, RemoveRepository, SnapshotLock,
+    SnapshotVerification, VerifySnapshot,
 };
 use std::{sync::Arc, time::Duration};
 
@@ -36,22 +39,26 @@ const KEY_FILE: &str = "RECOVERY-KEY-FILE";
 const TARGET: &str = "DIR";
 
 impl Agent {
-    pub(crate) async fn check_storage(&self, verb: CheckStorage, _: &Act) -> Result<StorageReport> {
+    pub(crate) async fn check_storage(
+        &self,
+        verb: CheckStorage,
+        _: &CallContext,
+    ) -> Result<StorageReport> {
         self.parts.storages.check(&verb.storage).await
     }
 
-    pub(crate) async fn limit_storage(&self, verb: LimitStorage, _: &Act) -> Result<Done> {
-        self.parts.storages.limit(&verb.storage);
+    pub(crate) async fn limit_storage(&self, verb: LimitStorage, _: &CallContext) -> Result<Done> {
+        self.parts.storages.set_limits(&verb.storage);
         Ok(Done {})
     }
 
     /// Can run at the same time as other verbs on the node. Only a second call for the same backup
     /// waits.
-    pub(crate) async fn capture(
+    pub(crate) async fn capture_backup(
         &self,
-        verb: Capture,
-        act: &Act,
-    ) -> Result<Vec<Result<Stored, Error>>> {
+        verb: CaptureBackup,
+        act: &CallContext,
+    ) -> Result<Vec<Result<StoredSnapshot, Error>>> {
         if verb.shards.is_empty() {
             refuse_past(&self.registry.get(&verb.plan.id)?, act.generation)?;
         }
@@ -87,7 +94,7 @@ impl Agent {
     }
 
     /// The size of the data, which the first backup needs to estimate its space. Otherwise 0.
-    async fn data_bytes(&self, verb: &Capture) -> Result<u64> {
+    async fn data_bytes(&self, verb: &CaptureBackup) -> Result<u64> {
         if verb.expected.iter().flatten().count() == verb.repositories.len() {
             return Ok(0);
         }
@@ -97,8 +104,14 @@ impl Agent {
 
     /// Reads the data into all storages, with reference to an earlier backup if possible. If that
     /// one turns out to be damaged, all data is read.
-    async fn read(&self, verb: &Capture, copies: &mut Copies, act: &Act) -> Result<()> {
-        let lists = self.engine(&verb.plan.engine)?.abilities().incremental.map(|i| i.lists());
+    async fn read(
+        &self,
+        verb: &CaptureBackup,
+        copies: &mut Copies,
+        act: &CallContext,
+    ) -> Result<()> {
+        let lists =
+            self.engine(&verb.plan.engine)?.capabilities().incremental.map(|i| i.manifest_paths());
         let known = match (&verb.base, lists) {
             (Some(on), Some(lists)) => copies.known(on, lists).await.map(Arc::new),
             _ => None,
@@ -118,18 +131,18 @@ impl Agent {
     /// Reads the data into the storages, and slows down if the replica falls behind.
     async fn read_once(
         &self,
-        verb: &Capture,
+        verb: &CaptureBackup,
         copies: &mut Copies,
-        source: Box<dyn Source>,
-        act: &Act,
+        source: Box<dyn SnapshotSource>,
+        act: &CallContext,
     ) -> Result<()> {
         let source =
-            super::pinned::with_plan(source, &verb.plan, self.packages_of(&verb.plan.version));
-        let Some(limits) = &verb.giving_way else {
+            super::annotate::with_plan(source, &verb.plan, self.packages_of(&verb.plan.version));
+        let Some(limits) = &verb.lag_limits else {
             return copies.read_once(&verb.label, source, &act.progress).await;
         };
         let throttle = Arc::new(LagThrottle::new(limits, &verb.plan.name, &act.progress));
-        let source = Box::new(Throttled { source, throttle: throttle.clone() });
+        let source = Box::new(ThrottledSource { source, throttle: throttle.clone() });
         throttle.check(self.probe_both(&verb.plan, limits).await);
         let read = tokio::select! {
             read = copies.read_once(&verb.label, source, &act.progress) => read,
@@ -144,7 +157,11 @@ impl Agent {
         }
     }
 
-    async fn probe_both(&self, replica: &NodePlan, limits: &LagLimits) -> (Observed, Observed) {
+    async fn probe_both(
+        &self,
+        replica: &NodePlan,
+        limits: &LagLimits,
+    ) -> (NodeObservation, NodeObservation) {
         futures::join!(self.probe_one(replica), self.probe_one(&limits.primary))
     }
 
@@ -157,11 +174,15 @@ impl Agent {
     }
 
     /// Copies a stored backup to another storage, without the engine.
-    pub(crate) async fn copy_snapshot(&self, verb: CopySnapshot, act: &Act) -> Result<Stored> {
+    pub(crate) async fn copy_snapshot(
+        &self,
+        verb: CopySnapshot,
+        act: &CallContext,
+    ) -> Result<StoredSnapshot> {
         let _held = self.locks.hold(format!("backup/{}", verb.backup), &act.progress).await?;
         let _slot = self.copying.take(1, &act.progress).await?;
         let from = self.opened(&verb.from).await?;
-        let to = within(PATIENCE, self.parts.storages.open(&verb.to, true)).await?;
+        let to = within(STORAGE_TIMEOUT, self.parts.storages.open(&verb.to, true)).await?;
         moving(
             &act.progress,
             snapshot_copy::copy(&from, &verb.snapshot, &to, &verb.backup, &act.progress),
@@ -171,20 +192,21 @@ impl Agent {
 
     async fn source(
         &self,
-        verb: &Capture,
-        known: Option<Arc<Known>>,
-        act: &Act,
-    ) -> Result<Box<dyn Source>> {
+        verb: &CaptureBackup,
+        known: Option<Arc<BaseBackup>>,
+        act: &CallContext,
+    ) -> Result<Box<dyn SnapshotSource>> {
         if !verb.shards.is_empty() {
             return self.capture_shards(verb, act).await;
         }
         let node = self.node(&verb.plan).await?;
         if !self.is_attached(&verb.plan) && !self.runs(&verb.plan.id).await? {
             let record = self.registry.get(&verb.plan.id)?;
-            let is_at_rest =
-                record.initialised && record.wanted == Wanted::Stopped && verb.barrier.is_none();
+            let is_at_rest = record.initialised
+                && record.wanted == DesiredRunState::Stopped
+                && verb.barrier.is_none();
             if let Some(stopped) =
-                self.backups(&verb.plan.engine)?.while_stopped().filter(|_| is_at_rest)
+                self.backups(&verb.plan.engine)?.cold_backups().filter(|_| is_at_rest)
             {
                 return stopped.capture(&node, &act.progress).await;
             }
@@ -193,10 +215,12 @@ impl Agent {
         }
         match (
             &verb.barrier,
-            known.clone().zip(self.engine(&verb.plan.engine)?.abilities().incremental),
+            known.clone().zip(self.engine(&verb.plan.engine)?.capabilities().incremental),
         ) {
             (Some(barrier), _) => self.member_source(&node, barrier, known, act).await,
-            (None, Some((known, able))) => able.capture_on(&node, known, None, &act.progress).await,
+            (None, Some((known, able))) => {
+                able.capture_incremental(&node, known, None, &act.progress).await
+            }
             (None, None) => self.backups(&verb.plan.engine)?.capture(&node, &act.progress).await,
         }
     }
@@ -206,23 +230,23 @@ impl Agent {
         &self,
         node: &Node,
         barrier: &GroupBarrier,
-        known: Option<Arc<Known>>,
-        act: &Act,
-    ) -> Result<Box<dyn Source>> {
+        known: Option<Arc<BaseBackup>>,
+        act: &CallContext,
+    ) -> Result<Box<dyn SnapshotSource>> {
         let engine = self.engine(&node.plan.engine)?;
-        let known = known.and_then(|known| Some((engine.abilities().incremental?, known)));
-        let writers = Arc::new(WritersOf(engine.clone(), node.clone()));
-        let member: Arc<dyn Party> = match self.first_host.get() {
+        let known = known.and_then(|known| Some((engine.capabilities().incremental?, known)));
+        let writers = Arc::new(NodeWriters(engine.clone(), node.clone()));
+        let member: Arc<dyn BarrierMember> = match self.first_host.get() {
             None => self.barriers.join(barrier, writers, &act.progress),
             Some(first) => Arc::new(FarMember::join(first, barrier, writers, &act.progress).await?),
         };
         let source = match known {
             Some((able, known)) => {
-                able.capture_on(node, known, Some(member.clone()), &act.progress).await?
+                able.capture_incremental(node, known, Some(member.clone()), &act.progress).await?
             }
             None => {
                 group_barrier::able(&**engine)?
-                    .capture_at(node, member.clone(), &act.progress)
+                    .capture_at_gate(node, member.clone(), &act.progress)
                     .await?
             }
         };
@@ -232,39 +256,51 @@ impl Agent {
     pub(crate) async fn verify_snapshot(
         &self,
         verb: VerifySnapshot,
-        act: &Act,
-    ) -> Result<Verified> {
+        act: &CallContext,
+    ) -> Result<SnapshotVerification> {
         let bytes = self
             .opened(&verb.repository)
             .await?
             .verify(&verb.snapshot, verb.depth, &act.progress)
             .await?;
-        Ok(Verified { bytes })
+        Ok(SnapshotVerification { bytes })
     }
 
-    pub(crate) async fn lock_snapshot(&self, verb: LockSnapshot, _: &Act) -> Result<Locked> {
+    pub(crate) async fn lock_snapshot(
+        &self,
+        verb: LockSnapshot,
+        _: &CallContext,
+    ) -> Result<SnapshotLock> {
         let keep = Duration::from_secs(verb.keep_seconds);
         let storage = self.opened(&verb.repository).await?;
         let until = match storage.locks() {
             Some(locks) => locks.lock(&verb.snapshot, keep).await?,
             None => None,
         };
-        Ok(Locked { until })
+        Ok(SnapshotLock { until })
     }
 
-    pub(crate) async fn snapshot_facts(&self, verb: SnapshotFacts, _: &Act) -> Result<Facts> {
-        Ok(self.opened(&verb.repository).await?.facts(&verb.snapshot).await?.1)
+    pub(crate) async fn get_backup_metadata(
+        &self,
+        verb: GetBackupMetadata,
+        _: &CallContext,
+    ) -> Result<BackupMetadata> {
+        Ok(self.opened(&verb.repository).await?.metadata(&verb.snapshot).await?.1)
     }
 
     pub(crate) async fn list_snapshots(
         &self,
         verb: ListSnapshots,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<Vec<mainstay_drivers::storage::Snapshot>> {
         self.opened(&verb.repository).await?.list().await
     }
 
-    pub(crate) async fn delete_snapshots(&self, verb: DeleteSnapshots, _: &Act) -> Result<Deleted> {
+    pub(crate) async fn delete_snapshots(
+        &self,
+        verb: DeleteSnapshots,
+        _: &CallContext,
+    ) -> Result<DeleteOutcome> {
         let done = async {
             delete(&*self.opened(&verb.repository).await?, &verb.snapshots, verb.prune).await
         };
@@ -274,30 +310,30 @@ impl Agent {
     pub(crate) async fn remove_repository(
         &self,
         verb: RemoveRepository,
-        _: &Act,
-    ) -> Result<Deleted> {
+        _: &CallContext,
+    ) -> Result<DeleteOutcome> {
         deleted(self.parts.storages.remove(&verb.repository).await)
     }
 
-    pub(crate) async fn ensure_keys(&self, verb: EnsureKeys, _: &Act) -> Result<Done> {
+    pub(crate) async fn ensure_keys(&self, verb: EnsureKeys, _: &CallContext) -> Result<Done> {
         if let Some(keys) = self.opened(&verb.repository).await?.keys() {
             keys.ensure_keys(&verb.keys).await?;
         }
         Ok(Done {})
     }
 
-    pub(crate) async fn repository_usage(
+    pub(crate) async fn get_repository_usage(
         &self,
-        verb: RepositoryUsage,
-        _: &Act,
+        verb: GetRepositoryUsage,
+        _: &CallContext,
     ) -> Result<StorageUsage> {
         self.opened(&verb.repository).await?.usage().await
     }
 
-    pub(crate) async fn manual_commands(
+    pub(crate) async fn get_manual_commands(
         &self,
-        verb: ManualCommands,
-        _: &Act,
+        verb: GetManualCommands,
+        _: &CallContext,
     ) -> Result<Vec<String>> {
         let storage = self.opened(&verb.repository).await?;
         let mut lines = storage.manual_commands(&verb.snapshot, KEY_FILE, TARGET);
@@ -314,7 +350,7 @@ impl Agent {
 
     pub(crate) fn backups(&self, engine: &str) -> Result<&dyn Backups> {
         let engine = self.engine(engine)?;
-        engine.abilities().backups.ok_or_else(|| {
+        engine.capabilities().backups.ok_or_else(|| {
             Error::conflict(
                 ErrorCode::NoBackups,
                 format!("{} does not support backups", engine.info().title),
@@ -330,7 +366,7 @@ pub(crate) async fn delete(storage: &dyn Storage, snapshots: &[String], prune: b
     }
     match storage.prune().await {
         // The snapshots are deleted, and the daily prune frees their space.
-        Err(e) if e.code == ErrorCode::BackupRunning || e.kind == Kind::Integrity => {
+        Err(e) if e.code == ErrorCode::BackupRunning || e.kind == ErrorKind::Integrity => {
             tracing::info!("the space of deleted backups is freed later: {e}");
             Ok(())
         }
@@ -339,10 +375,10 @@ pub(crate) async fn delete(storage: &dyn Storage, snapshots: &[String], prune: b
 }
 
 /// A storage that refuses deletions is a normal answer, not an error.
-pub(crate) fn deleted(done: Result<()>) -> Result<Deleted> {
+pub(crate) fn deleted(done: Result<()>) -> Result<DeleteOutcome> {
     match done {
-        Err(e) if refuses_deletion(&e) => Ok(Deleted { stays: Some(e.message) }),
-        done => done.map(|()| Deleted::default()),
+        Err(e) if refuses_deletion(&e) => Ok(DeleteOutcome { refusal: Some(e.message) }),
+        done => done.map(|()| DeleteOutcome::default()),
     }
 }
 
@@ -350,7 +386,7 @@ pub(crate) fn deleted(done: Result<()>) -> Result<Deleted> {
 fn public_error(e: Error, arguments: &str) -> Error {
     let e = text::fit(e, arguments);
     tracing::warn!(
-        inside = e.inside.as_deref().unwrap_or_default(),
+        inside = e.internal_detail.as_deref().unwrap_or_default(),
         "a copy of a backup failed: {e}"
     );
     e

@@ -2,12 +2,15 @@
 //! agent stores it like any other backup, together with the installation's identity and its CA.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     backup::capture::{delete, deleted},
 };
-use mainstay_drivers::storage::{CONTROL_PLANE, Depth, Entry, EntryKind, Keep, Source, Storage};
-use mainstay_model::{Error, Result, Time, backup::Facts};
-use mainstay_rpc::verbs::{StoreControlPlane, StoredCopy};
+use mainstay_drivers::storage::{
+    BaseReuse, CONTROL_PLANE_KIND, ScrubDepth, SnapshotSource, SourceEntry, SourceEntryKind,
+    Storage,
+};
+use mainstay_model::{Error, Result, Time, backup::BackupMetadata};
+use mainstay_rpc::verbs::{StoreControlPlane, StoredControlPlane};
 use std::{
     fs::File,
     io::Read,
@@ -27,12 +30,14 @@ impl Agent {
     pub(crate) async fn store_control_plane(
         &self,
         verb: StoreControlPlane,
-        act: &Act,
-    ) -> Result<StoredCopy> {
-        if verb.label.kind != CONTROL_PLANE {
+        act: &CallContext,
+    ) -> Result<StoredControlPlane> {
+        if verb.label.kind != CONTROL_PLANE_KIND {
             return Err(Error::invalid(
                 "kind",
-                format!("backups of Mainstay's own database must have the kind {CONTROL_PLANE}"),
+                format!(
+                    "backups of Mainstay's own database must have the kind {CONTROL_PLANE_KIND}"
+                ),
             ));
         }
         let _held = self.locks.hold(verb.label.backup.to_string(), &act.progress).await?;
@@ -45,20 +50,20 @@ impl Agent {
         let stored = storage.put(&verb.label, Box::new(source), &act.progress).await?;
         // It shares data with earlier ones, which no scrub reads. The next one stores damaged data
         // again.
-        if let Err(e) = storage.verify(&stored.snapshot, Depth::Data, &act.progress).await {
+        if let Err(e) = storage.verify(&stored.snapshot, ScrubDepth::Data, &act.progress).await {
             let _ = storage.delete(&[stored.snapshot]).await;
             return Err(e);
         }
         // If old copies cannot be deleted, the new one is still good. The next run tries again.
-        let stays = keep_newest(storage.as_ref(), verb.keep).await.unwrap_or_else(|e| {
+        let refusal = keep_newest(storage.as_ref(), verb.keep).await.unwrap_or_else(|e| {
             tracing::warn!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "older backups of Mainstay's own database are still in storage {}: {e}",
                 verb.repository.storage.name
             );
             Some(e.message)
         });
-        Ok(StoredCopy { stored, stays })
+        Ok(StoredControlPlane { stored, refusal })
     }
 
     fn control_plane(&self, verb: &StoreControlPlane) -> Result<Copy> {
@@ -76,10 +81,10 @@ impl Agent {
         let expected = expected.map_err(|e| {
             Error::from(e).context("the copy of Mainstay's own database is not readable")
         })?;
-        let mut facts = Facts {
+        let mut facts = BackupMetadata {
             engine: "mainstay".into(),
             engine_version: self.parts.version.clone(),
-            ..Facts::default()
+            ..BackupMetadata::default()
         };
         facts.names.insert("storage".into(), verb.repository.storage.id.to_string());
         Ok(Copy { files: files.into_iter(), facts, expected, made_at: verb.label.created_at })
@@ -92,29 +97,29 @@ async fn keep_newest(storage: &dyn Storage, keep: u64) -> Result<Option<String>>
         .list()
         .await?
         .into_iter()
-        .filter(|s| s.label.kind == CONTROL_PLANE)
+        .filter(|s| s.label.kind == CONTROL_PLANE_KIND)
         .map(|s| s.id)
         .collect();
     all.truncate(all.len().saturating_sub(keep as usize));
     if all.is_empty() {
         return Ok(None);
     }
-    Ok(deleted(delete(storage, &all, true).await)?.stays)
+    Ok(deleted(delete(storage, &all, true).await)?.refusal)
 }
 
 struct Copy {
     files: vec::IntoIter<(&'static str, PathBuf)>,
-    facts: Facts,
+    facts: BackupMetadata,
     expected: u64,
     made_at: Time,
 }
 
-impl Source for Copy {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for Copy {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         let (name, path) = self.files.next()?;
         Some(entry(name, &path, self.made_at))
     }
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         Ok(self.facts.clone())
     }
     fn expected_bytes(&self) -> Option<u64> {
@@ -122,14 +127,14 @@ impl Source for Copy {
     }
 }
 
-fn entry(name: &str, path: &Path, mtime: Time) -> Result<Entry> {
+fn entry(name: &str, path: &Path, mtime: Time) -> Result<SourceEntry> {
     let size = Some(path.metadata()?.len());
     let path = path.to_path_buf();
     let open = Box::new(move || Ok(Box::new(File::open(path)?) as Box<dyn Read + Send>));
-    Ok(Entry {
+    Ok(SourceEntry {
         path: name.into(),
         mode: 0o600,
         mtime,
-        kind: EntryKind::File { size, may_vanish: false, open, keep: Keep::Nothing },
+        kind: SourceEntryKind::File { size, may_vanish: false, open, reuse: BaseReuse::Nothing },
     })
 }

@@ -9,20 +9,23 @@ mod tests;
 
 use crate::{
     backup::{
-        fan_out::{FanOut, Line, Storing, View},
+        fan_out::{FanOut, QueueSource, StorageNeeds, StorageQueue},
         free_space,
-        snapshot_copy::{self, Unread},
-        stall_watchdog::{StallWatchdog, Watched},
+        snapshot_copy::{self, UnreadSource},
+        stall_watchdog::{StallWatchdog, WatchedSource},
     },
     node::locks::cancelled,
 };
 use futures::future::join_all;
 use mainstay_drivers::{
-    progress::{Progress, Snapshot},
-    storage::{Base, Known, RepositoryRef, SnapshotLabel, Source, Storage, Storages, Stored},
+    progress::{Progress, ProgressSample},
+    storage::{
+        BaseBackup, BaseSnapshot, RepositoryRef, SnapshotLabel, SnapshotSource, Storage, Storages,
+        StoredSnapshot,
+    },
 };
 use mainstay_model::{Error, ErrorCode, Result};
-use mainstay_rpc::verbs::BuildOn;
+use mainstay_rpc::verbs::IncrementalBase;
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -30,7 +33,7 @@ use std::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A storage that accepts no data or does not answer for this long is skipped.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const STORAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Work without any progress for this long is stuck.
 const STUCK: Duration = Duration::from_secs(15 * 60);
 const LOOK: Duration = Duration::from_millis(100);
@@ -64,7 +67,7 @@ impl Slots {
 /// returns.
 async fn telling(progress: &Progress) {
     for minutes in 0u64.. {
-        progress.say(&format!("waiting for other backups on this host, for {minutes} min"));
+        progress.start_phase(&format!("waiting for other backups on this host, for {minutes} min"));
         tokio::time::sleep(Duration::from_secs(60)).await;
     }
 }
@@ -90,18 +93,18 @@ pub(crate) async fn within<T>(
 }
 
 /// Detects whether there is progress between two checks.
-struct Stillness {
-    last: Snapshot,
+struct StallDetector {
+    last: ProgressSample,
     since: Instant,
 }
 
-impl Stillness {
-    fn new(seen: Snapshot, now: Instant) -> Self {
-        Stillness { last: seen, since: now }
+impl StallDetector {
+    fn new(seen: ProgressSample, now: Instant) -> Self {
+        StallDetector { last: seen, since: now }
     }
 
     /// Only the time without any progress counts.
-    fn is_stuck(&mut self, seen: Snapshot, now: Instant) -> bool {
+    fn is_stuck(&mut self, seen: ProgressSample, now: Instant) -> bool {
         if seen != self.last {
             (self.last, self.since) = (seen, now);
         }
@@ -116,8 +119,8 @@ pub(crate) async fn moving<T>(
     work: impl Future<Output = Result<T>>,
 ) -> Result<T> {
     let stuck = async {
-        let mut stillness = Stillness::new(progress.look(), Instant::now());
-        while !stillness.is_stuck(progress.look(), Instant::now()) {
+        let mut stillness = StallDetector::new(progress.sample(), Instant::now());
+        while !stillness.is_stuck(progress.sample(), Instant::now()) {
             tokio::time::sleep(STUCK / 100).await;
         }
     };
@@ -133,61 +136,65 @@ pub(crate) async fn moving<T>(
 
 /// The copies of one backup, in the order of the request.
 pub(crate) struct Copies {
-    each: Vec<One>,
+    each: Vec<CopyTarget>,
     patience: Duration,
 }
 
-struct One {
+struct CopyTarget {
     name: String,
     storage: Option<Arc<dyn Storage>>,
     /// The snapshot in it that the new one reuses data from.
     base: Option<String>,
-    result: Option<Result<Stored>>,
+    result: Option<Result<StoredSnapshot>>,
 }
 
 /// Errors that are about the earlier backup only: the backup works if all data is read.
 const OF_THE_BASE: [ErrorCode; 2] = [ErrorCode::BaseLost, ErrorCode::BaseDiffers];
 
-impl One {
+impl CopyTarget {
     async fn find(
         storages: &dyn Storages,
         repository: &RepositoryRef,
         label: &SnapshotLabel,
         progress: &Progress,
-    ) -> One {
+    ) -> CopyTarget {
         let name = repository.storage.name.clone();
-        match within(PATIENCE, storages.open(repository, true)).await {
-            Err(e) => One { name, storage: None, base: None, result: Some(Err(e)) },
+        match within(STORAGE_TIMEOUT, storages.open(repository, true)).await {
+            Err(e) => CopyTarget { name, storage: None, base: None, result: Some(Err(e)) },
             Ok(storage) => {
                 let result = existing_copy(&*storage, label, progress).await.transpose();
-                One { name, storage: Some(storage), base: None, result }
+                CopyTarget { name, storage: Some(storage), base: None, result }
             }
         }
     }
 
-    fn good(&self) -> Option<(&Arc<dyn Storage>, &Stored)> {
+    fn good(&self) -> Option<(&Arc<dyn Storage>, &StoredSnapshot)> {
         Some((self.storage.as_ref()?, self.result.as_ref()?.as_ref().ok()?))
     }
 
     /// What the storage has of an earlier backup. If it does not answer, all data is read.
-    async fn earlier(&mut self, snapshot: &str, lists: &[&str]) -> Option<Base> {
-        let found =
-            match within(PATIENCE, self.storage.as_ref()?.bases()?.base(snapshot, lists)).await {
-                Ok(found) => found,
-                Err(e) => {
-                    tracing::warn!(
-                        storage = self.name,
-                        "the previous backup cannot be used, so a full backup is made: {e}"
-                    );
-                    return None;
-                }
-            };
+    async fn earlier(&mut self, snapshot: &str, lists: &[&str]) -> Option<BaseSnapshot> {
+        let found = match within(
+            STORAGE_TIMEOUT,
+            self.storage.as_ref()?.bases()?.load_base(snapshot, lists),
+        )
+        .await
+        {
+            Ok(found) => found,
+            Err(e) => {
+                tracing::warn!(
+                    storage = self.name,
+                    "the previous backup cannot be used, so a full backup is made: {e}"
+                );
+                return None;
+            }
+        };
         self.base = Some(snapshot.to_owned());
         Some(found)
     }
 
     /// Whether it needs a copy of the backup `good`.
-    fn lacks(&self, good: &Stored) -> bool {
+    fn lacks(&self, good: &StoredSnapshot) -> bool {
         match &self.result {
             None => true,
             Some(Ok(stored)) => stored.facts != good.facts,
@@ -201,10 +208,10 @@ async fn existing_copy(
     storage: &dyn Storage,
     label: &SnapshotLabel,
     progress: &Progress,
-) -> Result<Option<Stored>> {
-    let all = within(PATIENCE, storage.list()).await?;
+) -> Result<Option<StoredSnapshot>> {
+    let all = within(STORAGE_TIMEOUT, storage.list()).await?;
     match all.iter().any(|s| s.label.backup == label.backup) {
-        true => storage.put(label, Box::new(Unread), progress).await.map(Some),
+        true => storage.put(label, Box::new(UnreadSource), progress).await.map(Some),
         false => Ok(None),
     }
 }
@@ -219,9 +226,9 @@ impl Copies {
         let mut each = vec![];
         // One after the other, as deriving a key needs more memory than the rest of a backup.
         for repository in repositories {
-            each.push(One::find(storages, repository, label, progress).await);
+            each.push(CopyTarget::find(storages, repository, label, progress).await);
         }
-        Copies { each, patience: PATIENCE }
+        Copies { each, patience: STORAGE_TIMEOUT }
     }
 
     /// Copies the backup to the other storages if one of them already has it. `false` if none has.
@@ -231,7 +238,7 @@ impl Copies {
         progress: &Progress,
     ) -> bool {
         let Some((from, good)) =
-            self.each.iter().find_map(One::good).map(|(s, g)| (s.clone(), g.clone()))
+            self.each.iter().find_map(CopyTarget::good).map(|(s, g)| (s.clone(), g.clone()))
         else {
             return false;
         };
@@ -253,9 +260,12 @@ impl Copies {
     pub async fn leave_out_full(&mut self, expected: &[Option<u64>], data: u64) {
         for (n, one) in self.each.iter_mut().enumerate().filter(|(_, one)| one.result.is_none()) {
             let Some(storage) = &one.storage else { continue };
-            let needed =
-                free_space::needed(expected.get(n).copied().flatten(), data, storage.keeps_files());
-            match within(self.patience, storage.free()).await {
+            let needed = free_space::needed(
+                expected.get(n).copied().flatten(),
+                data,
+                storage.uses_reflinks(),
+            );
+            match within(self.patience, storage.free_bytes()).await {
                 Ok(Some(free)) if free < needed => {
                     one.result = Some(Err(free_space::full(&one.name, free, needed)))
                 }
@@ -267,8 +277,8 @@ impl Copies {
 
     /// What the storages that still need the backup know about an earlier one. If they differ, only
     /// what they agree on.
-    pub async fn known(&mut self, on: &BuildOn, lists: &[&str]) -> Option<Known> {
-        let mut agreed: Option<Base> = None;
+    pub async fn known(&mut self, on: &IncrementalBase, lists: &[&str]) -> Option<BaseBackup> {
+        let mut agreed: Option<BaseSnapshot> = None;
         for (one, snapshot) in
             self.each.iter_mut().zip(&on.snapshots).filter(|(one, _)| one.result.is_none())
         {
@@ -276,15 +286,15 @@ impl Copies {
             let Some(found) = one.earlier(snapshot, lists).await else { continue };
             match &mut agreed {
                 None => agreed = Some(found),
-                Some(base) if base.facts == found.facts && base.lists == found.lists => {
+                Some(base) if base.facts == found.facts && base.manifests == found.manifests => {
                     narrow(base, &found)
                 }
                 Some(_) => one.base = None,
             }
         }
-        let everywhere =
+        let is_in_all_storages =
             self.each.iter().filter(|one| one.result.is_none()).all(|one| one.base.is_some());
-        Some(Known { backup: on.backup.clone(), base: agreed?, everywhere })
+        Some(BaseBackup { backup: on.backup.clone(), base: agreed?, is_in_all_storages })
     }
 
     /// Makes all storages store all data.
@@ -306,7 +316,7 @@ impl Copies {
     pub async fn read_once(
         &mut self,
         label: &SnapshotLabel,
-        source: Box<dyn Source>,
+        source: Box<dyn SnapshotSource>,
         progress: &Progress,
     ) -> Result<()> {
         let open: Vec<_> = self.each.iter_mut().filter(|one| one.result.is_none()).collect();
@@ -336,7 +346,7 @@ impl Copies {
         Ok(())
     }
 
-    pub fn results(self) -> Vec<Result<Stored>> {
+    pub fn results(self) -> Vec<Result<StoredSnapshot>> {
         let missing = || {
             Err(Error::unavailable(
                 ErrorCode::BaseLost,
@@ -348,10 +358,10 @@ impl Copies {
 }
 
 /// Removes from `base` what `other` does not have.
-fn narrow(base: &mut Base, other: &Base) {
+fn narrow(base: &mut BaseSnapshot, other: &BaseSnapshot) {
     base.files.retain(|path, held| match other.files.get(path) {
         Some(there) if (there.size, there.mtime) == (held.size, held.mtime) => {
-            held.piece = held.piece.filter(|piece| there.piece == Some(*piece));
+            held.chunk_size = held.chunk_size.filter(|piece| there.chunk_size == Some(*piece));
             true
         }
         _ => false,
@@ -363,13 +373,13 @@ async fn put_alone(
     name: &str,
     storage: &dyn Storage,
     label: &SnapshotLabel,
-    source: Box<dyn Source>,
+    source: Box<dyn SnapshotSource>,
     base: Option<String>,
     progress: &Progress,
     patience: Duration,
-) -> Result<Stored> {
+) -> Result<StoredSnapshot> {
     let watchdog = Arc::<StallWatchdog>::default();
-    let watched = Box::new(Watched { source, base, watchdog: watchdog.clone() });
+    let watched = Box::new(WatchedSource { source, base, watchdog: watchdog.clone() });
     tokio::select! {
         stored = moving(progress, storage.put(label, watched, progress)) => stored,
         () = left_lying(|| watchdog.idle(), storage, patience) => {
@@ -387,16 +397,16 @@ async fn put_alone(
 async fn one_pass(
     storages: &[(String, Arc<dyn Storage>)],
     label: &SnapshotLabel,
-    source: Box<dyn Source>,
+    source: Box<dyn SnapshotSource>,
     bases: Vec<Option<String>>,
     progress: &Progress,
     patience: Duration,
-) -> Result<Vec<Result<Stored>>> {
-    let keeping: Vec<bool> = storages.iter().map(|(_, storage)| storage.keeps_files()).collect();
+) -> Result<Vec<Result<StoredSnapshot>>> {
+    let keeping: Vec<bool> = storages.iter().map(|(_, storage)| storage.uses_reflinks()).collect();
     let storing = keeping
         .into_iter()
         .zip(bases)
-        .map(|(keeps_files, base)| Storing { keeps_files, base })
+        .map(|(keeps_files, base)| StorageNeeds { keeps_files, base })
         .collect();
     let (tee, views) = FanOut::start(source, storing, progress)?;
     let own: Vec<Progress> = storages.iter().map(|_| Progress::default()).collect();
@@ -422,22 +432,22 @@ async fn put(
     name: &str,
     storage: &dyn Storage,
     label: &SnapshotLabel,
-    view: View,
-    line: &Line,
+    view: QueueSource,
+    line: &StorageQueue,
     own: &Progress,
     patience: Duration,
-) -> Result<Stored> {
+) -> Result<StoredSnapshot> {
     let result = tokio::select! {
         stored = moving(own, storage.put(label, Box::new(view), own)) => stored,
         () = left_lying(|| line.idle(), storage, patience) => {
             // Adds what the storage is waiting for, for example another process that uses it.
-            let waits = Some(own.look().sentence).filter(|s| s.starts_with("waiting")).map(|s| format!(": it is {s}")).unwrap_or_default();
+            let waits = Some(own.sample().sentence).filter(|s| s.starts_with("waiting")).map(|s| format!(": it is {s}")).unwrap_or_default();
             let sentence = format!("storage {name} accepted no data for {} s and was skipped{waits}", patience.as_secs());
             Err(Error::failed(ErrorCode::StorageStalled, sentence))
         }
     };
     // Another copy is shown from now on.
-    own.say("");
+    own.start_phase("");
     // Frees the memory that it holds, for the other storages.
     line.close();
     result
@@ -450,11 +460,11 @@ async fn left_lying(
     storage: &dyn Storage,
     patience: Duration,
 ) {
-    let mut moved = storage.moved();
+    let mut moved = storage.transferred_bytes();
     let mut since = Instant::now();
     while idle().is_none_or(|idle| idle.min(since.elapsed()) < patience) {
         tokio::time::sleep(LOOK).await;
-        let now = storage.moved();
+        let now = storage.transferred_bytes();
         if now != moved {
             (moved, since) = (now, Instant::now());
         }
@@ -467,9 +477,9 @@ async fn show(progress: &Progress, own: &[Progress]) {
         if progress.is_cancelled() {
             own.iter().for_each(Progress::cancel);
         }
-        let looks = own.iter().map(Progress::look).filter(|look| !look.sentence.is_empty());
+        let looks = own.iter().map(Progress::sample).filter(|look| !look.sentence.is_empty());
         if let Some(slowest) = looks.min_by_key(|l| (l.sentence != "reading", l.done)) {
-            progress.show(&slowest);
+            progress.mirror(&slowest);
         }
         tokio::time::sleep(LOOK).await;
     }

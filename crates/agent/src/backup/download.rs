@@ -2,16 +2,16 @@
 //! data directory.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::files::blocking,
 };
 use mainstay_drivers::{
     engine::Engine,
-    storage::{FileSink, Sink, SnapshotEntry, SnapshotEntryKind},
+    storage::{FileSink, SnapshotEntry, SnapshotEntryKind, SnapshotSink},
 };
 use mainstay_model::{Error, Result};
 use mainstay_rpc::{
-    Out,
+    CallStreams,
     verbs::{Done, DownloadSnapshot},
 };
 use parking_lot::{Condvar, Mutex};
@@ -34,7 +34,7 @@ impl Agent {
     pub(crate) async fn download_snapshot(
         &self,
         verb: DownloadSnapshot,
-        act: &Act,
+        act: &CallContext,
     ) -> Result<Done> {
         let storage = self.opened(&verb.repository).await?;
         let out = Chunks::new(act.out.clone());
@@ -45,13 +45,16 @@ impl Agent {
                 out: Mutex::new(Some(out)),
                 whole: Arc::default(),
             });
-            storage.get(&verb.snapshot, Arc::clone(&sink) as Arc<dyn Sink>, &act.progress).await?;
+            storage
+                .get(&verb.snapshot, Arc::clone(&sink) as Arc<dyn SnapshotSink>, &act.progress)
+                .await?;
             return sink.finish();
         }
         let engine = Some(Arc::clone(self.engine(&verb.engine)?)).filter(|_| !verb.is_sharded);
-        let archive = Arc::new(Archive::new(engine, out)?);
-        let got =
-            storage.get(&verb.snapshot, Arc::clone(&archive) as Arc<dyn Sink>, &act.progress).await;
+        let archive = Arc::new(TarSink::new(engine, out)?);
+        let got = storage
+            .get(&verb.snapshot, Arc::clone(&archive) as Arc<dyn SnapshotSink>, &act.progress)
+            .await;
         // Also dropped in that thread: an archive writes its end when it is dropped, which may
         // block.
         blocking(move || got.and_then(|()| archive.finish())).await
@@ -60,12 +63,12 @@ impl Agent {
 
 /// Writes to the byte stream of the reply.
 pub(crate) struct Chunks {
-    out: Out,
+    out: CallStreams,
     buffer: Vec<u8>,
 }
 
 impl Chunks {
-    pub(crate) fn new(out: Out) -> Self {
+    pub(crate) fn new(out: CallStreams) -> Self {
         Chunks { out, buffer: Vec::with_capacity(CHUNK) }
     }
 }
@@ -86,7 +89,7 @@ impl Write for Chunks {
         }
         let full = std::mem::replace(&mut self.buffer, Vec::with_capacity(CHUNK));
         self.out
-            .blocking_chunk(full)
+            .blocking_send_chunk(full)
             .map_err(|e| io::Error::new(io::ErrorKind::BrokenPipe, e.message))
     }
 }
@@ -115,17 +118,17 @@ impl OneFile {
     }
 }
 
-impl Sink for OneFile {
+impl SnapshotSink for OneFile {
     fn wants(&self, entry: &SnapshotEntry) -> bool {
         entry.path == self.path
     }
-    fn dir(&self, _: &SnapshotEntry) -> io::Result<()> {
+    fn create_dir(&self, _: &SnapshotEntry) -> io::Result<()> {
         Ok(())
     }
-    fn symlink(&self, _: &SnapshotEntry, _: &Path) -> io::Result<()> {
+    fn create_symlink(&self, _: &SnapshotEntry, _: &Path) -> io::Result<()> {
         Ok(())
     }
-    fn file(&self, _: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
+    fn create_file(&self, _: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
         let chunks = self
             .out
             .lock()
@@ -149,35 +152,35 @@ impl FileSink for OneFileWriter {
 type Tar = tar::Builder<zstd::Encoder<'static, Chunks>>;
 
 /// Who may write to the archive.
-enum Turn {
+enum TarState {
     Free(Box<Tar>),
     Taken,
     /// Writing a file was interrupted, so the archive is damaged.
     Broken,
 }
 
-struct Shared {
-    turn: Mutex<Turn>,
+struct SharedTar {
+    turn: Mutex<TarState>,
     freed: Condvar,
 }
 
-impl Shared {
+impl SharedTar {
     /// Waits until the archive is free, and takes it.
     fn take(&self) -> io::Result<Box<Tar>> {
         let mut turn = self.turn.lock();
         loop {
-            match std::mem::replace(&mut *turn, Turn::Taken) {
-                Turn::Free(tar) => return Ok(tar),
-                Turn::Taken => self.freed.wait(&mut turn),
-                Turn::Broken => {
-                    *turn = Turn::Broken;
+            match std::mem::replace(&mut *turn, TarState::Taken) {
+                TarState::Free(tar) => return Ok(tar),
+                TarState::Taken => self.freed.wait(&mut turn),
+                TarState::Broken => {
+                    *turn = TarState::Broken;
                     return Err(io::Error::other("the archive is incomplete"));
                 }
             }
         }
     }
 
-    fn put(&self, turn: Turn) {
+    fn put(&self, turn: TarState) {
         *self.turn.lock() = turn;
         self.freed.notify_all();
     }
@@ -186,24 +189,25 @@ impl Shared {
     fn with(&self, work: impl FnOnce(&mut Tar) -> io::Result<()>) -> io::Result<()> {
         let mut tar = self.take()?;
         let done = work(&mut tar);
-        self.put(if done.is_ok() { Turn::Free(tar) } else { Turn::Broken });
+        self.put(if done.is_ok() { TarState::Free(tar) } else { TarState::Broken });
         done
     }
 }
 
 /// A tar archive of the restored directory. Several threads deliver files, but a tar is written one
 /// file at a time. So each thread waits for its turn and then streams, which needs no buffer.
-struct Archive {
+struct TarSink {
     /// `None` keeps the paths of the snapshot.
     engine: Option<Arc<dyn Engine>>,
-    shared: Arc<Shared>,
+    shared: Arc<SharedTar>,
 }
 
-impl Archive {
-    fn new(engine: Option<Arc<dyn Engine>>, out: Chunks) -> Result<Archive> {
+impl TarSink {
+    fn new(engine: Option<Arc<dyn Engine>>, out: Chunks) -> Result<TarSink> {
         let tar = tar::Builder::new(zstd::Encoder::new(out, LEVEL)?);
-        let shared = Shared { turn: Mutex::new(Turn::Free(Box::new(tar))), freed: Condvar::new() };
-        Ok(Archive { engine, shared: Arc::new(shared) })
+        let shared =
+            SharedTar { turn: Mutex::new(TarState::Free(Box::new(tar))), freed: Condvar::new() };
+        Ok(TarSink { engine, shared: Arc::new(shared) })
     }
 
     fn finish(&self) -> Result<Done> {
@@ -214,7 +218,7 @@ impl Archive {
 
     fn restored(&self, captured: &Path) -> Option<PathBuf> {
         let path = self.engine.as_ref().map_or(Some(captured.into()), |engine| {
-            engine.abilities().backups?.restored_path(captured)
+            engine.capabilities().backups?.restored_path(captured)
         });
         path.filter(|p| !p.as_os_str().is_empty())
     }
@@ -246,23 +250,23 @@ impl Archive {
     }
 }
 
-impl Sink for Archive {
+impl SnapshotSink for TarSink {
     fn wants(&self, entry: &SnapshotEntry) -> bool {
         self.restored(&entry.path).is_some()
     }
-    fn dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
+    fn create_dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
         self.shared.with(|tar| self.begin(tar, entry, tar::EntryType::Directory, 0))
     }
-    fn symlink(&self, entry: &SnapshotEntry, _: &Path) -> io::Result<()> {
+    fn create_symlink(&self, entry: &SnapshotEntry, _: &Path) -> io::Result<()> {
         self.shared.with(|tar| self.begin(tar, entry, tar::EntryType::Symlink, 0))
     }
-    fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
+    fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
         let SnapshotEntryKind::File { size } = entry.kind else {
             return Err(io::Error::other("no file"));
         };
         let mut tar = self.shared.take()?;
         if let Err(e) = self.begin(&mut tar, entry, tar::EntryType::Regular, size) {
-            self.shared.put(Turn::Broken);
+            self.shared.put(TarState::Broken);
             return Err(e);
         }
         Ok(Box::new(ArchivedFile {
@@ -276,7 +280,7 @@ impl Sink for Archive {
 
 struct ArchivedFile {
     tar: Option<Box<Tar>>,
-    shared: Arc<Shared>,
+    shared: Arc<SharedTar>,
     size: u64,
     left: u64,
 }
@@ -298,7 +302,7 @@ impl FileSink for ArchivedFile {
         let padding = (512 - self.size % 512) % 512;
         if let Some(mut tar) = self.tar.take() {
             let padded = tar.get_mut().write_all(&[0; 512][..padding as usize]);
-            self.shared.put(if padded.is_ok() { Turn::Free(tar) } else { Turn::Broken });
+            self.shared.put(if padded.is_ok() { TarState::Free(tar) } else { TarState::Broken });
             padded?;
         }
         Ok(())
@@ -308,7 +312,7 @@ impl FileSink for ArchivedFile {
 impl Drop for ArchivedFile {
     fn drop(&mut self) {
         if self.tar.is_some() {
-            self.shared.put(Turn::Broken);
+            self.shared.put(TarState::Broken);
         }
     }
 }

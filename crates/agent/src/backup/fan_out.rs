@@ -1,7 +1,7 @@
 //! Reads a source once for several storages.
 //!
-//! A thread reads the source and passes the data on to each storage's [`View`], which is a normal
-//! source for that storage. The data that the storages have not taken yet is limited, so the
+//! A thread reads the source and passes the data on to each storage's [`QueueSource`], which is a
+//! normal source for that storage. The data that the storages have not taken yet is limited, so the
 //! slowest storage sets the speed. A storage that fails is left out; if the source fails, all views
 //! fail.
 //!
@@ -13,11 +13,11 @@
 
 use crate::backup::pipe::{Budget, CHUNK, Meter, Pipe, TICK};
 use mainstay_drivers::{
-    background::leave_a_processor,
+    background::exclude_one_cpu,
     progress::Progress,
-    storage::{Entry, EntryKind, Keep, Keeper, Opener, Source},
+    storage::{BaseReuse, FileOpener, Reflinker, SnapshotSource, SourceEntry, SourceEntryKind},
 };
-use mainstay_model::{Error, ErrorCode, Result, backup::Facts};
+use mainstay_model::{Error, ErrorCode, Result, backup::BackupMetadata};
 use parking_lot::{Condvar, Mutex};
 use std::{
     collections::VecDeque,
@@ -35,7 +35,7 @@ const AHEAD_BYTES: usize = 4 << 20;
 const AHEAD_ENTRIES: usize = 256;
 
 /// What a storage needs from the source.
-pub(crate) struct Storing {
+pub(crate) struct StorageNeeds {
     /// Whether it keeps files by sharing disk blocks.
     pub keeps_files: bool,
     /// The snapshot in it that the new one reuses data from.
@@ -44,7 +44,7 @@ pub(crate) struct Storing {
 
 /// Reads one source.
 pub(crate) struct FanOut {
-    lines: Vec<Arc<Line>>,
+    lines: Vec<Arc<StorageQueue>>,
     thread: JoinHandle<()>,
     failure: Arc<Mutex<Option<Error>>>,
 }
@@ -52,17 +52,17 @@ pub(crate) struct FanOut {
 impl FanOut {
     /// Starts reading, and returns a view for each storage. Waits for a storage that keeps files.
     pub fn start(
-        source: Box<dyn Source>,
-        storages: Vec<Storing>,
+        source: Box<dyn SnapshotSource>,
+        storages: Vec<StorageNeeds>,
         progress: &Progress,
-    ) -> Result<(FanOut, Vec<View>)> {
+    ) -> Result<(FanOut, Vec<QueueSource>)> {
         let everywhere = storages.iter().all(|s| s.base.is_some());
         let keeping = storages.iter().position(|s| s.keeps_files);
         let lines: Vec<_> =
-            storages.into_iter().map(|s| Arc::new(Line::new(s.base, progress))).collect();
+            storages.into_iter().map(|s| Arc::new(StorageQueue::new(s.base, progress))).collect();
         let keeping = keeping.map(|n| lines[n].clone());
         let expected = source.expected_bytes();
-        let views = lines.iter().map(|line| View { line: line.clone(), expected }).collect();
+        let views = lines.iter().map(|line| QueueSource { line: line.clone(), expected }).collect();
         let failure = Arc::<Mutex<Option<Error>>>::default();
         let told = failure.clone();
         let budget = Budget::new(AHEAD_BYTES);
@@ -77,13 +77,13 @@ impl FanOut {
             failure: told,
         };
         let thread = thread::Builder::new().name("backup tee".into()).spawn(move || {
-            leave_a_processor();
+            exclude_one_cpu();
             pump.run();
         })?;
         Ok((FanOut { lines, thread, failure }, views))
     }
 
-    pub fn line(&self, storage: usize) -> Arc<Line> {
+    pub fn line(&self, storage: usize) -> Arc<StorageQueue> {
         self.lines[storage].clone()
     }
 
@@ -102,28 +102,28 @@ impl FanOut {
 }
 
 /// What is on its way to one storage.
-pub(crate) struct Line {
+pub(crate) struct StorageQueue {
     base: Option<String>,
-    state: Mutex<Way>,
+    state: Mutex<QueueState>,
     changed: Condvar,
     meter: Arc<Meter>,
     progress: Progress,
 }
 
 #[derive(Default)]
-struct Way {
-    entries: VecDeque<Entry>,
+struct QueueState {
+    entries: VecDeque<SourceEntry>,
     pipes: Vec<Weak<Pipe>>,
     /// The result of reading the source.
-    outcome: Option<Result<Facts>>,
+    outcome: Option<Result<BackupMetadata>>,
     /// Whether the storage takes no more data.
     closed: bool,
-    keeper: Option<Arc<dyn Keeper>>,
+    keeper: Option<Arc<dyn Reflinker>>,
 }
 
-impl Line {
-    fn new(base: Option<String>, progress: &Progress) -> Line {
-        Line {
+impl StorageQueue {
+    fn new(base: Option<String>, progress: &Progress) -> StorageQueue {
+        StorageQueue {
             base,
             state: Mutex::default(),
             changed: Condvar::new(),
@@ -153,7 +153,7 @@ impl Line {
         self.changed.notify_all();
     }
 
-    fn offer(&self, entry: Entry, pipe: Option<Weak<Pipe>>) {
+    fn offer(&self, entry: SourceEntry, pipe: Option<Weak<Pipe>>) {
         let mut state = self.state.lock();
         if state.closed {
             drop(state);
@@ -167,13 +167,13 @@ impl Line {
         self.changed.notify_all();
     }
 
-    fn conclude(&self, outcome: Result<Facts>) {
+    fn conclude(&self, outcome: Result<BackupMetadata>) {
         self.state.lock().outcome.get_or_insert(outcome);
         self.changed.notify_all();
     }
 
     /// Waits for the next entry or the end.
-    fn next(&self) -> Option<Result<Entry>> {
+    fn next(&self) -> Option<Result<SourceEntry>> {
         let mut state = self.state.lock();
         loop {
             if let Some(entry) = state.entries.pop_front() {
@@ -191,7 +191,7 @@ impl Line {
     }
 
     /// Waits until the storage can keep files. `None` if it is already done.
-    fn keeper(&self, over: impl Fn() -> bool) -> Option<Arc<dyn Keeper>> {
+    fn keeper(&self, over: impl Fn() -> bool) -> Option<Arc<dyn Reflinker>> {
         let mut state = self.state.lock();
         while state.keeper.is_none() && !state.closed && !over() {
             self.changed.wait_for(&mut state, TICK);
@@ -202,7 +202,7 @@ impl Line {
     /// Waits a moment while too many entries are queued. `false` if it is time to check the other
     /// storages.
     fn wait_for_space(&self) -> bool {
-        let full = |s: &mut Way| !s.closed && s.entries.len() >= AHEAD_ENTRIES;
+        let full = |s: &mut QueueState| !s.closed && s.entries.len() >= AHEAD_ENTRIES;
         let mut state = self.state.lock();
         self.changed.wait_while_for(&mut state, full, TICK);
         !full(&mut state)
@@ -215,31 +215,31 @@ fn given_up() -> Error {
 }
 
 /// The source for one storage.
-pub(crate) struct View {
-    line: Arc<Line>,
+pub(crate) struct QueueSource {
+    line: Arc<StorageQueue>,
     expected: Option<u64>,
 }
 
-impl Source for View {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for QueueSource {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         self.line.next()
     }
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         self.line.state.lock().outcome.clone().unwrap_or_else(|| Err(given_up()))
     }
     fn expected_bytes(&self) -> Option<u64> {
         self.expected
     }
-    fn offer(&mut self, keeper: Arc<dyn Keeper>) {
+    fn offer_reflinker(&mut self, keeper: Arc<dyn Reflinker>) {
         self.line.state.lock().keeper = Some(keeper);
         self.line.changed.notify_all();
     }
-    fn base(&self) -> Option<&str> {
+    fn base_snapshot(&self) -> Option<&str> {
         self.line.base.as_deref()
     }
 }
 
-impl Drop for View {
+impl Drop for QueueSource {
     fn drop(&mut self) {
         self.line.close();
     }
@@ -247,9 +247,9 @@ impl Drop for View {
 
 /// The thread that reads the source.
 struct Pump {
-    source: Box<dyn Source>,
-    lines: Vec<Arc<Line>>,
-    keeping: Option<Arc<Line>>,
+    source: Box<dyn SnapshotSource>,
+    lines: Vec<Arc<StorageQueue>>,
+    keeping: Option<Arc<StorageQueue>>,
     /// Whether all storages have the same earlier backup. Then only changed data is read.
     everywhere: bool,
     budget: Arc<Budget>,
@@ -258,7 +258,7 @@ struct Pump {
 }
 
 /// One file on its way to one storage.
-struct Lane {
+struct FileBranch {
     pipe: Arc<Pipe>,
     /// Whether the storage does not need the bytes.
     spared: bool,
@@ -278,11 +278,11 @@ impl Pump {
         lines.iter().for_each(|line| line.conclude(outcome.clone()));
     }
 
-    fn drain(&mut self) -> Result<Facts> {
+    fn drain(&mut self) -> Result<BackupMetadata> {
         if let Some(keeper) =
             self.keeping.as_ref().and_then(|line| line.keeper(|| self.progress.is_cancelled()))
         {
-            self.source.offer(keeper);
+            self.source.offer_reflinker(keeper);
         }
         while let Some(entry) = self.source.next() {
             self.pass_on(entry?)?;
@@ -310,30 +310,37 @@ impl Pump {
         if self.is_over() { Err(given_up()) } else { Ok(()) }
     }
 
-    fn pass_on(&self, entry: Entry) -> Result<()> {
-        let Entry { path, mode, mtime, kind } = entry;
-        let to = |line: &Line, kind, pipe| {
-            line.offer(Entry { path: path.clone(), mode, mtime, kind }, pipe)
+    fn pass_on(&self, entry: SourceEntry) -> Result<()> {
+        let SourceEntry { path, mode, mtime, kind } = entry;
+        let to = |line: &StorageQueue, kind, pipe| {
+            line.offer(SourceEntry { path: path.clone(), mode, mtime, kind }, pipe)
         };
         match kind {
-            EntryKind::Dir => self.lines.iter().for_each(|line| to(line, EntryKind::Dir, None)),
-            EntryKind::Symlink { target } => {
-                self.lines
-                    .iter()
-                    .for_each(|line| to(line, EntryKind::Symlink { target: target.clone() }, None));
+            SourceEntryKind::Dir => {
+                self.lines.iter().for_each(|line| to(line, SourceEntryKind::Dir, None))
             }
-            EntryKind::File { size, may_vanish, open, keep } => {
+            SourceEntryKind::Symlink { target } => {
+                self.lines.iter().for_each(|line| {
+                    to(line, SourceEntryKind::Symlink { target: target.clone() }, None)
+                });
+            }
+            SourceEntryKind::File { size, may_vanish, open, reuse } => {
                 let mut lanes = vec![];
                 for line in self.lines.iter().filter(|line| !line.is_closed()) {
                     let pipe = Pipe::new(&line.meter, &self.progress);
-                    let keep = self.kept_by(line, &keep);
-                    let spared = !self.everywhere && keep == Keep::Whole;
+                    let reuse = self.kept_by(line, &reuse);
+                    let spared = !self.everywhere && reuse == BaseReuse::Whole;
                     to(
                         line,
-                        EntryKind::File { size, may_vanish, open: pipe.clone().opener(), keep },
+                        SourceEntryKind::File {
+                            size,
+                            may_vanish,
+                            open: pipe.clone().opener(),
+                            reuse,
+                        },
                         Some(Arc::downgrade(&pipe)),
                     );
-                    lanes.push(Lane { pipe, spared });
+                    lanes.push(FileBranch { pipe, spared });
                 }
                 let sent = self.send(open, &lanes);
                 let verdict =
@@ -352,14 +359,14 @@ impl Pump {
     /// What this storage takes over from its earlier backup. Only whole files if another storage
     /// needs all bytes: bytes that are read again may differ in ways that do not matter to the
     /// engine, but to the file's checksum.
-    fn kept_by(&self, line: &Line, keep: &Keep) -> Keep {
-        match line.base.is_some() && (self.everywhere || *keep == Keep::Whole) {
+    fn kept_by(&self, line: &StorageQueue, keep: &BaseReuse) -> BaseReuse {
+        match line.base.is_some() && (self.everywhere || *keep == BaseReuse::Whole) {
             true => keep.clone(),
-            false => Keep::Nothing,
+            false => BaseReuse::Nothing,
         }
     }
 
-    fn send(&self, open: Opener, lanes: &[Lane]) -> io::Result<()> {
+    fn send(&self, open: FileOpener, lanes: &[FileBranch]) -> io::Result<()> {
         let mut reader = open()?;
         lanes.iter().for_each(|lane| lane.pipe.open());
         let mut buffer = vec![0; CHUNK];

@@ -4,7 +4,7 @@
 //! The estimate is deliberately low. A storage that turns out to be too small refuses a write, but
 //! one that is skipped by mistake has no backup.
 
-use mainstay_model::{Error, ErrorCode, Kind};
+use mainstay_model::{Error, ErrorCode, ErrorKind};
 
 /// Free space that is always needed: for the repository's own files, and for other writers.
 const FLOOR: u64 = 64 << 20;
@@ -25,7 +25,7 @@ pub(crate) fn full(storage: &str, free: u64, needed: u64) -> Error {
         free >> 20,
         mib(needed)
     );
-    Error::new(Kind::NoSpace, ErrorCode::NoRoom, sentence)
+    Error::new(ErrorKind::NoSpace, ErrorCode::NoRoom, sentence)
 }
 
 #[cfg(test)]
@@ -56,7 +56,7 @@ mod tests {
     fn it_says_which_storage_what_it_has_and_what_to_do() {
         let e = full("cloud", 10 << 20, (70 << 20) + 1);
         assert!(!e.is_transient());
-        assert!(e.kind == Kind::NoSpace);
+        assert!(e.kind == ErrorKind::NoSpace);
         assert!(
             e.message.starts_with("storage cloud has 10 MiB free, but at least 71 MiB are needed"),
             "{}",

@@ -10,12 +10,12 @@
 use async_trait::async_trait;
 use futures::future::join_all;
 use mainstay_drivers::{
-    engine::{Engine, Held, Node},
-    gate::Gate,
-    progress::{Progress, Snapshot},
-    storage::{Entry, Keeper, Source},
+    engine::{Engine, Node, WriteHold},
+    gate::CaptureGate,
+    progress::{Progress, ProgressSample},
+    storage::{Reflinker, SnapshotSource, SourceEntry},
 };
-use mainstay_model::{Error, ErrorCode, Result, backup::Facts};
+use mainstay_model::{Error, ErrorCode, Result, backup::BackupMetadata};
 use mainstay_rpc::verbs::GroupBarrier;
 use parking_lot::{Condvar, Mutex};
 use std::{
@@ -34,25 +34,25 @@ const TELL_EVERY: Duration = Duration::from_secs(60);
 #[async_trait]
 pub(crate) trait Writers: Send + Sync {
     fn waits_for_transactions(&self) -> bool;
-    async fn hold(&self, at_most: Duration) -> Result<Box<dyn Held>>;
+    async fn hold(&self, at_most: Duration) -> Result<Box<dyn WriteHold>>;
 }
 
 /// Of a node on this host.
-pub(crate) struct WritersOf(pub Arc<dyn Engine>, pub Node);
+pub(crate) struct NodeWriters(pub Arc<dyn Engine>, pub Node);
 
 #[async_trait]
-impl Writers for WritersOf {
+impl Writers for NodeWriters {
     fn waits_for_transactions(&self) -> bool {
-        self.0.abilities().consistency.is_some_and(|able| able.waits_for_transactions())
+        self.0.capabilities().write_barrier.is_some_and(|able| able.waits_for_transactions())
     }
 
-    async fn hold(&self, at_most: Duration) -> Result<Box<dyn Held>> {
-        able(&*self.0)?.hold(&self.1, at_most).await
+    async fn hold(&self, at_most: Duration) -> Result<Box<dyn WriteHold>> {
+        able(&*self.0)?.hold_writes(&self.1, at_most).await
     }
 }
 
 /// A capture's part in a barrier.
-pub(crate) trait Party: Gate {
+pub(crate) trait BarrierMember: CaptureGate {
     /// Blocks until all members have set their points while no writes were acknowledged.
     fn wait_for_all(&self) -> Result<()>;
 }
@@ -150,8 +150,10 @@ impl Barrier {
         let members = self.state.lock().members.clone();
         let mut holds = vec![];
         let led = self.hold_and_open(members, &mut holds).await;
-        for e in
-            join_all(holds.into_iter().map(Held::release)).await.into_iter().filter_map(Result::err)
+        for e in join_all(holds.into_iter().map(WriteHold::release))
+            .await
+            .into_iter()
+            .filter_map(Result::err)
         {
             tracing::warn!("a pause of writes was not ended and will end by itself: {e}");
         }
@@ -164,7 +166,7 @@ impl Barrier {
     async fn hold_and_open(
         &self,
         members: Vec<Arc<dyn Writers>>,
-        holds: &mut Vec<Box<dyn Held>>,
+        holds: &mut Vec<Box<dyn WriteHold>>,
     ) -> Result<()> {
         let at_most = Duration::from_millis(self.plan.hold_ms);
         let (one_by_one, at_once): (Vec<_>, Vec<_>) =
@@ -203,9 +205,9 @@ impl Barrier {
 }
 
 /// An error if the engine does not support group backups.
-pub(crate) fn able(engine: &dyn Engine) -> Result<&dyn mainstay_drivers::engine::Consistency> {
+pub(crate) fn able(engine: &dyn Engine) -> Result<&dyn mainstay_drivers::engine::WriteBarrier> {
     let title = engine.info().title;
-    engine.abilities().consistency.ok_or_else(|| {
+    engine.capabilities().write_barrier.ok_or_else(|| {
         Error::conflict(ErrorCode::NoGroup, format!("{title} does not support group backups"))
     })
 }
@@ -255,7 +257,7 @@ impl Member {
             self.shared.plan.members,
             waited.as_secs() / 60
         );
-        self.progress.show(&Snapshot { sentence, ..self.progress.look() });
+        self.progress.mirror(&ProgressSample { sentence, ..self.progress.sample() });
     }
 
     fn is_late(&self, state: &State) -> bool {
@@ -274,8 +276,8 @@ impl Member {
     }
 }
 
-impl Gate for Member {
-    fn pass(&self) -> Result<()> {
+impl CaptureGate for Member {
+    fn wait_until_open(&self) -> Result<()> {
         let mut state = self.shared.state.lock();
         state.came += 1;
         let lead =
@@ -287,11 +289,11 @@ impl Gate for Member {
         if lead {
             self.shared.handle.spawn(self.shared.clone().lead());
         }
-        self.progress.say("waiting for the other members of the group");
+        self.progress.start_phase("waiting for the other members of the group");
         self.wait(|phase| matches!(phase, Phase::Open | Phase::Good))
     }
 
-    fn passed(&self) {
+    fn report_point_fixed(&self) {
         let mut state = self.shared.state.lock();
         state.passed += 1;
         if state.passed == self.shared.plan.members {
@@ -300,7 +302,7 @@ impl Gate for Member {
     }
 }
 
-impl Party for Member {
+impl BarrierMember for Member {
     fn wait_for_all(&self) -> Result<()> {
         self.wait(|phase| matches!(phase, Phase::Good))
     }
@@ -316,16 +318,16 @@ impl Drop for Member {
 
 /// The source of a member. It succeeds only after the whole group has passed the barrier.
 pub(crate) struct MemberSource {
-    pub source: Box<dyn Source>,
-    pub member: Arc<dyn Party>,
+    pub source: Box<dyn SnapshotSource>,
+    pub member: Arc<dyn BarrierMember>,
 }
 
-impl Source for MemberSource {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for MemberSource {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         self.source.next()
     }
 
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         let facts = self.source.finish()?;
         self.member.wait_for_all()?;
         Ok(facts)
@@ -335,11 +337,11 @@ impl Source for MemberSource {
         self.source.expected_bytes()
     }
 
-    fn offer(&mut self, keeper: Arc<dyn Keeper>) {
-        self.source.offer(keeper);
+    fn offer_reflinker(&mut self, keeper: Arc<dyn Reflinker>) {
+        self.source.offer_reflinker(keeper);
     }
 
-    fn base(&self) -> Option<&str> {
-        self.source.base()
+    fn base_snapshot(&self) -> Option<&str> {
+        self.source.base_snapshot()
     }
 }

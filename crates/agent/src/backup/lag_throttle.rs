@@ -10,9 +10,9 @@ mod tests;
 use crate::backup::pipe::TICK;
 use mainstay_drivers::{
     progress::Progress,
-    storage::{Entry, EntryKind, Keeper, Opener, Source},
+    storage::{FileOpener, Reflinker, SnapshotSource, SourceEntry, SourceEntryKind},
 };
-use mainstay_model::{Error, ErrorCode, Result, backup::Facts, node::Observed};
+use mainstay_model::{Error, ErrorCode, Result, backup::BackupMetadata, node::NodeObservation};
 use mainstay_rpc::verbs::LagLimits;
 use parking_lot::{Condvar, Mutex};
 use std::{
@@ -32,10 +32,10 @@ struct Lag {
 }
 
 impl Lag {
-    fn of(replica: &Observed, primary: &Observed) -> Lag {
+    fn of(replica: &NodeObservation, primary: &NodeObservation) -> Lag {
         let positions = replica.position.as_ref().zip(primary.position.as_ref());
         Lag {
-            bytes: positions.and_then(|(r, p)| r.behind(p)).or(replica.lag_bytes),
+            bytes: positions.and_then(|(r, p)| r.bytes_behind(p)).or(replica.lag_bytes),
             seconds: replica.lag_seconds,
         }
     }
@@ -57,7 +57,7 @@ impl Lag {
 
 /// What to do after a check.
 #[derive(Debug, PartialEq)]
-enum Decision {
+enum ThrottleDecision {
     Go,
     Pause(String),
     GiveUp(Error),
@@ -72,7 +72,7 @@ struct LagRule {
 }
 
 impl LagRule {
-    fn check(&mut self, lag: Lag, now: Instant) -> Decision {
+    fn check(&mut self, lag: Lag, now: Instant) -> ThrottleDecision {
         if lag.is_known() {
             self.last = lag;
         }
@@ -82,17 +82,19 @@ impl LagRule {
         let seconds = self.limits.lag_seconds / part as f64;
         if !self.last.is_over(bytes, seconds) {
             self.since = None;
-            return Decision::Go;
+            return ThrottleDecision::Go;
         }
         let waited = now.saturating_duration_since(*self.since.get_or_insert(now)).as_secs();
         let behind = format!("{} is {} behind its primary", self.name, self.last.words());
         match waited >= self.limits.wait_seconds {
             true => {
                 let sentence = format!("{behind}, even after the backup was paused for {waited} s");
-                Decision::GiveUp(Error::unavailable(ErrorCode::SourceBehind, sentence))
+                ThrottleDecision::GiveUp(Error::unavailable(ErrorCode::SourceBehind, sentence))
             }
             // Rounded to half minutes: each new message counts as progress.
-            false => Decision::Pause(format!("paused: {behind} (for {} s)", waited / 30 * 30)),
+            false => {
+                ThrottleDecision::Pause(format!("paused: {behind} (for {} s)", waited / 30 * 30))
+            }
         }
     }
 }
@@ -126,23 +128,23 @@ impl LagThrottle {
         }
     }
 
-    pub fn check(&self, (replica, primary): (Observed, Observed)) {
+    pub fn check(&self, (replica, primary): (NodeObservation, NodeObservation)) {
         let decision = self.rule.lock().check(Lag::of(&replica, &primary), Instant::now());
         self.apply(decision);
     }
 
-    fn apply(&self, decision: Decision) {
+    fn apply(&self, decision: ThrottleDecision) {
         let mut state = self.state.lock();
         let note = match decision {
-            Decision::Go => {
+            ThrottleDecision::Go => {
                 state.paused = false;
                 None
             }
-            Decision::Pause(sentence) => {
+            ThrottleDecision::Pause(sentence) => {
                 state.paused = true;
                 Some(sentence)
             }
-            Decision::GiveUp(e) => {
+            ThrottleDecision::GiveUp(e) => {
                 state.given_up.get_or_insert(e);
                 None
             }
@@ -174,44 +176,44 @@ impl LagThrottle {
 }
 
 /// A source that pauses while the replica is too far behind.
-pub(crate) struct Throttled {
-    pub source: Box<dyn Source>,
+pub(crate) struct ThrottledSource {
+    pub source: Box<dyn SnapshotSource>,
     pub throttle: Arc<LagThrottle>,
 }
 
-impl Source for Throttled {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for ThrottledSource {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         let entry = self.source.next()?;
         Some(entry.map(|entry| {
             let kind = match entry.kind {
-                EntryKind::File { size: size @ Some(_), may_vanish, open, keep } => {
-                    EntryKind::File {
+                SourceEntryKind::File { size: size @ Some(_), may_vanish, open, reuse } => {
+                    SourceEntryKind::File {
                         size,
                         may_vanish,
                         open: throttled(open, self.throttle.clone()),
-                        keep,
+                        reuse,
                     }
                 }
                 other => other,
             };
-            Entry { kind, ..entry }
+            SourceEntry { kind, ..entry }
         }))
     }
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         self.source.finish()
     }
     fn expected_bytes(&self) -> Option<u64> {
         self.source.expected_bytes()
     }
-    fn offer(&mut self, keeper: Arc<dyn Keeper>) {
-        self.source.offer(keeper);
+    fn offer_reflinker(&mut self, keeper: Arc<dyn Reflinker>) {
+        self.source.offer_reflinker(keeper);
     }
-    fn base(&self) -> Option<&str> {
-        self.source.base()
+    fn base_snapshot(&self) -> Option<&str> {
+        self.source.base_snapshot()
     }
 }
 
-fn throttled(open: Opener, throttle: Arc<LagThrottle>) -> Opener {
+fn throttled(open: FileOpener, throttle: Arc<LagThrottle>) -> FileOpener {
     Box::new(move || {
         throttle.wait()?;
         Ok(Box::new(Reader { inner: open()?, throttle }))

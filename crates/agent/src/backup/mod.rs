@@ -1,5 +1,6 @@
 //! Backups: capture, fan-out to storages, throttling.
 
+pub mod annotate;
 pub mod capture;
 pub mod control_plane;
 pub mod copies;
@@ -9,11 +10,10 @@ pub mod free_space;
 pub mod group_barrier;
 pub mod lag_throttle;
 pub mod last_generation;
-pub mod pinned;
 pub mod pipe;
 mod repair;
+pub mod restore_test_results;
 mod shards;
 pub mod snapshot_copy;
 pub mod stall_watchdog;
 mod storages;
-pub mod tested;

@@ -1,7 +1,7 @@
 //! Passes the bytes of a file from the thread that reads it to the one that stores it. The buffered
 //! data is limited by a [`Budget`], which several pipes can share.
 
-use mainstay_drivers::{progress::Progress, storage::Opener};
+use mainstay_drivers::{progress::Progress, storage::FileOpener};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::{
     collections::VecDeque,
@@ -171,7 +171,7 @@ impl Pipe {
     }
 
     /// Waits until the file was opened; an error if that failed.
-    pub fn opener(self: Arc<Self>) -> Opener {
+    pub fn opener(self: Arc<Self>) -> FileOpener {
         let reader = Reader { pipe: self, chunk: None };
         Box::new(move || {
             let there = reader.pipe.wait(|s| s.open || s.end.is_some())?;

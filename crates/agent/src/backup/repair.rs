@@ -1,33 +1,33 @@
 //! Checks, repairs and prunes whole repositories.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     backup::{
-        copies::{PATIENCE, moving, within},
+        copies::{STORAGE_TIMEOUT, moving, within},
         snapshot_copy,
     },
     text::clean,
 };
-use mainstay_drivers::storage::{Depth, Scrubbed, SnapshotLabel, Stored};
-use mainstay_model::{ClusterId, Kind, OptionalExtension, Result, StorageId};
+use mainstay_drivers::storage::{ScrubDepth, ScrubReport, SnapshotLabel, StoredSnapshot};
+use mainstay_model::{ClusterId, ErrorKind, OptionalExtension, Result, StorageId};
 use mainstay_rpc::verbs::{
-    CopyLog, Done, NewDamage, PruneRepository, RepairRepository, ScrubRepository,
+    CopyWalPart, Done, ListNewDamage, PruneRepository, RepairRepository, ScrubRepository,
 };
 
 impl Agent {
     pub(crate) async fn scrub_repository(
         &self,
         verb: ScrubRepository,
-        act: &Act,
-    ) -> Result<Scrubbed> {
+        act: &CallContext,
+    ) -> Result<ScrubReport> {
         let storage = match self.opened(&verb.repository).await {
-            Err(e) if e.kind == Kind::Integrity => {
+            Err(e) if e.kind == ErrorKind::Integrity => {
                 let damaged = verb
                     .snapshots
                     .into_iter()
                     .map(|snapshot| (snapshot, clean(&e.message)))
                     .collect();
-                return Ok(Scrubbed { damaged, ..Scrubbed::default() });
+                return Ok(ScrubReport { damaged, ..ScrubReport::default() });
             }
             opened => opened?,
         };
@@ -36,7 +36,7 @@ impl Agent {
         // once.
         if let Some(keys) = storage
             .keys()
-            .filter(|_| verb.depth == Depth::Data && !scrubbed.damaged_files.is_empty())
+            .filter(|_| verb.depth == ScrubDepth::Data && !scrubbed.damaged_files.is_empty())
             && let Err(e) = keys.add_keys(&verb.repository.keys).await
         {
             tracing::warn!(
@@ -51,7 +51,7 @@ impl Agent {
     pub(crate) async fn repair_repository(
         &self,
         verb: RepairRepository,
-        act: &Act,
+        act: &CallContext,
     ) -> Result<Done> {
         self.opened(&verb.repository).await?;
         // Opening it to write replaces a damaged config.
@@ -64,7 +64,11 @@ impl Agent {
             .map(|()| Done {})
     }
 
-    pub(crate) async fn prune_repository(&self, verb: PruneRepository, _: &Act) -> Result<Done> {
+    pub(crate) async fn prune_repository(
+        &self,
+        verb: PruneRepository,
+        _: &CallContext,
+    ) -> Result<Done> {
         if let Some(storage) =
             self.opened(&verb.repository).await.optional()?.filter(|storage| storage.is_prune_due())
         {
@@ -73,18 +77,22 @@ impl Agent {
         Ok(Done {})
     }
 
-    pub(crate) async fn new_damage(
+    pub(crate) async fn list_new_damage(
         &self,
-        _: NewDamage,
-        _: &Act,
+        _: ListNewDamage,
+        _: &CallContext,
     ) -> Result<Vec<(StorageId, ClusterId)>> {
-        Ok(self.parts.storages.with_new_damage())
+        Ok(self.parts.storages.newly_damaged())
     }
 
-    pub(crate) async fn copy_log(&self, verb: CopyLog, act: &Act) -> Result<Stored> {
+    pub(crate) async fn copy_wal_part(
+        &self,
+        verb: CopyWalPart,
+        act: &CallContext,
+    ) -> Result<StoredSnapshot> {
         let from = self.opened(&verb.from).await?;
-        let to = within(PATIENCE, self.parts.storages.open(&verb.to, true)).await?;
-        let (label, facts) = from.facts(&verb.snapshot).await?;
+        let to = within(STORAGE_TIMEOUT, self.parts.storages.open(&verb.to, true)).await?;
+        let (label, facts) = from.metadata(&verb.snapshot).await?;
         let label = SnapshotLabel { backup: verb.part, ..label };
         moving(
             &act.progress,

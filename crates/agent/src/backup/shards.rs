@@ -2,22 +2,22 @@
 //! one source with a directory per shard.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     peers::{
-        relay::{Received, Sender, send_source},
+        relay::{RelayedSource, Sender, send_source},
         seed::{Refusal, receive},
     },
 };
 use mainstay_drivers::{
     progress::Progress,
-    storage::{Entry, EntryKind, Source},
+    storage::{SnapshotSource, SourceEntry, SourceEntryKind},
 };
 use mainstay_model::{
     Error, ErrorCode, Result, Time,
-    backup::Facts,
-    shard::{HashSlots, ShardFacts},
+    backup::BackupMetadata,
+    shard::{HashSlots, ShardMetadata},
 };
-use mainstay_rpc::verbs::{Capture, CopyNode, GroupBarrier, ShardSource};
+use mainstay_rpc::verbs::{CaptureBackup, CopyNode, GroupBarrier, ShardSource};
 use std::{
     collections::VecDeque,
     io,
@@ -33,9 +33,9 @@ impl Agent {
     /// All captures begin at once, as each waits for the others. They are read one after the other.
     pub(super) async fn capture_shards(
         &self,
-        verb: &Capture,
-        act: &Act,
-    ) -> Result<Box<dyn Source>> {
+        verb: &CaptureBackup,
+        act: &CallContext,
+    ) -> Result<Box<dyn SnapshotSource>> {
         let own = || GroupBarrier {
             id: format!("{}/{}", verb.label.backup, rand::random::<u64>()),
             members: verb.shards.len(),
@@ -76,12 +76,12 @@ impl Agent {
                             as Sender,
                     ));
                     (
-                        Received::new(move || messages.recv().ok(), None, None, &all.reading),
+                        RelayedSource::new(move || messages.recv().ok(), None, None, &all.reading),
                         Refusal::default(),
                     )
                 }
             };
-            all.parts.push_back(Part {
+            all.parts.push_back(ShardCapture {
                 number: shard.number,
                 source,
                 refusal,
@@ -95,27 +95,28 @@ impl Agent {
     }
 }
 
-struct Part {
+struct ShardCapture {
     number: u32,
-    source: Received,
+    source: RelayedSource,
     refusal: Refusal,
     /// Entries that were taken from the source early.
-    ahead: VecDeque<Entry>,
+    ahead: VecDeque<SourceEntry>,
 }
 
-impl Part {
+impl ShardCapture {
     /// Takes its directory and its first entry, and opens that.
     fn begin(&mut self, mtime: Time) -> Result<()> {
-        self.ahead.push_back(Entry {
+        self.ahead.push_back(SourceEntry {
             path: PathBuf::new(),
             mode: 0o700,
             mtime,
-            kind: EntryKind::Dir,
+            kind: SourceEntryKind::Dir,
         });
         let Some(mut first) = self.source.next().transpose()? else { return Ok(()) };
-        if let EntryKind::File { size, may_vanish, open, keep } = first.kind {
+        if let SourceEntryKind::File { size, may_vanish, open, reuse } = first.kind {
             let reader = open()?;
-            first.kind = EntryKind::File { size, may_vanish, keep, open: Box::new(|| Ok(reader)) };
+            first.kind =
+                SourceEntryKind::File { size, may_vanish, reuse, open: Box::new(|| Ok(reader)) };
         }
         self.ahead.push_back(first);
         Ok(())
@@ -123,8 +124,8 @@ impl Part {
 }
 
 struct Shards {
-    parts: VecDeque<Part>,
-    done: Vec<ShardFacts>,
+    parts: VecDeque<ShardCapture>,
+    done: Vec<ShardMetadata>,
     /// Taken when reading begins.
     mtime: Option<Time>,
     /// Cancelled at the end, so that no shard waits for a reader.
@@ -140,7 +141,7 @@ impl Drop for Shards {
 impl Shards {
     /// One shard that fails makes all fail, so only all of their errors together have the reason.
     fn begin(&mut self, mtime: Time) -> Result<()> {
-        let failure = |part: &mut Part| {
+        let failure = |part: &mut ShardCapture| {
             let e = part.begin(mtime).err()?;
             Some(part.refusal.lock().take().unwrap_or(e).context(format!("shard {}", part.number)))
         };
@@ -152,34 +153,34 @@ impl Shards {
         .map_or(Ok(()), Err)
     }
 
-    fn next_entry(&mut self) -> Result<Option<Entry>> {
+    fn next_entry(&mut self) -> Result<Option<SourceEntry>> {
         self.mtime.take().map_or(Ok(()), |mtime| self.begin(mtime))?;
         while let Some(part) = self.parts.front_mut() {
             if let Some(entry) =
                 part.ahead.pop_front().map(Ok).or_else(|| part.source.next()).transpose()?
             {
-                let path = Path::new(&ShardFacts::directory(part.number))
+                let path = Path::new(&ShardMetadata::directory(part.number))
                     .components()
                     .chain(entry.path.components())
                     .collect();
-                return Ok(Some(Entry { path, ..entry }));
+                return Ok(Some(SourceEntry { path, ..entry }));
             }
-            self.done.push(ShardFacts { number: part.number, facts: part.source.finish()? });
+            self.done.push(ShardMetadata { number: part.number, metadata: part.source.finish()? });
             self.parts.pop_front();
         }
         Ok(None)
     }
 }
 
-impl Source for Shards {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for Shards {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         let entry = self.next_entry();
         entry
             .map_err(|e| self.parts.iter().find_map(|part| part.refusal.lock().take()).unwrap_or(e))
             .transpose()
     }
 
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         if !self.parts.is_empty() {
             return Err(Error::failed(ErrorCode::CaptureIncomplete, "not all shards were read"));
         }
@@ -192,49 +193,50 @@ impl Source for Shards {
 }
 
 /// The facts of the cluster. An error unless every slot is in exactly one shard.
-fn whole(shards: Vec<ShardFacts>) -> Result<Facts> {
-    let slots: Vec<HashSlots> = shards.iter().map(ShardFacts::slots).collect();
+fn whole(shards: Vec<ShardMetadata>) -> Result<BackupMetadata> {
+    let slots: Vec<HashSlots> = shards.iter().map(ShardMetadata::slots).collect();
     let Some(first) = shards.first().filter(|_| HashSlots::is_partition(slots.iter())) else {
         let sentence = "the shards do not have every slot exactly once, so the backup would not have all keys; see `mainstay cluster shards`";
         return Err(Error::unavailable(ErrorCode::ShardsMissing, sentence));
     };
-    let Facts { engine, engine_version, tools, role, .. } = first.facts.clone();
-    let mut facts = Facts { engine, engine_version, tools, role, ..Facts::default() };
+    let BackupMetadata { engine, engine_version, tools, role, .. } = first.metadata.clone();
+    let mut facts =
+        BackupMetadata { engine, engine_version, tools, role, ..BackupMetadata::default() };
     for shard in &shards {
         shard
-            .facts
+            .metadata
             .exact
             .iter()
             .for_each(|(name, count)| *facts.exact.entry(name.clone()).or_default() += count);
         shard
-            .facts
+            .metadata
             .estimates
             .iter()
             .for_each(|(name, count)| *facts.estimates.entry(name.clone()).or_default() += count);
     }
     facts.exact.retain(|name, _| {
         shards.iter().all(|shard| {
-            shard.facts.exact.contains_key(name) || !shard.facts.estimates.contains_key(name)
+            shard.metadata.exact.contains_key(name) || !shard.metadata.estimates.contains_key(name)
         })
     });
     facts.node =
-        shards.iter().map(|shard| shard.facts.node.as_str()).collect::<Vec<_>>().join(", ");
-    facts.memory_bytes = shards.iter().map(|shard| shard.facts.memory_bytes).sum();
-    facts.as_of = shards.iter().filter_map(|shard| shard.facts.as_of).min();
-    Ok(Facts { shards, ..facts })
+        shards.iter().map(|shard| shard.metadata.node.as_str()).collect::<Vec<_>>().join(", ");
+    facts.memory_bytes = shards.iter().map(|shard| shard.metadata.memory_bytes).sum();
+    facts.as_of = shards.iter().filter_map(|shard| shard.metadata.as_of).min();
+    Ok(BackupMetadata { shards, ..facts })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn shard(number: u32, slots: &str, keys: u64) -> ShardFacts {
-        ShardFacts {
+    fn shard(number: u32, slots: &str, keys: u64) -> ShardMetadata {
+        ShardMetadata {
             number,
-            facts: Facts {
+            metadata: BackupMetadata {
                 slots: slots.parse().ok(),
                 exact: [("keys".into(), keys)].into(),
-                ..Facts::default()
+                ..BackupMetadata::default()
             },
         }
     }

@@ -1,18 +1,18 @@
 //! Copies a snapshot from one storage to another, which may have another format.
 //!
-//! The first storage writes to a [`Sink`], the second one reads from a [`Source`], and a pipe
-//! connects them for each file ([`Relay`]). All data is verified when it is read and again after it
-//! was written. The copy is published only after both sides have succeeded.
+//! The first storage writes to a [`SnapshotSink`], the second one reads from a [`SnapshotSource`],
+//! and a pipe connects them for each file ([`Relay`]). All data is verified when it is read and
+//! again after it was written. The copy is published only after both sides have succeeded.
 
 use crate::backup::pipe::{Budget, Meter, Pipe, TICK};
 use mainstay_drivers::{
     progress::Progress,
     storage::{
-        Entry, EntryKind, FileSink, Keep, Sink, SnapshotEntry, SnapshotEntryKind, SnapshotLabel,
-        Source, Storage, Stored,
+        BaseReuse, FileSink, SnapshotEntry, SnapshotEntryKind, SnapshotLabel, SnapshotSink,
+        SnapshotSource, SourceEntry, SourceEntryKind, Storage, StoredSnapshot,
     },
 };
-use mainstay_model::{BackupId, Error, ErrorCode, Result, backup::Facts};
+use mainstay_model::{BackupId, Error, ErrorCode, Result, backup::BackupMetadata};
 use parking_lot::{Condvar, Mutex};
 use std::{
     collections::HashMap,
@@ -38,8 +38,8 @@ pub(crate) async fn copy(
     to: &Arc<dyn Storage>,
     backup: &BackupId,
     progress: &Progress,
-) -> Result<Stored> {
-    let (label, facts) = from.facts(snapshot).await?;
+) -> Result<StoredSnapshot> {
+    let (label, facts) = from.metadata(snapshot).await?;
     if &label.backup != backup {
         return Err(Error::integrity(format!(
             "snapshot {snapshot} belongs to backup {}, not to {backup}",
@@ -47,8 +47,8 @@ pub(crate) async fn copy(
         )));
     }
     if let Some(old) = to.list().await?.into_iter().find(|s| &s.label.backup == backup) {
-        if to.facts(&old.id).await?.1 == facts {
-            return to.put(&label, Box::new(Unread), progress).await;
+        if to.metadata(&old.id).await?.1 == facts {
+            return to.put(&label, Box::new(UnreadSource), progress).await;
         }
         to.delete(&[old.id]).await?;
     }
@@ -61,16 +61,17 @@ pub(crate) async fn copy_as(
     snapshot: &str,
     to: &Arc<dyn Storage>,
     label: &SnapshotLabel,
-    facts: Facts,
+    facts: BackupMetadata,
     progress: &Progress,
-) -> Result<Stored> {
+) -> Result<StoredSnapshot> {
     let relay = Arc::new(Relay::new(progress));
     let entries = from.entries(snapshot).await?;
     let bytes = entries
         .iter()
         .map(|e| if let SnapshotEntryKind::File { size } = e.kind { size } else { 0 })
         .sum();
-    let source = Given { entries: entries.into_iter(), bytes, facts, relay: relay.clone() };
+    let source =
+        CopiedSnapshot { entries: entries.into_iter(), bytes, facts, relay: relay.clone() };
     stream(from, snapshot, to, label, relay, source, progress).await
 }
 
@@ -80,11 +81,11 @@ async fn stream(
     to: &Arc<dyn Storage>,
     label: &SnapshotLabel,
     relay: Arc<Relay>,
-    source: Given,
+    source: CopiedSnapshot,
     progress: &Progress,
-) -> Result<Stored> {
+) -> Result<StoredSnapshot> {
     let sink = relay.clone();
-    let reading = Progress::default().quiet();
+    let reading = Progress::default().into_background();
     let give = async {
         let given = from.get(snapshot, sink, &reading).await;
         relay.given(given.clone());
@@ -208,17 +209,17 @@ fn unwanted() -> io::Error {
     io::Error::other("the copy is no longer wanted")
 }
 
-impl Sink for Relay {
-    fn dir(&self, _: &SnapshotEntry) -> io::Result<()> {
+impl SnapshotSink for Relay {
+    fn create_dir(&self, _: &SnapshotEntry) -> io::Result<()> {
         Ok(())
     }
-    fn symlink(&self, _: &SnapshotEntry, _: &Path) -> io::Result<()> {
+    fn create_symlink(&self, _: &SnapshotEntry, _: &Path) -> io::Result<()> {
         Ok(())
     }
-    fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
+    fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
         let pipe = self.give(&entry.path)?;
         pipe.open();
-        Ok(Box::new(Into {
+        Ok(Box::new(PipeSink {
             pipe,
             budget: Budget::new(BETWEEN),
             progress: self.progress.clone(),
@@ -228,14 +229,14 @@ impl Sink for Relay {
 }
 
 /// The writing end of one file.
-struct Into {
+struct PipeSink {
     pipe: Arc<Pipe>,
     budget: Arc<Budget>,
     progress: Progress,
     whole: bool,
 }
 
-impl FileSink for Into {
+impl FileSink for PipeSink {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         for part in bytes.chunks(BETWEEN / 2) {
             let over = || self.pipe.is_closed() || self.progress.is_cancelled();
@@ -251,7 +252,7 @@ impl FileSink for Into {
     }
 }
 
-impl Drop for Into {
+impl Drop for PipeSink {
     fn drop(&mut self) {
         if !self.whole {
             self.pipe.end(Err(&io::Error::other("the source storage stopped sending")));
@@ -260,31 +261,31 @@ impl Drop for Into {
 }
 
 /// The snapshot as a source.
-struct Given {
+struct CopiedSnapshot {
     entries: std::vec::IntoIter<SnapshotEntry>,
     bytes: u64,
-    facts: Facts,
+    facts: BackupMetadata,
     relay: Arc<Relay>,
 }
 
-impl Source for Given {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for CopiedSnapshot {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         let SnapshotEntry { path, mode, mtime, kind } = self.entries.next()?;
         let kind = match kind {
-            SnapshotEntryKind::Dir => EntryKind::Dir,
-            SnapshotEntryKind::Symlink { target } => EntryKind::Symlink { target },
-            SnapshotEntryKind::File { size } => EntryKind::File {
+            SnapshotEntryKind::Dir => SourceEntryKind::Dir,
+            SnapshotEntryKind::Symlink { target } => SourceEntryKind::Symlink { target },
+            SnapshotEntryKind::File { size } => SourceEntryKind::File {
                 size: Some(size),
                 may_vanish: false,
                 open: self.relay.ask(&path).opener(),
-                keep: Keep::Nothing,
+                reuse: BaseReuse::Nothing,
             },
         };
-        Some(Ok(Entry { path, mode, mtime, kind }))
+        Some(Ok(SourceEntry { path, mode, mtime, kind }))
     }
 
     /// The result of the sending side.
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         let mut outcome = self.relay.outcome.lock();
         loop {
             match &*outcome {
@@ -303,16 +304,16 @@ impl Source for Given {
 }
 
 /// The source for a backup that the storage already has: nothing is read.
-pub(crate) struct Unread;
+pub(crate) struct UnreadSource;
 
-impl Source for Unread {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for UnreadSource {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         Some(Err(Error::conflict(
             ErrorCode::SnapshotGone,
             "the snapshot was deleted while it was read",
         )))
     }
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         Err(Error::conflict(ErrorCode::SnapshotGone, "the snapshot was deleted while it was read"))
     }
     fn expected_bytes(&self) -> Option<u64> {

@@ -5,8 +5,10 @@
 //! unfinished file or could ask for the next one, it is not taking data. Before its first call and
 //! after the end of the source it has other work, for which the limit is longer.
 
-use mainstay_drivers::storage::{Entry, EntryKind, Keeper, Opener, Source};
-use mainstay_model::{Error, ErrorCode, Result, backup::Facts};
+use mainstay_drivers::storage::{
+    FileOpener, Reflinker, SnapshotSource, SourceEntry, SourceEntryKind,
+};
+use mainstay_model::{Error, ErrorCode, Result, backup::BackupMetadata};
 use parking_lot::Mutex;
 use std::{
     io::{self, Read},
@@ -84,14 +86,14 @@ impl Drop for HeldFile {
 }
 
 /// The source of a single storage.
-pub(crate) struct Watched {
-    pub source: Box<dyn Source>,
+pub(crate) struct WatchedSource {
+    pub source: Box<dyn SnapshotSource>,
     pub base: Option<String>,
     pub watchdog: Arc<StallWatchdog>,
 }
 
-impl Source for Watched {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for WatchedSource {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         if self.watchdog.is_closed() {
             return Some(Err(Error::failed(
                 ErrorCode::Cancelled,
@@ -103,19 +105,19 @@ impl Source for Watched {
         self.watchdog.note(|state| state.asking -= 1);
         Some(entry?.map(|entry| {
             let kind = match entry.kind {
-                EntryKind::File { size, may_vanish, open, keep } => EntryKind::File {
+                SourceEntryKind::File { size, may_vanish, open, reuse } => SourceEntryKind::File {
                     size,
                     may_vanish,
                     open: watched(open, HeldFile::new(&self.watchdog)),
-                    keep,
+                    reuse,
                 },
                 other => other,
             };
-            Entry { kind, ..entry }
+            SourceEntry { kind, ..entry }
         }))
     }
 
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         self.watchdog.note(|state| state.ended = true);
         if self.watchdog.is_closed() {
             return Err(Error::failed(
@@ -130,16 +132,16 @@ impl Source for Watched {
         self.source.expected_bytes()
     }
 
-    fn offer(&mut self, keeper: Arc<dyn Keeper>) {
-        self.source.offer(keeper);
+    fn offer_reflinker(&mut self, keeper: Arc<dyn Reflinker>) {
+        self.source.offer_reflinker(keeper);
     }
 
-    fn base(&self) -> Option<&str> {
+    fn base_snapshot(&self) -> Option<&str> {
         self.base.as_deref()
     }
 }
 
-fn watched(open: Opener, held: HeldFile) -> Opener {
+fn watched(open: FileOpener, held: HeldFile) -> FileOpener {
     Box::new(move || {
         let inner = held.0.read(open)?;
         Ok(Box::new(WatchedFile { inner, held }))
@@ -162,7 +164,7 @@ impl Read for WatchedFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use mainstay_drivers::storage::Keep;
+    use mainstay_drivers::storage::BaseReuse;
     use mainstay_model::Time;
     use std::thread::sleep;
 
@@ -183,26 +185,31 @@ mod tests {
         }
     }
 
-    impl Source for Few {
-        fn next(&mut self) -> Option<Result<Entry>> {
+    impl SnapshotSource for Few {
+        fn next(&mut self) -> Option<Result<SourceEntry>> {
             self.0 += 1;
             let n = self.0;
-            let open: Opener = Box::new(move || Ok(Box::new(Slow(if n == 2 { 3 } else { 0 }))));
-            let kind = EntryKind::File { size: None, may_vanish: false, open, keep: Keep::Nothing };
+            let open: FileOpener = Box::new(move || Ok(Box::new(Slow(if n == 2 { 3 } else { 0 }))));
+            let kind = SourceEntryKind::File {
+                size: None,
+                may_vanish: false,
+                open,
+                reuse: BaseReuse::Nothing,
+            };
             (n < 3).then(|| {
-                Ok(Entry { path: format!("f{n}").into(), mode: 0o600, mtime: Time(0), kind })
+                Ok(SourceEntry { path: format!("f{n}").into(), mode: 0o600, mtime: Time(0), kind })
             })
         }
-        fn finish(&mut self) -> Result<Facts> {
-            Ok(Facts::default())
+        fn finish(&mut self) -> Result<BackupMetadata> {
+            Ok(BackupMetadata::default())
         }
         fn expected_bytes(&self) -> Option<u64> {
             None
         }
     }
 
-    fn file(entry: Option<Result<Entry>>) -> Opener {
-        let Some(Ok(Entry { kind: EntryKind::File { open, .. }, .. })) = entry else {
+    fn file(entry: Option<Result<SourceEntry>>) -> FileOpener {
+        let Some(Ok(SourceEntry { kind: SourceEntryKind::File { open, .. }, .. })) = entry else {
             panic!("no file")
         };
         open
@@ -212,7 +219,7 @@ mod tests {
     fn what_is_left_lying_is_told_from_what_does_not_come() {
         let watchdog = Arc::<StallWatchdog>::default();
         let mut source =
-            Watched { source: Box::new(Few(0)), base: None, watchdog: watchdog.clone() };
+            WatchedSource { source: Box::new(Few(0)), base: None, watchdog: watchdog.clone() };
         assert_eq!(watchdog.idle(), None, "it has not begun");
         let one = file(source.next());
         sleep(A_WHILE);
@@ -245,7 +252,7 @@ mod tests {
     fn what_was_given_up_gives_nothing() {
         let watchdog = Arc::<StallWatchdog>::default();
         let mut source =
-            Watched { source: Box::new(Few(0)), base: None, watchdog: watchdog.clone() };
+            WatchedSource { source: Box::new(Few(0)), base: None, watchdog: watchdog.clone() };
         let one = file(source.next());
         let two = file(source.next());
         let mut one = one().unwrap();

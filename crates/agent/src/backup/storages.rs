@@ -1,18 +1,18 @@
 //! Verbs for a whole storage: report its traffic, find deleted objects, and undelete them.
 
-use crate::agent::{Act, Agent};
+use crate::agent::{Agent, CallContext};
 use mainstay_drivers::{
+    object_versions::{ForeignDeletion, UndeleteReport},
     traffic::MeterReading,
-    versions::{Deletion, Undeleted},
 };
 use mainstay_model::{Error, Result};
-use mainstay_rpc::verbs::{FindDeletions, StorageTraffic, UndeleteObjects};
+use mainstay_rpc::verbs::{FindDeletions, GetStorageTraffic, UndeleteObjects};
 
 impl Agent {
-    pub(crate) async fn storage_traffic(
+    pub(crate) async fn get_storage_traffic(
         &self,
-        _: StorageTraffic,
-        _: &Act,
+        _: GetStorageTraffic,
+        _: &CallContext,
     ) -> Result<Vec<MeterReading>> {
         Ok(self.parts.storages.traffic())
     }
@@ -20,17 +20,17 @@ impl Agent {
     pub(crate) async fn find_deletions(
         &self,
         verb: FindDeletions,
-        _: &Act,
-    ) -> Result<Option<Vec<Deletion>>> {
+        _: &CallContext,
+    ) -> Result<Option<Vec<ForeignDeletion>>> {
         let Some(versions) = self.parts.storages.versions() else { return Ok(None) };
-        versions.deletions(&verb.storage, verb.expected).await
+        versions.find_deletions(&verb.storage, verb.expected).await
     }
 
     pub(crate) async fn undelete_objects(
         &self,
         verb: UndeleteObjects,
-        act: &Act,
-    ) -> Result<Undeleted> {
+        act: &CallContext,
+    ) -> Result<UndeleteReport> {
         let versions = self
             .parts
             .storages

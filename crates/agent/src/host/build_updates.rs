@@ -2,7 +2,7 @@
 //! list of builds found this way.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::files::blocking,
 };
 use mainstay_builds::Channel;
@@ -23,7 +23,7 @@ impl Agent {
     pub(crate) async fn search_builds(
         &self,
         verb: SearchBuilds,
-        act: &Act,
+        act: &CallContext,
     ) -> Result<Vec<BuildSearch>> {
         let builds = verb.ids.iter().map(|id| self.build(id)).collect::<Result<Vec<_>>>()?;
         let _held = self.locks.hold(LOCK, &act.progress).await?;
@@ -31,7 +31,11 @@ impl Agent {
         channel.search(&builds, verb.checks_packages).await
     }
 
-    pub(crate) async fn resolve_build(&self, verb: ResolveBuild, act: &Act) -> Result<Done> {
+    pub(crate) async fn resolve_build(
+        &self,
+        verb: ResolveBuild,
+        act: &CallContext,
+    ) -> Result<Done> {
         let _held = self.locks.hold(LOCK, &act.progress).await?;
         if self.build(&verb.id).is_ok() {
             return Ok(Done {});
@@ -44,7 +48,11 @@ impl Agent {
         Ok(Done {})
     }
 
-    pub(crate) async fn share_builds(&self, verb: ShareBuilds, _: &Act) -> Result<Vec<Build>> {
+    pub(crate) async fn share_builds(
+        &self,
+        verb: ShareBuilds,
+        _: &CallContext,
+    ) -> Result<Vec<Build>> {
         let cache = self.installs.cache.clone();
         let found = verb.found.clone();
         blocking(move || cache.set_found(&found)).await?;
@@ -55,7 +63,7 @@ impl Agent {
 
     /// For a backup: the paths in the channel of the packages of each build that the version names.
     pub(crate) fn packages_of(&self, version: &str) -> BTreeMap<String, Vec<String>> {
-        let builds = build::ids(version)
+        let builds = build::build_ids(version)
             .into_iter()
             .filter_map(|id| self.build(id).ok())
             .filter(|build| !build.is_archive);

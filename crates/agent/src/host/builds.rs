@@ -2,20 +2,22 @@
 //! the other hosts get them from it.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     backup::pipe::CHUNK,
     host::files::blocking,
-    peers::{borrowed::next, lent::sender},
+    peers::{remote_storage::next, storage_proxy::sender},
     text::clean,
 };
 use mainstay_builds::{ARCH, refuse_unsupported};
-use mainstay_drivers::{engine::Info, install::Archive, progress::Progress, runtime::Exec};
+use mainstay_drivers::{
+    engine::EngineInfo, install::VendorArchive, progress::Progress, runtime::ToolCommand,
+};
 use mainstay_model::{
-    Error, ErrorCode, Kind, Result,
+    Error, ErrorCode, ErrorKind, Result,
     build::{self, Build, EngineBuild},
 };
 use mainstay_rpc::verbs::{
-    BuildLacks, CheckEngine, Done, ImportUpload, InstallBuild, ListBuilds, RemoveBuild,
+    CheckEngine, Done, ImportUpload, InstallBuild, ListBuilds, ListMissingBuilds, RemoveBuild,
     StoreUpload, VerifyBuild,
     peers::{ProvideBuild, SendPackage},
 };
@@ -71,7 +73,7 @@ impl Agent {
         })
     }
 
-    fn archive_of(&self, build: &Build) -> Result<Option<Archive>> {
+    fn archive_of(&self, build: &Build) -> Result<Option<VendorArchive>> {
         match build.is_archive {
             true => self
                 .engine(&build.name)?
@@ -83,21 +85,29 @@ impl Agent {
         }
     }
 
-    pub(crate) async fn list_builds(&self, _: ListBuilds, _: &Act) -> Result<Vec<EngineBuild>> {
+    pub(crate) async fn list_builds(
+        &self,
+        _: ListBuilds,
+        _: &CallContext,
+    ) -> Result<Vec<EngineBuild>> {
         Ok(self.build_entries())
     }
 
-    pub(crate) async fn build_lacks(&self, verb: BuildLacks, _: &Act) -> Result<Vec<String>> {
+    pub(crate) async fn list_missing_builds(
+        &self,
+        verb: ListMissingBuilds,
+        _: &CallContext,
+    ) -> Result<Vec<String>> {
         let archive =
             self.archive_of(&self.entry_for(&verb.id, false, &Progress::default()).await?)?;
         Ok(archive
-            .map_or(vec![], |archive| (archive.lacks)(&self.engine_dirs()))
+            .map_or(vec![], |archive| (archive.missing_builds)(&self.engine_dirs()))
             .into_iter()
             .map(String::from)
             .collect())
     }
 
-    pub(crate) async fn check_engine(&self, verb: CheckEngine, act: &Act) -> Result<Done> {
+    pub(crate) async fn check_engine(&self, verb: CheckEngine, act: &CallContext) -> Result<Done> {
         let missing = self.missing_builds(&verb.version);
         for id in &missing {
             refuse_unsupported(
@@ -113,7 +123,7 @@ impl Agent {
 
     /// What the engine needs comes before the engine.
     fn missing_builds<'a>(&self, version: &'a str) -> Vec<&'a str> {
-        let mut ids = build::ids(version);
+        let mut ids = build::build_ids(version);
         if !ids.is_empty() {
             let installed = self.installed_builds();
             ids.retain(|id| installed.iter().all(|build| build.id != *id));
@@ -133,14 +143,14 @@ impl Agent {
         Ok(())
     }
 
-    pub(crate) async fn install_build(&self, verb: InstallBuild, act: &Act) -> Result<u64> {
+    pub(crate) async fn install_build(&self, verb: InstallBuild, act: &CallContext) -> Result<u64> {
         self.ensure_build(&verb.id, true, &act.progress).await
     }
 
     async fn ensure_build(&self, id: &str, repair: bool, progress: &Progress) -> Result<u64> {
-        progress.say("waiting for another install");
+        progress.start_phase("waiting for another install");
         let _held = self.locks.hold(LOCK, progress).await?;
-        progress.say("checking the engine");
+        progress.start_phase("checking the engine");
         let build = self.entry_for(id, false, progress).await?;
         let installs = self.installs.clone();
         let same = build.clone();
@@ -159,7 +169,7 @@ impl Agent {
             && !self.installs.has(&build)
         {
             let is_useless = build.is_archive
-                && (e.kind == Kind::Invalid || e.code == ErrorCode::BuildDoesNotRun);
+                && (e.kind == ErrorKind::Invalid || e.code == ErrorCode::BuildDoesNotRun);
             let installs = self.installs.clone();
             blocking(move || {
                 installs
@@ -174,7 +184,9 @@ impl Agent {
     async fn install(&self, build: &Build, progress: &Progress) -> Result<()> {
         let archive = self.archive_of(build)?;
         let dirs = self.engine_dirs();
-        if let Some(lacking @ [_, ..]) = archive.map(|archive| (archive.lacks)(&dirs)).as_deref() {
+        if let Some(lacking @ [_, ..]) =
+            archive.map(|archive| (archive.missing_builds)(&dirs)).as_deref()
+        {
             let sentence =
                 format!("{} needs {} on this host", build.label(), lacking.join(" and "));
             let hint = format!("run `mainstay engine install {} --host HOST`", lacking.join(" "));
@@ -193,10 +205,10 @@ impl Agent {
         if let Some(prepare) =
             archive.and_then(|archive| (archive.prepare)(&home.join(archive.home), &dirs))
         {
-            progress.say(&format!("preparing {}", build.label()));
+            progress.start_phase(&format!("preparing {}", build.label()));
             self.run_for(build, prepare).await?;
         }
-        progress.say(&format!("checking {}", build.label()));
+        progress.start_phase(&format!("checking {}", build.label()));
         self.check_build(build).await?;
         let installs = self.installs.clone();
         let same = build.clone();
@@ -209,11 +221,11 @@ impl Agent {
             let user = self.parts.engine_user.clone().or(Some("nobody".into()));
             crate::host::owner::Owner::of(user.as_deref())?
                 .map_or(Ok(()), |owner| owner.reaches(self.installs.dir()))?;
-            let exec = Exec::new(self.installs.home(build).join(program), args);
+            let exec = ToolCommand::new(self.installs.home(build).join(program), args);
             let env = [("PATH".to_string(), "/usr/bin:/bin".to_string())].into();
             self.run_for(
                 build,
-                Exec {
+                ToolCommand {
                     user,
                     env,
                     sandbox: self.sandbox(),
@@ -230,7 +242,7 @@ impl Agent {
             .discover(engine.as_ref(), &builds)
             .await
             .iter()
-            .any(|found| build::ids(&found.version).contains(&build.id.as_str()))
+            .any(|found| build::build_ids(&found.version).contains(&build.id.as_str()))
         {
             return Ok(());
         }
@@ -242,7 +254,7 @@ impl Agent {
         Err(Error::conflict(ErrorCode::BuildDoesNotRun, sentence))
     }
 
-    async fn run_for(&self, build: &Build, exec: Exec) -> Result<()> {
+    async fn run_for(&self, build: &Build, exec: ToolCommand) -> Result<()> {
         let program = exec.program.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let why = match self.parts.runtime.exec(exec).await {
             Ok(out) if out.status == 0 => return Ok(()),
@@ -269,7 +281,7 @@ impl Agent {
             (_, Some(first)) => {
                 first
                     .perform("", 0, &ProvideBuild { id: id.into(), install }, |seen| {
-                        progress.show(&seen)
+                        progress.mirror(&seen)
                     })
                     .await
             }
@@ -292,10 +304,11 @@ impl Agent {
             return Ok(());
         }
         self.entry_for(&build.id, true, progress).await?;
-        progress.say(&format!("copying {} from the first host", build.label()));
-        progress.total(cache.missing_bytes(build));
+        progress.start_phase(&format!("copying {} from the first host", build.label()));
+        progress.set_total(cache.missing_bytes(build));
         for package in cache.missing(build) {
-            let mut chunks = first.chunks(&SendPackage { sha256: package.sha256.clone() }).await?;
+            let mut chunks =
+                first.call_streaming(&SendPackage { sha256: package.sha256.clone() }).await?;
             let mut file = cache.begin()?;
             while let Some(chunk) = next(&mut chunks, progress).await? {
                 file.write(&chunk)?;
@@ -306,7 +319,11 @@ impl Agent {
         Ok(())
     }
 
-    pub(crate) async fn provide_build(&self, verb: ProvideBuild, act: &Act) -> Result<Build> {
+    pub(crate) async fn provide_build(
+        &self,
+        verb: ProvideBuild,
+        act: &CallContext,
+    ) -> Result<Build> {
         let build = self.build(&verb.id)?;
         if verb.install {
             self.ensure_build(&verb.id, false, &act.progress).await?;
@@ -320,7 +337,7 @@ impl Agent {
         Ok(build)
     }
 
-    pub(crate) async fn send_package(&self, verb: SendPackage, act: &Act) -> Result<Done> {
+    pub(crate) async fn send_package(&self, verb: SendPackage, act: &CallContext) -> Result<Done> {
         let mut file = self.installs.cache.open(&verb.sha256)?;
         let send = sender(&act.out);
         blocking(move || {
@@ -335,20 +352,24 @@ impl Agent {
         .await
     }
 
-    pub(crate) async fn verify_build(&self, verb: VerifyBuild, _: &Act) -> Result<Vec<String>> {
+    pub(crate) async fn verify_build(
+        &self,
+        verb: VerifyBuild,
+        _: &CallContext,
+    ) -> Result<Vec<String>> {
         let installs = self.installs.clone();
         let build = self.build(&verb.id)?;
         blocking(move || installs.differences(&build)).await
     }
 
-    pub(crate) async fn remove_build(&self, verb: RemoveBuild, act: &Act) -> Result<Done> {
+    pub(crate) async fn remove_build(&self, verb: RemoveBuild, act: &CallContext) -> Result<Done> {
         let _held = self.locks.hold(LOCK, &act.progress).await?;
         let Ok(build) = self.build(&verb.id) else { return Ok(Done {}) };
         let node = self
             .registry
             .all()
             .into_iter()
-            .find(|record| build::ids(&record.plan.version).contains(&build.id.as_str()));
+            .find(|record| build::build_ids(&record.plan.version).contains(&build.id.as_str()));
         let etcd = self
             .runs_etcd_from(&self.installs.home(&build))
             .then(|| "failover between hosts".into());
@@ -366,7 +387,7 @@ impl Agent {
         removed.map(|()| Done {})
     }
 
-    pub(crate) async fn store_upload(&self, verb: StoreUpload, _: &Act) -> Result<Done> {
+    pub(crate) async fn store_upload(&self, verb: StoreUpload, _: &CallContext) -> Result<Done> {
         let file = self.installs.cache.upload(&verb.upload)?;
         let installs = self.installs.clone();
         blocking(move || {
@@ -381,7 +402,7 @@ impl Agent {
     pub(crate) async fn import_upload(
         &self,
         verb: ImportUpload,
-        act: &Act,
+        act: &CallContext,
     ) -> Result<Vec<EngineBuild>> {
         let file = self.installs.cache.upload(&verb.upload)?;
         let cache = self.installs.cache.clone();
@@ -389,7 +410,8 @@ impl Agent {
             return Err(Error::not_found("upload", &verb.upload));
         }
         let _held = self.locks.hold(LOCK, &act.progress).await?;
-        let engines: Vec<Info> = self.parts.engines.iter().map(|engine| engine.info()).collect();
+        let engines: Vec<EngineInfo> =
+            self.parts.engines.iter().map(|engine| engine.info()).collect();
         let builds = blocking(move || {
             let builds = mainstay_builds::import(&file, &engines, &cache);
             let _ = std::fs::remove_file(file);

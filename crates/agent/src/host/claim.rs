@@ -2,7 +2,7 @@
 //! the other hosts.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::{
         claim_state::CLAIM,
         files::{blocking, write_json},
@@ -12,31 +12,33 @@ use crate::{
 use mainstay_drivers::{progress::Progress, runtime::StopMode};
 use mainstay_model::{
     Result,
-    claim::{Claim, Replaced},
+    claim::{LeadershipClaim, ReplacementCause},
 };
 use mainstay_rpc::{
-    Call, Out, Verb,
+    CallStreams, IncomingCall, Verb,
     verbs::{SetTunnels, ShowClaim},
 };
 
 impl Agent {
     /// Refuses a call from a control plane, or from the agent beside it, if that control plane was
     /// replaced.
-    pub async fn check_claim(&self, call: &Call) -> Result<()> {
+    pub async fn check_claim(&self, call: &IncomingCall) -> Result<()> {
         if call.claim > self.claims.highest.get() {
             let _saving = self.claims.saving.lock().await;
             self.set_claim(call.claim.clone().max(self.claims.highest.get())).await;
         }
         let highest = self.claims.highest.get();
         if call.claim < highest && call.verb != ShowClaim::NAME {
-            return Err(Replaced::By { claim: highest, source: "another host".into() }.refusal());
+            return Err(
+                ReplacementCause::By { claim: highest, source: "another host".into() }.to_error()
+            );
         }
         Ok(())
     }
 
     /// On a full disk the claim holds only until the agent restarts, and the next call brings it
     /// again.
-    pub async fn set_claim(&self, claim: Claim) {
+    pub async fn set_claim(&self, claim: LeadershipClaim) {
         if claim == self.claims.highest.get() {
             return;
         }
@@ -48,12 +50,16 @@ impl Agent {
         }
     }
 
-    pub(crate) async fn show_claim(&self, _: ShowClaim, _: &Act) -> Result<Claim> {
+    pub(crate) async fn show_claim(
+        &self,
+        _: ShowClaim,
+        _: &CallContext,
+    ) -> Result<LeadershipClaim> {
         Ok(self.claims.highest.get())
     }
 
     /// Cuts this host off from the others, which know another machine by its identity. Call it in
-    /// place of [`Agent::lead`].
+    /// place of [`Agent::set_mode`].
     pub async fn retire(&self) -> Result<()> {
         self.claims.retire();
         if self.leads.setup.lock().coordination.hosts.len() < 2 {
@@ -62,11 +68,15 @@ impl Agent {
         self.stop_etcd().await?;
         for record in self.registry.all() {
             // Nobody renews the lease of such a primary, and another node takes over.
-            if !self.leads.kept(&record.plan.id)?.heirs.is_empty() {
+            if !self.leads.kept(&record.plan.id)?.candidates.is_empty() {
                 self.parts.runtime.stop(&served(&record.plan.id), StopMode::Kill).await?;
             }
         }
-        let act = Act { generation: 0, progress: Progress::default(), out: Out::pair().0 };
+        let act = CallContext {
+            generation: 0,
+            progress: Progress::default(),
+            out: CallStreams::pair().0,
+        };
         self.set_tunnels(SetTunnels { tunnels: Default::default() }, &act).await.map(drop)
     }
 }

@@ -1,22 +1,22 @@
 //! Describes the machine: addresses, installed engines, free ports.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::files::blocking,
     text,
 };
 use mainstay_drivers::{
-    engine::{Abilities, Engine, NodePlan, Target},
+    engine::{Capabilities, Engine, NodePlan, TargetCluster},
     install::Distribution,
 };
 use mainstay_model::{
     ClusterName, Error, ErrorCode, Result, Secret,
-    build::{EngineBuild, Wanted},
+    build::{EngineBuild, VersionRequirement},
     engine::EngineEntry,
 };
 use mainstay_rpc::verbs::{
-    AccountNames, ActedLast, CheckTarget, Describe, Description, EngineFacts, FindPort, FoundPort,
-    LastActs, NameAccounts,
+    AccountNames, AgentDescription, AgentRecords, CheckRestoreTarget, DescribeAgent,
+    EngineProperties, FindPort, FoundPort, GetAgentRecords, NameAccounts,
 };
 use std::{
     io::ErrorKind,
@@ -42,7 +42,7 @@ impl Agent {
         &'a self,
         plan: &NodePlan,
         what: &str,
-        get: impl FnOnce(Abilities<'a>) -> Option<T>,
+        get: impl FnOnce(Capabilities<'a>) -> Option<T>,
     ) -> Result<T> {
         let engine = self.engine(&plan.engine)?;
         let missing = || {
@@ -51,22 +51,26 @@ impl Agent {
                 format!("Mainstay does not support {what} for {}", engine.info().title),
             )
         };
-        get(engine.abilities()).ok_or_else(missing)
+        get(engine.capabilities()).ok_or_else(missing)
     }
 
-    pub(crate) async fn describe(&self, _: Describe, _: &Act) -> Result<Description> {
+    pub(crate) async fn describe_agent(
+        &self,
+        _: DescribeAgent,
+        _: &CallContext,
+    ) -> Result<AgentDescription> {
         let builds = self.build_entries();
-        let here = Distribution::of_this_machine();
+        let here = Distribution::detect();
         let engines = futures::future::join_all(
             self.parts.engines.iter().map(|e| self.entry(e.as_ref(), &builds, here)),
         )
         .await;
-        Ok(Description {
+        Ok(AgentDescription {
             version: self.parts.version.clone(),
-            protocol: mainstay_rpc::PROTOCOL,
+            protocol: mainstay_rpc::PROTOCOL_VERSION,
             old_gateway: self.old_gateway().await,
             host_name: rustix::system::uname().nodename().to_string_lossy().into_owned(),
-            host: self.parts.runtime.host(&self.parts.data_dir).await?,
+            host: self.parts.runtime.host_resources(&self.parts.data_dir).await?,
             engines,
             block: IpAddr::V4(self.installation.block),
             runtime: self.parts.runtime.name().into(),
@@ -85,11 +89,11 @@ impl Agent {
         let installed = self.installed_of(engine, LISTED_FOR).await;
         let builds: Vec<EngineBuild> =
             builds.iter().filter(|build| build.name == info.name).cloned().collect();
-        let advice = info.advice(here, !builds.is_empty());
+        let advice = info.install_advice(here, !builds.is_empty());
         let newest = installed
             .first()
             .map(|found| &found.version)
-            .or(Wanted::default().best(&builds).map(|build| &build.version));
+            .or(VersionRequirement::default().best_match(&builds).map(|build| &build.version));
         EngineEntry {
             other_parameters: info.other_parameters.map(Into::into),
             name: info.name.into(),
@@ -97,7 +101,7 @@ impl Agent {
             client_family: Some(info.client_family.into())
                 .filter(|family: &String| !family.is_empty()),
             fixed_user: fixed_user(engine),
-            download: info.download.into(),
+            download: info.download_description.into(),
             category: info.category,
             purpose: info.purpose.into(),
             experimental: info.experimental.map(Into::into),
@@ -106,7 +110,7 @@ impl Agent {
             install_command: advice.command,
             modes: info.modes.to_vec(),
             multi_primary_notes: engine
-                .abilities()
+                .capabilities()
                 .multi_primary
                 .map_or(&[][..], |members| members.notes())
                 .iter()
@@ -114,9 +118,9 @@ impl Agent {
                 .map(String::from)
                 .collect(),
             backup_note: engine
-                .abilities()
+                .capabilities()
                 .backups
-                .and_then(|backups| backups.note())
+                .and_then(|backups| backups.caveat())
                 .map(Into::into),
             capabilities: capabilities(engine),
             default_port: info.default_port,
@@ -127,27 +131,35 @@ impl Agent {
     }
 
     /// An engine without user accounts uses the cluster's name.
-    pub(crate) async fn name_accounts(&self, verb: NameAccounts, _: &Act) -> Result<AccountNames> {
-        let Some(accounts) = self.engine(&verb.engine)?.abilities().accounts else {
+    pub(crate) async fn name_accounts(
+        &self,
+        verb: NameAccounts,
+        _: &CallContext,
+    ) -> Result<AccountNames> {
+        let Some(accounts) = self.engine(&verb.engine)?.capabilities().accounts else {
             return Ok(AccountNames { user: verb.cluster.identifier(), database: None });
         };
         let named = accounts.credentials_for(&verb.cluster, Secret::new(""));
         Ok(AccountNames { user: named.user, database: named.database })
     }
 
-    pub(crate) async fn check_target(&self, verb: CheckTarget, _: &Act) -> Result<Vec<String>> {
-        let target = Target {
+    pub(crate) async fn check_restore_target(
+        &self,
+        verb: CheckRestoreTarget,
+        _: &CallContext,
+    ) -> Result<Vec<String>> {
+        let target = TargetCluster {
             user: &verb.names.user,
             database: verb.names.database.as_deref(),
             settings: &verb.settings,
         };
         self.engine(&verb.facts.engine)?
-            .abilities()
+            .capabilities()
             .backups
             .map_or(Ok(vec![]), |backups| backups.check_restore_target(&verb.facts, &target))
     }
 
-    pub(crate) async fn find_port(&self, verb: FindPort, _: &Act) -> Result<FoundPort> {
+    pub(crate) async fn find_port(&self, verb: FindPort, _: &CallContext) -> Result<FoundPort> {
         match self.own_port(&verb).await? {
             Some(port) => Ok(FoundPort { port, holder: None }),
             None => blocking(move || find_port(verb.address, verb.port)).await,
@@ -173,14 +185,18 @@ impl Agent {
             return Ok(Some(verb.port));
         }
         let Some(cluster) = &verb.cluster else { return Ok(None) };
-        let routes = self.parts.endpoint.statuses().await?;
+        let routes = self.parts.endpoint.route_statuses().await?;
         let ours = routes.get(cluster.as_str()).into_iter().flat_map(|r| &r.listens);
         Ok(ours.filter(|at| at.host == verb.address.to_string()).map(|at| at.port).next())
     }
 
-    pub(crate) async fn last_acts(&self, _: LastActs, _: &Act) -> Result<ActedLast> {
+    pub(crate) async fn get_agent_records(
+        &self,
+        _: GetAgentRecords,
+        _: &CallContext,
+    ) -> Result<AgentRecords> {
         let all = self.registry.all();
-        Ok(ActedLast {
+        Ok(AgentRecords {
             generation: all
                 .iter()
                 .map(|r| r.generation)
@@ -192,37 +208,40 @@ impl Agent {
 
 fn capabilities(engine: &dyn Engine) -> Vec<String> {
     let can = [
-        ("failover", engine.abilities().failover.is_some()),
-        ("synchronous", engine.abilities().synchronous.is_some()),
-        ("sessions", engine.abilities().sessions.is_some()),
-        ("pooling", engine.abilities().pooler.is_some()),
-        ("backups", engine.abilities().backups.is_some()),
+        ("failover", engine.capabilities().failover.is_some()),
+        ("synchronous", engine.capabilities().synchronous.is_some()),
+        ("sessions", engine.capabilities().sessions.is_some()),
+        ("pooling", engine.capabilities().pooler.is_some()),
+        ("backups", engine.capabilities().backups.is_some()),
         (
             "stopped_backups",
-            engine.abilities().backups.is_some_and(|backups| backups.while_stopped().is_some()),
+            engine.capabilities().backups.is_some_and(|backups| backups.cold_backups().is_some()),
         ),
-        ("accounts", engine.abilities().accounts.is_some()),
-        ("point_in_time", engine.abilities().wal_archive.is_some()),
-        ("terminal", engine.abilities().console.is_some()),
-        ("extract", engine.abilities().extract.is_some()),
+        ("accounts", engine.capabilities().accounts.is_some()),
+        ("point_in_time", engine.capabilities().wal_archive.is_some()),
+        ("terminal", engine.capabilities().console.is_some()),
+        ("extract", engine.capabilities().extract.is_some()),
         (
             "partial_restore",
-            engine.abilities().extract.is_some_and(|extract| extract.partial_restores().is_some()),
+            engine
+                .capabilities()
+                .extract
+                .is_some_and(|extract| extract.partial_restores().is_some()),
         ),
-        ("extensions", engine.abilities().extensions.is_some()),
-        ("users", engine.abilities().users.is_some()),
-        ("databases", engine.abilities().databases.is_some()),
-        ("slots", engine.abilities().slots.is_some()),
-        ("workload", engine.abilities().workload.is_some()),
-        ("browse", engine.abilities().browse.is_some()),
-        ("log_filters", engine.abilities().log_format.is_some()),
+        ("extensions", engine.capabilities().extensions.is_some()),
+        ("users", engine.capabilities().users.is_some()),
+        ("databases", engine.capabilities().databases.is_some()),
+        ("slots", engine.capabilities().slots.is_some()),
+        ("workload", engine.capabilities().workload.is_some()),
+        ("browse", engine.capabilities().browse.is_some()),
+        ("log_filters", engine.capabilities().log_format.is_some()),
         ("locale", engine.info().sorts_by_locale),
-        ("scripts", engine.abilities().scripts.is_some()),
-        ("migration", engine.abilities().migration.is_some()),
-        ("shards", engine.abilities().sharding.is_some()),
+        ("scripts", engine.capabilities().scripts.is_some()),
+        ("migration", engine.capabilities().migration.is_some()),
+        ("shards", engine.capabilities().sharding.is_some()),
         ("quorum", votes(engine)),
         ("auto_upgrade", engine.info().patch_numbers.is_some()),
-        ("attached", engine.abilities().attached.is_some()),
+        ("attached", engine.capabilities().attached.is_some()),
     ];
     can.into_iter().filter(|(_, can)| *can).map(|(name, _)| name.to_string()).collect()
 }
@@ -230,42 +249,43 @@ fn capabilities(engine: &dyn Engine) -> Vec<String> {
 /// The user of every cluster, unless it is named after the cluster.
 fn fixed_user(engine: &dyn Engine) -> Option<String> {
     let cluster = ClusterName::parse("any-cluster").ok()?;
-    Some(engine.abilities().accounts?.credentials_for(&cluster, Secret::new("")).user)
+    Some(engine.capabilities().accounts?.credentials_for(&cluster, Secret::new("")).user)
         .filter(|user| *user != cluster.identifier())
 }
 
 fn votes(engine: &dyn Engine) -> bool {
-    engine.abilities().multi_primary.is_some_and(|members| members.bootstrap().is_none())
+    engine.capabilities().multi_primary.is_some_and(|members| members.bootstrap().is_none())
 }
 
-fn facts(engine: &dyn Engine) -> EngineFacts {
+fn facts(engine: &dyn Engine) -> EngineProperties {
     let info = engine.info();
-    let replication_settings = engine.abilities().slots.map_or(&[][..], |slots| slots.settings());
-    EngineFacts {
+    let replication_settings =
+        engine.capabilities().slots.map_or(&[][..], |slots| slots.required_settings());
+    EngineProperties {
         chunking: info.chunking,
         url_scheme: info.url_scheme.into(),
         tls_url: info.tls_url.into(),
         unverified_tls_url: info.unverified_tls_url.into(),
         needs_tls: info.needs_tls,
-        has_node_certificates: engine.abilities().certificates.is_some(),
+        has_node_certificates: engine.capabilities().certificates.is_some(),
         login_note: info.login_note.map(Into::into),
         public_url_setting: info.public_url_setting.map(Into::into),
         multi_host_options: info.multi_host_options.map(Into::into),
         position_unit: info.position_unit,
         download_extension: info.download_extension.into(),
-        users_in_data: engine.abilities().users.is_some_and(|users| users.are_in_data()),
+        users_in_data: engine.capabilities().users.is_some_and(|users| users.are_in_data()),
         replication_settings: replication_settings
             .iter()
             .map(|(name, value)| (name.to_string(), value.to_string()))
             .collect(),
         shared_settings: info.shared_settings.iter().map(|name| name.to_string()).collect(),
-        consistent: engine.abilities().consistency.is_some(),
-        votes: votes(engine),
+        has_write_barrier: engine.capabilities().write_barrier.is_some(),
+        needs_quorum: votes(engine),
         has_peer_ports: info.peer_ports.is_some(),
         partitions_data: info.partitions_data,
-        questions: engine.abilities().assertion_queries.map(|q| q.form().to_string()),
+        assertion_syntax: engine.capabilities().assertion_queries.map(|q| q.syntax().to_string()),
         clients: info.clients,
-        pinned: info.is_pinned,
+        needs_exact_version: info.needs_exact_version,
         oldest_version: info.oldest_version.map(Into::into),
         volatile_tables: info.volatile_tables.map(Into::into),
         logs_whole_seconds: info.logs_whole_seconds,
@@ -277,7 +297,10 @@ fn facts(engine: &dyn Engine) -> EngineFacts {
             .map(|(series, day)| (series.to_string(), day.to_string()))
             .collect(),
         reads_backups_of: info.reads_backups_of.iter().map(|name| name.to_string()).collect(),
-        keeps: engine.abilities().attached.and_then(|attached| attached.keeps()),
+        retention_count: engine
+            .capabilities()
+            .attached
+            .and_then(|attached| attached.retention_count()),
     }
 }
 

@@ -1,24 +1,28 @@
 //! Checks whether backups may be stored in a directory. Symbolic links are resolved first.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::files::blocking,
 };
 use mainstay_model::{Error, ErrorCode, Result};
-use mainstay_rpc::verbs::{AdmitDirectory, Done};
+use mainstay_rpc::verbs::{CheckStorageDirectory, Done};
 use std::path::{Path, PathBuf};
 
 /// The only directory in the data directory that may have storages.
 const STORAGES: &str = "storages";
 
 impl Agent {
-    pub(crate) async fn admit_directory(&self, verb: AdmitDirectory, _: &Act) -> Result<Done> {
+    pub(crate) async fn check_storage_directory(
+        &self,
+        verb: CheckStorageDirectory,
+        _: &CallContext,
+    ) -> Result<Done> {
         let data_dir = self.parts.data_dir.clone();
         blocking(move || admit(&verb, &data_dir)).await.map(|()| Done {})
     }
 }
 
-fn admit(asked: &AdmitDirectory, data_dir: &Path) -> Result<()> {
+fn admit(asked: &CheckStorageDirectory, data_dir: &Path) -> Result<()> {
     let path = real(&asked.path);
     let shown = asked.path.display();
     let refuse =
@@ -77,7 +81,7 @@ mod tests {
         std::os::unix::fs::symlink(at("elsewhere"), at("disk/link")).unwrap();
         std::os::unix::fs::symlink(at("disk"), at("mount")).unwrap();
         let code = |path: &str, roots: &[&str], taken: &[&str]| {
-            let asked = AdmitDirectory {
+            let asked = CheckStorageDirectory {
                 path: at(path),
                 roots: roots.iter().map(|r| at(r)).collect(),
                 taken: taken.iter().map(|t| at(t)).collect(),

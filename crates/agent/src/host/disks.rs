@@ -2,12 +2,14 @@
 //! and a user needs some to delete data.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::files::{at, blocking},
 };
-use mainstay_drivers::disk_limits::Space;
+use mainstay_drivers::disk_limits::DiskSpace;
 use mainstay_model::{NodeId, Result};
-use mainstay_rpc::verbs::{Disk, Disks, Done, GiveReserve, Given, KeepReserve};
+use mainstay_rpc::verbs::{
+    AllocateReserve, DiskStatus, Done, ListDisks, ReleaseReserve, ReleasedBytes,
+};
 use rustix::fs::{FallocateFlags, fallocate};
 use std::{
     fs::OpenOptions,
@@ -29,31 +31,37 @@ const MOST_TO_DELETE: u64 = 16 << 20;
 const FREE_PART: f64 = 0.3;
 
 /// What is on a disk.
-enum Item {
+enum DiskOccupant {
     Node(NodeId),
     Place(PathBuf),
     Own,
 }
 
 impl Agent {
-    pub(crate) async fn disks(&self, verb: Disks, _: &Act) -> Result<Vec<Disk>> {
+    pub(crate) async fn list_disks(
+        &self,
+        verb: ListDisks,
+        _: &CallContext,
+    ) -> Result<Vec<DiskStatus>> {
         let nodes = self
             .registry
             .all()
             .into_iter()
-            .map(|r| (self.volumes.root_path(&r.plan.id), Item::Node(r.plan.id)));
-        let own = nodes.chain([(self.parts.data_dir.clone(), Item::Own)]).collect();
+            .map(|r| (self.volumes.root_path(&r.plan.id), DiskOccupant::Node(r.plan.id)));
+        let own = nodes.chain([(self.parts.data_dir.clone(), DiskOccupant::Own)]).collect();
         let mut found = blocking(move || Ok(mounts(own))).await?;
         found.extend(self.mounts_of_places(verb.places).await);
-        let mut disks: Vec<Disk> = vec![];
+        let mut disks: Vec<DiskStatus> = vec![];
         for (mount, item) in found {
             let disk = match disks.iter().position(|d| d.path == mount) {
                 Some(known) => &mut disks[known],
                 None => {
-                    let Ok(host) = self.parts.runtime.host(&mount).await else { continue };
+                    let Ok(host) = self.parts.runtime.host_resources(&mount).await else {
+                        continue;
+                    };
                     let total_bytes = host.disk_total_bytes;
                     let free_bytes = host.disk_free_bytes;
-                    disks.push(Disk {
+                    disks.push(DiskStatus {
                         path: mount,
                         total_bytes,
                         free_bytes,
@@ -66,20 +74,23 @@ impl Agent {
                 }
             };
             match item {
-                Item::Node(node) => disk.nodes.push(node),
-                Item::Place(place) => disk.places.push(place),
-                Item::Own => disk.reserve_bytes = kept(&self.reserve()),
+                DiskOccupant::Node(node) => disk.nodes.push(node),
+                DiskOccupant::Place(place) => disk.places.push(place),
+                DiskOccupant::Own => disk.reserve_bytes = kept(&self.reserve()),
             }
         }
         Ok(disks)
     }
 
-    async fn mounts_of_places(&self, places: Vec<PathBuf>) -> Vec<(PathBuf, Item)> {
+    async fn mounts_of_places(&self, places: Vec<PathBuf>) -> Vec<(PathBuf, DiskOccupant)> {
         let Ok(turn) = self.disks.0.clone().try_lock_owned() else { return vec![] };
         let look = blocking(move || {
             let _turn = turn;
             Ok(mounts(
-                places.into_iter().map(|place| (place.clone(), Item::Place(place))).collect(),
+                places
+                    .into_iter()
+                    .map(|place| (place.clone(), DiskOccupant::Place(place)))
+                    .collect(),
             ))
         });
         tokio::time::timeout(WAIT, look).await.ok().and_then(Result::ok).unwrap_or_default()
@@ -89,9 +100,13 @@ impl Agent {
         self.parts.data_dir.join("agent/reserve")
     }
 
-    pub(crate) async fn keep_reserve(&self, _: KeepReserve, _: &Act) -> Result<Done> {
+    pub(crate) async fn allocate_reserve(
+        &self,
+        _: AllocateReserve,
+        _: &CallContext,
+    ) -> Result<Done> {
         let file = self.reserve();
-        let host = self.parts.runtime.host(&self.parts.data_dir).await?;
+        let host = self.parts.runtime.host_resources(&self.parts.data_dir).await?;
         let wanted = wanted_reserve(host.disk_total_bytes);
         if file.metadata().is_ok_and(|found| found.len() >= wanted) {
             return Ok(Done {});
@@ -104,16 +119,21 @@ impl Agent {
         Ok(Done {})
     }
 
-    pub(crate) async fn give_reserve(&self, verb: GiveReserve, _: &Act) -> Result<Given> {
+    pub(crate) async fn release_reserve(
+        &self,
+        verb: ReleaseReserve,
+        _: &CallContext,
+    ) -> Result<ReleasedBytes> {
         let file = self.reserve();
-        blocking(move || give(&file, verb.bytes).map(|bytes| Given { bytes })).await
+        blocking(move || give(&file, verb.bytes).map(|bytes| ReleasedBytes { bytes })).await
     }
 
     /// Deleting logs or replaced data needs some space itself. On a full disk it comes from the
     /// reserve, of which most is left for the user unless the user has asked.
     pub(crate) async fn make_room_to_delete(&self, is_asked_for: bool) -> Result<()> {
         let file = self.reserve();
-        let space = Space::from(&self.parts.runtime.host(&self.parts.data_dir).await?);
+        let space =
+            DiskSpace::from(&self.parts.runtime.host_resources(&self.parts.data_dir).await?);
         let may_take =
             is_asked_for || kept(&file) + MOST_TO_DELETE > wanted_reserve(space.total_bytes);
         if space.is_full() && may_take {
@@ -128,7 +148,7 @@ fn wanted_reserve(total_bytes: u64) -> u64 {
 }
 
 /// The mount points of these paths. Missing paths are ignored.
-fn mounts(all: Vec<(PathBuf, Item)>) -> Vec<(PathBuf, Item)> {
+fn mounts(all: Vec<(PathBuf, DiskOccupant)>) -> Vec<(PathBuf, DiskOccupant)> {
     all.into_iter().filter_map(|(path, item)| Some((mount(&path)?, item))).collect()
 }
 

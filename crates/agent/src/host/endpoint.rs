@@ -1,7 +1,7 @@
 //! Passes routes on to the gateway, a separate process that outlives the agent.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::{files::blocking, gateway_processes::GatewayProcesses},
 };
 use async_trait::async_trait;
@@ -9,19 +9,19 @@ use mainstay_drivers::engine::WireProtocol;
 use mainstay_model::{
     ClusterId, Error, ErrorCode, NodeId, Result,
     connection::ConnectionReport,
-    fleet::{TunnelProblems, Tunnels},
+    fleet::{TunnelConfig, TunnelProblems},
     gateway::GatewayState,
-    leader::Gate,
-    route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
+    leader::LeaseGate,
+    route::{ClusterRoute, MovedSessions, PasswordVerifiers, RouteStatus},
 };
 use mainstay_rpc::verbs::{
-    CountSessions, DescribeGateway, Done, EndOldConnections, ListConnections, PauseSessions,
-    PollRoutes, Polled, RemoveRoute, ReplaceGateway, RouteState, RouteStatuses, SessionVerifiers,
-    SetRoute,
+    CountMovedSessions, DescribeGateway, Done, EndOldConnections, GetSessionVerifiers,
+    ListConnections, ListRouteStatuses, PauseSessions, PollRoutes, Polled, RemoveRoute,
+    ReplaceGateway, RouteState, SetRoute,
 };
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
-pub use mainstay_drivers::endpoint::Endpoint;
+pub use mainstay_drivers::endpoint::GatewayControl;
 
 const NOT_ALLOWED: &str = "your address is not in the allow-list of this cluster; an administrator can add it with `mainstay cluster allow`";
 const TLS_REQUIRED: &str = "this cluster requires TLS; turn TLS on in your client";
@@ -30,17 +30,17 @@ const TLS_REQUIRED: &str = "this cluster requires TLS; turn TLS on in your clien
 pub struct Gateway(pub Arc<GatewayProcesses>);
 
 #[async_trait]
-impl Endpoint for Gateway {
-    async fn set(&self, route: &ClusterRoute) -> Result<RouteStatus> {
+impl GatewayControl for Gateway {
+    async fn set_route(&self, route: &ClusterRoute) -> Result<RouteStatus> {
         self.0.client.set(route).await
     }
-    async fn remove(&self, cluster: &ClusterId) -> Result<()> {
+    async fn remove_route(&self, cluster: &ClusterId) -> Result<()> {
         self.0.client.remove(cluster).await
     }
     async fn pause_sessions(
         &self,
         cluster: &ClusterId,
-        verifiers: Verifiers,
+        verifiers: PasswordVerifiers,
         within_ms: u64,
     ) -> Result<()> {
         self.0.client.pause_sessions(cluster, verifiers, within_ms).await
@@ -48,7 +48,7 @@ impl Endpoint for Gateway {
     async fn moved_sessions(&self, cluster: &ClusterId) -> Result<Option<MovedSessions>> {
         self.0.client.moved_sessions(cluster).await
     }
-    async fn statuses(&self) -> Result<BTreeMap<String, RouteStatus>> {
+    async fn route_statuses(&self) -> Result<BTreeMap<String, RouteStatus>> {
         Ok(self
             .0
             .client
@@ -61,7 +61,7 @@ impl Endpoint for Gateway {
     async fn connections(&self, cluster: &ClusterId) -> Result<ConnectionReport> {
         self.0.client.connections(cluster).await
     }
-    async fn set_tunnels(&self, tunnels: &Tunnels) -> Result<TunnelProblems> {
+    async fn set_tunnels(&self, tunnels: &TunnelConfig) -> Result<TunnelProblems> {
         self.0.client.set_tunnels(tunnels).await
     }
     async fn is_outdated(&self) -> Result<bool> {
@@ -76,10 +76,10 @@ impl Endpoint for Gateway {
     async fn replace_gateway(&self) -> Result<()> {
         self.0.replace_now().await
     }
-    async fn set_gates(&self, node: &NodeId, gates: &[Gate]) -> Result<()> {
+    async fn set_gates(&self, node: &NodeId, gates: &[LeaseGate]) -> Result<()> {
         self.0.client.set_gates(node, gates).await
     }
-    async fn stranger_at(
+    async fn foreign_listener(
         &self,
         address: SocketAddr,
         expected: Option<i32>,
@@ -89,24 +89,24 @@ impl Endpoint for Gateway {
 }
 
 impl Agent {
-    pub(crate) async fn set_route(&self, verb: SetRoute, _: &Act) -> Result<RouteStatus> {
+    pub(crate) async fn set_route(&self, verb: SetRoute, _: &CallContext) -> Result<RouteStatus> {
         self.guard_ports(&verb.route).await;
         let engine = self.engine(&verb.engine).ok();
         let wire = engine.map_or(WireProtocol::PLAIN, |engine| engine.info().wire);
-        let told_to_all = wire.cancel_request_code;
+        let cancel_request_code = wire.cancel_request_code;
         let refusal = (wire.refusal)(NOT_ALLOWED);
         let plain_text_refusal =
             if verb.route.require_tls { (wire.plain_text_refusal)(TLS_REQUIRED) } else { vec![] };
         // Clients that connect to every node find the new primary themselves.
         let sessions = engine
-            .and_then(|engine| engine.abilities().sessions)
+            .and_then(|engine| engine.capabilities().sessions)
             .filter(|_| verb.route.nodes.is_empty());
         let protocol = sessions.map(|_| verb.engine.clone());
         let unpooled = verb.route.pooled.is_none().then(|| verb.route.cluster.clone());
         let first_node = verb.route.nodes.first().map(|node| node.listen.clone());
         let status = self
             .lead_by(ClusterRoute {
-                told_to_all,
+                cancel_request_code,
                 refusal,
                 plain_text_refusal,
                 protocol,
@@ -123,18 +123,22 @@ impl Agent {
         Ok(status)
     }
 
-    pub(crate) async fn session_verifiers(
+    pub(crate) async fn get_session_verifiers(
         &self,
-        verb: SessionVerifiers,
-        _: &Act,
-    ) -> Result<Option<Verifiers>> {
-        let Some(sessions) = self.engine(&verb.plan.engine)?.abilities().sessions else {
+        verb: GetSessionVerifiers,
+        _: &CallContext,
+    ) -> Result<Option<PasswordVerifiers>> {
+        let Some(sessions) = self.engine(&verb.plan.engine)?.capabilities().sessions else {
             return Ok(None);
         };
         sessions.verifiers(&self.node(&verb.plan).await?).await.map(Some)
     }
 
-    pub(crate) async fn pause_sessions(&self, verb: PauseSessions, _: &Act) -> Result<Done> {
+    pub(crate) async fn pause_sessions(
+        &self,
+        verb: PauseSessions,
+        _: &CallContext,
+    ) -> Result<Done> {
         self.parts
             .endpoint
             .pause_sessions(&verb.cluster, verb.verifiers, verb.within_ms)
@@ -142,10 +146,10 @@ impl Agent {
             .map(|()| Done {})
     }
 
-    pub(crate) async fn count_sessions(
+    pub(crate) async fn count_moved_sessions(
         &self,
-        verb: CountSessions,
-        _: &Act,
+        verb: CountMovedSessions,
+        _: &CallContext,
     ) -> Result<Option<MovedSessions>> {
         self.parts.endpoint.moved_sessions(&verb.cluster).await
     }
@@ -153,7 +157,7 @@ impl Agent {
     pub(crate) async fn list_connections(
         &self,
         verb: ListConnections,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<ConnectionReport> {
         let report = self.parts.endpoint.connections(&verb.cluster).await;
         if !report.as_ref().is_err_and(|e| e.code == ErrorCode::Malformed) {
@@ -167,7 +171,7 @@ impl Agent {
     pub(crate) async fn describe_gateway(
         &self,
         _: DescribeGateway,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<GatewayState> {
         self.parts.endpoint.gateway_state().await
     }
@@ -175,7 +179,7 @@ impl Agent {
     pub(crate) async fn end_old_connections(
         &self,
         verb: EndOldConnections,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<Done> {
         let mut nodes = vec![];
         for record in
@@ -188,13 +192,13 @@ impl Agent {
         self.parts.endpoint.end_old_connections(&verb.cluster, &nodes).await.map(|()| Done {})
     }
 
-    pub(crate) async fn replace_gateway(&self, _: ReplaceGateway, _: &Act) -> Result<Done> {
+    pub(crate) async fn replace_gateway(&self, _: ReplaceGateway, _: &CallContext) -> Result<Done> {
         self.parts.endpoint.replace_gateway().await.map(|()| Done {})
     }
 
-    pub(crate) async fn remove_route(&self, verb: RemoveRoute, _: &Act) -> Result<Done> {
+    pub(crate) async fn remove_route(&self, verb: RemoveRoute, _: &CallContext) -> Result<Done> {
         self.forget_lead(&verb.cluster).await?;
-        self.parts.endpoint.remove(&verb.cluster).await?;
+        self.parts.endpoint.remove_route(&verb.cluster).await?;
         self.remove_pooler(&verb.cluster).await?;
         self.free_ports(&verb.cluster).await;
         Ok(Done {})
@@ -203,16 +207,17 @@ impl Agent {
     pub(crate) async fn poll_routes(
         &self,
         verb: PollRoutes,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<Option<Polled<RouteState>>> {
-        Ok(Polled::routes(self.parts.endpoint.statuses().await?).unless_known(verb.digest))
+        Ok(Polled::from_routes(self.parts.endpoint.route_statuses().await?)
+            .unless_known(verb.digest))
     }
 
-    pub(crate) async fn route_statuses(
+    pub(crate) async fn list_route_statuses(
         &self,
-        _: RouteStatuses,
-        _: &Act,
+        _: ListRouteStatuses,
+        _: &CallContext,
     ) -> Result<BTreeMap<String, RouteStatus>> {
-        self.parts.endpoint.statuses().await
+        self.parts.endpoint.route_statuses().await
     }
 }

@@ -1,6 +1,6 @@
 //! A short-lived cache of the installed engines.
 
-use mainstay_drivers::engine::Installed;
+use mainstay_drivers::engine::InstalledEngine;
 use parking_lot::Mutex;
 use std::{
     collections::HashMap,
@@ -8,16 +8,16 @@ use std::{
 };
 
 #[derive(Default)]
-pub(crate) struct InstalledEngines(Mutex<Found>);
+pub(crate) struct InstalledEngines(Mutex<CachedEngines>);
 
 #[derive(Default)]
-struct Found {
-    engines: HashMap<&'static str, (Instant, Vec<Installed>)>,
+struct CachedEngines {
+    engines: HashMap<&'static str, (Instant, Vec<InstalledEngine>)>,
     changed_at: Option<Instant>,
 }
 
 impl InstalledEngines {
-    pub fn get(&self, engine: &str, max_age: Duration) -> Option<Vec<Installed>> {
+    pub fn get(&self, engine: &str, max_age: Duration) -> Option<Vec<InstalledEngine>> {
         self.0
             .lock()
             .engines
@@ -27,7 +27,7 @@ impl InstalledEngines {
     }
 
     /// A search that was `begun` before the last change is out of date.
-    pub fn put(&self, engine: &'static str, begun: Instant, found: &[Installed]) {
+    pub fn put(&self, engine: &'static str, begun: Instant, found: &[InstalledEngine]) {
         let mut cache = self.0.lock();
         if cache.changed_at.is_none_or(|at| at < begun) {
             cache.engines.insert(engine, (Instant::now(), found.to_vec()));
@@ -35,6 +35,7 @@ impl InstalledEngines {
     }
 
     pub fn forget(&self) {
-        *self.0.lock() = Found { engines: HashMap::new(), changed_at: Some(Instant::now()) };
+        *self.0.lock() =
+            CachedEngines { engines: HashMap::new(), changed_at: Some(Instant::now()) };
     }
 }

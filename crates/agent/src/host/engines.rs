@@ -2,13 +2,13 @@
 
 use crate::agent::Agent;
 use mainstay_drivers::{
-    engine::{Engine, Installed},
+    engine::{Engine, InstalledEngine},
     install::Distribution,
 };
 use mainstay_model::{
     Error, ErrorCode, Result,
-    build::{self, Build, Wanted},
-    error::shown,
+    build::{self, Build, VersionRequirement},
+    error::sanitize,
 };
 use std::{
     cmp::Reverse,
@@ -30,7 +30,7 @@ impl Agent {
         &self,
         engine: &dyn Engine,
         at_most: Duration,
-    ) -> Vec<Installed> {
+    ) -> Vec<InstalledEngine> {
         let name = engine.info().name;
         let begun = Instant::now();
         if let Some(found) = self.installed.get(name, at_most) {
@@ -43,7 +43,11 @@ impl Agent {
 
     /// Of equal versions a build comes before a package, and one with more extensions first, as it
     /// was installed on purpose. Then comes one with newer libraries.
-    pub(crate) async fn discover(&self, engine: &dyn Engine, builds: &[Build]) -> Vec<Installed> {
+    pub(crate) async fn discover(
+        &self,
+        engine: &dyn Engine,
+        builds: &[Build],
+    ) -> Vec<InstalledEngine> {
         let dirs: Vec<PathBuf> = self
             .parts
             .engine_dirs
@@ -67,11 +71,12 @@ impl Agent {
                 .first()
                 .filter(|own| own.name == name)
                 .map(|own| (own.extensions.len(), is_newest(own)));
-            let version = build::pin(&installed.version, used.iter().map(|build| &build.id));
-            found.push((rank, Installed { version, ..installed }));
+            let version =
+                build::pin_version(&installed.version, used.iter().map(|build| &build.id));
+            found.push((rank, InstalledEngine { version, ..installed }));
         }
-        for equal in
-            found.chunk_by_mut(|(_, a), (_, b)| build::order(&a.version, &b.version).is_eq())
+        for equal in found
+            .chunk_by_mut(|(_, a), (_, b)| build::compare_versions(&a.version, &b.version).is_eq())
         {
             equal.sort_by_key(|(rank, _)| Reverse(*rank));
         }
@@ -86,34 +91,43 @@ impl Agent {
     /// The latest installed version that matches: `15` matches 15.18, `15.1` does not. Where a
     /// package was upgraded, the newer version that serves the same data takes the place of the one
     /// that is gone. Nothing takes the place of a build.
-    pub(crate) async fn installed(&self, engine: &dyn Engine, version: &str) -> Result<Installed> {
+    pub(crate) async fn installed(
+        &self,
+        engine: &dyn Engine,
+        version: &str,
+    ) -> Result<InstalledEngine> {
         let info = engine.info();
-        let wanted = Wanted { version: build::plain(version).into(), tags: vec![] };
-        let with_user = |found: Installed| Installed {
+        let wanted =
+            VersionRequirement { version: build::plain_version(version).into(), tags: vec![] };
+        let with_user = |found: InstalledEngine| InstalledEngine {
             user: self.parts.engine_user.clone().or(found.user),
             ..found
         };
         let mut candidates = vec![];
         for at_most in [Duration::MAX, Duration::ZERO] {
             candidates = self.installed_of(engine, at_most).await;
-            candidates.retain(|found| build::ids(&found.version) == build::ids(version));
-            if let Some(at) = candidates
-                .iter()
-                .position(|found| found.version == version || wanted.has_version(&found.version))
-            {
+            candidates
+                .retain(|found| build::build_ids(&found.version) == build::build_ids(version));
+            if let Some(at) = candidates.iter().position(|found| {
+                found.version == version || wanted.matches_version(&found.version)
+            }) {
                 return Ok(with_user(candidates.swap_remove(at)));
             }
         }
         let successor =
-            candidates.into_iter().find(|found| info.serves_data_of(version, &found.version));
+            candidates.into_iter().find(|found| info.is_data_compatible(version, &found.version));
         successor.map(with_user).ok_or_else(|| {
-            let hint = match build::ids(version).as_slice() {
-                [] => info.advice(Distribution::of_this_machine(), false).hint,
+            let hint = match build::build_ids(version).as_slice() {
+                [] => info.install_advice(Distribution::detect(), false).hint,
                 ids => format!("run `mainstay engine install {} --host HOST`", ids.join(" ")),
             };
             Error::conflict(
                 ErrorCode::EngineNotInstalled,
-                format!("{} {} is not installed on this host; {hint}", info.title, shown(version)),
+                format!(
+                    "{} {} is not installed on this host; {hint}",
+                    info.title,
+                    sanitize(version)
+                ),
             )
         })
     }

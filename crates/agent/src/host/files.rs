@@ -68,7 +68,7 @@ pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
         Ok(bytes) => {
             let damaged = |e| {
                 Error::integrity(format!("{} is damaged and cannot be read", path.display()))
-                    .with_inside(e)
+                    .with_internal_detail(e)
             };
             serde_json::from_slice(&bytes).map(Some).map_err(damaged)
         }

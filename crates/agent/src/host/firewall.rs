@@ -8,7 +8,7 @@ use crate::{
     agent::Agent,
     host::{
         files::read_json,
-        guards::{Guard, Table},
+        firewall_inputs::{Guard, Table},
         installation::Installation,
         owner::{Owner, is_root},
         users,
@@ -17,7 +17,7 @@ use crate::{
 };
 use mainstay_drivers::{
     engine::NodePlan,
-    runtime::{Exec, ExecOutput, Runtime},
+    runtime::{Runtime, ToolCommand, ToolOutput},
 };
 use mainstay_model::{AllowEntry, ClusterId, Error, ErrorCode, Result, route::ClusterRoute};
 use std::{
@@ -205,7 +205,7 @@ impl Agent {
     fn private_ports(&self, plans: &[NodePlan]) -> BTreeSet<SocketAddr> {
         let has_peers = |plan: &&NodePlan| plan.peers.is_some() || plan.shard.is_some();
         let Some(one) =
-            plans.iter().find(has_peers).filter(|one| !self.peer_ports(&one.engine).have_login)
+            plans.iter().find(has_peers).filter(|one| !self.peer_ports(&one.engine).require_auth)
         else {
             return BTreeSet::new();
         };
@@ -331,10 +331,10 @@ async fn nft(
     runtime: &dyn Runtime,
     args: Vec<String>,
     input: String,
-) -> Result<Option<ExecOutput>> {
+) -> Result<Option<ToolOutput>> {
     let program = PROGRAMS.iter().map(Path::new).find(|path| path.exists());
     let Some(program) = program.filter(|_| is_root()) else { return Ok(None) };
-    let exec = Exec { stdin: input.into_bytes(), ..Exec::new(program.into(), args) };
+    let exec = ToolCommand { stdin: input.into_bytes(), ..ToolCommand::new(program.into(), args) };
     runtime.exec(exec).await.map(Some)
 }
 

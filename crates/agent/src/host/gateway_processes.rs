@@ -8,7 +8,9 @@ use mainstay_drivers::runtime::{
     InstanceEvent, InstanceId, InstanceSpec, InstanceState, Runtime, Signal, StopMode,
 };
 use mainstay_gateway::{Client, Description, ProgramId, serving_pid};
-use mainstay_model::{ClusterId, Error, ErrorCode, Result, fleet::Tunnels, gateway::GatewayState};
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, Result, fleet::TunnelConfig, gateway::GatewayState,
+};
 use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
@@ -78,7 +80,7 @@ impl GatewayProcesses {
         if processes.running().await?.contains_key(&first) {
             // Earlier versions let the runtime restart it. This changes its record, and leaves the
             // process alone.
-            processes.runtime.ensure(&first, &processes.spec()).await?;
+            processes.runtime.ensure_running(&first, &processes.spec()).await?;
         }
         processes.ensure_serving().await?;
         Ok(Arc::new(processes))
@@ -90,7 +92,7 @@ impl GatewayProcesses {
     }
 
     async fn keep_serving(&self) {
-        let mut events = self.runtime.watch();
+        let mut events = self.runtime.subscribe();
         let mut pause = FIRST_PAUSE;
         loop {
             if timeout(LOOK_EVERY, until_a_gateway_ends(&mut events)).await.is_ok() {
@@ -152,9 +154,9 @@ impl GatewayProcesses {
 
     /// A gateway that cannot hand over does not report its tunnels either.
     async fn may_hold_connections_of_others(&self, cluster: &ClusterId) -> Result<bool> {
-        let tunnels: Tunnels =
+        let tunnels: TunnelConfig =
             read_json(&self.data_dir.join("agent/tunnels.json"))?.unwrap_or_default();
-        let has_tunnels = !tunnels.far.is_empty() || !tunnels.near.is_empty();
+        let has_tunnels = !tunnels.outbound.is_empty() || !tunnels.inbound.is_empty();
         let mut others = self.client.status().await?;
         others.remove(cluster);
         Ok(others.values().any(|status| {
@@ -180,7 +182,7 @@ impl GatewayProcesses {
             self.runtime.stop(id, StopMode::Kill).await?;
         }
         let first = newest.insert(InstanceId(FIRST_ID.into()));
-        self.runtime.ensure(first, &self.spec()).await.map(drop)
+        self.runtime.ensure_running(first, &self.spec()).await.map(drop)
     }
 
     /// One that is still starting counts too.
@@ -213,7 +215,7 @@ impl GatewayProcesses {
 
     async fn start_successor(&self, id: &InstanceId) -> Result<()> {
         let env = BTreeMap::from([(REPLACES_GATEWAY.to_string(), "1".to_string())]);
-        self.runtime.ensure(id, &InstanceSpec { env, ..self.spec() }).await?;
+        self.runtime.ensure_running(id, &InstanceSpec { env, ..self.spec() }).await?;
         let deadline = Instant::now() + REPLACE_LIMIT;
         while let Some(pid) = self.runtime.inspect(id).await?.pid {
             // The answer comes only after the hand-over, or from the former gateway.

@@ -79,9 +79,9 @@ impl Agent {
         // Without a majority of etcd, hosts that reach each other still serve. A refusal is an
         // answer too.
         let peers: Vec<_> = self.leads.peers.lock().values().cloned().collect();
-        let ask = |peer: mainstay_rpc::Agent| async move {
+        let ask = |peer: mainstay_rpc::AgentClient| async move {
             !peer
-                .look(&CoversFirstHost {})
+                .call(&CoversFirstHost {})
                 .await
                 .is_err_and(|e| e.code == ErrorCode::AgentUnreachable)
         };

@@ -45,7 +45,7 @@ impl Agent {
         // Limits that the node has already come first, as a resize sets others than the plan's for
         // a while.
         if self.parts.runtime.check_limits(&instance).await.is_none()
-            && let Err(e) = self.parts.runtime.limit(&instance, limits).await
+            && let Err(e) = self.parts.runtime.set_limits(&instance, limits).await
             && !matches!(e.code, ErrorCode::NoCgroups | ErrorCode::NoLimits)
         {
             tracing::warn!("{} starts without the limits of its plan: {e}", plan.name);

@@ -1,19 +1,20 @@
 //! Checks settings against this machine's resources, and recommends some.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::files::blocking,
     host::tree::tree_bytes,
 };
 use mainstay_drivers::{
-    engine::{Need, Resource, Share},
-    runtime::HostFacts,
+    engine::{Resource, ResourceNeed, ResourceShare},
+    runtime::HostResources,
 };
 use mainstay_model::{
-    Error, ErrorCode, Result, amount::about, engine::RecommendedSetting, size_plan::SizePlan,
+    Error, ErrorCode, Result, amount::approximate_size, engine::RecommendedSetting,
+    size_plan::SizePlan,
 };
 use mainstay_rpc::verbs::{
-    CheckSettings, CheckSize, Done, RecommendSettings, ShowSettings, TrySettings,
+    CheckSettings, CheckSettingsFit, CheckSize, Done, RecommendSettings, ShowSettings,
 };
 use std::collections::BTreeMap;
 
@@ -21,12 +22,17 @@ use std::collections::BTreeMap;
 const AT_MOST_TENTHS: u64 = 9;
 
 impl Agent {
-    pub(crate) async fn check_settings(&self, verb: CheckSettings, _: &Act) -> Result<Done> {
+    pub(crate) async fn check_settings(
+        &self,
+        verb: CheckSettings,
+        _: &CallContext,
+    ) -> Result<Done> {
         self.engine(&verb.engine)?.validate(&verb.settings)?;
-        let needs = self.engine(&verb.engine)?.needs(&verb.version, &verb.settings);
-        let host = self.parts.runtime.host(&self.parts.data_dir).await?;
-        let concerned =
-            |need: &&Need| need.settings.iter().any(|name| verb.changed.iter().any(|c| c == name));
+        let needs = self.engine(&verb.engine)?.resource_needs(&verb.version, &verb.settings);
+        let host = self.parts.runtime.host_resources(&self.parts.data_dir).await?;
+        let concerned = |need: &&ResourceNeed| {
+            need.settings.iter().any(|name| verb.changed.iter().any(|c| c == name))
+        };
         needs
             .iter()
             .filter(concerned)
@@ -34,7 +40,11 @@ impl Agent {
             .map(|()| Done {})
     }
 
-    pub(crate) async fn try_settings(&self, verb: TrySettings, _: &Act) -> Result<Option<String>> {
+    pub(crate) async fn check_settings_fit(
+        &self,
+        verb: CheckSettingsFit,
+        _: &CallContext,
+    ) -> Result<Option<String>> {
         let node = self.running_node(&verb.plan).await?;
         self.engine(&verb.plan.engine)?.settings_warning(&node).await
     }
@@ -42,15 +52,15 @@ impl Agent {
     pub(crate) async fn check_size(
         &self,
         CheckSize { plan, size }: CheckSize,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<Done> {
         let engine = self.engine(&plan.engine)?;
         let node = self.running_node(&plan).await?;
         let refused = |what: String, has: u64, most: u64| {
             let sentence = format!(
                 "{what}, but a node with {} can use only {}; choose a larger size",
-                about(has),
-                about(most)
+                approximate_size(has),
+                approximate_size(most)
             );
             Err(Error::invalid("plan", sentence).with_code(ErrorCode::DoesNotFit))
         };
@@ -59,7 +69,7 @@ impl Agent {
         let on_disk = blocking(move || Ok(tree_bytes(&data))).await?;
         if on_disk > usable(size.storage_bytes) {
             return refused(
-                format!("the data takes {} of disk space", about(on_disk)),
+                format!("the data takes {} of disk space", approximate_size(on_disk)),
                 size.storage_bytes,
                 usable(size.storage_bytes),
             );
@@ -70,13 +80,13 @@ impl Agent {
             engine.resident_bytes(&node).await?.filter(|resident| *resident > for_data)
         {
             return refused(
-                format!("the data takes {} of memory", about(resident)),
+                format!("the data takes {} of memory", approximate_size(resident)),
                 size.memory_bytes,
                 for_data,
             );
         }
-        for need in engine.needs(&plan.version, &plan.settings) {
-            let (has, what) = if need.of == Resource::Memory {
+        for need in engine.resource_needs(&plan.version, &plan.settings) {
+            let (has, what) = if need.resource == Resource::Memory {
                 (size.memory_bytes, "memory")
             } else {
                 (size.storage_bytes, "disk space")
@@ -86,7 +96,7 @@ impl Agent {
                     format!(
                         "the setting {} needs {} of {what}",
                         need.settings[0],
-                        about(need.bytes)
+                        approximate_size(need.bytes)
                     ),
                     has,
                     usable(has),
@@ -100,9 +110,9 @@ impl Agent {
     pub(crate) async fn recommend_settings(
         &self,
         verb: RecommendSettings,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<Vec<RecommendedSetting>> {
-        let host = self.parts.runtime.host(&self.parts.data_dir).await?;
+        let host = self.parts.runtime.host_resources(&self.parts.data_dir).await?;
         Ok(self
             .engine(&verb.engine)?
             .recommended(&verb.version, &share(&host, verb.nodes, verb.plan.as_ref())))
@@ -111,22 +121,22 @@ impl Agent {
     pub(crate) async fn show_settings(
         &self,
         verb: ShowSettings,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<BTreeMap<String, String>> {
         self.registry.get(&verb.plan.id)?;
-        self.engine(&verb.plan.engine)?.settings(&self.node(&verb.plan).await?).await
+        self.engine(&verb.plan.engine)?.current_settings(&self.node(&verb.plan).await?).await
     }
 }
 
-fn share(host: &HostFacts, nodes: u32, plan: Option<&SizePlan>) -> Share {
+fn share(host: &HostResources, nodes: u32, plan: Option<&SizePlan>) -> ResourceShare {
     let nodes = u64::from(nodes.max(2));
     match plan {
-        Some(plan) => Share {
+        Some(plan) => ResourceShare {
             memory_bytes: plan.memory_bytes,
             disk_bytes: plan.storage_bytes,
             cpus: plan.cpus.try_into().unwrap_or(host.cpus),
         },
-        None => Share {
+        None => ResourceShare {
             memory_bytes: host.memory_bytes / nodes,
             disk_bytes: host.disk_total_bytes / nodes,
             cpus: host.cpus,
@@ -134,8 +144,12 @@ fn share(host: &HostFacts, nodes: u32, plan: Option<&SizePlan>) -> Share {
     }
 }
 
-fn fits(need: &Need, host: &HostFacts, settings: &BTreeMap<String, String>) -> Result<()> {
-    let (there, what) = match need.of {
+fn fits(
+    need: &ResourceNeed,
+    host: &HostResources,
+    settings: &BTreeMap<String, String>,
+) -> Result<()> {
+    let (there, what) = match need.resource {
         Resource::Memory => (host.memory_bytes, "memory"),
         Resource::Disk => (host.disk_total_bytes, "disk space"),
     };
@@ -148,9 +162,9 @@ fn fits(need: &Need, host: &HostFacts, settings: &BTreeMap<String, String>) -> R
     let sentence = format!(
         "{} would need {} of {what}, but this host has {}, of which {} can be used; choose a smaller size",
         set.collect::<Vec<_>>().join(" with "),
-        about(need.bytes),
-        about(there),
-        about(most),
+        approximate_size(need.bytes),
+        approximate_size(there),
+        approximate_size(most),
     );
     let first = need
         .settings
@@ -166,8 +180,8 @@ fn fits(need: &Need, host: &HostFacts, settings: &BTreeMap<String, String>) -> R
 mod tests {
     use super::*;
 
-    fn host() -> HostFacts {
-        HostFacts {
+    fn host() -> HostResources {
+        HostResources {
             cpus: 2,
             memory_bytes: 20 << 30,
             disk_total_bytes: 100 << 30,
@@ -208,8 +222,11 @@ mod tests {
     fn what_the_machine_cannot_carry_is_refused_with_both_numbers() {
         let host = host();
         let settings = [("cache".to_string(), "900GB".to_string())].into();
-        let need =
-            |gigabytes: u64, of| Need { bytes: gigabytes << 30, of, settings: vec!["cache"] };
+        let need = |gigabytes: u64, resource| ResourceNeed {
+            bytes: gigabytes << 30,
+            resource,
+            settings: vec!["cache"],
+        };
         let refused = fits(&need(900, Resource::Memory), &host, &settings).unwrap_err();
         assert_eq!(refused.field.as_deref(), Some("settings.cache"));
         assert!(refused.message.contains("cache=900GB"), "{}", refused.message);

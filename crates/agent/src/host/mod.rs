@@ -2,7 +2,6 @@
 
 mod build_updates;
 pub mod builds;
-pub mod calls;
 mod claim;
 pub mod claim_state;
 pub mod description;
@@ -13,11 +12,13 @@ pub mod engine_cache;
 pub mod engines;
 pub mod files;
 pub mod firewall;
+pub mod firewall_inputs;
+pub mod first_host_alert;
 pub mod gateway_processes;
-pub mod guards;
 pub mod health;
 pub mod installation;
 mod kernel;
+pub mod last_contact;
 pub mod machine;
 pub mod network;
 pub mod own_address;
@@ -28,4 +29,3 @@ pub mod report;
 mod setup;
 pub(crate) mod tree;
 pub(crate) mod users;
-pub mod watcher;

@@ -2,22 +2,22 @@
 //! gateway.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::{
         files::{blocking, read_json, remove_file, write_json},
-        peer_ports::Expanded,
+        peer_ports::ExpandedTunnels,
     },
     lead::state::Setup,
 };
 use mainstay_drivers::runtime::InstanceId;
-use mainstay_gateway::{Foreign, Identity, Role};
+use mainstay_gateway::{ExternalTls, Identity, Role};
 use mainstay_model::{
-    Error, ErrorCode, HostId, Kind, Result,
-    fleet::{FarNode, TunnelProblems},
+    Error, ErrorCode, ErrorKind, HostId, Result,
+    fleet::{OutboundTunnel, TunnelProblems},
     leader::EtcdLogin,
 };
 use mainstay_rpc::{
-    Dial, Io,
+    Dialer, PeerStream,
     verbs::{Done, SetCertificate, SetStandby, SetTunnels},
 };
 use std::{collections::BTreeSet, net::SocketAddr, path::Path, sync::Arc, time::Duration};
@@ -26,7 +26,7 @@ use std::{collections::BTreeSet, net::SocketAddr, path::Path, sync::Arc, time::D
 pub const STANDBY: &str = "agent/standby.json";
 
 /// Connects to the first host, wherever that was last said to be.
-pub fn dial_first(data_dir: &Path, at_joining: SocketAddr) -> Dial {
+pub fn dial_first(data_dir: &Path, at_joining: SocketAddr) -> Dialer {
     let data_dir = data_dir.to_owned();
     Arc::new(move || {
         let told = read_json::<Setup>(&data_dir.join("agent/lead/setup.json"))
@@ -51,7 +51,7 @@ pub fn has_other_hosts(data_dir: &Path) -> bool {
 
 /// Connects to this host, or without one to the control plane, with the certificate of the data
 /// directory.
-pub fn dial(data_dir: &Path, to: SocketAddr, host: Option<&HostId>) -> Dial {
+pub fn dial(data_dir: &Path, to: SocketAddr, host: Option<&HostId>) -> Dialer {
     let identity = Identity::of(data_dir);
     let host = host.cloned();
     Arc::new(move || {
@@ -60,14 +60,14 @@ pub fn dial(data_dir: &Path, to: SocketAddr, host: Option<&HostId>) -> Dial {
         Box::pin(async move {
             Ok(Box::new(
                 identity.connect(to, host.as_ref().map_or(Role::ControlPlane, Role::Host)).await?,
-            ) as Box<dyn Io>)
+            ) as Box<dyn PeerStream>)
         })
     })
 }
 
 /// Connects to a member of the user's own etcd.
-pub(crate) fn dial_foreign(login: &EtcdLogin, to: &str) -> Dial {
-    let foreign = Foreign::new(login);
+pub(crate) fn dial_foreign(login: &EtcdLogin, to: &str) -> Dialer {
+    let foreign = ExternalTls::new(login);
     let to = to.to_string();
     Arc::new(move || {
         let foreign = foreign.clone();
@@ -78,18 +78,22 @@ pub(crate) fn dial_foreign(login: &EtcdLogin, to: &str) -> Dial {
                 foreign.map_err(std::io::Error::other)?.connect(&to),
             )
             .await??;
-            Ok(Box::new(connected) as Box<dyn Io>)
+            Ok(Box::new(connected) as Box<dyn PeerStream>)
         })
     })
 }
 
 impl Agent {
-    pub(crate) async fn set_certificate(&self, verb: SetCertificate, _: &Act) -> Result<Done> {
+    pub(crate) async fn set_certificate(
+        &self,
+        verb: SetCertificate,
+        _: &CallContext,
+    ) -> Result<Done> {
         let identity = Identity::of(&self.parts.data_dir);
         blocking(move || identity.install(&verb.chain)).await.map(|()| Done {})
     }
 
-    pub(crate) async fn set_standby(&self, verb: SetStandby, _: &Act) -> Result<Done> {
+    pub(crate) async fn set_standby(&self, verb: SetStandby, _: &CallContext) -> Result<Done> {
         let file = self.parts.data_dir.join(STANDBY);
         blocking(move || {
             verb.standby.map_or_else(|| remove_file(&file), |standby| write_json(&file, &standby))
@@ -98,8 +102,12 @@ impl Agent {
         .map(|()| Done {})
     }
 
-    pub(crate) async fn set_tunnels(&self, verb: SetTunnels, _: &Act) -> Result<TunnelProblems> {
-        let expanded = Expanded::new(verb.tunnels.clone(), |peer| {
+    pub(crate) async fn set_tunnels(
+        &self,
+        verb: SetTunnels,
+        _: &CallContext,
+    ) -> Result<TunnelProblems> {
+        let expanded = ExpandedTunnels::new(verb.tunnels.clone(), |peer| {
             self.peer_addresses(&peer.engine, &peer.node, peer.address)
         });
         let set = self
@@ -110,7 +118,7 @@ impl Agent {
             .map(|problems| expanded.by_node(problems));
         let needs_newer = set
             .as_ref()
-            .map_or_else(|e| e.kind == Kind::Malformed, |_| verb.tunnels.floating.is_some());
+            .map_or_else(|e| e.kind == ErrorKind::Malformed, |_| verb.tunnels.floating.is_some());
         if needs_newer && self.old_gateway().await.is_some() {
             let sentence = "the gateway was started by an older version of Mainstay and cannot connect hosts or listen on a floating \
                             address; replace it with `mainstay host replace-gateway`, which closes the open connections of clients";
@@ -119,11 +127,11 @@ impl Agent {
         let problems = set?;
         let far: Vec<_> = verb
             .tunnels
-            .far
+            .outbound
             .into_iter()
             .filter(|far| !problems.contains_key(&far.address))
             .collect();
-        let placed = |nodes: &[FarNode]| {
+        let placed = |nodes: &[OutboundTunnel]| {
             nodes.iter().map(|far| (far.cluster.clone(), far.address)).collect::<BTreeSet<_>>()
         };
         let now = placed(&far);

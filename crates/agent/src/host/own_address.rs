@@ -2,7 +2,7 @@
 //! act as that host.
 
 use crate::{agent::Agent, lead::state::Setup};
-use mainstay_rpc::Dial;
+use mainstay_rpc::Dialer;
 use std::{
     io::{self, ErrorKind},
     net::{IpAddr, UdpSocket},
@@ -38,7 +38,7 @@ impl Agent {
 
     /// Makes `dial` fail while this machine must not act as its host. For failover, the machine is
     /// then like one that is cut off.
-    pub(crate) fn only_as_own_host(&self, dial: Dial) -> Dial {
+    pub(crate) fn only_as_own_host(&self, dial: Dialer) -> Dialer {
         let address = self.leads.setup.lock().own_address();
         let is_retired = self.claims.is_retired();
         Arc::new(move || match is_retired || address.is_some_and(lacks_address) {

@@ -88,12 +88,12 @@ impl Owner {
             dir.display(),
             quoted(dir)
         );
-        Error::new(mainstay_model::Kind::Forbidden, ErrorCode::UnreachableDirectory, sentence)
+        Error::new(mainstay_model::ErrorKind::Forbidden, ErrorCode::UnreachableDirectory, sentence)
     }
 }
 
 fn missing(name: &str) -> Error {
-    let name = mainstay_model::error::shown(name);
+    let name = mainstay_model::error::sanitize(name);
     Error::invalid(
         "engine_user",
         format!(

@@ -5,7 +5,7 @@ use crate::agent::Agent;
 use mainstay_drivers::peers::PeerPorts;
 use mainstay_model::{
     NodeId,
-    fleet::{FarNode, NearNode, Peer, TunnelProblems, Tunnels},
+    fleet::{InboundTunnel, MultiPortNode, OutboundTunnel, TunnelConfig, TunnelProblems},
 };
 use std::{collections::BTreeMap, net::SocketAddr};
 
@@ -23,42 +23,45 @@ impl Agent {
         node: &NodeId,
         address: SocketAddr,
     ) -> Vec<SocketAddr> {
-        (self.peer_ports(engine).of)(node, address)
+        (self.peer_ports(engine).addresses)(node, address)
     }
 }
 
 /// A table for the gateway, which knows no peers.
-pub(super) struct Expanded {
-    pub tunnels: Tunnels,
+pub(super) struct ExpandedTunnels {
+    pub tunnels: TunnelConfig,
     /// The main address of the node that each further address belongs to.
     owners: BTreeMap<SocketAddr, SocketAddr>,
     clashes: TunnelProblems,
 }
 
-impl Expanded {
+impl ExpandedTunnels {
     /// Of two nodes that need the same port, the first keeps it.
-    pub fn new(mut tunnels: Tunnels, further: impl Fn(&Peer) -> Vec<SocketAddr>) -> Expanded {
+    pub fn new(
+        mut tunnels: TunnelConfig,
+        further: impl Fn(&MultiPortNode) -> Vec<SocketAddr>,
+    ) -> ExpandedTunnels {
         let mut owners = BTreeMap::new();
         let mut clashes = TunnelProblems::new();
         let far: BTreeMap<_, _> =
-            tunnels.far.iter().map(|far| (far.address, far.clone())).collect();
+            tunnels.outbound.iter().map(|far| (far.address, far.clone())).collect();
         let near: BTreeMap<_, _> =
-            tunnels.near.iter().map(|near| (near.address, near.clone())).collect();
+            tunnels.inbound.iter().map(|near| (near.address, near.clone())).collect();
         for peer in std::mem::take(&mut tunnels.peers) {
             for address in further(&peer).into_iter().filter(|address| *address != peer.address) {
                 if *owners.entry(address).or_insert(peer.address) != peer.address {
                     clashes.insert(peer.address, format!("cannot use {address} for two nodes; try again, which creates another node"));
                     continue;
                 }
-                tunnels
-                    .far
-                    .extend(far.get(&peer.address).map(|far| FarNode { address, ..far.clone() }));
-                tunnels.near.extend(
-                    near.get(&peer.address).map(|near| NearNode { address, ..near.clone() }),
+                tunnels.outbound.extend(
+                    far.get(&peer.address).map(|far| OutboundTunnel { address, ..far.clone() }),
+                );
+                tunnels.inbound.extend(
+                    near.get(&peer.address).map(|near| InboundTunnel { address, ..near.clone() }),
                 );
             }
         }
-        Expanded { tunnels, owners, clashes }
+        ExpandedTunnels { tunnels, owners, clashes }
     }
 
     /// The gateway's problems under the addresses that the control plane knows.
@@ -79,31 +82,32 @@ mod tests {
         text.parse().unwrap()
     }
 
-    fn table() -> Tunnels {
+    fn table() -> TunnelConfig {
         let node = NodeId::new();
         let address = at("127.9.0.2:5000");
         let host = HostId::new();
-        let near = NearNode { address: at("127.9.0.3:5000"), from: vec![host.clone()] };
+        let near = InboundTunnel { address: at("127.9.0.3:5000"), from: vec![host.clone()] };
         let peers = [address, near.address]
-            .map(|address| Peer { engine: "any".into(), node: NodeId::new(), address })
+            .map(|address| MultiPortNode { engine: "any".into(), node: NodeId::new(), address })
             .into();
-        let far = FarNode {
+        let far = OutboundTunnel {
             cluster: ClusterId::new(),
             node,
             address,
             host,
             gateway: at("192.0.2.1:8424"),
         };
-        Tunnels { far: vec![far], near: vec![near], peers, ..Tunnels::default() }
+        TunnelConfig { outbound: vec![far], inbound: vec![near], peers, ..TunnelConfig::default() }
     }
 
     #[test]
     fn further_ports_go_the_way_of_their_node() {
-        let expanded = Expanded::new(table(), |peer| PeerPorts::at(peer.address, [7000]));
-        let Tunnels { far, near, peers, .. } = &expanded.tunnels;
+        let expanded =
+            ExpandedTunnels::new(table(), |peer| PeerPorts::on_ip_of(peer.address, [7000]));
+        let TunnelConfig { outbound, inbound, peers, .. } = &expanded.tunnels;
         assert_eq!(
-            (far[1].address, &far[1].host, near[1].address),
-            (at("127.9.0.2:7000"), &far[0].host, at("127.9.0.3:7000"))
+            (outbound[1].address, &outbound[1].host, inbound[1].address),
+            (at("127.9.0.2:7000"), &outbound[0].host, at("127.9.0.3:7000"))
         );
         assert!(peers.is_empty());
         assert!(expanded.by_node(TunnelProblems::new()).is_empty());
@@ -113,8 +117,8 @@ mod tests {
 
     #[test]
     fn a_port_is_never_led_to_two_nodes() {
-        let expanded = Expanded::new(table(), |_| vec![at("127.0.0.1:7000")]);
-        assert_eq!((expanded.tunnels.far.len(), expanded.tunnels.near.len()), (2, 1));
+        let expanded = ExpandedTunnels::new(table(), |_| vec![at("127.0.0.1:7000")]);
+        assert_eq!((expanded.tunnels.outbound.len(), expanded.tunnels.inbound.len()), (2, 1));
         assert!(expanded.by_node(TunnelProblems::new()).contains_key(&at("127.9.0.3:5000")));
     }
 }

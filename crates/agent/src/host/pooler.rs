@@ -2,7 +2,7 @@
 //! It runs only while the gateway has its ports.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::{
         files::{blocking, own_dir},
         users::Runs,
@@ -15,7 +15,7 @@ use mainstay_drivers::{
     runtime::{InstanceId, InstanceSpec, InstanceState},
 };
 use mainstay_model::{ClusterId, Error, ErrorCode, Result, Secret, cluster::SocketAddress};
-use mainstay_rpc::verbs::{CheckPooler, Done, KeepPooler, PoolerUsers};
+use mainstay_rpc::verbs::{CheckPooler, Done, EnsurePooler, GetPoolerUsers};
 use std::{path::PathBuf, time::Duration};
 use tokio::{net::TcpStream, time::sleep};
 
@@ -30,7 +30,7 @@ fn instance(cluster: &ClusterId) -> InstanceId {
 impl Agent {
     fn pooler(&self, engine: &str) -> Result<&dyn Pooler> {
         let engine = self.engine(engine)?;
-        engine.abilities().pooler.ok_or_else(|| {
+        engine.capabilities().pooler.ok_or_else(|| {
             Error::conflict(
                 ErrorCode::NoPooler,
                 format!("{} has no connection pooling in Mainstay", engine.info().title),
@@ -42,28 +42,36 @@ impl Agent {
         self.parts.data_dir.join("poolers").join(cluster.as_str())
     }
 
-    pub(crate) async fn check_pooler(&self, verb: CheckPooler, _: &Act) -> Result<Done> {
-        self.pooler(&verb.engine)?.program(&self.parts.engine_dirs).map(|_| Done {})
+    pub(crate) async fn check_pooler(&self, verb: CheckPooler, _: &CallContext) -> Result<Done> {
+        self.pooler(&verb.engine)?.find_program(&self.parts.engine_dirs).map(|_| Done {})
     }
 
-    pub(crate) async fn pooler_users(&self, verb: PoolerUsers, _: &Act) -> Result<Secret> {
-        self.pooler(&verb.plan.engine)?.users(&self.node(&verb.plan).await?).await
+    pub(crate) async fn get_pooler_users(
+        &self,
+        verb: GetPoolerUsers,
+        _: &CallContext,
+    ) -> Result<Secret> {
+        self.pooler(&verb.plan.engine)?.read_users(&self.node(&verb.plan).await?).await
     }
 
-    pub(crate) async fn keep_pooler(&self, verb: KeepPooler, act: &Act) -> Result<Done> {
+    pub(crate) async fn ensure_pooler(
+        &self,
+        verb: EnsurePooler,
+        act: &CallContext,
+    ) -> Result<Done> {
         let id = instance(&verb.cluster);
         let dir = self.pooler_dir(&verb.cluster);
         let runtime = &self.parts.runtime;
         let _held = self.locks.hold(id.0.clone(), &act.progress).await?;
-        let status = self.parts.endpoint.statuses().await?.remove(verb.cluster.as_str());
+        let status = self.parts.endpoint.route_statuses().await?.remove(verb.cluster.as_str());
         if !status.is_some_and(|status| status.listens.contains(&verb.pooling.route.back)) {
             let sentence = "the gateway has no pooled port yet; if this lasts after an upgrade of Mainstay, run `mainstay host replace-gateway`";
             return Err(Error::conflict(ErrorCode::NoPooledRoute, sentence));
         }
         let pooler = self.pooler(&verb.engine)?;
         let shared = self.installed(self.engine(&verb.engine)?.as_ref(), &verb.version).await?.user;
-        let program = pooler.program(&self.parts.engine_dirs)?;
-        let mut files = pooler.files(&dir, &verb.pooling, verb.users.as_ref());
+        let program = pooler.find_program(&self.parts.engine_dirs)?;
+        let mut files = pooler.config_files(&dir, &verb.pooling, verb.users.as_ref());
         let all = self.parts.data_dir.join("poolers");
         let files = blocking(move || {
             files.retain(|file| {
@@ -82,10 +90,17 @@ impl Agent {
         if runs {
             return runtime.reload(&id).await.map(|()| Done {});
         }
-        let spec =
-            pooler.spec(program, &dir, user, self.parts.data_dir.join(format!("agent/{id}.log")));
+        let spec = pooler.instance_spec(
+            program,
+            &dir,
+            user,
+            self.parts.data_dir.join(format!("agent/{id}.log")),
+        );
         runtime
-            .ensure(&id, &InstanceSpec { sandbox: self.sandbox(), ..spec }.with_access(&dir))
+            .ensure_running(
+                &id,
+                &InstanceSpec { sandbox: self.sandbox(), ..spec }.with_access(&dir),
+            )
             .await?;
         match listens(&verb.pooling.route.pooler).await {
             true => Ok(Done {}),

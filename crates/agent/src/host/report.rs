@@ -1,15 +1,19 @@
 //! What `mainstay status` shows on a host that does not run the control plane.
 
 use crate::{
-    agent::{Act, Agent},
-    lead::state::Shared,
+    agent::{Agent, CallContext},
+    lead::state::ClusterLeadership,
     node::registry::Record,
 };
-use mainstay_model::{NodeId, Result, leader::Phase};
-use mainstay_rpc::verbs::{HostReport, LocalStatus, ReportedNode, ReportedPrimary};
+use mainstay_model::{NodeId, Result, leader::LeaderPhase};
+use mainstay_rpc::verbs::{GetLocalStatus, HostReport, ReportedNode, ReportedPrimary};
 
 impl Agent {
-    pub(crate) async fn local_status(&self, _: LocalStatus, _: &Act) -> Result<HostReport> {
+    pub(crate) async fn get_local_status(
+        &self,
+        _: GetLocalStatus,
+        _: &CallContext,
+    ) -> Result<HostReport> {
         let node = |Record { plan, fenced, .. }| async move {
             ReportedNode {
                 seen: self.probe_one(&plan).await,
@@ -21,16 +25,16 @@ impl Agent {
         let mut nodes = futures::future::join_all(self.registry.all().into_iter().map(node)).await;
         nodes.sort_by(|a, b| a.name.cmp(&b.name));
         let hosts = self.leads.setup.lock().coordination.hosts.clone();
-        let primary = |Shared { members, seen, .. }: &Shared| {
-            let key = &seen.as_ref().filter(|seen| !seen.key.paused)?.key;
-            let node = members.nodes.get(&key.by)?;
+        let primary = |ClusterLeadership { members, seen, .. }: &ClusterLeadership| {
+            let key = &seen.as_ref().filter(|seen| !seen.record.paused)?.record;
+            let node = members.nodes.get(&key.last_primary)?;
             let name = |id: &NodeId| Some(members.nodes.get(id)?.name.clone());
             let replaced =
                 key.replaced.iter().filter_map(|replaced| name(&replaced.node)).collect();
             Some(ReportedPrimary {
                 name: node.name.clone(),
                 address: hosts.get(&node.host).copied(),
-                is_open: key.phase == Phase::Open,
+                is_open: key.phase == LeaderPhase::Open,
                 replaced,
             })
         };

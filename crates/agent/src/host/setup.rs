@@ -1,7 +1,7 @@
 //! Checks how the machine is set up: its clock, and whether Mainstay is a service there.
 
-use crate::agent::{Act, Agent};
-use mainstay_drivers::runtime::Exec;
+use crate::agent::{Agent, CallContext};
+use mainstay_drivers::runtime::ToolCommand;
 use mainstay_model::Result;
 use mainstay_rpc::verbs::{ExamineHost, HostSetup};
 use std::{path::Path, time::Duration};
@@ -12,7 +12,7 @@ const SYSTEMD_RUNS: &str = "/run/systemd/system";
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Agent {
-    pub(crate) async fn examine_host(&self, _: ExamineHost, _: &Act) -> Result<HostSetup> {
+    pub(crate) async fn examine_host(&self, _: ExamineHost, _: &CallContext) -> Result<HostSetup> {
         if !Path::new(SYSTEMD_RUNS).is_dir() {
             return Ok(HostSetup::default());
         }
@@ -24,9 +24,9 @@ impl Agent {
     /// systemd reads this from the kernel, so it holds for chrony and ntpd too.
     async fn is_clock_synchronized(&self) -> Option<bool> {
         let program = TIMEDATECTL.iter().map(Path::new).find(|path| path.exists())?;
-        let exec = Exec {
+        let exec = ToolCommand {
             timeout: CLOCK_TIMEOUT,
-            ..Exec::new(program.into(), ["show", "--property=NTPSynchronized", "--value"])
+            ..ToolCommand::new(program.into(), ["show", "--property=NTPSynchronized", "--value"])
         };
         let output = self.parts.runtime.exec(exec).await.ok()?;
         match (output.status, output.stdout.trim_ascii()) {

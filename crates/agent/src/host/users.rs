@@ -1,7 +1,7 @@
 //! Keeps clusters apart on the machine: as root by a system user for each, else by a sandbox.
 //!
 //! Earlier versions ran every cluster as the user of its engine's package. A node whose directory
-//! belongs to that user keeps it until `TakeOwnUser`, and so do nodes that are added beside it, as
+//! belongs to that user keeps it until `SwitchOsUser`, and so do nodes that are added beside it, as
 //! some tools read the files of other nodes.
 
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
 use mainstay_drivers::{
     engine::{Isolation, NodePlan},
     progress::Progress,
-    runtime::{Exec, Sandbox},
+    runtime::{Sandbox, ToolCommand},
 };
 use mainstay_model::{ClusterId, Error, ErrorCode, Result};
 use nix::unistd::{User, geteuid};
@@ -211,11 +211,11 @@ fn not_created(name: &str, why: &str) -> Error {
 }
 
 /// They wait for a lock on the list of users.
-fn user_tool(name: &str, args: &[&str]) -> Exec {
+fn user_tool(name: &str, args: &[&str]) -> ToolCommand {
     let dir = ["/usr/sbin", "/sbin"]
         .into_iter()
         .map(Path::new)
         .find(|dir| dir.join(name).exists())
         .unwrap_or(Path::new("/usr/bin"));
-    Exec { timeout: Duration::from_secs(60), ..Exec::new(dir.join(name), args) }
+    ToolCommand { timeout: Duration::from_secs(60), ..ToolCommand::new(dir.join(name), args) }
 }

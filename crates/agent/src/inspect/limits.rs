@@ -2,7 +2,7 @@
 
 use crate::text::clean_lines;
 use mainstay_drivers::engine::NodePlan;
-use mainstay_model::{Error, Result, browse::cut, workload::QUERY_CHARS};
+use mainstay_model::{Error, Result, browse::truncate_chars, workload::MAX_QUERY_CHARS};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(25);
@@ -22,5 +22,5 @@ pub(super) async fn in_time<T>(
 }
 
 pub(super) fn shown_query(query: Option<String>) -> Option<String> {
-    query.map(|query| clean_lines(&cut(&query, QUERY_CHARS)))
+    query.map(|query| clean_lines(&truncate_chars(&query, MAX_QUERY_CHARS)))
 }

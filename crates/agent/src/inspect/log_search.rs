@@ -1,6 +1,6 @@
 //! Finds entries in a log of any size, with one entry in memory at a time.
 
-use mainstay_drivers::server_log::{HIDDEN, LogFormat, LogLine};
+use mainstay_drivers::server_log::{LogFormat, LogLine, REDACTED};
 use mainstay_model::server_log::{LogEntry, LogFilter};
 use memchr::memmem::Finder;
 use std::io::{self, BufRead, Read};
@@ -19,7 +19,7 @@ pub(super) struct Search<'a> {
 }
 
 #[derive(Default)]
-struct Open {
+struct PartialLogEntry {
     entry: LogEntry,
     /// Its first line is not the one that the server began it with.
     is_headless: bool,
@@ -40,7 +40,7 @@ impl<'a> Search<'a> {
 
     /// Returns how many bytes it has read, without a last line that is still being written.
     pub fn read(&self, mut log: impl BufRead, found: &mut Sink<'_>) -> io::Result<u64> {
-        let mut open = Open::default();
+        let mut open = PartialLogEntry::default();
         let mut piece = vec![];
         let mut read = 0;
         let mut is_within_line = false;
@@ -60,18 +60,23 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn add_line(&self, open: &mut Open, line: &str, found: &mut Sink<'_>) -> io::Result<()> {
+    fn add_line(
+        &self,
+        open: &mut PartialLogEntry,
+        line: &str,
+        found: &mut Sink<'_>,
+    ) -> io::Result<()> {
         let unknown = LogLine::Begins { at: None, severity: Default::default(), is_slow: false };
-        let next = match self.format.map_or(unknown, |format| format.read_line(line)) {
+        let next = match self.format.map_or(unknown, |format| format.parse_line(line)) {
             LogLine::Ignored => return Ok(()),
-            LogLine::Begins { at, severity, is_slow } => Some(Open {
+            LogLine::Begins { at, severity, is_slow } => Some(PartialLogEntry {
                 entry: LogEntry { at, severity, slow: is_slow, text: String::new() },
-                ..Open::default()
+                ..PartialLogEntry::default()
             }),
             LogLine::Continues(at) => {
                 open.entry.at = open.entry.at.or(at);
                 let has_room = (1..self.entry_bytes).contains(&open.entry.text.len());
-                (!has_room).then(|| Open {
+                (!has_room).then(|| PartialLogEntry {
                     entry: LogEntry { text: String::new(), ..open.entry },
                     is_headless: true,
                     has_matched: false,
@@ -99,12 +104,12 @@ impl<'a> Search<'a> {
 
     /// For an entry that is not from a file.
     pub fn offer(&self, entry: LogEntry, found: &mut Sink<'_>) -> io::Result<()> {
-        self.close(Open { entry, ..Open::default() }, found)
+        self.close(PartialLogEntry { entry, ..PartialLogEntry::default() }, found)
     }
 
     fn close(
         &self,
-        Open { mut entry, is_headless, mut has_matched }: Open,
+        PartialLogEntry { mut entry, is_headless, mut has_matched }: PartialLogEntry,
         found: &mut Sink<'_>,
     ) -> io::Result<()> {
         let filter = self.filter;
@@ -119,7 +124,7 @@ impl<'a> Search<'a> {
         }
         if let Some(format) = self.format.filter(|_| filter.hides_queries) {
             (entry.text, has_matched) = (
-                if is_headless { HIDDEN.into() } else { format.without_queries(&entry.text) },
+                if is_headless { REDACTED.into() } else { format.redact_queries(&entry.text) },
                 false,
             );
         }
@@ -136,7 +141,7 @@ mod tests {
     struct Plain;
 
     impl LogFormat for Plain {
-        fn read_line(&self, line: &str) -> LogLine {
+        fn parse_line(&self, line: &str) -> LogLine {
             let Some(Ok(seconds)) = line.split(' ').next().map(str::parse) else {
                 return LogLine::Continues(None);
             };
@@ -149,7 +154,7 @@ mod tests {
             }
         }
 
-        fn without_queries(&self, text: &str) -> String {
+        fn redact_queries(&self, text: &str) -> String {
             text[..3].into()
         }
     }
@@ -205,7 +210,7 @@ mod tests {
         assert!(search(&log, LogFilter { hides_queries: true, ..grep("secret") }).0.is_empty());
         assert_eq!(
             search(&log, LogFilter { hides_queries: true, ..LogFilter::default() }).0,
-            [HIDDEN, "1 I", "2 I", HIDDEN]
+            [REDACTED, "1 I", "2 I", REDACTED]
         );
     }
 }

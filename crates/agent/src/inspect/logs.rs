@@ -5,7 +5,7 @@ use super::{
     log_search::{Search, Sink},
 };
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     backup::download::Chunks,
     host::files::blocking,
     text::clean_lines,
@@ -16,7 +16,7 @@ use mainstay_drivers::{
 };
 use mainstay_model::{
     Error, ErrorCode, Result, Time,
-    server_log::{FoundEntries, LogEntry, LogFilter, LogSeverity},
+    server_log::{LogEntry, LogFilter, LogSearchResult, LogSeverity},
 };
 use mainstay_rpc::verbs::{Done, DownloadLogs, SearchLogs};
 use std::{
@@ -60,13 +60,13 @@ impl Cursor {
 
 /// The last entries that it was given.
 #[derive(Default)]
-struct Newest {
+struct NewestEntries {
     entries: VecDeque<LogEntry>,
     bytes: usize,
     matches: u64,
 }
 
-impl Newest {
+impl NewestEntries {
     fn push(&mut self, entry: LogEntry, limit: usize) -> io::Result<()> {
         (self.bytes, self.matches) = (self.bytes + entry.text.len(), self.matches + 1);
         self.entries.push_back(entry);
@@ -91,7 +91,7 @@ impl Agent {
                 abilities.log_format
             })?;
         }
-        let slow_in_memory = match engine.abilities().log_format {
+        let slow_in_memory = match engine.capabilities().log_format {
             // The files are what tells why a server does not answer.
             Some(format) => {
                 tokio::time::timeout(crate::node::ready::LOOK, format.slow_entries(&node))
@@ -103,7 +103,7 @@ impl Agent {
         let slow_in_memory = match slow_in_memory {
             Some(Ok(entries)) => entries,
             _ if filter.only_slow
-                && let Some(format) = engine.abilities().log_format =>
+                && let Some(format) = engine.capabilities().log_format =>
             {
                 in_time(plan, format.slow_entries(&node)).await?
             }
@@ -113,16 +113,20 @@ impl Agent {
         Ok(Logs { engine, server: spec.log_file, slow: spec.slow_log_file, slow_in_memory })
     }
 
-    pub(crate) async fn search_logs(&self, verb: SearchLogs, _: &Act) -> Result<FoundEntries> {
+    pub(crate) async fn search_logs(
+        &self,
+        verb: SearchLogs,
+        _: &CallContext,
+    ) -> Result<LogSearchResult> {
         let cursor = verb.cursor.as_deref().map(Cursor::parse).transpose()?;
         let limit = verb.limit as usize;
         let now = (self.parts.clock)();
         let logs = self.logs(&verb.plan, &verb.filter).await?;
         blocking(move || {
             let search =
-                Search::new(logs.engine.abilities().log_format, &verb.filter, SHOWN_ENTRY_BYTES);
-            let mut server = Newest::default();
-            let mut slow = Newest::default();
+                Search::new(logs.engine.capabilities().log_format, &verb.filter, SHOWN_ENTRY_BYTES);
+            let mut server = NewestEntries::default();
+            let mut slow = NewestEntries::default();
             let server_end =
                 read(&search, &logs.server, cursor.map(|c| (c.server, c.at)), &mut |entry| {
                     server.push(entry, limit)
@@ -140,7 +144,7 @@ impl Agent {
                 .into_iter()
                 .map(|entry| LogEntry { text: clean_lines(&entry.text), ..entry })
                 .collect();
-            Ok(FoundEntries {
+            Ok(LogSearchResult {
                 entries,
                 matches,
                 cursor: format!("{server_end}-{slow_end}-{}", now.micros()),
@@ -150,12 +154,16 @@ impl Agent {
     }
 
     /// The server's log, then the slow log.
-    pub(crate) async fn download_logs(&self, verb: DownloadLogs, act: &Act) -> Result<Done> {
+    pub(crate) async fn download_logs(
+        &self,
+        verb: DownloadLogs,
+        act: &CallContext,
+    ) -> Result<Done> {
         let logs = self.logs(&verb.plan, &verb.filter).await?;
         let mut out = Chunks::new(act.out.clone());
         blocking(move || {
             let search = Search::new(
-                logs.engine.abilities().log_format,
+                logs.engine.capabilities().log_format,
                 &verb.filter,
                 DOWNLOADED_ENTRY_BYTES,
             );

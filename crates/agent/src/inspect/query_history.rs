@@ -75,7 +75,7 @@ impl Totals {
     }
 }
 
-pub(super) struct History {
+pub(super) struct QueryHistoryFiles {
     dir: PathBuf,
     /// A day, and the queries whose text its file has.
     written: Mutex<(i64, HashSet<String>)>,
@@ -85,9 +85,9 @@ fn day(at: Time) -> i64 {
     at.micros().div_euclid(86_400_000_000)
 }
 
-impl History {
-    pub fn new(dir: PathBuf) -> History {
-        History { dir, written: Mutex::default() }
+impl QueryHistoryFiles {
+    pub fn new(dir: PathBuf) -> QueryHistoryFiles {
+        QueryHistoryFiles { dir, written: Mutex::default() }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -191,7 +191,7 @@ mod tests {
     #[test]
     fn a_period_has_what_grew_in_it_and_old_days_go() {
         let dir = tempfile::tempdir().unwrap();
-        let history = History::new(dir.path().join("node"));
+        let history = QueryHistoryFiles::new(dir.path().join("node"));
         let minute = |n: i64| Time::default().plus_days(100).plus_seconds(60 * n);
         let mut totals = Totals::new(&[query("a", 1000)], minute(0));
         // The server forgets `a` before the last sample.

@@ -3,14 +3,14 @@
 
 use super::{
     limits::in_time,
-    query_history::{History, Totals},
+    query_history::{QueryHistoryFiles, Totals},
 };
 use crate::host::files::blocking;
 use mainstay_drivers::{
     engine::{Engine, Node},
-    workload::{Counters, Statements, Workload},
+    workload::{ActivityCounters, StatementStats, WorkloadInspector},
 };
-use mainstay_model::{NodeId, Result, Time, workload::Rates};
+use mainstay_model::{NodeId, Result, Time, workload::ActivityRates};
 use mainstay_rpc::verbs::FoundQueries;
 use parking_lot::Mutex;
 use std::{collections::HashMap, path::PathBuf, sync::Arc};
@@ -29,18 +29,18 @@ pub(crate) struct Samplers {
 }
 
 struct Sampler {
-    latest: Mutex<Latest>,
+    latest: Mutex<LatestSample>,
     /// Locked while the statistics of queries are read.
     queries: tokio::sync::Mutex<Option<Totals>>,
-    history: Arc<History>,
+    history: Arc<QueryHistoryFiles>,
 }
 
 #[derive(Default)]
-struct Latest {
+struct LatestSample {
     began_at: Option<Time>,
-    counters: Option<(Time, Counters)>,
+    counters: Option<(Time, ActivityCounters)>,
     sized_at: Option<Time>,
-    rates: Rates,
+    rates: ActivityRates,
 }
 
 /// Also after the clock was set back.
@@ -54,7 +54,7 @@ impl Samplers {
     }
 
     fn get(&self, node: &NodeId) -> Arc<Sampler> {
-        let history = || Arc::new(History::new(self.dir.join(node.as_str())));
+        let history = || Arc::new(QueryHistoryFiles::new(self.dir.join(node.as_str())));
         let new = || {
             Arc::new(Sampler {
                 latest: Mutex::default(),
@@ -66,7 +66,7 @@ impl Samplers {
     }
 
     /// The latest rates, and whether the caller should [`sample`](Self::sample) now.
-    pub fn rates(&self, node: &NodeId, now: Time) -> (Rates, bool) {
+    pub fn rates(&self, node: &NodeId, now: Time) -> (ActivityRates, bool) {
         let sampler = self.get(node);
         let mut latest = sampler.latest.lock();
         let should_sample = is_due(latest.began_at, now, COUNTERS_SECONDS);
@@ -75,7 +75,7 @@ impl Samplers {
         }
         (
             if is_due(latest.counters.map(|(at, _)| at), now, STALE_SECONDS) {
-                Rates::default()
+                ActivityRates::default()
             } else {
                 latest.rates
             },
@@ -86,7 +86,7 @@ impl Samplers {
     pub fn sample(&self, engine: Arc<dyn Engine>, node: Node, clock: fn() -> Time) {
         let sampler = self.get(&node.plan.id);
         tokio::spawn(async move {
-            let Some(workload) = engine.abilities().workload else { return };
+            let Some(workload) = engine.capabilities().workload else { return };
             if let Err(e) = in_time(&node.plan, sampler.sample(workload, &node, clock)).await {
                 tracing::debug!("the statistics of {} were not read: {e}", node.plan.name);
             }
@@ -95,16 +95,16 @@ impl Samplers {
 
     pub async fn top_queries(
         &self,
-        workload: &dyn Workload,
+        workload: &dyn WorkloadInspector,
         node: &Node,
         period: (Time, Time),
         now: Time,
     ) -> Result<FoundQueries> {
         let sampler = self.get(&node.plan.id);
         let mut stored = sampler.queries.lock().await;
-        let (latest, needs_setting) = match workload.statements(node).await? {
-            Statements::Off { setting } => (None, Some(setting.into())),
-            Statements::Recorded { all, uptime_seconds } => (
+        let (latest, needs_setting) = match workload.statement_stats(node).await? {
+            StatementStats::Off { setting } => (None, Some(setting.into())),
+            StatementStats::Recorded { all, uptime_seconds } => (
                 Some(
                     stored
                         .get_or_insert_with(|| sampler.first_totals(&all, uptime_seconds, now))
@@ -140,7 +140,7 @@ impl Sampler {
 
     async fn sample(
         &self,
-        workload: &dyn Workload,
+        workload: &dyn WorkloadInspector,
         node: &Node,
         clock: fn() -> Time,
     ) -> Result<()> {
@@ -157,8 +157,11 @@ impl Sampler {
             let rates = before
                 .and_then(|(at, before)| rates(before, counters, now.seconds_since(at)))
                 .unwrap_or_default();
-            latest.rates =
-                Rates { data_bytes: latest.rates.data_bytes, counters: Some(grown), ..rates };
+            latest.rates = ActivityRates {
+                data_bytes: latest.rates.data_bytes,
+                counters: Some(grown),
+                ..rates
+            };
             is_due(latest.sized_at, now, SIZE_SECONDS)
         };
         if is_size_due {
@@ -169,12 +172,19 @@ impl Sampler {
         self.sample_queries(workload, node, now).await
     }
 
-    async fn sample_queries(&self, workload: &dyn Workload, node: &Node, now: Time) -> Result<()> {
+    async fn sample_queries(
+        &self,
+        workload: &dyn WorkloadInspector,
+        node: &Node,
+        now: Time,
+    ) -> Result<()> {
         let mut stored = self.queries.lock().await;
         if !is_due(stored.as_ref().map(|totals| totals.at), now, QUERIES_SECONDS) {
             return Ok(());
         }
-        let Statements::Recorded { all, uptime_seconds } = workload.statements(node).await? else {
+        let StatementStats::Recorded { all, uptime_seconds } =
+            workload.statement_stats(node).await?
+        else {
             // When it is turned on, the server starts from nothing.
             *stored = Some(Totals::new(&[], now));
             return Ok(());
@@ -193,13 +203,13 @@ impl Sampler {
 }
 
 /// `None` if the server has restarted in between.
-fn rates(before: Counters, now: Counters, seconds: f64) -> Option<Rates> {
+fn rates(before: ActivityCounters, now: ActivityCounters, seconds: f64) -> Option<ActivityRates> {
     let hits = now.cache_hits.saturating_sub(before.cache_hits) as f64;
     let misses = now.cache_misses.checked_sub(before.cache_misses)? as f64;
     let per_second = |now: u64, before: u64| {
         Some(now.checked_sub(before)? as f64 / seconds).filter(|rate| rate.is_finite())
     };
-    Some(Rates {
+    Some(ActivityRates {
         operations_per_second: Some(per_second(now.operations, before.operations)?),
         cache_hit_percent: (hits + misses > 0.0).then(|| hits * 100.0 / (hits + misses)),
         evictions_per_second: now
@@ -217,11 +227,11 @@ mod tests {
 
     #[test]
     fn rates_are_unknown_after_a_restart_and_hits_without_reads() {
-        let counters = |operations, cache_hits, cache_misses| Counters {
+        let counters = |operations, cache_hits, cache_misses| ActivityCounters {
             operations,
             cache_hits,
             cache_misses,
-            ..Counters::default()
+            ..ActivityCounters::default()
         };
         let busy = rates(counters(10, 10, 10), counters(40, 100, 20), 15.0).unwrap();
         assert_eq!(
@@ -237,9 +247,12 @@ mod tests {
 
     #[test]
     fn counters_keep_growing_after_a_restart_of_the_server() {
-        let reading =
-            |total| Counters { operations: total, deadlocks: Some(total), ..Counters::default() };
-        let mut grown = Counters::default();
+        let reading = |total| ActivityCounters {
+            operations: total,
+            deadlocks: Some(total),
+            ..ActivityCounters::default()
+        };
+        let mut grown = ActivityCounters::default();
         for (before, now, expected) in [(100, 100, 0), (100, 130, 30), (130, 4, 30), (4, 9, 35)] {
             grown = grown.plus_growth(reading(before), reading(now));
             assert_eq!(grown, reading(expected), "from {before} to {now}");

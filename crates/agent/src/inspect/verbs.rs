@@ -1,26 +1,26 @@
 //! Sessions, top queries, sizes and pages of data.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     inspect::limits::{in_time, shown_query},
 };
-use mainstay_drivers::{browse::Browse, engine::NodePlan, workload::Workload};
+use mainstay_drivers::{browse::DataBrowser, engine::NodePlan, workload::WorkloadInspector};
 use mainstay_model::{
     Error, ErrorCode, Result,
     browse::{DataItems, DataRows},
-    workload::{DbSession, DbSessionState, Largest, MAX_SESSIONS, PreparedTransaction},
+    workload::{DbSession, DbSessionState, LargestItems, MAX_SESSIONS, PreparedTransaction},
 };
 use mainstay_rpc::verbs::{
     BrowseItems, BrowseRows, EndSession, FoundQueries, ListLargest, ListPrepared, ListSessions,
-    TopQueries,
+    ListTopQueries,
 };
 
 impl Agent {
-    fn workload(&self, plan: &NodePlan) -> Result<&dyn Workload> {
+    fn workload(&self, plan: &NodePlan) -> Result<&dyn WorkloadInspector> {
         self.ability(plan, "showing sessions and queries", |abilities| abilities.workload)
     }
 
-    fn browse(&self, plan: &NodePlan) -> Result<&dyn Browse> {
+    fn browse(&self, plan: &NodePlan) -> Result<&dyn DataBrowser> {
         self.ability(plan, "browsing data", |abilities| abilities.browse)
     }
 
@@ -28,7 +28,7 @@ impl Agent {
     pub(crate) async fn list_sessions(
         &self,
         ListSessions { plan }: ListSessions,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<Vec<DbSession>> {
         let mut all =
             in_time(&plan, self.workload(&plan)?.sessions(&self.running_node(&plan).await?))
@@ -47,9 +47,11 @@ impl Agent {
     pub(crate) async fn list_prepared(
         &self,
         ListPrepared { plan }: ListPrepared,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<Vec<PreparedTransaction>> {
-        let Some(checks) = self.engine(&plan.engine)?.abilities().health else { return Ok(vec![]) };
+        let Some(checks) = self.engine(&plan.engine)?.capabilities().health else {
+            return Ok(vec![]);
+        };
         let node = self.running_node(&plan).await?;
         let found = in_time(&plan, checks.prepared_transactions(&node)).await?;
         Ok(self.health.with_ages(&plan.id, found))
@@ -58,7 +60,7 @@ impl Agent {
     pub(crate) async fn end_session(
         &self,
         EndSession { plan, session, terminates }: EndSession,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<bool> {
         let workload = self.workload(&plan)?;
         let node = self.running_node(&plan).await?;
@@ -72,10 +74,10 @@ impl Agent {
         in_time(&plan, workload.end_session(&node, session, terminates)).await
     }
 
-    pub(crate) async fn top_queries(
+    pub(crate) async fn list_top_queries(
         &self,
-        TopQueries { plan, since, until }: TopQueries,
-        _: &Act,
+        ListTopQueries { plan, since, until }: ListTopQueries,
+        _: &CallContext,
     ) -> Result<FoundQueries> {
         let workload = self.workload(&plan)?;
         let node = self.running_node(&plan).await?;
@@ -89,24 +91,26 @@ impl Agent {
     pub(crate) async fn list_largest(
         &self,
         ListLargest { plan }: ListLargest,
-        _: &Act,
-    ) -> Result<Largest> {
+        _: &CallContext,
+    ) -> Result<LargestItems> {
         in_time(&plan, self.workload(&plan)?.largest(&self.running_node(&plan).await?)).await
     }
 
     pub(crate) async fn browse_items(
         &self,
         BrowseItems { plan, request }: BrowseItems,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<DataItems> {
-        in_time(&plan, self.browse(&plan)?.items(&self.running_node(&plan).await?, &request)).await
+        in_time(&plan, self.browse(&plan)?.list_items(&self.running_node(&plan).await?, &request))
+            .await
     }
 
     pub(crate) async fn browse_rows(
         &self,
         BrowseRows { plan, request }: BrowseRows,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<DataRows> {
-        in_time(&plan, self.browse(&plan)?.rows(&self.running_node(&plan).await?, &request)).await
+        in_time(&plan, self.browse(&plan)?.read_rows(&self.running_node(&plan).await?, &request))
+            .await
     }
 }

@@ -5,7 +5,7 @@
 use crate::{
     agent::Agent,
     host::files::blocking,
-    lead::{state::Setup, urgent::PRIORITY},
+    lead::{lease_thread::PRIORITY, state::Setup},
     node::volumes::remove_tree,
 };
 use mainstay_drivers::runtime::{InstanceId, InstanceSpec, InstanceState, Signal, StopMode};
@@ -29,7 +29,7 @@ impl Agent {
         // Builds come last, oldest first, so that installing one for clusters does not change the
         // program of a member.
         let mut builds = self.installed_builds();
-        builds.sort_by(|a, b| build::order(&a.version, &b.version));
+        builds.sort_by(|a, b| build::compare_versions(&a.version, &b.version));
         let builds = builds.iter().map(|build| self.installs.home(build).join("usr/bin/etcd"));
         unpacked
             .chain(["/usr/local/bin/etcd".into(), "/usr/bin/etcd".into()])
@@ -58,7 +58,12 @@ impl Agent {
             let identity = Identity::of(&self.parts.data_dir);
             let removed = setup.coordination.removed.clone();
             let revoked = blocking(move || identity.revoke(&removed)).await?;
-            let pid = self.parts.runtime.ensure(&id, &self.etcd_spec(&setup, revoked)?).await?.pid;
+            let pid = self
+                .parts
+                .runtime
+                .ensure_running(&id, &self.etcd_spec(&setup, revoked)?)
+                .await?
+                .pid;
             if let Some(group) = pid.and_then(rustix::process::Pid::from_raw) {
                 // Without the right to do so it runs like other work.
                 let _ = rustix::process::setpriority_pgrp(Some(group), PRIORITY);
@@ -102,9 +107,9 @@ impl Agent {
             .collect();
         let mut args = vec![
             format!("--name={own}"),
-            format!("--data-dir={}/{}", self.etcd_data().display(), coordination.life),
+            format!("--data-dir={}/{}", self.etcd_data().display(), coordination.incarnation),
             format!("--initial-cluster={}", all.join(",")),
-            format!("--initial-cluster-token=mainstay-{}", coordination.life),
+            format!("--initial-cluster-token=mainstay-{}", coordination.incarnation),
         ];
         for (side, advertise, port) in
             [("client", "advertise", ETCD_PORT), ("peer", "initial-advertise", ETCD_PEER_PORT)]

@@ -1,11 +1,11 @@
 //! Installs the etcd of Debian or Ubuntu.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::owner::is_root,
 };
-use mainstay_drivers::runtime::Exec;
-use mainstay_model::{Error, ErrorCode, Result, leader::etcd_flaw};
+use mainstay_drivers::runtime::ToolCommand;
+use mainstay_model::{Error, ErrorCode, Result, leader::etcd_version_problem};
 use mainstay_rpc::verbs::{Done, InstallEtcd};
 use std::{path::Path, time::Duration};
 
@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 const UPDATE_ATTEMPTS: u64 = 4;
 
 impl Agent {
-    pub(crate) async fn install_etcd(&self, _: InstallEtcd, act: &Act) -> Result<Done> {
+    pub(crate) async fn install_etcd(&self, _: InstallEtcd, act: &CallContext) -> Result<Done> {
         let _held = self.locks.hold("etcd-package".to_string(), &act.progress).await?;
         if let Some(program) = self.etcd_program() {
             self.check_etcd_version(&program.to_string_lossy(), "--version", "etcd Version: ")
@@ -42,7 +42,7 @@ impl Agent {
         for attempt in 0..UPDATE_ATTEMPTS {
             if installed.is_err() {
                 tokio::time::sleep(Duration::from_secs(5 * attempt)).await;
-                act.progress.say("updating the lists of packages");
+                act.progress.start_phase("updating the lists of packages");
                 let _ = self.run_as_root(APT, "-q update").await;
                 self.check_etcd_package().await?;
                 installed = self.run_as_root(APT, INSTALL).await;
@@ -62,7 +62,7 @@ impl Agent {
         let version = output.lines().find_map(|line| line.trim().strip_prefix(label));
         match version
             .filter(|version| version.starts_with(|c: char| c.is_ascii_digit()))
-            .and_then(etcd_flaw)
+            .and_then(etcd_version_problem)
         {
             Some(flaw) => {
                 Err(Error::conflict(ErrorCode::NoEtcd, format!("{program} shows that {flaw}")))
@@ -82,7 +82,11 @@ impl Agent {
         let out = self
             .parts
             .runtime
-            .exec(Exec { env, timeout: TIMEOUT, ..Exec::new(program.into(), args.split(' ')) })
+            .exec(ToolCommand {
+                env,
+                timeout: TIMEOUT,
+                ..ToolCommand::new(program.into(), args.split(' '))
+            })
             .await?;
         let why = out.stderr.trim().lines().last().unwrap_or_default();
         if out.status == 0 {

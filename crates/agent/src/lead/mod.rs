@@ -2,12 +2,12 @@
 //! nodes, and routes its endpoints by the leader keys in etcd. None of that needs the control
 //! plane.
 
+pub mod engine_actions;
 pub mod etcd;
 mod etcd_package;
+pub mod lease_thread;
 pub mod routes;
 pub mod runner;
 pub mod state;
-pub mod urgent;
 pub mod verbs;
 pub mod watch;
-pub mod work;

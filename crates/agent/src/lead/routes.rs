@@ -1,18 +1,22 @@
 //! Applies the control plane's routes to this host's endpoints, with the primary taken from the
 //! cluster's leader key.
 
-use crate::{agent::Agent, lead::state::Shared};
+use crate::{agent::Agent, lead::state::ClusterLeadership};
 use mainstay_gateway::boot_time;
 use mainstay_model::{
     ClusterId, NodeId, Result,
     cluster::SocketAddress,
-    leader::{Key, Members, Phase, Versioned},
-    route::{ClusterRoute, RouteStatus, Target},
+    leader::{ClusterMembers, LeaderPhase, LeaderRecord, VersionedRecord},
+    route::{ClusterRoute, RouteStatus, RouteTarget},
 };
 
 /// A route that lets nobody in stays as it is.
-fn by_key(mut route: ClusterRoute, key: Option<&Key>, members: &Members) -> ClusterRoute {
-    let (Some(key), Target::To(_)) = (key.filter(|key| !key.paused), &route.read_write.target)
+fn by_key(
+    mut route: ClusterRoute,
+    key: Option<&LeaderRecord>,
+    members: &ClusterMembers,
+) -> ClusterRoute {
+    let (Some(key), RouteTarget::To(_)) = (key.filter(|key| !key.paused), &route.read_write.target)
     else {
         return route;
     };
@@ -23,22 +27,22 @@ fn by_key(mut route: ClusterRoute, key: Option<&Key>, members: &Members) -> Clus
             .map(|n| SocketAddress { host: n.address.ip().to_string(), port: n.address.port() })
     };
     let to = |targets: Vec<SocketAddress>| {
-        if targets.is_empty() { Target::HoldAndCut } else { Target::To(targets) }
+        if targets.is_empty() { RouteTarget::HoldAndCut } else { RouteTarget::To(targets) }
     };
     route.read_write.target =
-        to(address(&key.node).filter(|_| key.phase == Phase::Open).into_iter().collect());
+        to(address(&key.node).filter(|_| key.phase == LeaderPhase::Open).into_iter().collect());
     if let Some(read_only) = &mut route.read_only
-        && let Target::To(targets) = &read_only.target
+        && let RouteTarget::To(targets) = &read_only.target
     {
         let primaries: Vec<_> = key
             .replaced
             .iter()
             .map(|replaced| &replaced.node)
-            .chain([&key.by])
+            .chain([&key.last_primary])
             .filter_map(address)
             .collect();
         // After a takeover, a replica that does not follow may have writes that were given up.
-        let heirs: Vec<_> = key.heirs.iter().filter_map(address).collect();
+        let heirs: Vec<_> = key.candidates.iter().filter_map(address).collect();
         read_only.target = to(targets
             .iter()
             .filter(|target| {
@@ -50,13 +54,17 @@ fn by_key(mut route: ClusterRoute, key: Option<&Key>, members: &Members) -> Clus
     route
 }
 
-fn roles(key: &Key) -> impl PartialEq + '_ {
-    (key.epoch, key.phase, &key.node, key.paused, &key.heirs)
+fn roles(key: &LeaderRecord) -> impl PartialEq + '_ {
+    (key.epoch, key.phase, &key.node, key.paused, &key.candidates)
 }
 
 impl Agent {
     /// Takes in a value of the key, from wherever it comes.
-    pub(crate) async fn note_key(&self, cluster: &ClusterId, value: &Versioned) -> Result<()> {
+    pub(crate) async fn note_key(
+        &self,
+        cluster: &ClusterId,
+        value: &VersionedRecord,
+    ) -> Result<()> {
         for local in self.leads.locals_of(cluster) {
             local.lead.lock().saw(value, boot_time());
             local.wake.notify_one();
@@ -69,7 +77,8 @@ impl Agent {
         else {
             return Ok(());
         };
-        let is_news = shared.seen.as_ref().is_none_or(|seen| roles(&seen.key) != roles(&value.key));
+        let is_news =
+            shared.seen.as_ref().is_none_or(|seen| roles(&seen.record) != roles(&value.record));
         shared.seen = Some(value.clone());
         if is_news {
             self.keep_shared(shared).await?;
@@ -80,14 +89,14 @@ impl Agent {
     }
 
     /// Applies the route and saves it all. The caller holds `changing`.
-    pub(crate) async fn keep_shared(&self, shared: Shared) -> Result<RouteStatus> {
+    pub(crate) async fn keep_shared(&self, shared: ClusterLeadership) -> Result<RouteStatus> {
         let status = match shared.route.clone() {
             Some(route) => {
                 self.parts
                     .endpoint
-                    .set(&by_key(
+                    .set_route(&by_key(
                         route,
-                        shared.seen.as_ref().map(|seen| &seen.key),
+                        shared.seen.as_ref().map(|seen| &seen.record),
                         &shared.members,
                     ))
                     .await?
@@ -101,12 +110,14 @@ impl Agent {
 
     pub(crate) async fn lead_by(&self, route: ClusterRoute) -> Result<RouteStatus> {
         if self.leads.shared(&route.cluster).is_none() {
-            return self.parts.endpoint.set(&route).await;
+            return self.parts.endpoint.set_route(&route).await;
         }
         let _changing = self.leads.changing.lock().await;
         match self.leads.shared(&route.cluster) {
-            Some(shared) => self.keep_shared(Shared { route: Some(route), ..shared }).await,
-            None => self.parts.endpoint.set(&route).await,
+            Some(shared) => {
+                self.keep_shared(ClusterLeadership { route: Some(route), ..shared }).await
+            }
+            None => self.parts.endpoint.set_route(&route).await,
         }
     }
 
@@ -116,7 +127,7 @@ impl Agent {
             return Ok(());
         }
         let _changing = self.leads.changing.lock().await;
-        self.leads.save::<Shared>(cluster.as_str(), None).await?;
+        self.leads.save::<ClusterLeadership>(cluster.as_str(), None).await?;
         self.leads.clusters.lock().remove(cluster);
         Ok(())
     }

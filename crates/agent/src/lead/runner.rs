@@ -3,16 +3,16 @@
 
 use crate::{
     agent::Agent,
-    lead::{state::Local, urgent::pass_on_panic},
+    lead::{lease_thread::pass_on_panic, state::FailoverNode},
 };
-use mainstay_coordination::{Action, Engine, Lead, Own, Sign, Silence};
+use mainstay_coordination::{Action, Engine, FailoverMachine, HangDetector, OwnGate, Sign};
 use mainstay_gateway::boot_time;
 use mainstay_model::{
     Error, NodeId, Result,
-    leader::{Gate, Key, Members, Sealed, Versioned},
+    leader::{ClusterMembers, ElectionReply, LeaderRecord, LeaseGate, VersionedRecord},
     node::Crash,
 };
-use mainstay_rpc::verbs::{Promise, Seal};
+use mainstay_rpc::verbs::{DeferTakeover, SealReplica};
 use std::{sync::Arc, time::Duration};
 use tokio::{
     runtime::Handle,
@@ -29,8 +29,8 @@ const LOOK_SELDOM: Duration = Duration::from_secs(2);
 const GATES_AGAIN: u64 = 1000;
 const PEER_LIMIT: Duration = Duration::from_secs(4);
 
-impl Local {
-    fn tell(&self, tell: impl FnOnce(&mut Lead, u64)) {
+impl FailoverNode {
+    fn tell(&self, tell: impl FnOnce(&mut FailoverMachine, u64)) {
         tell(&mut self.lead.lock(), boot_time());
         self.wake.notify_one();
     }
@@ -38,9 +38,9 @@ impl Local {
 
 impl Agent {
     /// Returns when the node is gone, or no member any more.
-    pub(crate) async fn run_lead(self: &Arc<Self>, local: &Arc<Local>) {
+    pub(crate) async fn run_lead(self: &Arc<Self>, local: &Arc<FailoverNode>) {
         let look = async {
-            let mut silence = Silence::default();
+            let mut silence = HangDetector::default();
             let mut watched = None;
             let mut cpu_seconds = None;
             while let Some(members) = self.members_with(local) {
@@ -48,7 +48,7 @@ impl Agent {
                     self.leads
                         .shared(&local.cluster)
                         .and_then(|shared| shared.seen)
-                        .map(|seen| (seen.key.epoch, seen.key.phase))
+                        .map(|seen| (seen.record.epoch, seen.record.phase))
                 };
                 let before = epoch();
                 let asked_at = boot_time();
@@ -84,8 +84,8 @@ impl Agent {
         stepping.shutdown().await;
     }
 
-    fn members_with(&self, local: &Local) -> Option<Members> {
-        let stays = |members: &Members| {
+    fn members_with(&self, local: &FailoverNode) -> Option<ClusterMembers> {
+        let stays = |members: &ClusterMembers| {
             members.nodes.contains_key(&local.id) || local.lead.lock().kept.led.is_some()
         };
         self.leads
@@ -96,7 +96,7 @@ impl Agent {
 
     /// What touches the engine runs on `usual`, so that it delays no renewal and no process
     /// inherits this thread's priority.
-    async fn step(self: Arc<Self>, local: Arc<Local>, usual: Handle) {
+    async fn step(self: Arc<Self>, local: Arc<FailoverNode>, usual: Handle) {
         while let Some(members) = self.members_with(&local) {
             let actions = local.lead.lock().step(&members, boot_time());
             let applied = self
@@ -121,7 +121,7 @@ impl Agent {
     }
 
     /// Saves what must not be forgotten, then sets the gates.
-    pub(crate) async fn apply(&self, local: &Local) -> Result<()> {
+    pub(crate) async fn apply(&self, local: &FailoverNode) -> Result<()> {
         let mut applied = local.applied.lock().await;
         let (kept, own) = {
             let lead = local.lead.lock();
@@ -134,24 +134,24 @@ impl Agent {
             self.leads.save(local.id.as_str(), Some(kept.clone())).await
         };
         let plan = self.registry.get(&local.id)?.plan;
-        let replicates_at_peer_ports =
-            self.engine(&plan.engine)?.info().clients != mainstay_drivers::engine::Clients::ByRole;
-        let gates_of = |node: &NodeId, gate: Gate| {
+        let replicates_at_peer_ports = self.engine(&plan.engine)?.info().clients
+            != mainstay_drivers::engine::ClientRouting::ByRole;
+        let gates_of = |node: &NodeId, gate: LeaseGate| {
             let further = self
                 .peer_addresses(&plan.engine, node, gate.address)
                 .into_iter()
                 .filter(|_| replicates_at_peer_ports);
             [gate]
                 .into_iter()
-                .chain(further.map(move |address| Gate { address, freezes: false, ..gate }))
+                .chain(further.map(move |address| LeaseGate { address, freezes: false, ..gate }))
                 .collect::<Vec<_>>()
         };
         let mut gates = match own {
-            Own::Unchanged => return saved.map(|()| applied.0 = kept),
-            Own::Open => vec![],
-            Own::Until(until) => gates_of(
+            OwnGate::Unchanged => return saved.map(|()| applied.0 = kept),
+            OwnGate::Open => vec![],
+            OwnGate::Until(until) => gates_of(
                 &plan.id,
-                Gate { address: (plan.address, plan.port).into(), until, freezes: true },
+                LeaseGate { address: (plan.address, plan.port).into(), until, freezes: true },
             ),
         };
         let other = kept
@@ -159,12 +159,12 @@ impl Agent {
             .iter()
             .filter_map(|node| self.leads.shared(&local.cluster)?.members.nodes.remove_entry(node));
         gates.extend(other.flat_map(|(id, node)| {
-            gates_of(&id, Gate { address: node.address, until: 0, freezes: false })
+            gates_of(&id, LeaseGate { address: node.address, until: 0, freezes: false })
         }));
         let is_set = applied.1.as_ref().is_some_and(|(set, at)| {
             *set == gates && (gates.is_empty() || boot_time() < at + GATES_AGAIN)
         });
-        if !is_set && (saved.is_ok() || own != Own::Open) {
+        if !is_set && (saved.is_ok() || own != OwnGate::Open) {
             applied.1 = None;
             self.parts.endpoint.set_gates(&local.id, &gates).await?;
             applied.1 = Some((gates, boot_time()));
@@ -175,23 +175,25 @@ impl Agent {
     /// Unless `may`, what needs the disk and the gates to be up to date fails without being tried.
     async fn perform_action(
         self: Arc<Self>,
-        local: Arc<Local>,
-        members: Members,
+        local: Arc<FailoverNode>,
+        members: ClusterMembers,
         action: Action,
         may: bool,
     ) {
         let name = members.nodes.get(&local.id).map_or("a node", |node| &node.name);
         match action {
-            Action::Write { revision, key } => {
-                let written = if may { self.write_key(&local, revision, &key).await } else { None };
+            Action::Write { revision, key: record } => {
+                let written =
+                    if may { self.write_key(&local, revision, &record).await } else { None };
                 local.tell(|lead, now| lead.wrote(written, now));
                 if let Some(revision) = written {
-                    let _ = self.note_key(&local.cluster, &Versioned { revision, key }).await;
+                    let _ =
+                        self.note_key(&local.cluster, &VersionedRecord { revision, record }).await;
                 }
             }
             Action::Promise { to, epoch, round } => {
                 if self
-                    .ask(&members, Promise { node: to.clone(), epoch }, &to, async |verb| {
+                    .ask(&members, DeferTakeover { node: to.clone(), epoch }, &to, async |verb| {
                         self.promise_here(verb)
                     })
                     .await
@@ -201,7 +203,7 @@ impl Agent {
                 }
             }
             Action::Seal { to, epoch, primary } => {
-                let seal = Seal { node: to.clone(), epoch, primary };
+                let seal = SealReplica { node: to.clone(), epoch, primary };
                 if let Some(Some(answer)) =
                     self.ask(&members, seal, &to, async |verb| self.seal_here(verb).await).await
                 {
@@ -244,7 +246,12 @@ impl Agent {
         }
     }
 
-    async fn write_key(&self, local: &Local, revision: i64, key: &Key) -> Option<i64> {
+    async fn write_key(
+        &self,
+        local: &FailoverNode,
+        revision: i64,
+        key: &LeaderRecord,
+    ) -> Option<i64> {
         let etcd = self.leads.etcd.lock().clone();
         let written = match etcd {
             // An answer of an etcd that was replaced meanwhile says nothing about the new one.
@@ -265,26 +272,26 @@ impl Agent {
     /// The answer of the node's agent, which may be this one.
     async fn ask<V: mainstay_rpc::Verb>(
         &self,
-        members: &Members,
+        members: &ClusterMembers,
         verb: V,
         node: &NodeId,
         here: impl AsyncFnOnce(V) -> Result<V::Reply>,
     ) -> Option<V::Reply> {
         let peer = self.leads.peers.lock().get(&members.nodes.get(node)?.host).cloned();
         match peer {
-            Some(peer) => timeout(PEER_LIMIT, peer.look(&verb)).await.ok()?.ok(),
+            Some(peer) => timeout(PEER_LIMIT, peer.call(&verb)).await.ok()?.ok(),
             None => here(verb).await.ok(),
         }
     }
 
-    pub(crate) fn promise_here(&self, verb: Promise) -> Result<bool> {
+    pub(crate) fn promise_here(&self, verb: DeferTakeover) -> Result<bool> {
         Ok(self
             .leads
             .local(&verb.node)
             .is_some_and(|local| local.lead.lock().promise(verb.epoch, boot_time())))
     }
 
-    pub(crate) async fn seal_here(&self, verb: Seal) -> Result<Option<Sealed>> {
+    pub(crate) async fn seal_here(&self, verb: SealReplica) -> Result<Option<ElectionReply>> {
         let Some(local) = self.leads.local(&verb.node) else { return Ok(None) };
         if !local.lead.lock().seal(verb.epoch, &verb.primary, boot_time()) {
             return Ok(None);
@@ -297,6 +304,6 @@ impl Agent {
         // The question comes twice a second. On a busy host, looks that run beside each other would
         // all end too late.
         let Ok(_only_one) = local.sealing.try_lock() else { return Ok(None) };
-        Ok(Some(Sealed::Replica(self.sealed_position(&verb.node).await?)))
+        Ok(Some(ElectionReply::Replica(self.sealed_position(&verb.node).await?)))
     }
 }

@@ -2,11 +2,11 @@
 //! `agent/lead/`.
 
 use crate::host::files::{blocking, own_dir, read_json, remove_file, write_json};
-use mainstay_coordination::{Etcd, Kept, Lead};
-use mainstay_drivers::endpoint::Endpoint;
+use mainstay_coordination::{DurableState, Etcd, FailoverMachine};
+use mainstay_drivers::endpoint::GatewayControl;
 use mainstay_model::{
     ClusterId, HostId, NodeId, Result,
-    leader::{Coordination, EtcdLogin, Gate, Members, Versioned},
+    leader::{ClusterMembers, CoordinationConfig, EtcdLogin, LeaseGate, VersionedRecord},
     node::Crash,
     route::ClusterRoute,
 };
@@ -18,30 +18,30 @@ use tokio::runtime::Handle;
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Setup {
     pub own: Option<HostId>,
-    pub coordination: Coordination,
+    pub coordination: CoordinationConfig,
     pub login: Option<EtcdLogin>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Shared {
-    pub members: Members,
+pub(crate) struct ClusterLeadership {
+    pub members: ClusterMembers,
     /// On disk only as of its last change of roles.
-    pub seen: Option<Versioned>,
+    pub seen: Option<VersionedRecord>,
     /// As the control plane sent it.
     pub route: Option<ClusterRoute>,
 }
 
 /// Gates, and when they were set.
-type SetAt = (Vec<Gate>, u64);
+type SetAt = (Vec<LeaseGate>, u64);
 
 /// One node of this host.
-pub(crate) struct Local {
+pub(crate) struct FailoverNode {
     pub id: NodeId,
     pub cluster: ClusterId,
-    pub lead: Mutex<Lead>,
+    pub lead: Mutex<FailoverMachine>,
     /// What is on the disk, and what the gateway has confirmed. Locked while they are brought up to
     /// date.
-    pub applied: tokio::sync::Mutex<(Kept, Option<SetAt>)>,
+    pub applied: tokio::sync::Mutex<(DurableState, Option<SetAt>)>,
     pub wake: tokio::sync::Notify,
     /// Ends the pause between two looks.
     pub look_now: tokio::sync::Notify,
@@ -49,13 +49,13 @@ pub(crate) struct Local {
     pub sealing: tokio::sync::Mutex<()>,
 }
 
-pub(crate) struct Leads {
+pub(crate) struct HostFailoverState {
     dir: PathBuf,
     pub setup: Mutex<Setup>,
     pub etcd: Mutex<Option<Arc<Etcd>>>,
-    pub peers: Mutex<BTreeMap<HostId, mainstay_rpc::Agent>>,
-    pub clusters: Mutex<BTreeMap<ClusterId, Shared>>,
-    pub locals: Mutex<BTreeMap<NodeId, Arc<Local>>>,
+    pub peers: Mutex<BTreeMap<HostId, mainstay_rpc::AgentClient>>,
+    pub clusters: Mutex<BTreeMap<ClusterId, ClusterLeadership>>,
+    pub locals: Mutex<BTreeMap<NodeId, Arc<FailoverNode>>>,
     /// The last one of each node.
     pub kills: Mutex<BTreeMap<NodeId, Crash>>,
     /// Locked while a cluster's file is written and its route is applied.
@@ -68,9 +68,9 @@ pub(crate) struct Leads {
     pub etcd_heard_at: Mutex<Option<u64>>,
 }
 
-impl Leads {
+impl HostFailoverState {
     /// A file that is damaged is an error: it may say that a node must not be reached.
-    pub fn open(dir: PathBuf) -> Result<Leads> {
+    pub fn open(dir: PathBuf) -> Result<HostFailoverState> {
         let mut clusters = BTreeMap::new();
         for file in std::fs::read_dir(&dir).into_iter().flatten().flatten() {
             let id = file
@@ -84,7 +84,7 @@ impl Leads {
         let setup = Mutex::new(read_json(&dir.join("setup.json"))?.unwrap_or_default());
         let (etcd, peers, locals, kills, changing, changing_etcd, urgent, etcd_heard_at) =
             Default::default();
-        Ok(Leads {
+        Ok(HostFailoverState {
             dir,
             setup,
             etcd,
@@ -103,7 +103,7 @@ impl Leads {
         self.urgent.lock().clone().unwrap_or_else(Handle::current)
     }
 
-    pub fn kept(&self, node: &NodeId) -> Result<Kept> {
+    pub fn kept(&self, node: &NodeId) -> Result<DurableState> {
         Ok(read_json(&self.dir.join(format!("{node}.json")))?.unwrap_or_default())
     }
 
@@ -132,25 +132,25 @@ impl Leads {
         self.local(node).into_iter().for_each(|local| local.lead.lock().kept.waits = true);
     }
 
-    pub fn shared(&self, cluster: &ClusterId) -> Option<Shared> {
+    pub fn shared(&self, cluster: &ClusterId) -> Option<ClusterLeadership> {
         self.clusters.lock().get(cluster).cloned()
     }
 
-    pub fn local(&self, node: &NodeId) -> Option<Arc<Local>> {
+    pub fn local(&self, node: &NodeId) -> Option<Arc<FailoverNode>> {
         self.locals.lock().get(node).cloned()
     }
 
-    pub fn locals_of(&self, cluster: &ClusterId) -> Vec<Arc<Local>> {
+    pub fn locals_of(&self, cluster: &ClusterId) -> Vec<Arc<FailoverNode>> {
         self.locals.lock().values().filter(|local| local.cluster == *cluster).cloned().collect()
     }
 
     /// The node was fenced. It is started again only with other data, whatever the key says.
-    pub async fn end_lead(&self, node: &NodeId, endpoint: &dyn Endpoint) -> Result<()> {
+    pub async fn end_lead(&self, node: &NodeId, endpoint: &dyn GatewayControl) -> Result<()> {
         if let Some(local) = self.local(node) {
             local.lead.lock().fenced();
-        } else if self.kept(node)? != Kept::default() {
+        } else if self.kept(node)? != DurableState::default() {
             endpoint.set_gates(node, &[]).await?;
-            self.save::<Kept>(node.as_str(), None).await?;
+            self.save::<DurableState>(node.as_str(), None).await?;
         }
         Ok(())
     }

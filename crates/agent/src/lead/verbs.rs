@@ -1,18 +1,20 @@
 //! The failover verbs that the control plane and other agents call.
 
 use crate::{
-    agent::{Act, Agent},
-    lead::state::{Setup, Shared},
+    agent::{Agent, CallContext},
+    lead::state::{ClusterLeadership, Setup},
 };
-use mainstay_coordination::{Etcd, Kept, Lead, Work};
+use mainstay_coordination::{DurableState, EngineAction, Etcd, FailoverMachine};
 use mainstay_gateway::boot_time;
 use mainstay_model::{
     ClusterId, Error, ErrorCode, HostId, NodeId, Result,
-    leader::{Key, Members, Phase, Replication, Sealed, Versioned},
+    leader::{
+        ClusterMembers, ElectionReply, LeaderPhase, LeaderRecord, ReplicationMode, VersionedRecord,
+    },
 };
 use mainstay_rpc::verbs::{
-    BeginLead, CheckEtcd, Done, EtcdHealth, Leaders, NoteKey, PauseLead, PollKeys, Polled, Promise,
-    Seal, SetCoordination, SetMembers,
+    CheckEtcd, DeferTakeover, Done, EnableFailover, EtcdHealth, ListLeaders, NoteLeaderRecord,
+    PauseFailover, PollLeaders, Polled, SealReplica, SetCoordination, SetMembers,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -27,22 +29,29 @@ impl Agent {
         self.leads.peers.lock().keys().cloned().collect()
     }
 
-    pub(crate) async fn set_coordination(&self, verb: SetCoordination, _: &Act) -> Result<Done> {
+    pub(crate) async fn set_coordination(
+        &self,
+        verb: SetCoordination,
+        _: &CallContext,
+    ) -> Result<Done> {
         let _changing = self.leads.changing_etcd.lock().await;
         let before = self.leads.setup.lock().clone();
         let mut setup =
             Setup { own: Some(verb.own), coordination: verb.coordination, login: verb.login };
-        if setup.coordination.life < before.coordination.life && setup.coordination.has_etcd() {
+        if setup.coordination.incarnation < before.coordination.incarnation
+            && setup.coordination.has_etcd()
+        {
             let sentence = "etcd was rebuilt after the time that Mainstay's own database is from; run `mainstay coordination rebuild`";
             return Err(Error::conflict(ErrorCode::StaleGeneration, sentence));
         }
-        setup.coordination.life = setup.coordination.life.max(before.coordination.life);
-        if setup.coordination.life == before.coordination.life {
+        setup.coordination.incarnation =
+            setup.coordination.incarnation.max(before.coordination.incarnation);
+        if setup.coordination.incarnation == before.coordination.incarnation {
             setup.coordination.lease_ms =
                 setup.coordination.lease_ms.or(before.coordination.lease_ms);
         }
         if setup != before {
-            if setup.coordination.life > before.coordination.life {
+            if setup.coordination.incarnation > before.coordination.incarnation {
                 // Every state machine of the new life has its lease, also one that is created
                 // before the setup is saved.
                 self.leads.setup.lock().coordination.lease_ms = setup.coordination.lease_ms;
@@ -74,37 +83,35 @@ impl Agent {
                 .shared(&local.cluster)
                 .filter(|_| before.led.is_some() && !primaries.contains(&local.id))
             {
-                self.work(&local.id, &Work::Fence, &shared.members).await?;
+                self.work(&local.id, &EngineAction::Fence, &shared.members).await?;
             }
-            *local.lead.lock() = Lead::new(
+            *local.lead.lock() = FailoverMachine::new(
                 local.id.clone(),
-                Kept { waits: before.waits, ..Kept::default() },
+                DurableState { waits: before.waits, ..DurableState::default() },
                 self.timing(),
                 boot_time(),
             );
             self.apply(&local).await?;
         }
         let _changing = self.leads.changing.lock().await;
-        let all: Vec<Shared> = self.leads.clusters.lock().values().cloned().collect();
+        let all: Vec<ClusterLeadership> = self.leads.clusters.lock().values().cloned().collect();
         for shared in all {
             // Endpoints stay as they lead until the control plane sends a route.
-            self.keep_shared(Shared { seen: None, route: None, ..shared }).await?;
+            self.keep_shared(ClusterLeadership { seen: None, route: None, ..shared }).await?;
         }
         Ok(())
     }
 
-    pub(crate) async fn set_members(&self, verb: SetMembers, _: &Act) -> Result<Done> {
+    pub(crate) async fn set_members(&self, verb: SetMembers, _: &CallContext) -> Result<Done> {
         let changing = self.leads.changing.lock().await;
-        let mut shared = Shared { members: verb.members, seen: None, route: None };
+        let mut shared = ClusterLeadership { members: verb.members, seen: None, route: None };
         if let Some(before) = self.leads.shared(&shared.members.cluster) {
             // A control plane with an old copy of its database may not know the nodes that the key
             // names.
             let named = |id: &NodeId| {
-                before
-                    .seen
-                    .iter()
-                    .map(|seen| &seen.key)
-                    .any(|key| !key.paused && (key.by == *id || key.heirs.contains(id)))
+                before.seen.iter().map(|seen| &seen.record).any(|key| {
+                    !key.paused && (key.last_primary == *id || key.candidates.contains(id))
+                })
             };
             for (id, node) in before.members.nodes.iter().filter(|(id, _)| named(id)) {
                 shared.members.nodes.entry(id.clone()).or_insert_with(|| node.clone());
@@ -121,7 +128,7 @@ impl Agent {
     }
 
     /// Only `strict` promises that no write is acknowledged before.
-    async fn wait_for_mode(&self, primary: &NodeId, members: &Members) -> Result<Done> {
+    async fn wait_for_mode(&self, primary: &NodeId, members: &ClusterMembers) -> Result<Done> {
         let deadline = Instant::now() + MODE_TIMEOUT;
         self.leads.local(primary).inspect(|local| local.look_now.notify_one());
         while self.runs(primary).await?
@@ -131,7 +138,7 @@ impl Agent {
                 .is_some_and(|local| local.lead.lock().keeps_mode(members, boot_time()))
         {
             match Instant::now() >= deadline {
-                true if members.replication == Replication::Strict => {
+                true if members.replication == ReplicationMode::Strict => {
                     return Err(Error::unavailable(
                         ErrorCode::ModeNotInForce,
                         "the primary does not wait for a replica yet, so no client is let in",
@@ -144,11 +151,11 @@ impl Agent {
         Ok(Done {})
     }
 
-    pub(crate) async fn leaders(
+    pub(crate) async fn list_leaders(
         &self,
-        _: Leaders,
-        _: &Act,
-    ) -> Result<BTreeMap<ClusterId, Versioned>> {
+        _: ListLeaders,
+        _: &CallContext,
+    ) -> Result<BTreeMap<ClusterId, VersionedRecord>> {
         Ok(self
             .leads
             .clusters
@@ -158,25 +165,30 @@ impl Agent {
             .collect())
     }
 
-    pub(crate) async fn poll_keys(
+    pub(crate) async fn poll_leaders(
         &self,
-        verb: PollKeys,
-        act: &Act,
-    ) -> Result<Option<Polled<Versioned>>> {
-        Ok(Polled::keys(self.leaders(Leaders {}, act).await?).unless_known(verb.digest))
+        verb: PollLeaders,
+        act: &CallContext,
+    ) -> Result<Option<Polled<VersionedRecord>>> {
+        Ok(Polled::from_leaders(self.list_leaders(ListLeaders {}, act).await?)
+            .unless_known(verb.digest))
     }
 
-    pub(crate) async fn take_key(&self, verb: NoteKey, _: &Act) -> Result<Done> {
+    pub(crate) async fn note_leader_record(
+        &self,
+        verb: NoteLeaderRecord,
+        _: &CallContext,
+    ) -> Result<Done> {
         self.note_key(&verb.cluster, &verb.value).await.map(|()| Done {})
     }
 
-    pub(crate) async fn check_etcd(&self, _: CheckEtcd, _: &Act) -> Result<EtcdHealth> {
-        let names = self.leads.setup.lock().coordination.members();
+    pub(crate) async fn check_etcd(&self, _: CheckEtcd, _: &CallContext) -> Result<EtcdHealth> {
+        let names = self.leads.setup.lock().coordination.etcd_members();
         let etcd = self.leads.etcd.lock().clone();
-        let life = Some(self.leads.setup.lock().coordination.life);
+        let incarnation = Some(self.leads.setup.lock().coordination.incarnation);
         let mut health = EtcdHealth {
             is_installed: self.etcd_program().is_some(),
-            life,
+            incarnation,
             ..EtcdHealth::default()
         };
         if let Some(etcd) = &etcd {
@@ -190,9 +202,9 @@ impl Agent {
                 match answer {
                     Ok(doubt) => health.doubt = health.doubt.or(doubt),
                     Err(e) => {
-                        (health.is_set_back, health.silence) = (
+                        (health.is_set_back, health.first_error) = (
                             health.is_set_back || e.code == ErrorCode::EtcdSetBack,
-                            health.silence.or(e.inside),
+                            health.first_error.or(e.internal_detail),
                         )
                     }
                 }
@@ -215,18 +227,18 @@ impl Agent {
     async fn change_key(
         &self,
         cluster: &ClusterId,
-        change: impl Fn(Option<&Key>) -> Option<Key>,
-    ) -> Result<Option<Versioned>> {
+        change: impl Fn(Option<&LeaderRecord>) -> Option<LeaderRecord>,
+    ) -> Result<Option<VersionedRecord>> {
         let attempt = async || {
             let etcd = self.etcd()?;
             let before = etcd.get(cluster).await?;
-            let Some(key) = change(before.as_ref().map(|before| &before.key)) else {
+            let Some(record) = change(before.as_ref().map(|before| &before.record)) else {
                 return Ok(before);
             };
             let revision =
-                etcd.replace(cluster, before.map_or(0, |before| before.revision), &key).await?;
+                etcd.replace(cluster, before.map_or(0, |before| before.revision), &record).await?;
             revision
-                .map(|revision| Some(Versioned { revision, key }))
+                .map(|revision| Some(VersionedRecord { revision, record }))
                 .ok_or_else(|| Error::unavailable(ErrorCode::KeyChanged, "the primary is changing"))
         };
         let mut done = attempt().await;
@@ -241,7 +253,11 @@ impl Agent {
         done
     }
 
-    pub(crate) async fn begin_lead(&self, verb: BeginLead, _: &Act) -> Result<Option<Versioned>> {
+    pub(crate) async fn enable_failover(
+        &self,
+        verb: EnableFailover,
+        _: &CallContext,
+    ) -> Result<Option<VersionedRecord>> {
         for _ in 0..TRIES {
             // Its members may have come just now.
             if self.leads.local(&verb.node).is_none() {
@@ -255,8 +271,12 @@ impl Agent {
         let local = local.ok_or_else(|| {
             Error::unavailable(ErrorCode::NoMember, "the primary takes no part in failover yet")
         })?;
-        let first = |before: Option<&Key>| {
-            Key::led_by(&verb.node, before.map_or(0, |key| key.epoch) + 1, verb.replication)
+        let first = |before: Option<&LeaderRecord>| {
+            LeaderRecord::led_by(
+                &verb.node,
+                before.map_or(0, |key| key.epoch) + 1,
+                verb.replication,
+            )
         };
         self.change_key(&local.cluster, |before| {
             before.is_none_or(|key| key.paused).then(|| first(before))
@@ -265,37 +285,54 @@ impl Agent {
     }
 
     /// A key that is paused is written again, so that no write that is still under way can succeed.
-    pub(crate) async fn pause_lead(&self, verb: PauseLead, _: &Act) -> Result<Option<Versioned>> {
+    pub(crate) async fn pause_failover(
+        &self,
+        verb: PauseFailover,
+        _: &CallContext,
+    ) -> Result<Option<VersionedRecord>> {
         // Until it is promoted, only its agent can make it the primary.
         let runs = self.runs(&verb.node).await?;
-        let pause = |before: Option<&Key>| {
-            let key =
-                before.cloned().unwrap_or_else(|| Key::led_by(&verb.node, 0, Replication::Async));
+        let pause = |before: Option<&LeaderRecord>| {
+            let key = before
+                .cloned()
+                .unwrap_or_else(|| LeaderRecord::led_by(&verb.node, 0, ReplicationMode::Async));
             let (epoch, phase) = if verb.is_lost {
-                (key.epoch + 1, Phase::Vacant)
+                (key.epoch + 1, LeaderPhase::Vacant)
             } else {
-                (key.epoch, Phase::Open)
+                (key.epoch, LeaderPhase::Open)
             };
-            (key.paused || key.by == verb.node && !(runs && key.phase == Phase::Held)).then(|| {
-                Key { phase, paused: true, ..Key::led_by(&verb.node, epoch, key.replication) }
-            })
+            (key.paused
+                || key.last_primary == verb.node && !(runs && key.phase == LeaderPhase::Held))
+                .then(|| LeaderRecord {
+                    phase,
+                    paused: true,
+                    ..LeaderRecord::led_by(&verb.node, epoch, key.replication)
+                })
         };
         let value = self.change_key(&verb.cluster, pause).await?;
         if let Some(local) = self
             .leads
             .local(&verb.node)
-            .filter(|_| value.as_ref().is_some_and(|value| value.key.paused))
+            .filter(|_| value.as_ref().is_some_and(|value| value.record.paused))
         {
             self.apply(&local).await?;
         }
         Ok(value)
     }
 
-    pub(crate) async fn promise(&self, verb: Promise, _: &Act) -> Result<bool> {
+    pub(crate) async fn defer_takeover(
+        &self,
+        verb: DeferTakeover,
+        _: &CallContext,
+    ) -> Result<bool> {
         self.promise_here(verb)
     }
 
-    pub(crate) async fn seal(&self, verb: Seal, _: &Act) -> Result<Option<Sealed>> {
+    pub(crate) async fn seal_replica(
+        &self,
+        verb: SealReplica,
+        _: &CallContext,
+    ) -> Result<Option<ElectionReply>> {
         self.seal_here(verb).await
     }
 }

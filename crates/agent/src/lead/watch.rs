@@ -5,11 +5,11 @@ use crate::{
     agent::Agent,
     host::network::{dial, dial_foreign},
     lead::{
-        state::{Local, Setup},
-        urgent::{Urgent, pass_on_panic},
+        lease_thread::{LeaseThread, pass_on_panic},
+        state::{FailoverNode, Setup},
     },
 };
-use mainstay_coordination::{Etcd, Kept, Lead, Timing};
+use mainstay_coordination::{DurableState, Etcd, FailoverMachine, Timing};
 use mainstay_gateway::boot_time;
 use mainstay_model::{ClusterId, HostId, NodeId, Result, fleet::AGENT_PORT, leader::ETCD_PORT};
 use std::{sync::Arc, time::Duration};
@@ -21,7 +21,7 @@ const KEEP_EVERY: Duration = Duration::from_secs(2);
 impl Agent {
     /// Never returns. On one machine there is nothing to do.
     pub async fn lead(self: Arc<Self>) {
-        let urgent = Urgent::start();
+        let urgent = LeaseThread::start();
         *self.leads.urgent.lock() = Some(urgent.handle());
         self.connect_peers();
         let member = async {
@@ -45,7 +45,7 @@ impl Agent {
     }
 
     /// A new connection, which is made when it is first used.
-    pub(crate) fn dial_peer(&self, host: &HostId) -> Option<mainstay_rpc::Agent> {
+    pub(crate) fn dial_peer(&self, host: &HostId) -> Option<mainstay_rpc::AgentClient> {
         let address = *self.leads.setup.lock().coordination.hosts.get(host)?;
         let dial = self.only_as_own_host(dial(
             &self.parts.data_dir,
@@ -53,7 +53,7 @@ impl Agent {
             Some(host),
         ));
         Some(
-            mainstay_rpc::Agent::dialing(dial, "its agent does not answer")
+            mainstay_rpc::AgentClient::remote(dial, "its agent does not answer")
                 .with_claim(&self.claims.highest),
         )
     }
@@ -81,8 +81,9 @@ impl Agent {
         let dials = coordination.etcd.iter().filter_map(|host| to(host, ETCD_PORT)).chain(external);
         let members: Vec<_> =
             dials.map(|dial| mainstay_rpc::channel(self.only_as_own_host(dial))).collect();
-        *self.leads.etcd.lock() = (!members.is_empty())
-            .then(|| Arc::new(Etcd::new(members, coordination.life, coordination.lease_ms())));
+        *self.leads.etcd.lock() = (!members.is_empty()).then(|| {
+            Arc::new(Etcd::new(members, coordination.incarnation, coordination.lease_ms()))
+        });
     }
 
     async fn read_keys(self: Arc<Self>) {
@@ -92,8 +93,9 @@ impl Agent {
         loop {
             sleep(READ_EVERY).await;
             let Some(etcd) = self.leads.etcd.lock().clone() else { continue };
-            let life = self.leads.setup.lock().coordination.life;
-            let locals: Vec<Arc<Local>> = self.leads.locals.lock().values().cloned().collect();
+            let life = self.leads.setup.lock().coordination.incarnation;
+            let locals: Vec<Arc<FailoverNode>> =
+                self.leads.locals.lock().values().cloned().collect();
             let now_for = (
                 life,
                 self.leads.clusters.lock().keys().cloned().collect(),
@@ -151,11 +153,12 @@ impl Agent {
         Timing::with_lease(self.leads.setup.lock().coordination.lease_ms())
     }
 
-    fn new_local(&self, cluster: &ClusterId, node: &NodeId) -> Result<Arc<Local>> {
+    fn new_local(&self, cluster: &ClusterId, node: &NodeId) -> Result<Arc<FailoverNode>> {
         let kept = self.leads.kept(node)?;
-        let lead = Lead::new(node.clone(), kept.clone(), self.timing(), boot_time()).into();
+        let lead =
+            FailoverMachine::new(node.clone(), kept.clone(), self.timing(), boot_time()).into();
         let (wake, look_now, sealing) = Default::default();
-        let local = Arc::new(Local {
+        let local = Arc::new(FailoverNode {
             id: node.clone(),
             cluster: cluster.clone(),
             lead,
@@ -169,14 +172,14 @@ impl Agent {
     }
 
     /// Its address may be given to another node, so its gates must not stay.
-    async fn run_to_its_end(self: Arc<Self>, local: Arc<Local>) {
+    async fn run_to_its_end(self: Arc<Self>, local: Arc<FailoverNode>) {
         self.run_lead(&local).await;
         while self
             .parts
             .endpoint
             .set_gates(&local.id, &[])
             .await
-            .and(self.leads.save::<Kept>(local.id.as_str(), None).await)
+            .and(self.leads.save::<DurableState>(local.id.as_str(), None).await)
             .is_err()
         {
             sleep(KEEP_EVERY).await;

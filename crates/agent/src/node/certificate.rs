@@ -1,6 +1,6 @@
 //! The certificate of a node that speaks TLS itself.
 
-use crate::agent::{Act, Agent};
+use crate::agent::{Agent, CallContext};
 use mainstay_model::{Error, Result};
 use mainstay_rpc::verbs::{Done, SetNodeCertificate};
 
@@ -10,13 +10,13 @@ impl Agent {
     pub(crate) async fn set_node_certificate(
         &self,
         verb: SetNodeCertificate,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<Done> {
         let plan = self.registry.get(&verb.node)?.plan;
         let engine = self.engine(&plan.engine)?;
         let none =
             || Error::malformed(format!("nodes of {} have no certificates", engine.info().title));
-        let certificates = engine.abilities().certificates.ok_or_else(none)?;
+        let certificates = engine.capabilities().certificates.ok_or_else(none)?;
         certificates.install(&self.node(&plan).await?, &verb.pem).await?;
         Ok(Done {})
     }

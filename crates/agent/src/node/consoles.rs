@@ -8,7 +8,7 @@ pub(crate) mod session;
 mod tests;
 
 use mainstay_drivers::console::Interrupter;
-use mainstay_model::{Error, ErrorCode, Kind, NodeId, Result};
+use mainstay_model::{Error, ErrorCode, ErrorKind, NodeId, Result};
 use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::HashMap,
@@ -25,11 +25,11 @@ pub(crate) const OPEN_WITHIN: Duration = Duration::from_secs(15);
 pub(crate) const WAITING_LINES: usize = 64;
 
 #[derive(Default)]
-pub(crate) struct Consoles(Mutex<HashMap<String, Open>>);
+pub(crate) struct Consoles(Mutex<HashMap<String, OpenTerminal>>);
 
 /// What other calls need to reach an open terminal.
 #[derive(Clone)]
-pub(crate) struct Open {
+pub(crate) struct OpenTerminal {
     pub(crate) node: NodeId,
     pub(crate) lines: mpsc::Sender<String>,
     pub(crate) interrupts: Arc<Interrupts>,
@@ -44,21 +44,21 @@ pub(crate) struct Interrupts {
 }
 
 impl Consoles {
-    fn all(&self) -> MutexGuard<'_, HashMap<String, Open>> {
+    fn all(&self) -> MutexGuard<'_, HashMap<String, OpenTerminal>> {
         self.0.lock()
     }
 
-    pub(crate) fn get(&self, id: &str) -> Result<Open> {
+    pub(crate) fn get(&self, id: &str) -> Result<OpenTerminal> {
         let gone =
-            || Error::new(Kind::NotFound, ErrorCode::ConsoleEnded, "the terminal was closed");
+            || Error::new(ErrorKind::NotFound, ErrorCode::ConsoleEnded, "the terminal was closed");
         self.all().get(id).cloned().ok_or_else(gone)
     }
 
-    pub(crate) fn insert(&self, id: &str, open: Open) -> Result<Listed<'_>> {
+    pub(crate) fn insert(&self, id: &str, open: OpenTerminal) -> Result<TerminalGuard<'_>> {
         let mut all = self.all();
         if all.len() >= MOST {
             return Err(Error::new(
-                Kind::TooMany,
+                ErrorKind::TooMany,
                 ErrorCode::TooManyTerminals,
                 format!("{MOST} terminals are open on this host, the maximum; close one first"),
             ));
@@ -70,17 +70,17 @@ impl Consoles {
             ));
         }
         all.insert(id.into(), open);
-        Ok(Listed { consoles: self, id: id.into() })
+        Ok(TerminalGuard { consoles: self, id: id.into() })
     }
 }
 
 /// Removes the terminal from the list when dropped.
-pub(crate) struct Listed<'a> {
+pub(crate) struct TerminalGuard<'a> {
     consoles: &'a Consoles,
     id: String,
 }
 
-impl Drop for Listed<'_> {
+impl Drop for TerminalGuard<'_> {
     fn drop(&mut self) {
         self.consoles.all().remove(&self.id);
     }

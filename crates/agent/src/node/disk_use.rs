@@ -2,19 +2,21 @@
 //! follow the disk.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::files::blocking,
     host::tree::tree_bytes,
     node::registry::{Record, served},
     wal::{archive::trim, spool},
 };
 use mainstay_drivers::{
-    disk_limits::{DiskLimits, LimitGoal, LimitRequest, LogReader, Space, bytes_in},
+    disk_limits::{
+        CleanupLevel, DiskLimits, DiskSpace, LimitRequest, WalConsumer, size_of_entries,
+    },
     engine::NodePlan,
 };
 use mainstay_model::{Error, NodeId, Result, disk::DiskUseKind};
 use mainstay_rpc::verbs::{
-    DiskUseLimited, LimitDiskUse, MeasureDiskUse, NodeDiskUse, NodeReaders, Reclaimed,
+    DiskCleanupReport, ForcedCleanup, LimitDiskUse, MeasureDiskUse, NodeDiskUse, NodeWalConsumers,
 };
 use std::{
     cmp::Reverse,
@@ -33,7 +35,7 @@ impl Agent {
     pub(crate) async fn measure_disk_use(
         &self,
         verb: MeasureDiskUse,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<Vec<NodeDiskUse>> {
         let mut all = vec![];
         for node in &verb.nodes {
@@ -67,11 +69,11 @@ impl Agent {
     pub(crate) async fn limit_disk_use(
         &self,
         verb: LimitDiskUse,
-        _: &Act,
-    ) -> Result<DiskUseLimited> {
-        self.make_room_to_delete(verb.goal == LimitGoal::DeleteSpare).await?;
-        let mut nodes: Vec<(NodePlan, Vec<LogReader>)> = vec![];
-        for NodeReaders { node, readers } in verb.nodes {
+        _: &CallContext,
+    ) -> Result<DiskCleanupReport> {
+        self.make_room_to_delete(verb.goal == CleanupLevel::DeleteSpare).await?;
+        let mut nodes: Vec<(NodePlan, Vec<WalConsumer>)> = vec![];
+        for NodeWalConsumers { node, readers } in verb.nodes {
             nodes.extend(
                 self.registry
                     .find(&node)?
@@ -81,7 +83,7 @@ impl Agent {
         }
         nodes.retain(|(plan, _)| !self.is_attached(plan));
         let mut outcomes = vec![];
-        if verb.goal == LimitGoal::Emergency {
+        if verb.goal == CleanupLevel::Emergency {
             // One after the other and the largest first, so that no more is lost than is necessary.
             nodes.sort_by_cached_key(|(plan, _)| {
                 Reverse(self.log_bytes(plan) + self.spool_bytes(plan))
@@ -99,7 +101,7 @@ impl Agent {
                 outcomes.extend(futures::future::join_all(limiting).await);
             }
         }
-        let mut limited = DiskUseLimited::default();
+        let mut limited = DiskCleanupReport::default();
         for outcome in outcomes {
             match outcome {
                 Ok(reclaimed) => limited.reclaimed.extend(reclaimed),
@@ -112,7 +114,7 @@ impl Agent {
             return Ok(limited);
         }
         for (plan, _) in nodes {
-            if self.space_of(&plan.id).await.is_ok_and(Space::is_almost_full) {
+            if self.space_of(&plan.id).await.is_ok_and(DiskSpace::is_almost_full) {
                 limited.short_of_space.push(plan.id);
             }
         }
@@ -122,10 +124,10 @@ impl Agent {
     async fn limit_in_time(
         &self,
         plan: &NodePlan,
-        readers: &[LogReader],
-        goal: LimitGoal,
-    ) -> Result<Option<Reclaimed>> {
-        let most = if goal == LimitGoal::DeleteSpare { TIMEOUT_FOR_USERS } else { TIMEOUT };
+        readers: &[WalConsumer],
+        goal: CleanupLevel,
+    ) -> Result<Option<ForcedCleanup>> {
+        let most = if goal == CleanupLevel::DeleteSpare { TIMEOUT_FOR_USERS } else { TIMEOUT };
         let late = || {
             Error::timed_out(format!(
                 "{} did not free disk space within {} s",
@@ -141,25 +143,25 @@ impl Agent {
     async fn limit_server(
         &self,
         plan: &NodePlan,
-        readers: &[LogReader],
-        goal: LimitGoal,
-    ) -> Result<Option<Reclaimed>> {
+        readers: &[WalConsumer],
+        goal: CleanupLevel,
+    ) -> Result<Option<ForcedCleanup>> {
         let Some(limits) = self.disk_limits(plan) else { return Ok(None) };
         let space = self.space_of(&plan.id).await?;
         let is_needless =
-            space.total_bytes == 0 || goal == LimitGoal::Emergency && !space.is_almost_full();
+            space.total_bytes == 0 || goal == CleanupLevel::Emergency && !space.is_almost_full();
         if is_needless || !self.runs(&plan.id).await? {
             return Ok(None);
         }
         let node = self.node(plan).await?;
         let temporary_bytes = self.temporary_bytes(plan).await?;
-        let should_cancel = goal == LimitGoal::Routine
+        let should_cancel = goal == CleanupLevel::Routine
             && space.is_almost_full()
-            && temporary_bytes > space.allowance();
-        if should_cancel && limits.cancel_temporary(&node).await? {
+            && temporary_bytes > space.min_limit();
+        if should_cancel && limits.cancel_spilling_query(&node).await? {
             let sentence =
                 format!("a query on {} that wrote temporary files was cancelled", plan.name);
-            return Ok(Some(Reclaimed {
+            return Ok(Some(ForcedCleanup {
                 node: plan.id.clone(),
                 kind: DiskUseKind::TemporaryFiles,
                 sentence,
@@ -168,8 +170,8 @@ impl Agent {
         let spool = self.spool_of(plan)?;
         let request =
             LimitRequest { space, goal, readers, spool: spool.as_deref(), temporary_bytes };
-        let loss = limits.limit(&node, &request).await?;
-        Ok(loss.map(|sentence| Reclaimed {
+        let loss = limits.apply_limits(&node, &request).await?;
+        Ok(loss.map(|sentence| ForcedCleanup {
             node: plan.id.clone(),
             kind: DiskUseKind::Log,
             sentence,
@@ -178,9 +180,9 @@ impl Agent {
 
     /// The lock of the archive is not taken, as its holder may be waiting for a server that waits
     /// for space.
-    async fn trim_spool(&self, plan: &NodePlan) -> Result<Option<Reclaimed>> {
+    async fn trim_spool(&self, plan: &NodePlan) -> Result<Option<ForcedCleanup>> {
         let Some(spool) = self.spool_of(plan)? else { return Ok(None) };
-        let space = Space::from(&self.parts.runtime.host(&spool).await?);
+        let space = DiskSpace::from(&self.parts.runtime.host_resources(&spool).await?);
         if !space.is_almost_full() {
             return Ok(None);
         }
@@ -188,19 +190,19 @@ impl Agent {
         let oldest = || {
             Ok::<_, Error>(
                 archive
-                    .pieces(&spool, 0, u64::MAX)?
+                    .list_segments(&spool, 0, u64::MAX)?
                     .into_iter()
                     .find_map(|piece| piece.range.map(|(from, _)| from)),
             )
         };
         let before = oldest()?;
-        trim(archive, &spool, u64::MAX, 0, space.room(bytes_in(&spool, "")))?;
+        trim(archive, &spool, u64::MAX, 0, space.max_size(size_of_entries(&spool, "")))?;
         let sentence = format!(
             "the oldest WAL in the buffer of point-in-time recovery was deleted. A backup storage that had not received it has a gap; \
              see `mainstay cluster pitr {}`",
             plan.cluster_name
         );
-        Ok((oldest()? != before).then(|| Reclaimed {
+        Ok((oldest()? != before).then(|| ForcedCleanup {
             node: plan.id.clone(),
             kind: DiskUseKind::WalBuffer,
             sentence,
@@ -208,11 +210,13 @@ impl Agent {
     }
 
     fn disk_limits(&self, plan: &NodePlan) -> Option<&dyn DiskLimits> {
-        self.engine(&plan.engine).ok()?.abilities().disk_limits
+        self.engine(&plan.engine).ok()?.capabilities().disk_limits
     }
 
-    async fn space_of(&self, node: &NodeId) -> Result<Space> {
-        Ok(Space::from(&self.parts.runtime.host(&self.volumes.root_path(node)).await?))
+    async fn space_of(&self, node: &NodeId) -> Result<DiskSpace> {
+        Ok(DiskSpace::from(
+            &self.parts.runtime.host_resources(&self.volumes.root_path(node)).await?,
+        ))
     }
 
     /// The cluster's spool, if it is filled from this node.
@@ -224,11 +228,11 @@ impl Agent {
     }
 
     fn spool_bytes(&self, plan: &NodePlan) -> u64 {
-        self.spool_of(plan).ok().flatten().map_or(0, |spool| bytes_in(&spool, ""))
+        self.spool_of(plan).ok().flatten().map_or(0, |spool| size_of_entries(&spool, ""))
     }
 
     fn log_bytes(&self, plan: &NodePlan) -> u64 {
-        self.disk_limits(plan).map_or(0, |limits| limits.log_bytes(&self.volumes.served(&plan.id)))
+        self.disk_limits(plan).map_or(0, |limits| limits.wal_bytes(&self.volumes.served(&plan.id)))
     }
 
     async fn temporary_bytes(&self, plan: &NodePlan) -> Result<u64> {

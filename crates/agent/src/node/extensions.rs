@@ -1,7 +1,7 @@
 //! Database extensions.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     node::lifecycle::Entry,
 };
 use mainstay_drivers::engine::{Extensions, NodePlan};
@@ -17,13 +17,13 @@ impl Agent {
                 format!("{} does not support extensions", engine.info().title),
             )
         };
-        engine.abilities().extensions.ok_or_else(none)
+        engine.capabilities().extensions.ok_or_else(none)
     }
 
     pub(crate) async fn list_extensions(
         &self,
         verb: ListExtensions,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<Vec<Extension>> {
         self.read_extensions(&verb.plan, None).await
     }
@@ -31,7 +31,7 @@ impl Agent {
     pub(crate) async fn list_extensions_in(
         &self,
         verb: ListExtensionsIn,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<Vec<Extension>> {
         self.read_extensions(&verb.plan, Some(&verb.database)).await
     }
@@ -45,11 +45,19 @@ impl Agent {
         self.extensions(&plan.engine)?.list(&self.node(plan).await?, database).await
     }
 
-    pub(crate) async fn set_extension(&self, verb: SetExtension, act: &Act) -> Result<Done> {
+    pub(crate) async fn set_extension(
+        &self,
+        verb: SetExtension,
+        act: &CallContext,
+    ) -> Result<Done> {
         self.change_extension(verb, None, act).await
     }
 
-    pub(crate) async fn set_extension_in(&self, verb: SetExtensionIn, act: &Act) -> Result<Done> {
+    pub(crate) async fn set_extension_in(
+        &self,
+        verb: SetExtensionIn,
+        act: &CallContext,
+    ) -> Result<Done> {
         let SetExtensionIn { plan, database, name, wanted } = verb;
         self.change_extension(SetExtension { plan, name, wanted }, Some(&database), act).await
     }
@@ -58,7 +66,7 @@ impl Agent {
         &self,
         verb: SetExtension,
         database: Option<&str>,
-        act: &Act,
+        act: &CallContext,
     ) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;

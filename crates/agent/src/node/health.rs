@@ -1,14 +1,14 @@
 //! Adds the results of the engine's background checks to a probe.
 
 use crate::{
-    node::{paced::PacedCheck, replaced_files::ReplacedFiles},
+    node::{paced_check::PacedCheck, replaced_files::ReplacedFiles},
     text::clean,
 };
 use mainstay_drivers::engine::{Engine, Node};
 use mainstay_model::{
     NodeId, Result, Time,
-    health::{HealthReport, SLOW_SECONDS},
-    node::{NodeRole, Observed},
+    health::{HealthReport, SLOW_SESSION_SECONDS},
+    node::{NodeObservation, NodeRole},
     node_limit::NodeLimit,
     sequence_cache::SequenceCache,
     workload::PreparedTransaction,
@@ -24,10 +24,10 @@ use std::{
 const CHECK_PAUSE: Duration = Duration::from_secs(15);
 
 #[derive(Default)]
-pub(crate) struct HealthResults(Mutex<HashMap<NodeId, Arc<OfProcess>>>);
+pub(crate) struct HealthResults(Mutex<HashMap<NodeId, Arc<ProcessChecks>>>);
 
 /// A new server process may have other data, so its checks begin anew.
-struct OfProcess {
+struct ProcessChecks {
     pid: Option<i32>,
     report: PacedCheck<HealthReport>,
     sequences: PacedCheck<Vec<NodeLimit>>,
@@ -37,7 +37,7 @@ struct OfProcess {
     replaced_files: ReplacedFiles,
 }
 
-impl OfProcess {
+impl ProcessChecks {
     /// `found` are all prepared transactions of the server. They are returned oldest first, with
     /// texts that are safe to print.
     fn with_ages(&self, mut found: Vec<PreparedTransaction>) -> Vec<PreparedTransaction> {
@@ -63,12 +63,12 @@ fn cleaned(prepared: PreparedTransaction) -> PreparedTransaction {
 }
 
 impl HealthResults {
-    fn of_process(&self, node: &NodeId, pid: Option<i32>) -> Arc<OfProcess> {
+    fn of_process(&self, node: &NodeId, pid: Option<i32>) -> Arc<ProcessChecks> {
         let mut all = self.0.lock();
         if let Some(known) = all.get(node).filter(|known| known.pid == pid) {
             return known.clone();
         }
-        let new = Arc::new(OfProcess {
+        let new = Arc::new(ProcessChecks {
             pid,
             report: PacedCheck::new(CHECK_PAUSE),
             sequences: PacedCheck::new(CHECK_PAUSE),
@@ -106,12 +106,12 @@ impl HealthResults {
     /// due, and waits for none.
     pub(crate) fn add_to(
         &self,
-        seen: &mut Observed,
+        seen: &mut NodeObservation,
         engine: &Arc<dyn Engine>,
         node: &Node,
         pid: Option<i32>,
     ) {
-        if engine.abilities().health.is_none() {
+        if engine.capabilities().health.is_none() {
             return;
         }
         let known = self.of_process(&node.plan.id, pid);
@@ -131,26 +131,28 @@ impl HealthResults {
 
 /// Of the prepared transactions, a probe carries only the oldest.
 async fn check(
-    known: Arc<OfProcess>,
+    known: Arc<ProcessChecks>,
     engine: Arc<dyn Engine>,
     node: Node,
     now: Time,
 ) -> Result<HealthReport> {
-    let Some(checks) = engine.abilities().health else { return Ok(HealthReport::default()) };
+    let Some(checks) = engine.capabilities().health else { return Ok(HealthReport::default()) };
     let report = checks.check_health(&node, now).await?;
     let oldest = known.with_ages(report.prepared).into_iter().take(1);
     Ok(HealthReport {
-        prepared: oldest.filter(|prepared| prepared.seconds >= Some(SLOW_SECONDS)).collect(),
+        prepared: oldest
+            .filter(|prepared| prepared.seconds >= Some(SLOW_SESSION_SECONDS))
+            .collect(),
         ..report
     })
 }
 
 async fn sequences(
-    known: Arc<OfProcess>,
+    known: Arc<ProcessChecks>,
     engine: Arc<dyn Engine>,
     node: Node,
 ) -> Result<Vec<NodeLimit>> {
-    let Some(checks) = engine.abilities().health else { return Ok(vec![]) };
+    let Some(checks) = engine.capabilities().health else { return Ok(vec![]) };
     let mut cache = known.sequence_cache.lock().await;
     Ok(checks.fullest_sequence(&node, &mut cache).await?.into_iter().collect())
 }

@@ -45,7 +45,7 @@ async fn heard<T>(
     for minutes in 1u64.. {
         match tokio::time::timeout(every, &mut work).await {
             Ok(done) => return done,
-            Err(_) => progress.say(&format!("{doing}, for {minutes} min")),
+            Err(_) => progress.start_phase(&format!("{doing}, for {minutes} min")),
         }
     }
     work.await
@@ -59,7 +59,7 @@ mod tests {
     async fn long_work_is_heard_of() {
         let progress = Progress::default();
         let work = async {
-            while progress.look().sentence != "checking the files, for 2 min" {
+            while progress.sample().sentence != "checking the files, for 2 min" {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
             7

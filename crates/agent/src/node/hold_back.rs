@@ -3,24 +3,24 @@
 //! not start.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     node::{
         heartbeat::going_on,
-        registry::{HeldBack, Record, Wanted, served},
+        registry::{DesiredRunState, HeldBackPrimary, Record, served},
     },
 };
 use async_trait::async_trait;
 use futures::future::join_all;
 use mainstay_drivers::{
+    disk_state::{DataOnDisk, NodeDiskState, ReplicaPositions, WalEnd},
     engine::NodePlan,
     runtime::{InstanceId, RestartGuard},
-    stored::{LogEnd, ReplicaData, Stored, StoredData},
 };
 use mainstay_model::{
     Error, ErrorCode, HostId, NodeId, Result,
-    node::{NodeRole, Position},
+    node::{NodeRole, WalPosition},
 };
-use mainstay_rpc::verbs::{CoversFirstHost, ReplicasData};
+use mainstay_rpc::verbs::{CoversFirstHost, GetReplicaPositions};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{sleep, timeout};
 
@@ -33,19 +33,19 @@ const BOOT_GRACE: Duration = Duration::from_secs(20);
 /// A replica that started within so many seconds may not have replayed all of its files.
 const REPLAY_SECONDS: f64 = 60.0;
 
-enum Verdict {
+enum StartVerdict {
     Start,
     /// No replica that answered has more than the primary's log, but a host is silent.
     Unsure,
-    Hold(HeldBack),
+    Hold(HeldBackPrimary),
 }
 
 #[async_trait]
 impl RestartGuard for Agent {
     /// The hold is recorded by the next attempt to start the node, which has the node's lock.
-    async fn objection(&self, instance: &InstanceId) -> Option<String> {
+    async fn veto_reason(&self, instance: &InstanceId) -> Option<String> {
         let record = self.registry.find(&NodeId::parse(&instance.0)?).ok()??;
-        if let Verdict::Hold(held) = self.compare(&record).await {
+        if let StartVerdict::Hold(held) = self.compare(&record).await {
             return Some(held.reason);
         }
         // Started empty, a node that votes could elect one that lacks acknowledged writes.
@@ -60,11 +60,12 @@ impl RestartGuard for Agent {
 
 impl Agent {
     /// An error if the node must not be started. Needs its lock.
-    pub(crate) async fn hold_back(&self, id: &NodeId, act: &Act) -> Result<()> {
+    pub(crate) async fn hold_back(&self, id: &NodeId, act: &CallContext) -> Result<()> {
         let record = self.registry.get(id)?;
         // An operation has given such a node other data on purpose.
-        let has_new_data =
-            record.wanted == Wanted::Stopped && record.stop.is_none() && record.held_back.is_none();
+        let has_new_data = record.wanted == DesiredRunState::Stopped
+            && record.stop.is_none()
+            && record.held_back.is_none();
         if has_new_data || self.runs(id).await? {
             return Ok(());
         }
@@ -76,14 +77,16 @@ impl Agent {
             )
             .await
             {
-                Verdict::Hold(held) => break Some(held),
-                Verdict::Unsure if record.held_back.is_some() => break record.held_back.clone(),
-                Verdict::Unsure
+                StartVerdict::Hold(held) => break Some(held),
+                StartVerdict::Unsure if record.held_back.is_some() => {
+                    break record.held_back.clone();
+                }
+                StartVerdict::Unsure
                     if !ended_cleanly(&record) && self.started_at.elapsed() < BOOT_GRACE =>
                 {
                     sleep(HOST_TIMEOUT / 2).await
                 }
-                Verdict::Start | Verdict::Unsure => break None,
+                StartVerdict::Start | StartVerdict::Unsure => break None,
             }
         };
         self.registry.change(id, |record| record.held_back.clone_from(&held)).await?;
@@ -95,23 +98,23 @@ impl Agent {
         })
     }
 
-    async fn compare(&self, record: &Record) -> Verdict {
+    async fn compare(&self, record: &Record) -> StartVerdict {
         let plan = &record.plan;
         let failover =
-            self.engine(&plan.engine).ok().and_then(|engine| engine.abilities().failover);
+            self.engine(&plan.engine).ok().and_then(|engine| engine.capabilities().failover);
         let hosts = self.other_hosts(plan);
         let is_alone = hosts.is_empty() && self.registry.ids_of(&plan.cluster).len() == 1;
         let Some(failover) =
             failover.filter(|_| record.initialised && plan.peers.is_none() && !is_alone)
         else {
-            return Verdict::Start;
+            return StartVerdict::Start;
         };
-        let Some(Stored { role: NodeRole::Primary, data }) = self.stored(plan).await else {
-            return Verdict::Start;
+        let Some(NodeDiskState { role: NodeRole::Primary, data }) = self.stored(plan).await else {
+            return StartVerdict::Start;
         };
         let with_stopped = record.held_back.is_some();
         let stopped_by = record.stop.map(|stop| stop.generation);
-        let ask = ReplicasData {
+        let ask = GetReplicaPositions {
             cluster: plan.cluster.clone(),
             primary: plan.id.clone(),
             with_stopped,
@@ -122,14 +125,14 @@ impl Agent {
             join_all(hosts.iter().map(|host| self.replicas_on(host, &ask)))
         );
         let is_silent = others.iter().any(Option::is_none);
-        let mut replicas: Vec<ReplicaData> =
+        let mut replicas: Vec<ReplicaPositions> =
             own.into_iter().chain(others.into_iter().flatten().flatten()).collect();
-        if ended_cleanly(record) && data != StoredData::Nothing {
+        if ended_cleanly(record) && data != DataOnDisk::Nothing {
             // A running replica has also received what a server sends as it shuts down, which is in
             // no file.
             replicas.retain(|replica| replica.running.is_none());
         }
-        if let Some(history) = record.history.as_ref().filter(|_| data == StoredData::Snapshot) {
+        if let Some(history) = record.history.as_ref().filter(|_| data == DataOnDisk::Snapshot) {
             // A replica of an earlier process has nothing that was written since, however new its
             // data looks.
             replicas.retain(|replica| {
@@ -141,29 +144,33 @@ impl Agent {
             &data,
             &replicas,
             with_stopped || has_crashed_before_stop,
-            |end, replica| failover.lacks(end, replica),
+            |end, replica| failover.missing_bytes(end, replica),
         );
         match best.first() {
-            Some(first) => Verdict::Hold(HeldBack {
+            Some(first) => StartVerdict::Hold(HeldBackPrimary {
                 replicas: best.iter().map(|replica| replica.node.clone()).collect(),
                 reason: format!("held back, as the replica {} has writes that its files lack", first.name),
             }),
-            None if is_silent && is_incomplete(record, &data) => Verdict::Hold(HeldBack {
+            None if is_silent && is_incomplete(record, &data) => StartVerdict::Hold(HeldBackPrimary {
                 replicas: vec![],
                 reason: "held back, as its files lack recent writes that a replica on a host that does not answer may have".into(),
             }),
-            None if is_silent => Verdict::Unsure,
-            None => Verdict::Start,
+            None if is_silent => StartVerdict::Unsure,
+            None => StartVerdict::Start,
         }
     }
 
     /// Files that cannot be read are left to the engine, which does not start from them.
-    async fn stored(&self, plan: &NodePlan) -> Option<Stored> {
-        let failover = self.engine(&plan.engine).ok()?.abilities().failover?;
-        let stored = async { failover.stored(&self.node(plan).await?).await }.await;
+    async fn stored(&self, plan: &NodePlan) -> Option<NodeDiskState> {
+        let failover = self.engine(&plan.engine).ok()?.capabilities().failover?;
+        let stored = async { failover.read_disk_state(&self.node(plan).await?).await }.await;
         stored
             .inspect_err(|e| {
-                tracing::warn!(inside = e.inside, "the log of {} could not be read: {e}", plan.name)
+                tracing::warn!(
+                    inside = e.internal_detail,
+                    "the log of {} could not be read: {e}",
+                    plan.name
+                )
             })
             .ok()?
     }
@@ -175,32 +182,38 @@ impl Agent {
             .into_iter()
             .flat_map(|shared| shared.members.nodes.into_values());
         let own = self.leads.setup.lock().own.clone();
-        let hosts = members.map(|member| member.host).chain(plan.far.values().cloned());
+        let hosts = members.map(|member| member.host).chain(plan.remote_nodes.values().cloned());
         hosts.filter(|host| own.as_ref().is_some_and(|own| own != host)).collect()
     }
 
     /// `None` if the host is silent, cannot read its replicas, or is too old for the question.
-    async fn replicas_on(&self, host: &HostId, ask: &ReplicasData) -> Option<Vec<ReplicaData>> {
+    async fn replicas_on(
+        &self,
+        host: &HostId,
+        ask: &GetReplicaPositions,
+    ) -> Option<Vec<ReplicaPositions>> {
         let Some(peer) = self.dial_peer(host) else { return Some(vec![]) };
-        timeout(HOST_TIMEOUT, peer.look(&CoversFirstHost {})).await.ok()?.ok()?;
-        timeout(READ_TIMEOUT, peer.look(ask)).await.ok()?.ok()
+        timeout(HOST_TIMEOUT, peer.call(&CoversFirstHost {})).await.ok()?.ok()?;
+        timeout(READ_TIMEOUT, peer.call(ask)).await.ok()?.ok()
     }
 
-    pub(crate) async fn replicas_data(
+    pub(crate) async fn get_replica_positions(
         &self,
-        verb: ReplicasData,
-        _: &Act,
-    ) -> Result<Vec<ReplicaData>> {
+        verb: GetReplicaPositions,
+        _: &CallContext,
+    ) -> Result<Vec<ReplicaPositions>> {
         Ok(self.replicas_here(&verb).await)
     }
 
-    async fn replicas_here(&self, ask: &ReplicasData) -> Vec<ReplicaData> {
+    async fn replicas_here(&self, ask: &GetReplicaPositions) -> Vec<ReplicaPositions> {
         let others = self.registry.ids_of(&ask.cluster).into_iter().filter(|id| *id != ask.primary);
         let stopped_with_primary = |record: &Record| {
             record.stop.is_some_and(|stop| Some(stop.generation) == ask.stopped_by)
         };
         let is_current = |record: &Record| {
-            ask.with_stopped || record.wanted == Wanted::Running || stopped_with_primary(record)
+            ask.with_stopped
+                || record.wanted == DesiredRunState::Running
+                || stopped_with_primary(record)
         };
         let counts = |record: &Record| record.initialised && !record.fenced && is_current(record);
         let records: Vec<Record> =
@@ -213,12 +226,12 @@ impl Agent {
     }
 
     /// `None` if the node is no replica, or has no data.
-    async fn replica_data(&self, plan: &NodePlan) -> Option<ReplicaData> {
+    async fn replica_data(&self, plan: &NodePlan) -> Option<ReplicaPositions> {
         let seen = self.probe_one(plan).await;
         if seen.role == Some(NodeRole::Primary) {
             return None;
         }
-        let running = seen.position.clone().filter(|_| seen.serves());
+        let running = seen.position.clone().filter(|_| seen.is_serving());
         let started_at = self
             .parts
             .runtime
@@ -231,7 +244,7 @@ impl Agent {
         let compares_files = self
             .engine(&plan.engine)
             .ok()?
-            .abilities()
+            .capabilities()
             .failover
             .is_some_and(|failover| failover.compares_files());
         let files = if has_replayed && !compares_files {
@@ -240,23 +253,23 @@ impl Agent {
             self.stored(plan).await.filter(|stored| stored.role == NodeRole::Replica)
         };
         let stored = match files.map(|files| files.data) {
-            Some(StoredData::Log(end)) => Some(end.position),
-            Some(StoredData::Nothing) | None if running.is_none() => return None,
+            Some(DataOnDisk::Wal(end)) => Some(end.position),
+            Some(DataOnDisk::Nothing) | None if running.is_none() => return None,
             _ => None,
         };
         let running =
             running.map(|position| stored.clone().filter(|_| compares_files).unwrap_or(position));
-        Some(ReplicaData { node: plan.id.clone(), name: plan.name.clone(), running, stored })
+        Some(ReplicaPositions { node: plan.id.clone(), name: plan.name.clone(), running, stored })
     }
 }
 
 /// Whether the files of a primary are known to lack writes. Its replicas would delete theirs as
 /// soon as they follow it again.
-fn is_incomplete(record: &Record, data: &StoredData) -> bool {
+fn is_incomplete(record: &Record, data: &DataOnDisk) -> bool {
     match data {
-        StoredData::Nothing => true,
-        StoredData::Snapshot => !ended_cleanly(record),
-        StoredData::Log(_) => false,
+        DataOnDisk::Nothing => true,
+        DataOnDisk::Snapshot => !ended_cleanly(record),
+        DataOnDisk::Wal(_) => false,
     }
 }
 
@@ -267,20 +280,20 @@ fn ended_cleanly(record: &Record) -> bool {
 /// Of the replicas that have more than the primary, those with the most. `lacks` is the engine's
 /// comparison.
 fn best_copies<'a>(
-    primary: &StoredData,
-    replicas: &'a [ReplicaData],
+    primary: &DataOnDisk,
+    replicas: &'a [ReplicaPositions],
     replicas_ran_longer: bool,
-    lacks: impl Fn(&LogEnd, &Position) -> u64,
-) -> Vec<&'a ReplicaData> {
-    let lead = |replica: &ReplicaData| {
+    lacks: impl Fn(&WalEnd, &WalPosition) -> u64,
+) -> Vec<&'a ReplicaPositions> {
+    let lead = |replica: &ReplicaPositions| {
         let positions = replica.running.iter().chain(&replica.stored);
         match primary {
-            StoredData::Log(end) => {
+            DataOnDisk::Wal(end) => {
                 positions.map(|position| lacks(end, position)).max().filter(|ahead| *ahead > 0)
             }
             // After a boot, a replica has only a snapshot too.
-            StoredData::Snapshot if replica.running.is_none() && !replicas_ran_longer => None,
-            StoredData::Snapshot | StoredData::Nothing => {
+            DataOnDisk::Snapshot if replica.running.is_none() && !replicas_ran_longer => None,
+            DataOnDisk::Snapshot | DataOnDisk::Nothing => {
                 Some(positions.map(|position| position.bytes).max().unwrap_or(0))
             }
         }
@@ -295,14 +308,14 @@ mod tests {
 
     #[test]
     fn the_replicas_with_the_most_are_named_if_they_have_more() {
-        let at = |bytes| Position::in_bytes("h", "", bytes);
-        let replica = |name: &str, running: Option<u64>, stored: Option<u64>| ReplicaData {
+        let at = |bytes| WalPosition::from_bytes("h", "", bytes);
+        let replica = |name: &str, running: Option<u64>, stored: Option<u64>| ReplicaPositions {
             node: NodeId::new(),
             name: name.into(),
             running: running.map(at),
             stored: stored.map(at),
         };
-        let log = StoredData::Log(LogEnd::at(at(100)));
+        let log = DataOnDisk::Wal(WalEnd::new(at(100)));
         let cases = [
             (&log, vec![], false, ""),
             (&log, vec![replica("a", Some(100), None), replica("b", None, Some(90))], false, ""),
@@ -313,18 +326,18 @@ mod tests {
                 "b",
             ),
             (&log, vec![replica("a", Some(120), None), replica("b", None, Some(120))], false, "ab"),
-            (&StoredData::Nothing, vec![replica("a", None, None)], false, "a"),
-            (&StoredData::Snapshot, vec![replica("a", None, None)], false, ""),
-            (&StoredData::Snapshot, vec![replica("a", None, None)], true, "a"),
+            (&DataOnDisk::Nothing, vec![replica("a", None, None)], false, "a"),
+            (&DataOnDisk::Snapshot, vec![replica("a", None, None)], false, ""),
+            (&DataOnDisk::Snapshot, vec![replica("a", None, None)], true, "a"),
             (
-                &StoredData::Snapshot,
+                &DataOnDisk::Snapshot,
                 vec![replica("a", None, None), replica("b", Some(0), None)],
                 false,
                 "b",
             ),
         ];
         for (primary, replicas, ran_longer, expected) in cases {
-            let names: String = best_copies(primary, &replicas, ran_longer, LogEnd::lacks)
+            let names: String = best_copies(primary, &replicas, ran_longer, WalEnd::missing_bytes)
                 .iter()
                 .map(|best| best.name.as_str())
                 .collect();

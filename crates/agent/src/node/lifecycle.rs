@@ -2,31 +2,31 @@
 //! that are older than the last one, saves the call's generation and plan, and only then acts.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::{files, owner::Owner, users::Runs},
     node::{
         attached::prepare_notes,
         heartbeat::{cancellable, going_on},
-        locks::Held,
+        locks::NodeLockGuard,
         membership::Start,
-        ready::{Awaited, is_in_step, is_ready},
-        registry::{self, Record, Stop, Wanted},
-        volumes::{DATA, Stands},
+        ready::{AwaitedInstance, is_in_step, is_ready},
+        registry::{self, DesiredRunState, Record, Stop},
+        volumes::{DATA, DirectoryState},
     },
 };
 use futures::FutureExt;
 use mainstay_drivers::{
-    engine::{Configured, Exposure, Installed, Node, NodePlan, Service},
-    runtime::{Instance, InstanceId, InstanceState, StopMode},
+    engine::{ConfigureOutcome, Exposure, InstalledEngine, Node, NodePlan, ServiceSpec},
+    runtime::{InstanceId, InstanceState, InstanceStatus, StopMode},
 };
 use mainstay_model::{
     Error, ErrorCode, NodeId, Result, build,
-    node::{EngineState, NodeRole, Observed},
+    node::{EngineState, NodeObservation, NodeRole},
 };
 use mainstay_rpc::verbs::{
-    BootstrapNode, ConfigureNode, Done, EnsureAccounts, FenceNode, JoinNode, LeaveNode,
-    PrepareNode, ReclaimNode, RefuseClients, ReleaseFence, RemoveNode, ResumeNode, StartNode,
-    StopNode, TakeOwnUser,
+    BootstrapNode, ConfigureNode, Done, EnsureAccounts, FenceNode, JoinNode, PrepareNode,
+    ReclaimNode, RefuseClients, ReleaseFence, RemoveMember, RemoveNode, ResumeNode, StartNode,
+    StopNode, SwitchOsUser,
 };
 use std::{sync::Arc, time::Duration};
 
@@ -41,7 +41,7 @@ pub(crate) enum Entry {
 }
 
 impl Agent {
-    pub(crate) async fn prepare_node(&self, verb: PrepareNode, act: &Act) -> Result<Done> {
+    pub(crate) async fn prepare_node(&self, verb: PrepareNode, act: &CallContext) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::New).await?;
         self.prepared(&verb.plan).await?;
         self.guard_again(&verb.plan.cluster).await;
@@ -50,7 +50,7 @@ impl Agent {
 
     /// Accepts a node whose data may be lost. Called only after a user has confirmed that. A
     /// process that still runs uses files that were deleted.
-    pub(crate) async fn reclaim_node(&self, verb: ReclaimNode, act: &Act) -> Result<Done> {
+    pub(crate) async fn reclaim_node(&self, verb: ReclaimNode, act: &CallContext) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::New).await?;
         let id = &verb.plan.id;
         if self.volumes.root(id)?.is_none() {
@@ -65,7 +65,11 @@ impl Agent {
         Ok(Done {})
     }
 
-    pub(crate) async fn bootstrap_node(&self, verb: BootstrapNode, act: &Act) -> Result<Done> {
+    pub(crate) async fn bootstrap_node(
+        &self,
+        verb: BootstrapNode,
+        act: &CallContext,
+    ) -> Result<Done> {
         let before = self.registry.find(&verb.plan.id)?.map(|r| (r.plan.address, r.plan.port));
         let _held = self.enter(&verb.plan, act, Entry::New).await?;
         if before.is_some_and(|at| at != (verb.plan.address, verb.plan.port)) {
@@ -81,14 +85,14 @@ impl Agent {
             }
         }
         self.run_as(&node, act, Start::first_of(&verb.plan), is_ready).await?;
-        if let Some(accounts) = engine.abilities().accounts {
+        if let Some(accounts) = engine.capabilities().accounts {
             accounts.ensure(&node).await?;
         }
         self.registry.change(&verb.plan.id, |r| r.initialised = true).await?;
         Ok(Done {})
     }
 
-    pub(crate) async fn join_node(&self, verb: JoinNode, act: &Act) -> Result<Done> {
+    pub(crate) async fn join_node(&self, verb: JoinNode, act: &CallContext) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::New).await?;
         let id = &verb.plan.id;
         if !self.registry.get(id)?.initialised {
@@ -96,9 +100,9 @@ impl Agent {
             let node = self.prepared(&verb.plan).await?;
             let seeds = self
                 .engine(&verb.plan.engine)?
-                .abilities()
+                .capabilities()
                 .backups
-                .and_then(|backups| backups.seeds(&verb.plan));
+                .and_then(|backups| backups.replica_seeding(&verb.plan));
             match verb.from.as_ref().zip(seeds) {
                 Some((host, seeds)) => {
                     self.seed_from(host, seeds, &node, &verb.upstream, &act.progress).await?
@@ -128,7 +132,7 @@ impl Agent {
     /// Deletes what an interrupted copy left.
     async fn clear_half_copy(&self, id: &NodeId) -> Result<()> {
         let Some(root) = self.volumes.root(id)? else { return Ok(()) };
-        if root.stands(DATA)? == Stands::Filled {
+        if root.stands(DATA)? == DirectoryState::NonEmpty {
             self.parts.runtime.stop(&registry::served(id), StopMode::Kill).await?;
             files::blocking(move || root.discard(DATA)).await?;
         }
@@ -137,7 +141,7 @@ impl Agent {
 
     /// Also allows writes on a running primary again, after a planned promotion that was
     /// interrupted.
-    pub(crate) async fn start_node(&self, verb: StartNode, act: &Act) -> Result<Done> {
+    pub(crate) async fn start_node(&self, verb: StartNode, act: &CallContext) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
         let seen = self.run(&node, act, is_ready).await?;
@@ -145,7 +149,7 @@ impl Agent {
         let may_resume =
             verb.plan.peers.is_none() && verb.plan.shard.is_none() && is_primary(&seen);
         if let Some(failover) =
-            self.engine(&verb.plan.engine)?.abilities().failover.filter(|_| may_resume)
+            self.engine(&verb.plan.engine)?.capabilities().failover.filter(|_| may_resume)
         {
             failover.resume_writes(&node).await?;
         }
@@ -155,16 +159,16 @@ impl Agent {
     /// Starts the node only if it was running before, by the agent's own record. An operation that
     /// needs the node stopped has recorded that. For one that runs with trouble, the steps after a
     /// start are repeated.
-    pub(crate) async fn resume_node(&self, verb: ResumeNode, act: &Act) -> Result<Done> {
+    pub(crate) async fn resume_node(&self, verb: ResumeNode, act: &CallContext) -> Result<Done> {
         let _held = self.locks.hold(verb.node.as_str(), &act.progress).await?;
         let Some(record) = self.registry.find(&verb.node)? else { return Ok(Done {}) };
-        let wanted = record.wanted == Wanted::Running
+        let wanted = record.wanted == DesiredRunState::Running
             && record.initialised
             && !record.fenced
             && self.leads.may_run(&verb.node);
         if wanted
             && (!self.runs(&verb.node).await?
-                || self.probe_one(&record.plan).await.trouble.is_some())
+                || self.probe_one(&record.plan).await.post_start_problem.is_some())
         {
             self.ensure_builds(&record.plan.version, &act.progress).await?;
             let node = self.complete(&record.plan).await?;
@@ -173,7 +177,7 @@ impl Agent {
         Ok(Done {})
     }
 
-    pub(crate) async fn stop_node(&self, verb: StopNode, act: &Act) -> Result<Done> {
+    pub(crate) async fn stop_node(&self, verb: StopNode, act: &CallContext) -> Result<Done> {
         self.cancel(&verb.node, verb.node.as_str(), act)?;
         let _held = self.enter_by_id(&verb.node, act).await?;
         if let Some(record) = self.registry.find(&verb.node)? {
@@ -184,14 +188,14 @@ impl Agent {
             )
             .await?;
             let stop = match record.wanted {
-                Wanted::Running => Some(Stop {
+                DesiredRunState::Running => Some(Stop {
                     generation: record.generation,
                     was_running: self.runs(&verb.node).await?,
                 }),
-                Wanted::Stopped => record.stop,
+                DesiredRunState::Stopped => record.stop,
             };
             let is_waiting = Box::pin(self.waits_for_members(&record.plan)).await;
-            self.registry.put(Record { wanted: Wanted::Stopped, stop, ..record }).await?;
+            self.registry.put(Record { wanted: DesiredRunState::Stopped, stop, ..record }).await?;
             if is_waiting {
                 self.parts.runtime.stop(&registry::served(&verb.node), StopMode::Kill).await?;
             }
@@ -201,7 +205,11 @@ impl Agent {
     }
 
     /// Only the node's directory changes here, which decides; the next start changes what is in it.
-    pub(crate) async fn take_own_user(&self, verb: TakeOwnUser, act: &Act) -> Result<Done> {
+    pub(crate) async fn switch_os_user(
+        &self,
+        verb: SwitchOsUser,
+        act: &CallContext,
+    ) -> Result<Done> {
         let plan = &verb.plan;
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let installed = self.installed(self.engine(&plan.engine)?.as_ref(), &plan.version).await?;
@@ -218,7 +226,11 @@ impl Agent {
     }
 
     /// Lets the database write its data to disk first, which may take long.
-    pub(crate) async fn stop_cleanly(&self, instance: &InstanceId, act: &Act) -> Result<()> {
+    pub(crate) async fn stop_cleanly(
+        &self,
+        instance: &InstanceId,
+        act: &CallContext,
+    ) -> Result<()> {
         let stop = self.parts.runtime.stop(instance, StopMode::Graceful);
         going_on(
             &act.progress,
@@ -231,10 +243,10 @@ impl Agent {
     /// The node is stopped even if this fails or takes too long. A node that hangs is not asked.
     async fn before_stop(&self, plan: &NodePlan) {
         let stopping = async {
-            let answers = |seen: Observed| seen.state != EngineState::Unknown || seen.slow;
+            let answers = |seen: NodeObservation| seen.state != EngineState::Unknown || seen.slow;
             match self.runs(&plan.id).await? && answers(Box::pin(self.probe_one(plan)).await) {
                 true => {
-                    self.engine(&plan.engine)?.server()?.stopping(&self.node(plan).await?).await
+                    self.engine(&plan.engine)?.server()?.before_stop(&self.node(plan).await?).await
                 }
                 false => Ok(()),
             }
@@ -256,20 +268,24 @@ impl Agent {
 
     /// The fence is recorded first, so that nothing starts the node again even if this call is
     /// interrupted.
-    pub(crate) async fn fence_node(&self, verb: FenceNode, act: &Act) -> Result<Done> {
+    pub(crate) async fn fence_node(&self, verb: FenceNode, act: &CallContext) -> Result<Done> {
         self.cancel(&verb.node, verb.node.as_str(), act)?;
         let _held = self.enter_by_id(&verb.node, act).await?;
         // A node whose host was removed is known nowhere.
         if self.registry.find(&verb.node)?.is_some() {
             self.registry
-                .change(&verb.node, |r| (r.fenced, r.wanted) = (true, Wanted::Stopped))
+                .change(&verb.node, |r| (r.fenced, r.wanted) = (true, DesiredRunState::Stopped))
                 .await?;
         }
         self.parts.runtime.stop(&registry::served(&verb.node), StopMode::Kill).await?;
         self.leads.end_lead(&verb.node, &*self.parts.endpoint).await.map(|()| Done {})
     }
 
-    pub(crate) async fn release_fence(&self, verb: ReleaseFence, act: &Act) -> Result<Done> {
+    pub(crate) async fn release_fence(
+        &self,
+        verb: ReleaseFence,
+        act: &CallContext,
+    ) -> Result<Done> {
         let _held = self.enter_by_id(&verb.node, act).await?;
         if self.registry.find(&verb.node)?.is_some() {
             self.registry.change(&verb.node, |r| r.fenced = false).await?;
@@ -277,7 +293,7 @@ impl Agent {
         Ok(Done {})
     }
 
-    pub(crate) async fn remove_node(&self, verb: RemoveNode, act: &Act) -> Result<Done> {
+    pub(crate) async fn remove_node(&self, verb: RemoveNode, act: &CallContext) -> Result<Done> {
         let id = verb.node;
         self.cancel(&id, id.as_str(), act)?;
         self.cancel(&id, &beside_key(&id), act)?;
@@ -314,13 +330,20 @@ impl Agent {
         Ok(Done {})
     }
 
-    pub(crate) async fn leave_node(&self, verb: LeaveNode, act: &Act) -> Result<Done> {
+    pub(crate) async fn remove_member(
+        &self,
+        verb: RemoveMember,
+        act: &CallContext,
+    ) -> Result<Done> {
         let _held = self.enter(&verb.primary, act, Entry::Known).await?;
         let node = self.node(&verb.primary).await?;
         match verb.primary.peers {
-            Some(_) => self.multi_primary(&node)?.leave(&node, &verb.leaving).await?,
+            Some(_) => self.multi_primary(&node)?.remove_member(&node, &verb.leaving).await?,
             None => {
-                self.engine(&verb.primary.engine)?.replicas()?.leave(&node, &verb.leaving).await?
+                self.engine(&verb.primary.engine)?
+                    .replicas()?
+                    .remove_replica(&node, &verb.leaving)
+                    .await?
             }
         }
         Ok(Done {})
@@ -330,29 +353,37 @@ impl Agent {
     pub(crate) async fn configure_node(
         &self,
         verb: ConfigureNode,
-        act: &Act,
-    ) -> Result<Configured> {
+        act: &CallContext,
+    ) -> Result<ConfigureOutcome> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         if !self.runs(&verb.plan.id).await? {
-            return Ok(Configured::Unchanged);
+            return Ok(ConfigureOutcome::Unchanged);
         }
         let node = self.complete(&verb.plan).await?;
         self.configure(self.engine(&verb.plan.engine)?.as_ref(), &node).await
     }
 
-    pub(crate) async fn ensure_accounts(&self, verb: EnsureAccounts, act: &Act) -> Result<Done> {
+    pub(crate) async fn ensure_accounts(
+        &self,
+        verb: EnsureAccounts,
+        act: &CallContext,
+    ) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
-        if let Some(accounts) = self.engine(&verb.plan.engine)?.abilities().accounts {
+        if let Some(accounts) = self.engine(&verb.plan.engine)?.capabilities().accounts {
             accounts.ensure(&node).await?;
         }
         Ok(Done {})
     }
 
-    pub(crate) async fn refuse_clients(&self, verb: RefuseClients, act: &Act) -> Result<Done> {
+    pub(crate) async fn refuse_clients(
+        &self,
+        verb: RefuseClients,
+        act: &CallContext,
+    ) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
-        if let Some(accounts) = self.engine(&verb.plan.engine)?.abilities().accounts {
+        if let Some(accounts) = self.engine(&verb.plan.engine)?.capabilities().accounts {
             accounts.refuse_clients(&node).await?;
         }
         Ok(Done {})
@@ -360,7 +391,12 @@ impl Agent {
 
     /// Locks the node, checks that the call is not older than the last one, and installs the node's
     /// builds if this host lacks them.
-    pub(crate) async fn enter(&self, plan: &NodePlan, act: &Act, entry: Entry) -> Result<Held<'_>> {
+    pub(crate) async fn enter(
+        &self,
+        plan: &NodePlan,
+        act: &CallContext,
+        entry: Entry,
+    ) -> Result<NodeLockGuard<'_>> {
         let held = self.locks.hold(plan.id.as_str(), &act.progress).await?;
         let mut record = match self.registry.find(&plan.id)? {
             Some(record) => record,
@@ -386,7 +422,7 @@ impl Agent {
     }
 
     /// Cancels the work under `key`, unless the call is older than the last one.
-    pub(crate) fn cancel(&self, node: &NodeId, key: &str, act: &Act) -> Result<()> {
+    pub(crate) fn cancel(&self, node: &NodeId, key: &str, act: &CallContext) -> Result<()> {
         if let Some(record) = self.registry.find(node)? {
             refuse_stale(&record, act.generation)?;
         }
@@ -394,7 +430,11 @@ impl Agent {
         Ok(())
     }
 
-    pub(crate) async fn enter_by_id(&self, node: &NodeId, act: &Act) -> Result<Held<'_>> {
+    pub(crate) async fn enter_by_id(
+        &self,
+        node: &NodeId,
+        act: &CallContext,
+    ) -> Result<NodeLockGuard<'_>> {
         let held = self.locks.hold(node.as_str(), &act.progress).await?;
         if let Some(record) = self.registry.find(node)? {
             refuse_stale(&record, act.generation)?;
@@ -407,7 +447,7 @@ impl Agent {
     /// this node's identity is used with its data.
     fn meet(&self, plan: &NodePlan, entry: Entry) -> Result<Record> {
         let found = match self.volumes.root(&plan.id)? {
-            Some(_) => Some(self.volumes.own_root(plan)?.stands(DATA)? == Stands::Filled),
+            Some(_) => Some(self.volumes.own_root(plan)?.stands(DATA)? == DirectoryState::NonEmpty),
             None => None,
         };
         if entry == Entry::Known && found.is_none() {
@@ -417,7 +457,7 @@ impl Agent {
             plan: plan.clone(),
             generation: 0,
             initialised: found.unwrap_or(false),
-            wanted: Wanted::Stopped,
+            wanted: DesiredRunState::Stopped,
             role: None,
             asides: Default::default(),
             fenced: false,
@@ -439,13 +479,13 @@ impl Agent {
         Ok(Node {
             plan: plan.clone(),
             paths: self.volumes.served(&plan.id),
-            installed: Installed {
+            installed: InstalledEngine {
                 user,
-                version: build::plain(&installed.version).into(),
+                version: build::plain_version(&installed.version).into(),
                 ..installed
             },
             isolation,
-            far_files: self.far_files(plan),
+            remote_files: self.far_files(plan),
             exposure: Exposure::Served,
             runtime: Arc::clone(&self.parts.runtime),
         })
@@ -480,19 +520,19 @@ impl Agent {
     pub(crate) async fn run(
         &self,
         node: &Node,
-        act: &Act,
-        good: impl Fn(&Observed) -> bool,
-    ) -> Result<Observed> {
+        act: &CallContext,
+        good: impl Fn(&NodeObservation) -> bool,
+    ) -> Result<NodeObservation> {
         self.run_as(node, act, Start::Usual, good).await
     }
 
     pub(crate) async fn run_as(
         &self,
         node: &Node,
-        act: &Act,
+        act: &CallContext,
         start: Start,
-        good: impl Fn(&Observed) -> bool,
-    ) -> Result<Observed> {
+        good: impl Fn(&NodeObservation) -> bool,
+    ) -> Result<NodeObservation> {
         let engine = self.engine(&node.plan.engine)?;
         refuse_fenced(&self.registry.get(&node.plan.id)?)?;
         // A retired host starts a node only so that its data can be saved.
@@ -505,22 +545,22 @@ impl Agent {
         }
         Box::pin(self.hold_back(&node.plan.id, act)).await?;
         let want = |record: &mut Record| {
-            record.wanted = Wanted::Running;
+            record.wanted = DesiredRunState::Running;
             record.stop = None;
         };
         self.registry.change(&node.plan.id, want).await?;
         if self.is_attached(&node.plan) {
-            engine.started(node).await?;
+            engine.after_start(node).await?;
             return Ok(self.look(engine.as_ref(), node).await);
         }
         let service = self.come_up(engine.as_ref(), node, act, start).await?;
         going_on(
             &act.progress,
             &format!("waiting until {} is ready", node.plan.name),
-            engine.started(node),
+            engine.after_start(node),
         )
         .await?;
-        let awaited = Awaited::served(node, &service, &act.progress);
+        let awaited = AwaitedInstance::served(node, &service, &act.progress);
         let seen = self.wait_until(&awaited, good).await?;
         let history = seen
             .position
@@ -536,14 +576,14 @@ impl Agent {
         &self,
         node: &Node,
         id: &InstanceId,
-        service: &Service,
-    ) -> Result<Instance> {
+        service: &ServiceSpec,
+    ) -> Result<InstanceStatus> {
         let instance = self.parts.runtime.inspect(id).await?;
         if instance.state == InstanceState::Running {
             return Ok(instance);
         }
         node.put_files(service.files.clone()).await?;
-        self.parts.runtime.ensure(id, &service.spec).await
+        self.parts.runtime.ensure_running(id, &service.spec).await
     }
 
     pub(crate) async fn runs(&self, node: &NodeId) -> Result<bool> {
@@ -569,7 +609,7 @@ pub(crate) fn beside_key(node: &NodeId) -> String {
     format!("{node}/beside")
 }
 
-fn is_primary(seen: &Observed) -> bool {
+fn is_primary(seen: &NodeObservation) -> bool {
     is_ready(seen) && seen.role == Some(NodeRole::Primary)
 }
 

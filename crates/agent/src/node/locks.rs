@@ -21,7 +21,7 @@ struct Entry {
 }
 
 /// Dropping it releases the lock. Other calls can cancel its work by the name.
-pub(crate) struct Held<'a> {
+pub(crate) struct NodeLockGuard<'a> {
     locks: &'a Locks,
     key: String,
     _guard: OwnedMutexGuard<()>,
@@ -30,14 +30,18 @@ pub(crate) struct Held<'a> {
 impl Locks {
     /// Waits for the lock `key`, first come, first served. An error if the call is cancelled in the
     /// meantime.
-    pub async fn hold(&self, key: impl Into<String>, progress: &Progress) -> Result<Held<'_>> {
+    pub async fn hold(
+        &self,
+        key: impl Into<String>,
+        progress: &Progress,
+    ) -> Result<NodeLockGuard<'_>> {
         let key = key.into();
         let guard = self.lock(&key).lock_owned().await;
         if progress.is_cancelled() {
             return Err(cancelled());
         }
         self.entries().entry(key.clone()).or_default().running = Some(progress.clone());
-        Ok(Held { locks: self, key, _guard: guard })
+        Ok(NodeLockGuard { locks: self, key, _guard: guard })
     }
 
     /// Asks the current holder of `key` to stop.
@@ -68,7 +72,7 @@ pub(crate) fn cancelled() -> Error {
     Error::conflict(ErrorCode::Cancelled, "it was cancelled before it finished")
 }
 
-impl Drop for Held<'_> {
+impl Drop for NodeLockGuard<'_> {
     fn drop(&mut self) {
         if let Some(entry) = self.locks.entries().get_mut(&self.key) {
             entry.running = None;

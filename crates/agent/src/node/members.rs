@@ -2,7 +2,7 @@
 //! may stop.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     node::{
         heartbeat::{cancellable, going_on},
         lifecycle::Entry,
@@ -11,20 +11,25 @@ use crate::{
     },
 };
 use mainstay_drivers::{
-    engine::{Node, NodePlan, Upstream},
-    multi_primary::{MultiPrimary, StopFor},
+    engine::{ClusterPeer, Node, NodePlan},
+    multi_primary::{MultiPrimary, StopReason},
     progress::Progress,
 };
 use mainstay_model::{
     Error, ErrorCode, Result,
-    node::{EngineState, Observed, Position},
+    node::{EngineState, NodeObservation, WalPosition},
 };
 use mainstay_rpc::verbs::{
-    BeginCluster, Done, EndEvacuation, EvacuateNode, FindSoleCopies, LastPosition, MayStop,
+    CheckCanStop, Done, EndEvacuation, EvacuateNode, FindSoleCopies, GetLastPosition,
+    RebootstrapCluster,
 };
 
 impl Agent {
-    pub(crate) async fn begin_cluster(&self, verb: BeginCluster, act: &Act) -> Result<Done> {
+    pub(crate) async fn rebootstrap_cluster(
+        &self,
+        verb: RebootstrapCluster,
+        act: &CallContext,
+    ) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
         if !self.runs(&verb.plan.id).await? {
@@ -48,7 +53,11 @@ impl Agent {
         Ok(())
     }
 
-    pub(crate) async fn last_position(&self, verb: LastPosition, act: &Act) -> Result<Position> {
+    pub(crate) async fn get_last_position(
+        &self,
+        verb: GetLastPosition,
+        act: &CallContext,
+    ) -> Result<WalPosition> {
         let _held = self.locks.hold(verb.plan.id.as_str(), &act.progress).await?;
         let node = self.complete(&verb.plan).await?;
         if self.runs(&verb.plan.id).await? {
@@ -67,7 +76,11 @@ impl Agent {
         alone.last_position(&node).await
     }
 
-    pub(crate) async fn may_stop(&self, verb: MayStop, act: &Act) -> Result<Done> {
+    pub(crate) async fn check_can_stop(
+        &self,
+        verb: CheckCanStop,
+        act: &CallContext,
+    ) -> Result<Done> {
         let seen = self.probe_one(&verb.plan).await;
         let peers = verb.plan.peers.as_deref().unwrap_or_default();
         if may_be_missed(&verb.plan.name, &seen, verb.purpose)? {
@@ -81,7 +94,7 @@ impl Agent {
             going_on(
                 &act.progress,
                 "waiting until the other nodes have its data",
-                self.multi_primary(&node)?.may_stop(&node, verb.purpose),
+                self.multi_primary(&node)?.check_can_stop(&node, verb.purpose),
             )
             .await?;
         }
@@ -91,13 +104,17 @@ impl Agent {
     pub(crate) async fn find_sole_copies(
         &self,
         verb: FindSoleCopies,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<Option<String>> {
         let node = self.running_node(&verb.plan).await?;
         self.multi_primary(&node)?.sole_copies(&node, &verb.absent).await
     }
 
-    pub(crate) async fn evacuate_node(&self, verb: EvacuateNode, act: &Act) -> Result<Done> {
+    pub(crate) async fn evacuate_node(
+        &self,
+        verb: EvacuateNode,
+        act: &CallContext,
+    ) -> Result<Done> {
         if is_ready(&self.probe_one(&verb.plan).await) {
             let node = self.node(&verb.plan).await?;
             cancellable(
@@ -110,7 +127,11 @@ impl Agent {
         Ok(Done {})
     }
 
-    pub(crate) async fn end_evacuation(&self, verb: EndEvacuation, _: &Act) -> Result<Done> {
+    pub(crate) async fn end_evacuation(
+        &self,
+        verb: EndEvacuation,
+        _: &CallContext,
+    ) -> Result<Done> {
         if is_ready(&self.probe_one(&verb.plan).await) {
             let node = self.node(&verb.plan).await?;
             self.multi_primary(&node)?.end_evacuation(&node).await?;
@@ -121,7 +142,7 @@ impl Agent {
     /// Whether the node looks for others that do not vote. Such a server ignores a request to stop.
     pub(crate) async fn waits_for_members(&self, plan: &NodePlan) -> bool {
         let members =
-            self.engine(&plan.engine).ok().and_then(|engine| engine.abilities().multi_primary);
+            self.engine(&plan.engine).ok().and_then(|engine| engine.capabilities().multi_primary);
         let has_peers = plan.peers.as_ref().is_some_and(|peers| !peers.is_empty());
         has_peers
             && members.is_some_and(|members| members.bootstrap().is_some())
@@ -132,7 +153,7 @@ impl Agent {
     pub(crate) async fn join(
         &self,
         node: &Node,
-        upstream: &Upstream,
+        upstream: &ClusterPeer,
         progress: &Progress,
     ) -> Result<()> {
         match node.plan.peers {
@@ -151,7 +172,7 @@ impl Agent {
         let engine = self.engine(&node.plan.engine)?;
         let sentence = || format!("{} does not support multi-primary mode", engine.info().title);
         engine
-            .abilities()
+            .capabilities()
             .multi_primary
             .ok_or_else(|| Error::conflict(ErrorCode::NoMultiPrimary, sentence()))
     }
@@ -159,8 +180,8 @@ impl Agent {
 
 /// A node that does not serve is not missed. One that does not answer may serve, so it may restart
 /// but keeps its data.
-fn may_be_missed(node: &str, seen: &Observed, purpose: StopFor) -> Result<bool> {
-    if seen.state == EngineState::Unknown && !seen.missing && purpose != StopFor::Restart {
+fn may_be_missed(node: &str, seen: &NodeObservation, purpose: StopReason) -> Result<bool> {
+    if seen.state == EngineState::Unknown && !seen.missing && purpose != StopReason::Restart {
         let why = seen.detail.as_deref().unwrap_or("no answer");
         let sentence = format!(
             "it is unknown whether {node} has data that no other node has: {why}. Try again, or restart the node first"
@@ -172,14 +193,14 @@ fn may_be_missed(node: &str, seen: &Observed, purpose: StopFor) -> Result<bool> 
 
 /// One or two nodes can only restart with an interruption. For a removal, the control plane has
 /// counted the nodes that stay.
-fn keeps_majority(node: &str, nodes: usize, missing: &[&str], purpose: StopFor) -> Result<()> {
+fn keeps_majority(node: &str, nodes: usize, missing: &[&str], purpose: StopReason) -> Result<()> {
     let is_kept = (nodes - 1 - missing.len()) * 2 > nodes;
     let way_out = match purpose {
         _ if is_kept => return Ok(()),
-        StopFor::Removal | StopFor::Move => return Ok(()),
-        StopFor::Restart if nodes <= 2 => return Ok(()),
-        StopFor::Resync if nodes <= 2 => "add a third node first".to_string(),
-        StopFor::Restart | StopFor::Resync => {
+        StopReason::Removal | StopReason::Move => return Ok(()),
+        StopReason::Restart if nodes <= 2 => return Ok(()),
+        StopReason::Resync if nodes <= 2 => "add a third node first".to_string(),
+        StopReason::Restart | StopReason::Resync => {
             format!("first start or resync {}", missing.join(", "))
         }
     };
@@ -195,24 +216,24 @@ mod tests {
 
     #[test]
     fn a_node_that_does_not_answer_keeps_its_data() {
-        let silent = Observed::unknown(mainstay_model::Time(0), "no answer");
-        let all = |seen: &Observed| {
-            [StopFor::Restart, StopFor::Resync, StopFor::Removal]
+        let silent = NodeObservation::unknown(mainstay_model::Time(0), "no answer");
+        let all = |seen: &NodeObservation| {
+            [StopReason::Restart, StopReason::Resync, StopReason::Removal]
                 .map(|purpose| may_be_missed("a", seen, purpose).ok())
         };
         assert_eq!(all(&silent), [Some(false), None, None]);
-        assert_eq!(all(&Observed { missing: true, ..silent.clone() }), [Some(false); 3]);
+        assert_eq!(all(&NodeObservation { missing: true, ..silent.clone() }), [Some(false); 3]);
         assert_eq!(
-            all(&Observed { state: EngineState::Crashed, ..silent.clone() }),
+            all(&NodeObservation { state: EngineState::Crashed, ..silent.clone() }),
             [Some(false); 3]
         );
-        assert_eq!(all(&Observed { state: EngineState::Ready, ..silent }), [Some(true); 3]);
+        assert_eq!(all(&NodeObservation { state: EngineState::Ready, ..silent }), [Some(true); 3]);
     }
 
     #[test]
     fn a_node_stops_only_where_the_others_are_a_majority() {
-        use StopFor::{Restart, Resync};
-        let rows: [(usize, &[&str], StopFor, bool); 8] = [
+        use StopReason::{Restart, Resync};
+        let rows: [(usize, &[&str], StopReason, bool); 8] = [
             (1, &[], Restart, true),
             (2, &[], Restart, true),
             (2, &[], Resync, false),

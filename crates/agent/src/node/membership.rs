@@ -2,11 +2,11 @@
 
 use mainstay_drivers::{
     engine::{Engine, Exposure, Node, NodePlan},
-    multi_primary::Membership,
+    multi_primary::QuorumStatus,
 };
 use mainstay_model::{
     Time,
-    node::{EngineState, NodeRole, Observed},
+    node::{EngineState, NodeObservation, NodeRole},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,22 +25,22 @@ impl Start {
 }
 
 /// A server that works may still be without the others, and then it does not serve.
-pub(crate) async fn probe(engine: &dyn Engine, node: &Node, now: Time) -> Observed {
+pub(crate) async fn probe(engine: &dyn Engine, node: &Node, now: Time) -> NodeObservation {
     let seen = engine.probe(node, now).await;
     let is_member = node.plan.peers.is_some()
         && node.exposure == Exposure::Served
         && seen.state == EngineState::Ready;
-    match engine.abilities().multi_primary.filter(|_| is_member) {
+    match engine.capabilities().multi_primary.filter(|_| is_member) {
         Some(members) => match members.membership(node).await {
             Ok(membership) => with_membership(seen, membership),
-            Err(e) => Observed::unknown(now, e.message),
+            Err(e) => NodeObservation::unknown(now, e.message),
         },
         None => seen,
     }
 }
 
-fn with_membership(seen: Observed, membership: Membership) -> Observed {
-    Observed {
+fn with_membership(seen: NodeObservation, membership: QuorumStatus) -> NodeObservation {
+    NodeObservation {
         state: if membership.serves { EngineState::Ready } else { EngineState::Starting },
         role: Some(NodeRole::Primary),
         link_up: Some(membership.serves),
@@ -57,9 +57,12 @@ mod tests {
 
     #[test]
     fn a_node_without_the_majority_does_not_serve() {
-        let seen =
-            Observed { state: EngineState::Ready, detail: None, ..Observed::unknown(Time(0), "") };
-        let with = |serves| Membership {
+        let seen = NodeObservation {
+            state: EngineState::Ready,
+            detail: None,
+            ..NodeObservation::unknown(Time(0), "")
+        };
+        let with = |serves| QuorumStatus {
             serves,
             others: vec!["shop-2".into()],
             position: None,

@@ -1,19 +1,22 @@
 //! Fills the database of a cluster from one that runs elsewhere, or from a dump that was uploaded.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::files::{self, blocking},
     node::{heartbeat::going_on, lifecycle::Entry, locks, registry::Record},
 };
 use mainstay_drivers::{
-    migration::{Arrived, Compared, Live, Migration, Survey, Verified},
+    migration::{
+        LiveMigration, LiveVerification, MigratedData, MigrationComparison, MigrationPreflight,
+        Migrator,
+    },
     progress::Progress,
 };
-use mainstay_model::{ClusterId, Error, ErrorCode, Kind, Result, migration::MigrationCheck};
+use mainstay_model::{ClusterId, Error, ErrorCode, ErrorKind, Result, migration::MigrationCheck};
 use mainstay_rpc::verbs::{
-    AllowSourceWrites, CheckMigration, CleanSource, CompareSource, CopySource, CountDatabase, Done,
-    DropDump, EmptyDatabase, FollowSource, LeaveSource, SourceLag, StopSourceWrites, StoreDump,
-    TakeOverSource, VerifySource,
+    AllowSourceWrites, CheckMigration, CleanSource, CompareSource, CopySource, CountDatabase,
+    CutOverSource, DetachSource, Done, DropDump, EmptyDatabase, FollowSource, GetSourceLag,
+    StopSourceWrites, StoreDump, VerifySource,
 };
 use std::{path::PathBuf, time::Duration};
 
@@ -23,7 +26,7 @@ const KEPT_FREE: u64 = 2 << 30;
 const LEAST_FREE: u64 = 512 << 20;
 
 impl Agent {
-    fn migration(&self, engine: &str) -> Result<&dyn Migration> {
+    fn migration(&self, engine: &str) -> Result<&dyn Migrator> {
         let engine = self.engine(engine)?;
         let none = || {
             Error::conflict(
@@ -31,10 +34,14 @@ impl Agent {
                 format!("{} does not support migrations", engine.info().title),
             )
         };
-        engine.abilities().migration.ok_or_else(none)
+        engine.capabilities().migration.ok_or_else(none)
     }
 
-    pub(crate) async fn check_migration(&self, verb: CheckMigration, act: &Act) -> Result<Survey> {
+    pub(crate) async fn check_migration(
+        &self,
+        verb: CheckMigration,
+        act: &CallContext,
+    ) -> Result<MigrationPreflight> {
         self.registry.get(&verb.plan.id)?;
         let node = self.node(&verb.plan).await?;
         let migration = self.migration(&verb.plan.engine)?;
@@ -63,7 +70,7 @@ impl Agent {
     pub(crate) async fn stop_source_writes(
         &self,
         verb: StopSourceWrites,
-        act: &Act,
+        act: &CallContext,
     ) -> Result<String> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.node(&verb.plan).await?;
@@ -73,7 +80,7 @@ impl Agent {
     pub(crate) async fn allow_source_writes(
         &self,
         verb: AllowSourceWrites,
-        act: &Act,
+        act: &CallContext,
     ) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.node(&verb.plan).await?;
@@ -83,7 +90,11 @@ impl Agent {
         Ok(Done {})
     }
 
-    pub(crate) async fn copy_source(&self, verb: CopySource, act: &Act) -> Result<Vec<String>> {
+    pub(crate) async fn copy_source(
+        &self,
+        verb: CopySource,
+        act: &CallContext,
+    ) -> Result<Vec<String>> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
         let migration = self.migration(&verb.plan.engine)?;
@@ -92,7 +103,7 @@ impl Agent {
                 self.while_there_is_room(migration.copy(&node, source, &act.progress)).await
             }
             None => {
-                self.while_there_is_room(migration.load(
+                self.while_there_is_room(migration.load_dump(
                     &node,
                     &self.dump_of(&verb.plan.cluster),
                     &act.progress,
@@ -116,43 +127,55 @@ impl Agent {
     }
 
     async fn refuse_full_disk(&self) -> Result<()> {
-        match self.parts.runtime.host(&self.parts.data_dir).await {
+        match self.parts.runtime.host_resources(&self.parts.data_dir).await {
             Ok(host) if host.disk_free_bytes < LEAST_FREE => {
                 let place = self.parts.data_dir.display();
                 let free = host.disk_free_bytes >> 20;
                 let sentence = format!(
                     "the migration was stopped because {place} has only {free} MB free; free disk space, and start it again"
                 );
-                Err(Error::new(Kind::NoSpace, ErrorCode::NoRoom, sentence))
+                Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoRoom, sentence))
             }
             _ => Ok(()),
         }
     }
 
-    pub(crate) async fn empty_database(&self, verb: EmptyDatabase, act: &Act) -> Result<Done> {
+    pub(crate) async fn empty_database(
+        &self,
+        verb: EmptyDatabase,
+        act: &CallContext,
+    ) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
         going_on(
             &act.progress,
             "emptying the database",
-            self.migration(&verb.plan.engine)?.empty(&node),
+            self.migration(&verb.plan.engine)?.clear_target(&node),
         )
         .await?;
         Ok(Done {})
     }
 
-    pub(crate) async fn count_database(&self, verb: CountDatabase, act: &Act) -> Result<Arrived> {
+    pub(crate) async fn count_database(
+        &self,
+        verb: CountDatabase,
+        act: &CallContext,
+    ) -> Result<MigratedData> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.node(&verb.plan).await?;
         let migration = self.migration(&verb.plan.engine)?;
         cancellable(
             &act.progress,
-            going_on(&act.progress, "counting the rows", migration.count(&node)),
+            going_on(&act.progress, "counting the rows", migration.count_target(&node)),
         )
         .await
     }
 
-    pub(crate) async fn compare_source(&self, verb: CompareSource, act: &Act) -> Result<Compared> {
+    pub(crate) async fn compare_source(
+        &self,
+        verb: CompareSource,
+        act: &CallContext,
+    ) -> Result<MigrationComparison> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.node(&verb.plan).await?;
         let migration = self.migration(&verb.plan.engine)?;
@@ -162,19 +185,27 @@ impl Agent {
             going_on(&act.progress, "comparing the data on both sides", comparing),
         )
         .await?;
-        Ok(Compared {
+        Ok(MigrationComparison {
             arrived,
-            to_allow_writes: migration.to_allow_writes(&node, &verb.source, verb.before.as_deref()),
+            to_allow_writes: migration.allow_writes_command(
+                &node,
+                &verb.source,
+                verb.before.as_deref(),
+            ),
         })
     }
 
-    fn live(&self, engine: &str) -> Result<&dyn Live> {
+    fn live(&self, engine: &str) -> Result<&dyn LiveMigration> {
         let none =
             || Error::conflict(ErrorCode::NoLiveMigration, "this engine cannot follow a source");
         self.migration(engine)?.live().ok_or_else(none)
     }
 
-    pub(crate) async fn follow_source(&self, verb: FollowSource, act: &Act) -> Result<Vec<String>> {
+    pub(crate) async fn follow_source(
+        &self,
+        verb: FollowSource,
+        act: &CallContext,
+    ) -> Result<Vec<String>> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
         let live = self.live(&verb.plan.engine)?;
@@ -188,13 +219,17 @@ impl Agent {
         .await
     }
 
-    pub(crate) async fn source_lag(&self, verb: SourceLag, _: &Act) -> Result<u64> {
+    pub(crate) async fn get_source_lag(&self, verb: GetSourceLag, _: &CallContext) -> Result<u64> {
         let node = self.node(&verb.plan).await?;
         self.refuse_full_disk().await?;
         self.live(&verb.plan.engine)?.lag(&node, &verb.source, &verb.name).await
     }
 
-    pub(crate) async fn verify_source(&self, verb: VerifySource, act: &Act) -> Result<Verified> {
+    pub(crate) async fn verify_source(
+        &self,
+        verb: VerifySource,
+        act: &CallContext,
+    ) -> Result<LiveVerification> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
         let verifying =
@@ -206,26 +241,34 @@ impl Agent {
         .await
     }
 
-    pub(crate) async fn take_over_source(&self, verb: TakeOverSource, act: &Act) -> Result<String> {
+    pub(crate) async fn cut_over_source(
+        &self,
+        verb: CutOverSource,
+        act: &CallContext,
+    ) -> Result<String> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
         self.live(&verb.plan.engine)?
-            .hand_over(&node, &verb.source, &verb.name, &verb.verified)
+            .cut_over(&node, &verb.source, &verb.name, &verb.verified)
             .await
     }
 
-    pub(crate) async fn leave_source(&self, verb: LeaveSource, act: &Act) -> Result<Done> {
+    pub(crate) async fn detach_source(
+        &self,
+        verb: DetachSource,
+        act: &CallContext,
+    ) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
         self.live(&verb.plan.engine)?.detach(&node, &verb.name).await?;
         Ok(Done {})
     }
 
-    pub(crate) async fn clean_source(&self, verb: CleanSource, act: &Act) -> Result<Done> {
+    pub(crate) async fn clean_source(&self, verb: CleanSource, act: &CallContext) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.node(&verb.plan).await?;
         self.live(&verb.plan.engine)?
-            .clean(&node, &verb.source, &verb.name, verb.before.as_deref())
+            .clean_up_source(&node, &verb.source, &verb.name, verb.before.as_deref())
             .await?;
         Ok(Done {})
     }
@@ -239,12 +282,14 @@ impl Agent {
         self.parts.data_dir.join("agent/dumps")
     }
 
-    pub(crate) async fn store_dump(&self, verb: StoreDump, _: &Act) -> Result<Done> {
+    pub(crate) async fn store_dump(&self, verb: StoreDump, _: &CallContext) -> Result<Done> {
         let dir = self.dumps();
         let file = self.dump_of(&verb.cluster);
-        if self.parts.runtime.host(&self.parts.data_dir).await?.disk_free_bytes < KEPT_FREE {
+        if self.parts.runtime.host_resources(&self.parts.data_dir).await?.disk_free_bytes
+            < KEPT_FREE
+        {
             let sentence = "there is not enough disk space on the host for this dump; free some, or migrate from the running database";
-            return Err(Error::new(Kind::NoSpace, ErrorCode::NoRoom, sentence));
+            return Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoRoom, sentence));
         }
         blocking(move || {
             files::own_dir(&dir, 0o700)?;
@@ -254,7 +299,7 @@ impl Agent {
         Ok(Done {})
     }
 
-    pub(crate) async fn drop_dump(&self, verb: DropDump, _: &Act) -> Result<Done> {
+    pub(crate) async fn drop_dump(&self, verb: DropDump, _: &CallContext) -> Result<Done> {
         self.remove_dump(&verb.cluster).await?;
         Ok(Done {})
     }

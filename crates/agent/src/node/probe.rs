@@ -1,7 +1,7 @@
 //! Reads the state of nodes. These calls need no generation.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::{files::blocking, tree::tree_bytes},
     node::{
         membership,
@@ -18,11 +18,11 @@ use mainstay_drivers::{
 use mainstay_model::{
     Error, ErrorCode, NodeId, Result,
     backup::UnloggedTable,
-    node::{EngineState, Observed},
+    node::{EngineState, NodeObservation},
 };
 use mainstay_rpc::verbs::{
-    Measure, Measured, NodeLogs, NodeMeasured, NodeUsage, NodeUsageReply, PollNodes, Probe,
-    UnloggedTables,
+    GetNodeLogs, GetNodeUsage, HostMeasurement, ListUnloggedTables, MeasureNodes, NodeMeasurement,
+    NodeUsageReply, PollNodes, ProbeNodes,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -32,7 +32,11 @@ const PROBE: Duration = Duration::from_secs(4);
 const MOST_LINES: u64 = 2_000;
 
 impl Agent {
-    pub(crate) async fn probe(&self, verb: Probe, _: &Act) -> Result<BTreeMap<String, Observed>> {
+    pub(crate) async fn probe_nodes(
+        &self,
+        verb: ProbeNodes,
+        _: &CallContext,
+    ) -> Result<BTreeMap<String, NodeObservation>> {
         let looks = verb
             .plans
             .iter()
@@ -43,30 +47,30 @@ impl Agent {
     pub(crate) async fn poll_nodes(
         &self,
         verb: PollNodes,
-        _: &Act,
-    ) -> Result<Option<Vec<Observed>>> {
+        _: &CallContext,
+    ) -> Result<Option<Vec<NodeObservation>>> {
         let Some(plans) = self.plans.resolve(verb) else { return Ok(None) };
         Ok(Some(futures::future::join_all(plans.iter().map(|plan| self.probe_one(plan))).await))
     }
 
-    pub(crate) async fn probe_one(&self, plan: &NodePlan) -> Observed {
+    pub(crate) async fn probe_one(&self, plan: &NodePlan) -> NodeObservation {
         let now = (self.parts.clock)();
         match tokio::time::timeout(PROBE, self.observe(plan)).await {
             Ok(Ok(seen)) => seen,
-            Ok(Err(e)) => Observed::unknown(now, clean(&e.message)),
-            Err(_) => Observed::unknown(
+            Ok(Err(e)) => NodeObservation::unknown(now, clean(&e.message)),
+            Err(_) => NodeObservation::unknown(
                 now,
                 format!("the status check of {} took longer than {} s", plan.name, PROBE.as_secs()),
             ),
         }
     }
 
-    async fn observe(&self, plan: &NodePlan) -> Result<Observed> {
+    async fn observe(&self, plan: &NodePlan) -> Result<NodeObservation> {
         let now = (self.parts.clock)();
         let Some(record) = self.registry.find(&plan.id)? else {
-            return Ok(Observed {
+            return Ok(NodeObservation {
                 missing: true,
-                ..Observed::unknown(now, "is not on this host any more")
+                ..NodeObservation::unknown(now, "is not on this host any more")
             });
         };
         if self.is_attached(plan) {
@@ -74,7 +78,8 @@ impl Agent {
                 .look(self.engine(&plan.engine)?.as_ref(), &self.node(plan).await?)
                 .await);
         }
-        let no_process = |state, detail| Observed { state, ..Observed::unknown(now, detail) };
+        let no_process =
+            |state, detail| NodeObservation { state, ..NodeObservation::unknown(now, detail) };
         let instance = self.parts.runtime.inspect(&served(&plan.id)).await?;
         let loss = if instance.state == InstanceState::Running {
             None
@@ -86,7 +91,7 @@ impl Agent {
             InstanceState::Stopped | InstanceState::Crashed { .. }
                 if let Some(held) = record.held_back.clone() =>
             {
-                Observed {
+                NodeObservation {
                     held_back_for: held.replicas,
                     ..no_process(EngineState::Crashed, held.reason)
                 }
@@ -98,7 +103,10 @@ impl Agent {
                 if !record.initialised
                     && record.asides.values().all(|is_complete| !is_complete) =>
             {
-                Observed { is_blank: true, ..no_process(EngineState::Stopped, "stopped".into()) }
+                NodeObservation {
+                    is_blank: true,
+                    ..no_process(EngineState::Stopped, "stopped".into())
+                }
             }
             InstanceState::Stopped => no_process(EngineState::Stopped, "stopped".into()),
             InstanceState::Crashed { detail } => no_process(EngineState::Crashed, clean(&detail)),
@@ -113,12 +121,12 @@ impl Agent {
                     seen.health.replaced_files =
                         self.health.replaced_files(&node, instance.pid).await;
                 }
-                Observed { refused: record.refused, ..seen }
+                NodeObservation { refused: record.refused, ..seen }
             }
         };
         let kill = self.leads.kills.lock().get(&plan.id).cloned();
         let kernel = self.kernel_reports.lock().get(&plan.id).cloned().map(Box::new);
-        Ok(Observed {
+        Ok(NodeObservation {
             crashes: Some(instance.crashes),
             crash: instance.crash,
             kill,
@@ -147,42 +155,50 @@ impl Agent {
     }
 
     /// Probes a node that clients use.
-    pub(crate) async fn probe_served(&self, engine: &Arc<dyn Engine>, node: &Node) -> Observed {
+    pub(crate) async fn probe_served(
+        &self,
+        engine: &Arc<dyn Engine>,
+        node: &Node,
+    ) -> NodeObservation {
         let now = (self.parts.clock)();
         let engine = engine.clone();
         let probed = node.clone();
         let probe = async move { membership::probe(engine.as_ref(), &probed, now).await };
         match self.answers.within_time(&node.plan.id, LOOK, probe).await {
-            Ok(seen) => Observed { detail: seen.detail.as_deref().map(clean), ..seen },
-            Err(Some(took)) => Observed {
+            Ok(seen) => NodeObservation { detail: seen.detail.as_deref().map(clean), ..seen },
+            Err(Some(took)) => NodeObservation {
                 slow: true,
-                ..Observed::unknown(
+                ..NodeObservation::unknown(
                     now,
                     format!("responds slowly: a status check took {} s", took.as_secs()),
                 )
             },
             Err(None) => {
-                Observed::unknown(now, format!("did not answer within {} s", LOOK.as_secs()))
+                NodeObservation::unknown(now, format!("did not answer within {} s", LOOK.as_secs()))
             }
         }
     }
 
-    pub(crate) async fn unlogged_tables(
+    pub(crate) async fn list_unlogged_tables(
         &self,
-        verb: UnloggedTables,
-        _: &Act,
+        verb: ListUnloggedTables,
+        _: &CallContext,
     ) -> Result<Vec<UnloggedTable>> {
         self.registry.get(&verb.plan.id)?;
-        let Some(failover) = self.engine(&verb.plan.engine)?.abilities().failover else {
+        let Some(failover) = self.engine(&verb.plan.engine)?.capabilities().failover else {
             return Ok(vec![]);
         };
-        failover.unlogged(&self.node(&verb.plan).await?).await
+        failover.unlogged_tables(&self.node(&verb.plan).await?).await
     }
 
-    pub(crate) async fn node_usage(&self, verb: NodeUsage, _: &Act) -> Result<NodeUsageReply> {
+    pub(crate) async fn get_node_usage(
+        &self,
+        verb: GetNodeUsage,
+        _: &CallContext,
+    ) -> Result<NodeUsageReply> {
         self.registry.get(&verb.node)?;
         let usage = self.parts.runtime.usage(&served(&verb.node)).await.unwrap_or_default();
-        let host = self.parts.runtime.host(&self.volumes.root_path(&verb.node)).await?;
+        let host = self.parts.runtime.host_resources(&self.volumes.root_path(&verb.node)).await?;
         let data = self.volumes.root_path(&verb.node).join(DATA);
         let data_bytes = blocking(move || Ok(tree_bytes(&data))).await?;
         Ok(NodeUsageReply {
@@ -194,7 +210,11 @@ impl Agent {
     }
 
     /// Fast enough for every few seconds, as no directory is searched.
-    pub(crate) async fn measure(&self, verb: Measure, _: &Act) -> Result<Measured> {
+    pub(crate) async fn measure_nodes(
+        &self,
+        verb: MeasureNodes,
+        _: &CallContext,
+    ) -> Result<HostMeasurement> {
         let mut nodes = BTreeMap::new();
         for node in &verb.nodes {
             // Nodes that cannot be measured are left out.
@@ -203,30 +223,30 @@ impl Agent {
             }
         }
         let routes = if verb.with_traffic {
-            self.parts.endpoint.statuses().await.unwrap_or_default()
+            self.parts.endpoint.route_statuses().await.unwrap_or_default()
         } else {
             Default::default()
         };
         let traffic = routes.into_values().flat_map(|route| route.traffic).collect();
-        Ok(Measured {
+        Ok(HostMeasurement {
             nodes,
-            protocol: mainstay_rpc::PROTOCOL,
-            host: self.parts.runtime.host(&self.parts.data_dir).await.ok(),
+            protocol: mainstay_rpc::PROTOCOL_VERSION,
+            host: self.parts.runtime.host_resources(&self.parts.data_dir).await.ok(),
             traffic,
         })
     }
 
-    async fn measure_one(&self, node: &NodeId) -> Result<NodeMeasured> {
+    async fn measure_one(&self, node: &NodeId) -> Result<NodeMeasurement> {
         let record = self.registry.get(node)?;
         let usage = self.parts.runtime.usage(&served(node)).await?;
         let engine = self.engine(&record.plan.engine)?;
         let (rates, should_sample) = self.samplers.rates(node, (self.parts.clock)());
-        if should_sample && record.initialised && engine.abilities().workload.is_some() {
+        if should_sample && record.initialised && engine.capabilities().workload.is_some() {
             self.samplers.sample(engine.clone(), self.node(&record.plan).await?, self.parts.clock);
         }
-        Ok(NodeMeasured {
+        Ok(NodeMeasurement {
             usage,
-            host: self.parts.runtime.host(&self.volumes.root_path(node)).await?,
+            host: self.parts.runtime.host_resources(&self.volumes.root_path(node)).await?,
             rates,
         })
     }
@@ -243,7 +263,11 @@ impl Agent {
         }
     }
 
-    pub(crate) async fn node_logs(&self, verb: NodeLogs, _: &Act) -> Result<Vec<String>> {
+    pub(crate) async fn get_node_logs(
+        &self,
+        verb: GetNodeLogs,
+        _: &CallContext,
+    ) -> Result<Vec<String>> {
         self.known(&verb.node)?;
         let lines = self
             .parts

@@ -12,13 +12,13 @@ use crate::{
     text::clean,
 };
 use mainstay_drivers::{
-    engine::{Engine, Exposure, Node, Service},
+    engine::{Engine, Exposure, Node, ServiceSpec},
     progress::Progress,
     runtime::{InstanceId, InstanceState},
 };
 use mainstay_model::{
     Error, ErrorCode, Result,
-    node::{EngineState, NodeRole, Observed},
+    node::{EngineState, NodeObservation, NodeRole},
 };
 use std::{net::SocketAddr, path::Path, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
@@ -37,7 +37,7 @@ const LOG_LINES: usize = 10;
 pub(crate) const START_FAILED: ErrorCode = ErrorCode::StartFailed;
 
 /// An instance to wait for.
-pub(crate) struct Awaited<'a> {
+pub(crate) struct AwaitedInstance<'a> {
     pub node: &'a Node,
     pub instance: InstanceId,
     pub log_file: &'a Path,
@@ -47,10 +47,14 @@ pub(crate) struct Awaited<'a> {
     pub is_trial: bool,
 }
 
-impl<'a> Awaited<'a> {
+impl<'a> AwaitedInstance<'a> {
     /// The instance that serves the node.
-    pub fn served(node: &'a Node, service: &'a Service, progress: &'a Progress) -> Awaited<'a> {
-        Awaited {
+    pub fn served(
+        node: &'a Node,
+        service: &'a ServiceSpec,
+        progress: &'a Progress,
+    ) -> AwaitedInstance<'a> {
+        AwaitedInstance {
             node,
             instance: served(&node.plan.id),
             log_file: &service.spec.log_file,
@@ -61,17 +65,17 @@ impl<'a> Awaited<'a> {
     }
 }
 
-pub(crate) fn is_ready(seen: &Observed) -> bool {
+pub(crate) fn is_ready(seen: &NodeObservation) -> bool {
     seen.state == EngineState::Ready
 }
 
 /// Whether the replica replicates and is up to date.
-pub(crate) fn is_in_step(seen: &Observed) -> bool {
+pub(crate) fn is_in_step(seen: &NodeObservation) -> bool {
     follows(seen) && seen.lag_bytes.is_none_or(|b| b <= CAUGHT_UP_BYTES)
 }
 
 /// Whether the replica replicates.
-pub(crate) fn follows(seen: &Observed) -> bool {
+pub(crate) fn follows(seen: &NodeObservation) -> bool {
     is_ready(seen) && seen.role == Some(NodeRole::Replica) && seen.link_up == Some(true)
 }
 
@@ -79,20 +83,20 @@ impl Agent {
     /// Returns the state of the instance when `good` is true for it.
     pub(crate) async fn wait_until(
         &self,
-        awaited: &Awaited<'_>,
-        good: impl Fn(&Observed) -> bool,
-    ) -> Result<Observed> {
+        awaited: &AwaitedInstance<'_>,
+        good: impl Fn(&NodeObservation) -> bool,
+    ) -> Result<NodeObservation> {
         let doing = format!("waiting until {} is ready", awaited.node.plan.name);
         going_on(awaited.progress, &doing, self.until(awaited, good)).await
     }
 
     async fn until(
         &self,
-        awaited: &Awaited<'_>,
-        good: impl Fn(&Observed) -> bool,
-    ) -> Result<Observed> {
+        awaited: &AwaitedInstance<'_>,
+        good: impl Fn(&NodeObservation) -> bool,
+    ) -> Result<NodeObservation> {
         let engine = self.engine(&awaited.node.plan.engine)?;
-        let members = engine.abilities().multi_primary.filter(|_| {
+        let members = engine.capabilities().multi_primary.filter(|_| {
             awaited.node.plan.peers.is_some() && awaited.node.exposure == Exposure::Served
         });
         let stall = self.parts.stall.max(awaited.ready_within);
@@ -121,7 +125,7 @@ impl Agent {
                 }
             }
             if let Some(members) = members {
-                members.admit(awaited.node).await?;
+                members.admit_member(awaited.node).await?;
             }
             sleep(pause).await;
             pause =
@@ -130,11 +134,11 @@ impl Agent {
     }
 
     /// Probes the node, with a time limit.
-    pub(crate) async fn look(&self, engine: &dyn Engine, node: &Node) -> Observed {
+    pub(crate) async fn look(&self, engine: &dyn Engine, node: &Node) -> NodeObservation {
         let now = (self.parts.clock)();
         let mut seen = match timeout(LOOK, membership::probe(engine, node, now)).await {
             Ok(seen) => seen,
-            Err(_) => Observed::unknown(
+            Err(_) => NodeObservation::unknown(
                 now,
                 format!("{} did not answer within {} s", node.plan.name, LOOK.as_secs()),
             ),
@@ -143,7 +147,7 @@ impl Agent {
         seen
     }
 
-    async fn still_runs(&self, awaited: &Awaited<'_>) -> Result<()> {
+    async fn still_runs(&self, awaited: &AwaitedInstance<'_>) -> Result<()> {
         let name = &awaited.node.plan.name;
         let instance = self.parts.runtime.inspect(&awaited.instance).await?;
         match instance.state {
@@ -170,14 +174,14 @@ impl Agent {
     }
 
     /// An error if another process has the node's address: then it was the one that answered.
-    async fn refuse_stranger(&self, awaited: &Awaited<'_>) -> Result<()> {
+    async fn refuse_stranger(&self, awaited: &AwaitedInstance<'_>) -> Result<()> {
         let plan = &awaited.node.plan;
         if awaited.instance != served(&plan.id) {
             return Ok(());
         }
         let address = SocketAddr::new(plan.address, plan.port);
         let started = self.parts.runtime.inspect(&awaited.instance).await?.pid;
-        match self.parts.endpoint.stranger_at(address, started).await? {
+        match self.parts.endpoint.foreign_listener(address, started).await? {
             None => Ok(()),
             Some((pid, _))
                 if self.parts.runtime.inspect(&awaited.instance.companion()).await?.pid
@@ -196,7 +200,7 @@ impl Agent {
         }
     }
 
-    async fn hangs(&self, awaited: &Awaited<'_>, seen: &Observed) -> Error {
+    async fn hangs(&self, awaited: &AwaitedInstance<'_>, seen: &NodeObservation) -> Error {
         let name = &awaited.node.plan.name;
         let why = seen.detail.clone().unwrap_or_else(|| format!("{:?}", seen.state).to_lowercase());
         let cluster = &awaited.node.plan.cluster_name;
@@ -230,8 +234,8 @@ impl Agent {
     /// directories.
     async fn counters(
         &self,
-        awaited: &Awaited<'_>,
-        seen: &Observed,
+        awaited: &AwaitedInstance<'_>,
+        seen: &NodeObservation,
         is_thorough: bool,
     ) -> Counters {
         let position = seen.position.as_ref().map(|position| position.bytes);
@@ -260,7 +264,7 @@ impl Agent {
         }
     }
 
-    fn may_wait_for_others(&self, node: &Node, seen: &Observed) -> bool {
+    fn may_wait_for_others(&self, node: &Node, seen: &NodeObservation) -> bool {
         let has_peers = node.plan.peers.as_ref().is_some_and(|peers| !peers.is_empty());
         let was_replica = self
             .registry

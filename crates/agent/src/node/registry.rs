@@ -7,10 +7,10 @@
 use crate::host::files::{blocking, own_dir, read_json, remove_file, write_json};
 use mainstay_drivers::{engine::NodePlan, runtime::InstanceId};
 use mainstay_model::{
-    ClusterId, Error, NodeId, Result, Seal,
-    engine::{RefusedTuning, Tuning},
+    ClusterId, Error, NodeId, Result, SecretCipher,
+    engine::{EngineConfig, RefusedSettings},
     node::NodeRole,
-    output::{Rebuild, RebuildMethod},
+    output::{RebuildMethod, RebuildResult},
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -28,7 +28,7 @@ pub(crate) fn served(node: &NodeId) -> InstanceId {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Wanted {
+pub enum DesiredRunState {
     Running,
     Stopped,
 }
@@ -41,7 +41,7 @@ pub(crate) struct Record {
     /// Whether `data` contains a complete database. After that, an empty directory is an error and
     /// is never initialized again.
     pub initialised: bool,
-    pub wanted: Wanted,
+    pub wanted: DesiredRunState,
     /// The role after the last change.
     pub role: Option<NodeRole>,
     /// Directories that were moved aside, and whether each contains a complete database.
@@ -55,21 +55,21 @@ pub(crate) struct Record {
     pub fenced_asides: BTreeSet<String>,
     /// The settings of the last successful start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub runs_with: Option<Tuning>,
+    pub runs_with: Option<EngineConfig>,
     /// Settings that the engine refused to start with since then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub refused: Option<RefusedTuning>,
+    pub refused: Option<RefusedSettings>,
     /// It outlasts a stop, so that no restart gives the better copy up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub held_back: Option<HeldBack>,
+    pub held_back: Option<HeldBackPrimary>,
     /// What came of a rewind since `data` was last moved aside. A repeated call gets the same
     /// reply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rebuild: Option<Rebuild>,
+    pub rebuild: Option<RebuildResult>,
     /// The holds of directories that were moved aside, for an operation that fails and puts them
     /// back.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub held_asides: BTreeMap<String, HeldBack>,
+    pub held_asides: BTreeMap<String, HeldBackPrimary>,
     /// How the node was stopped. It is forgotten when the node starts or gets other data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop: Option<Stop>,
@@ -88,7 +88,7 @@ pub(crate) struct Stop {
 
 /// A primary is not started, as replicas have more than its files.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct HeldBack {
+pub(crate) struct HeldBackPrimary {
     /// Those with the most.
     pub replicas: Vec<NodeId>,
     pub reason: String,
@@ -116,21 +116,21 @@ impl Record {
 
 pub(crate) struct Registry {
     dir: PathBuf,
-    sealer: Arc<dyn Seal>,
-    known: Mutex<Known>,
+    sealer: Arc<dyn SecretCipher>,
+    known: Mutex<NodeRecords>,
 }
 
 #[derive(Default)]
-struct Known {
+struct NodeRecords {
     records: BTreeMap<NodeId, Record>,
     /// Nodes whose record is damaged. They are not changed, as that could undo a fence.
     damaged: BTreeSet<NodeId>,
 }
 
 impl Registry {
-    pub fn open(dir: PathBuf, sealer: Arc<dyn Seal>) -> Result<Registry> {
+    pub fn open(dir: PathBuf, sealer: Arc<dyn SecretCipher>) -> Result<Registry> {
         own_dir(&dir, 0o700)?;
-        let mut known = Known::default();
+        let mut known = NodeRecords::default();
         for file in std::fs::read_dir(&dir)?.flatten() {
             let name = file.file_name();
             let Some(id) =
@@ -211,25 +211,26 @@ impl Registry {
 /// The name under which the passwords are encrypted.
 const ACCOUNTS: &str = "accounts";
 
-fn sealed(record: &Record, sealer: &dyn Seal) -> Result<Value> {
+fn sealed(record: &Record, sealer: &dyn SecretCipher) -> Result<Value> {
     let mut value = serde_json::to_value(record).map_err(Error::internal)?;
     let accounts = &mut value["plan"][ACCOUNTS];
     *accounts =
-        sealer.seal(record.plan.id.as_str(), ACCOUNTS, accounts.to_string().as_bytes())?.into();
+        sealer.encrypt(record.plan.id.as_str(), ACCOUNTS, accounts.to_string().as_bytes())?.into();
     Ok(value)
 }
 
 /// Earlier versions did not encrypt the passwords. Such a file is replaced at once, as it may not
 /// be written again for a long time.
-fn read(file: &Path, id: &NodeId, sealer: &dyn Seal) -> Result<Option<Record>> {
+fn read(file: &Path, id: &NodeId, sealer: &dyn SecretCipher) -> Result<Option<Record>> {
     let Some(mut value) = read_json::<Value>(file)? else { return Ok(None) };
     let damaged = |e| {
-        Error::integrity(format!("{} is damaged and cannot be read", file.display())).with_inside(e)
+        Error::integrity(format!("{} is damaged and cannot be read", file.display()))
+            .with_internal_detail(e)
     };
     let accounts = value.get_mut("plan").and_then(|plan| plan.get_mut(ACCOUNTS));
     let was_sealed = match accounts {
         Some(Value::String(text)) => {
-            let plain = sealer.open(id.as_str(), ACCOUNTS, text)?;
+            let plain = sealer.decrypt(id.as_str(), ACCOUNTS, text)?;
             value["plan"][ACCOUNTS] = serde_json::from_slice(&plain).map_err(damaged)?;
             true
         }

@@ -5,41 +5,45 @@
 //! nothing starts it, and an interrupted rewind is followed by a full copy.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::files::blocking,
     node::{
         heartbeat::cancellable,
         lifecycle::Entry,
         ready::is_in_step,
-        registry::{Record, Wanted, served},
-        volumes::{DATA, Label, Stands},
+        registry::{DesiredRunState, Record, served},
+        volumes::{DATA, DirectoryState, Label},
     },
 };
 use mainstay_drivers::{
     engine::{Node, NodePlan},
     files,
     progress::Progress,
-    rewind::Rewind,
+    rewind::Rewinder,
     runtime::StopMode,
 };
 use mainstay_model::{
     Error, ErrorCode, Result,
-    output::{Rebuild, RebuildMethod},
+    output::{RebuildMethod, RebuildResult},
 };
 use mainstay_rpc::verbs::{AllowRewind, Done, RewindNode, StartRewound};
 use std::{io, path::Path};
 
 impl Agent {
-    pub(crate) async fn allow_rewind(&self, verb: AllowRewind, act: &Act) -> Result<Done> {
+    pub(crate) async fn allow_rewind(&self, verb: AllowRewind, act: &CallContext) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.node(&verb.plan).await?;
-        let allowing = self.rewinder(&verb.plan)?.allow(&node, verb.is_allowed);
+        let allowing = self.rewinder(&verb.plan)?.set_access(&node, verb.is_allowed);
         cancellable(&act.progress, "preparing the primary for a rewind", allowing)
             .await
             .map(|()| Done {})
     }
 
-    pub(crate) async fn rewind_node(&self, verb: RewindNode, act: &Act) -> Result<Rebuild> {
+    pub(crate) async fn rewind_node(
+        &self,
+        verb: RewindNode,
+        act: &CallContext,
+    ) -> Result<RebuildResult> {
         let aside = Label::parse(&verb.aside)?;
         let work = Label::parse(&verb.work)?;
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
@@ -54,19 +58,20 @@ impl Agent {
         )
         .await;
         let root = self.volumes.own_root(&verb.plan)?;
-        let kept_in = (root.stands(aside.as_str())? == Stands::Filled).then(|| verb.aside.clone());
+        let kept_in =
+            (root.stands(aside.as_str())? == DirectoryState::NonEmpty).then(|| verb.aside.clone());
         let rebuild = match rewound {
             Ok(method) => {
                 blocking(move || {
                     root.remove_empty(DATA).and_then(|()| root.rename(work.as_str(), DATA))
                 })
                 .await?;
-                Rebuild { method, reason: None, kept_in }
+                RebuildResult { method, reason: None, kept_in }
             }
             Err(e) if e.is_transient() || act.progress.is_cancelled() => return Err(e),
             Err(e) => {
                 blocking(move || root.discard(work.as_str())).await?;
-                Rebuild::copy(&e.message, kept_in)
+                RebuildResult::copy(&e.message, kept_in)
             }
         };
         self.note_rebuild(&verb.plan, rebuild).await
@@ -90,10 +95,10 @@ impl Agent {
         blocking(move || Ok(drop_cache(&data)?)).await?;
         // What a crash can have lost depends on the settings of that time.
         let crashed = Node {
-            plan: old.plan.tuned(&record.runs_with.unwrap_or_else(|| old.plan.tuning())),
+            plan: old.plan.with_tuning(&record.runs_with.unwrap_or_else(|| old.plan.tuning())),
             ..old.clone()
         };
-        let plan = self.rewinder(&verb.plan)?.examine(&crashed, &verb.upstream, progress).await?;
+        let plan = self.rewinder(&verb.plan)?.plan(&crashed, &verb.upstream, progress).await?;
         let give_up = |record: &mut Record| {
             record.asides.insert(verb.aside.clone(), false);
             record.fenced_asides.insert(verb.aside.clone());
@@ -102,7 +107,11 @@ impl Agent {
         plan.apply(&old, &old.paths.root.join(&verb.work), &verb.upstream, progress).await
     }
 
-    pub(crate) async fn start_rewound(&self, verb: StartRewound, act: &Act) -> Result<Rebuild> {
+    pub(crate) async fn start_rewound(
+        &self,
+        verb: StartRewound,
+        act: &CallContext,
+    ) -> Result<RebuildResult> {
         let aside = Label::parse(&verb.aside)?;
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let rebuild = self
@@ -125,7 +134,7 @@ impl Agent {
         }
         self.parts.runtime.stop(&served(&verb.plan.id), StopMode::Kill).await?;
         let root = self.volumes.own_root(&verb.plan)?;
-        if root.stands(aside.as_str())? == Stands::Nothing {
+        if root.stands(aside.as_str())? == DirectoryState::Missing {
             blocking(move || root.rename(DATA, aside.as_str())).await?;
         }
         // Data that was not rewound may have writes that its log did not show.
@@ -134,27 +143,27 @@ impl Agent {
         } else {
             rebuild.kept_in
         };
-        self.note_rebuild(&verb.plan, Rebuild::copy(&failure.message, kept_in)).await
+        self.note_rebuild(&verb.plan, RebuildResult::copy(&failure.message, kept_in)).await
     }
 
-    async fn start_and_verify(&self, plan: &NodePlan, act: &Act) -> Result<()> {
+    async fn start_and_verify(&self, plan: &NodePlan, act: &CallContext) -> Result<()> {
         let node = self.complete(plan).await?;
-        act.progress.say(&format!("waiting until {} has caught up", plan.name));
+        act.progress.start_phase(&format!("waiting until {} has caught up", plan.name));
         self.run(&node, act, is_in_step).await?;
         cancellable(&act.progress, "checking the data", self.rewinder(plan)?.verify(&node)).await
     }
 
-    async fn note_rebuild(&self, plan: &NodePlan, rebuild: Rebuild) -> Result<Rebuild> {
+    async fn note_rebuild(&self, plan: &NodePlan, rebuild: RebuildResult) -> Result<RebuildResult> {
         let note = |record: &mut Record| {
             record.initialised = rebuild.method != RebuildMethod::Copy;
-            record.wanted = Wanted::Stopped;
+            record.wanted = DesiredRunState::Stopped;
             record.rebuild = Some(rebuild.clone());
         };
         self.registry.change(&plan.id, note).await?;
         Ok(rebuild)
     }
 
-    fn rewinder(&self, plan: &NodePlan) -> Result<&dyn Rewind> {
+    fn rewinder(&self, plan: &NodePlan) -> Result<&dyn Rewinder> {
         let engine = self.engine(&plan.engine)?;
         let unable = || {
             Error::conflict(
@@ -162,7 +171,7 @@ impl Agent {
                 format!("{} does not support a rewind", engine.info().title),
             )
         };
-        engine.abilities().rewind.ok_or_else(unable)
+        engine.capabilities().rewind.ok_or_else(unable)
     }
 }
 

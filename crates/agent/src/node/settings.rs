@@ -3,32 +3,32 @@
 //! changed.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     node::{
         membership::Start,
-        ready::{Awaited, START_FAILED, is_ready},
+        ready::{AwaitedInstance, START_FAILED, is_ready},
         registry::served,
     },
 };
 use mainstay_drivers::{
-    engine::{Configured, Engine, Node, Service},
+    engine::{ConfigureOutcome, Engine, Node, ServiceSpec},
     runtime::StopMode,
 };
 use mainstay_model::{
     Result,
-    engine::{RefusedTuning, Tuning},
+    engine::{EngineConfig, RefusedSettings},
 };
 
 impl Agent {
     pub(crate) async fn limit_node(
         &self,
         verb: mainstay_rpc::verbs::LimitNode,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<mainstay_rpc::verbs::Done> {
         self.registry.get(&verb.node)?;
         self.parts
             .runtime
-            .limit(&crate::node::registry::served(&verb.node), verb.limits)
+            .set_limits(&crate::node::registry::served(&verb.node), verb.limits)
             .await
             .map(|()| mainstay_rpc::verbs::Done {})
     }
@@ -38,9 +38,9 @@ impl Agent {
         &self,
         engine: &dyn Engine,
         node: &Node,
-        act: &Act,
+        act: &CallContext,
         start: Start,
-    ) -> Result<Service> {
+    ) -> Result<ServiceSpec> {
         let record = self.registry.get(&node.plan.id)?;
         if self.runs(&node.plan.id).await? {
             return self.launch(engine, node, act, start, false).await;
@@ -59,14 +59,14 @@ impl Agent {
             Err(e) => return Err(e),
         };
         let Some(before) = before else { return Err(failed) };
-        tracing::warn!(node = %node.plan.name, "does not start with {}; using the previous settings: {failed}", wanted.changes_from(&before));
+        tracing::warn!(node = %node.plan.name, "does not start with {}; using the previous settings: {failed}", wanted.describe_changes_from(&before));
         self.parts.runtime.stop(&served(&node.plan.id), StopMode::Kill).await?;
-        let as_before = Node { plan: node.plan.tuned(&before), ..node.clone() };
+        let as_before = Node { plan: node.plan.with_tuning(&before), ..node.clone() };
         // If this fails too, the settings were not the cause, and the first error counts.
         let Ok(service) = self.launch(engine, &as_before, act, start, false).await else {
             return Err(failed);
         };
-        let refused = RefusedTuning { refused: wanted, runs_with: before, why: failed.message };
+        let refused = RefusedSettings { refused: wanted, runs_with: before, why: failed.message };
         self.registry.change(&node.plan.id, |r| r.refused = Some(refused)).await?;
         Ok(service)
     }
@@ -75,19 +75,21 @@ impl Agent {
         &self,
         engine: &dyn Engine,
         node: &Node,
-        act: &Act,
+        act: &CallContext,
         start: Start,
         is_trial: bool,
-    ) -> Result<Service> {
+    ) -> Result<ServiceSpec> {
         let server = engine.server()?;
-        let startable = server.startable(node).await?;
+        let startable = server.prepare_start(node).await?;
         let alone =
             if start == Start::First { self.multi_primary(node)?.bootstrap() } else { None };
-        let service = alone
-            .map_or_else(|| server.service(&startable), |alone| alone.first_service(&startable));
+        let service = alone.map_or_else(
+            || server.service(&startable),
+            |alone| alone.bootstrap_service(&startable),
+        );
         self.ensure_instance(node, &served(&node.plan.id), &service).await?;
         self.wait_until(
-            &Awaited { is_trial, ..Awaited::served(node, &service, &act.progress) },
+            &AwaitedInstance { is_trial, ..AwaitedInstance::served(node, &service, &act.progress) },
             is_ready,
         )
         .await?;
@@ -96,14 +98,18 @@ impl Agent {
 
     /// Applies what does not need a restart. Other settings are not written to the configuration
     /// yet, so that a crashed server starts as before.
-    pub(crate) async fn configure(&self, engine: &dyn Engine, node: &Node) -> Result<Configured> {
+    pub(crate) async fn configure(
+        &self,
+        engine: &dyn Engine,
+        node: &Node,
+    ) -> Result<ConfigureOutcome> {
         // With all settings, so that the server itself can refuse some.
         let configured = engine.configure(node).await?;
         let mut now = node.plan.tuning();
         let before = self.registry.get(&node.plan.id)?.runs_with;
-        if let Some(before) = before.filter(|_| configured == Configured::RestartNeeded) {
+        if let Some(before) = before.filter(|_| configured == ConfigureOutcome::RestartNeeded) {
             now = untried(engine, node, &before);
-            engine.configure(&Node { plan: node.plan.tuned(&now), ..node.clone() }).await?;
+            engine.configure(&Node { plan: node.plan.with_tuning(&now), ..node.clone() }).await?;
         }
         self.registry
             .change(&node.plan.id, |r| (r.runs_with, r.refused) = (Some(now), None))
@@ -113,7 +119,7 @@ impl Agent {
 }
 
 /// The plan's settings, but those that need a restart keep their value from `before`.
-fn untried(engine: &dyn Engine, node: &Node, before: &Tuning) -> Tuning {
+fn untried(engine: &dyn Engine, node: &Node, before: &EngineConfig) -> EngineConfig {
     let mut settings = node.plan.settings.clone();
     for parameter in engine.parameters(&node.plan.version).into_iter().filter(|p| p.needs_restart) {
         match before.settings.get(&parameter.name) {
@@ -121,5 +127,5 @@ fn untried(engine: &dyn Engine, node: &Node, before: &Tuning) -> Tuning {
             None => settings.remove(&parameter.name),
         };
     }
-    Tuning { settings, server_defaults: before.server_defaults }
+    EngineConfig { settings, server_defaults: before.server_defaults }
 }

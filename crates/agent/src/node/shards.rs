@@ -1,7 +1,7 @@
 //! Nodes of sharded clusters: how they join, change roles, and move slots.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     node::{
         heartbeat::going_on,
         lifecycle::Entry,
@@ -9,17 +9,17 @@ use crate::{
     },
 };
 use mainstay_drivers::{
-    engine::{Node, NodePlan, Upstream},
+    engine::{ClusterPeer, Node, NodePlan},
     sharding::{LargeKeys, Sharding},
 };
 use mainstay_model::{
     Result,
-    node::{NodeRole, Observed},
+    node::{NodeObservation, NodeRole},
     shard::HashSlots,
 };
 use mainstay_rpc::verbs::{
-    CheckConversion, ClaimSlots, CloseSlots, Done, EndMove, FindLargeKeys, ForgetNodes,
-    IncomingSlots, MeetNodes, MoveSlots, PrepareConversion, TakeOverShard,
+    AssignSlots, CheckConversion, CloseSlots, Done, EndMove, FindLargeKeys, ForgetNodes,
+    ListIncomingSlots, MeetNodes, MoveSlots, PrepareConversion, TakeOverShard,
 };
 
 impl Agent {
@@ -31,19 +31,23 @@ impl Agent {
     pub(crate) async fn join_shard(
         &self,
         node: &Node,
-        primary: &Upstream,
-        act: &Act,
+        primary: &ClusterPeer,
+        act: &CallContext,
     ) -> Result<Done> {
         self.run(node, act, is_ready).await?;
         self.sharding(&node.plan)?.follow(node, primary).await?;
-        let has_slots = |seen: &Observed| {
+        let has_slots = |seen: &NodeObservation| {
             seen.role == Some(NodeRole::Primary)
                 && seen.shard.as_ref().is_some_and(|s| !s.slots.is_empty())
         };
         self.run(node, act, |seen| is_in_step(seen) || has_slots(seen)).await.map(|_| Done {})
     }
 
-    pub(crate) async fn check_conversion(&self, verb: CheckConversion, _: &Act) -> Result<Done> {
+    pub(crate) async fn check_conversion(
+        &self,
+        verb: CheckConversion,
+        _: &CallContext,
+    ) -> Result<Done> {
         self.sharding(&verb.plan)?
             .check_conversion(&self.running_node(&verb.plan).await?)
             .await
@@ -53,7 +57,7 @@ impl Agent {
     pub(crate) async fn prepare_conversion(
         &self,
         verb: PrepareConversion,
-        act: &Act,
+        act: &CallContext,
     ) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.running_node(&verb.plan).await?;
@@ -67,15 +71,15 @@ impl Agent {
         .map(|()| Done {})
     }
 
-    pub(crate) async fn claim_slots(&self, verb: ClaimSlots, act: &Act) -> Result<Done> {
+    pub(crate) async fn assign_slots(&self, verb: AssignSlots, act: &CallContext) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         self.sharding(&verb.plan)?
-            .claim(&self.running_node(&verb.plan).await?, &verb.slots)
+            .assign_slots(&self.running_node(&verb.plan).await?, &verb.slots)
             .await
             .map(|()| Done {})
     }
 
-    pub(crate) async fn meet_nodes(&self, verb: MeetNodes, act: &Act) -> Result<Done> {
+    pub(crate) async fn meet_nodes(&self, verb: MeetNodes, act: &CallContext) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         self.sharding(&verb.plan)?
             .meet(&self.running_node(&verb.plan).await?)
@@ -84,14 +88,18 @@ impl Agent {
     }
 
     /// Needs no generation, as a node's address is not used again while it is remembered.
-    pub(crate) async fn forget_nodes(&self, verb: ForgetNodes, _: &Act) -> Result<Done> {
+    pub(crate) async fn forget_nodes(&self, verb: ForgetNodes, _: &CallContext) -> Result<Done> {
         if self.runs(&verb.plan.id).await? {
             self.sharding(&verb.plan)?.forget(&self.node(&verb.plan).await?, &verb.leaving).await?;
         }
         Ok(Done {})
     }
 
-    pub(crate) async fn take_over_shard(&self, verb: TakeOverShard, act: &Act) -> Result<Done> {
+    pub(crate) async fn take_over_shard(
+        &self,
+        verb: TakeOverShard,
+        act: &CallContext,
+    ) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.running_node(&verb.plan).await?;
         going_on(
@@ -103,11 +111,15 @@ impl Agent {
         .map(|()| Done {})
     }
 
-    pub(crate) async fn incoming_slots(&self, verb: IncomingSlots, _: &Act) -> Result<HashSlots> {
-        self.sharding(&verb.plan)?.incoming(&self.running_node(&verb.plan).await?).await
+    pub(crate) async fn list_incoming_slots(
+        &self,
+        verb: ListIncomingSlots,
+        _: &CallContext,
+    ) -> Result<HashSlots> {
+        self.sharding(&verb.plan)?.incoming_slots(&self.running_node(&verb.plan).await?).await
     }
 
-    pub(crate) async fn move_slots(&self, verb: MoveSlots, act: &Act) -> Result<Done> {
+    pub(crate) async fn move_slots(&self, verb: MoveSlots, act: &CallContext) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.running_node(&verb.plan).await?;
         self.sharding(&verb.plan)?
@@ -116,20 +128,24 @@ impl Agent {
             .map(|()| Done {})
     }
 
-    pub(crate) async fn end_move(&self, verb: EndMove, _: &Act) -> Result<Done> {
+    pub(crate) async fn end_move(&self, verb: EndMove, _: &CallContext) -> Result<Done> {
         self.sharding(&verb.plan)?
             .end_move(&self.running_node(&verb.plan).await?)
             .await
             .map(|()| Done {})
     }
 
-    pub(crate) async fn find_large_keys(&self, verb: FindLargeKeys, _: &Act) -> Result<LargeKeys> {
+    pub(crate) async fn find_large_keys(
+        &self,
+        verb: FindLargeKeys,
+        _: &CallContext,
+    ) -> Result<LargeKeys> {
         self.sharding(&verb.plan)?
             .large_keys(&self.running_node(&verb.plan).await?, &verb.slots)
             .await
     }
 
-    pub(crate) async fn close_slots(&self, verb: CloseSlots, act: &Act) -> Result<Done> {
+    pub(crate) async fn close_slots(&self, verb: CloseSlots, act: &CallContext) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         self.sharding(&verb.plan)?
             .close_slots(&self.running_node(&verb.plan).await?)

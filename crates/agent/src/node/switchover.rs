@@ -2,30 +2,35 @@
 //! from which the next step or the undo can continue.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     node::{
         heartbeat::going_on,
         lifecycle::{Entry, refuse_past},
         ready::{follows, is_ready},
-        registry::Wanted,
+        registry::DesiredRunState,
     },
 };
-use mainstay_drivers::engine::{Failover, LogTaken, Node, WritesStopped};
+use mainstay_drivers::engine::{FailoverControl, Node, SalvagedWal, WritesStopped};
 use mainstay_model::{Error, ErrorCode, Result, node::NodeRole};
 use mainstay_rpc::verbs::{
-    Done, Follow, PrepareStop, Promote, ResumeWrites, StopWrites, TakeLog, WaitFor,
+    Done, FollowPrimary, PrepareStop, PromoteReplica, ResumeWrites, SalvageWal, StopWrites,
+    WaitForPosition,
 };
 use std::time::Duration;
 
 impl Agent {
     /// Changes no data, so it takes no lock.
-    pub(crate) async fn prepare_stop(&self, verb: PrepareStop, _: &Act) -> Result<Done> {
+    pub(crate) async fn prepare_stop(&self, verb: PrepareStop, _: &CallContext) -> Result<Done> {
         let node = self.node(&verb.plan).await?;
         self.failover(&node)?.prepare_stop(&node).await?;
         Ok(Done {})
     }
 
-    pub(crate) async fn stop_writes(&self, verb: StopWrites, act: &Act) -> Result<WritesStopped> {
+    pub(crate) async fn stop_writes(
+        &self,
+        verb: StopWrites,
+        act: &CallContext,
+    ) -> Result<WritesStopped> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
         let stop = self.failover(&node)?.stop_writes(&node);
@@ -33,11 +38,15 @@ impl Agent {
         // Some engines keep running and refuse writes only in memory. After a power failure they
         // would take writes next to the new primary, so such a node is not started without a
         // request.
-        self.registry.change(&verb.plan.id, |r| r.wanted = Wanted::Stopped).await?;
+        self.registry.change(&verb.plan.id, |r| r.wanted = DesiredRunState::Stopped).await?;
         Ok(stopped)
     }
 
-    pub(crate) async fn resume_writes(&self, verb: ResumeWrites, act: &Act) -> Result<Done> {
+    pub(crate) async fn resume_writes(
+        &self,
+        verb: ResumeWrites,
+        act: &CallContext,
+    ) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
         self.run(&node, act, is_ready).await?;
@@ -46,28 +55,40 @@ impl Agent {
     }
 
     /// Changes nothing, so it takes no lock. Only outdated calls are refused.
-    pub(crate) async fn wait_for(&self, verb: WaitFor, act: &Act) -> Result<Done> {
+    pub(crate) async fn wait_for_position(
+        &self,
+        verb: WaitForPosition,
+        act: &CallContext,
+    ) -> Result<Done> {
         refuse_past(&self.registry.get(&verb.plan.id)?, act.generation)?;
         let node = self.node(&verb.plan).await?;
         self.failover(&node)?
-            .wait_for(&node, &verb.position, Duration::from_millis(verb.timeout_ms))
+            .wait_for_position(&node, &verb.position, Duration::from_millis(verb.timeout_ms))
             .await?;
         Ok(Done {})
     }
 
     /// Only from a fenced node, as nothing writes to its log any more.
-    pub(crate) async fn take_log(&self, verb: TakeLog, act: &Act) -> Result<Option<LogTaken>> {
+    pub(crate) async fn salvage_wal(
+        &self,
+        verb: SalvageWal,
+        act: &CallContext,
+    ) -> Result<Option<SalvagedWal>> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
         if !self.registry.find(&verb.lost)?.is_some_and(|record| record.fenced) {
             return Ok(None);
         }
         let lost = self.volumes.served(&verb.lost).data;
-        let taking = self.failover(&node)?.take_log(&node, &lost);
+        let taking = self.failover(&node)?.salvage_wal(&node, &lost);
         going_on(&act.progress, "copying the remaining changes from the old primary", taking).await
     }
 
-    pub(crate) async fn promote(&self, verb: Promote, act: &Act) -> Result<Done> {
+    pub(crate) async fn promote_replica(
+        &self,
+        verb: PromoteReplica,
+        act: &CallContext,
+    ) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
         going_on(
@@ -82,7 +103,11 @@ impl Agent {
         Ok(Done {})
     }
 
-    pub(crate) async fn follow(&self, verb: Follow, act: &Act) -> Result<Done> {
+    pub(crate) async fn follow_primary(
+        &self,
+        verb: FollowPrimary,
+        act: &CallContext,
+    ) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
         self.failover(&node)?.follow(&node, &verb.upstream).await?;
@@ -90,9 +115,9 @@ impl Agent {
         Ok(Done {})
     }
 
-    pub(crate) fn failover(&self, node: &Node) -> Result<&dyn Failover> {
+    pub(crate) fn failover(&self, node: &Node) -> Result<&dyn FailoverControl> {
         let engine = self.engine(&node.plan.engine)?;
-        engine.abilities().failover.ok_or_else(|| {
+        engine.capabilities().failover.ok_or_else(|| {
             Error::conflict(
                 ErrorCode::NoHandOver,
                 format!("{} does not support a switchover", engine.info().title),

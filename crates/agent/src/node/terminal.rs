@@ -1,19 +1,19 @@
 //! Opens a terminal on a node and passes input to it.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     node::consoles::{
-        Interrupts, OPEN_WITHIN, Open, WAITING_LINES,
+        Interrupts, OPEN_WITHIN, OpenTerminal, WAITING_LINES,
         session::{Limits, Session},
     },
 };
-use mainstay_model::{Error, ErrorCode, Kind, Result, console::ConsoleSaid};
-use mainstay_rpc::verbs::{Done, InterruptConsole, OpenConsole, TellConsole};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result, console::ConsoleOutput};
+use mainstay_rpc::verbs::{Done, InterruptConsole, OpenConsole, SendConsoleLine};
 use std::sync::{Arc, atomic::Ordering};
 use tokio::sync::mpsc;
 
 impl Agent {
-    pub(crate) async fn open_console(&self, verb: OpenConsole, act: &Act) -> Result<Done> {
+    pub(crate) async fn open_console(&self, verb: OpenConsole, act: &CallContext) -> Result<Done> {
         let plan = &verb.plan;
         let engine = self.engine(&verb.plan.engine)?;
         let node = self.running_node(plan).await?;
@@ -23,7 +23,7 @@ impl Agent {
                 format!("{} does not support terminals", engine.info().title),
             )
         };
-        let console = engine.abilities().console.ok_or_else(none)?;
+        let console = engine.capabilities().console.ok_or_else(none)?;
         let late = |_| {
             Error::unavailable(
                 ErrorCode::EngineUnreachable,
@@ -34,7 +34,7 @@ impl Agent {
             tokio::time::timeout(OPEN_WITHIN, console.open(&node)).await.map_err(late)??;
         let (lines, inbox) = mpsc::channel(WAITING_LINES);
         let interrupts = Arc::new(Interrupts::default());
-        let open = Open {
+        let open = OpenTerminal {
             node: plan.id.clone(),
             lines,
             interrupts: interrupts.clone(),
@@ -52,28 +52,36 @@ impl Agent {
             out: act.out.clone(),
             limits: Limits::default(),
         };
-        session.say(ConsoleSaid::Opened(session.conversation.opened())).await?;
+        session.say(ConsoleOutput::Opened(session.conversation.greeting())).await?;
         let ended = session.serve().await;
         drop(listed);
         // Fails if the client is gone.
-        let _ = session.say(ConsoleSaid::Ended(ended)).await;
+        let _ = session.say(ConsoleOutput::Ended(ended)).await;
         Ok(Done {})
     }
 
-    pub(crate) async fn tell_console(&self, verb: TellConsole, _: &Act) -> Result<Done> {
+    pub(crate) async fn send_console_line(
+        &self,
+        verb: SendConsoleLine,
+        _: &CallContext,
+    ) -> Result<Done> {
         let open = self.consoles.get(&verb.console)?;
         open.lines.try_send(verb.line).map_err(|e| match e {
             mpsc::error::TrySendError::Full(_) => {
-                Error::new(Kind::TooMany, ErrorCode::TooFast, "too many lines are waiting")
+                Error::new(ErrorKind::TooMany, ErrorCode::TooFast, "too many lines are waiting")
             }
             mpsc::error::TrySendError::Closed(_) => {
-                Error::new(Kind::NotFound, ErrorCode::ConsoleEnded, "the terminal was closed")
+                Error::new(ErrorKind::NotFound, ErrorCode::ConsoleEnded, "the terminal was closed")
             }
         })?;
         Ok(Done {})
     }
 
-    pub(crate) async fn interrupt_console(&self, verb: InterruptConsole, _: &Act) -> Result<Done> {
+    pub(crate) async fn interrupt_console(
+        &self,
+        verb: InterruptConsole,
+        _: &CallContext,
+    ) -> Result<Done> {
         let open = self.consoles.get(&verb.console)?;
         open.interrupts.count.fetch_add(1, Ordering::AcqRel);
         open.interrupts.came.notify_one();

@@ -2,10 +2,10 @@
 //! does not know.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     node::{
         ready::is_ready,
-        registry::{Record, Wanted, served},
+        registry::{DesiredRunState, Record, served},
     },
 };
 use mainstay_model::{Error, ErrorCode, Result};
@@ -16,7 +16,7 @@ impl Agent {
     pub(crate) async fn list_hosted_nodes(
         &self,
         _: ListHostedNodes,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<Vec<HostedNode>> {
         let hosted = |Record { plan, .. }| {
             self.leads.shared(&plan.cluster)?.members.nodes.get(&plan.id)?;
@@ -33,7 +33,7 @@ impl Agent {
         Ok(self.registry.all().into_iter().filter_map(hosted).collect())
     }
 
-    pub(crate) async fn open_node(&self, verb: OpenNode, act: &Act) -> Result<OpenedNode> {
+    pub(crate) async fn open_node(&self, verb: OpenNode, act: &CallContext) -> Result<OpenedNode> {
         let plan = self.find_by_name(&verb.name)?.plan;
         if !self.runs(&plan.id).await? {
             let _held = self.locks.hold(plan.id.as_str(), &act.progress).await?;
@@ -54,7 +54,7 @@ impl Agent {
         })
     }
 
-    async fn start_unmanaged(&self, record: &Record, act: &Act) -> Result<()> {
+    async fn start_unmanaged(&self, record: &Record, act: &CallContext) -> Result<()> {
         let plan = &record.plan;
         let refuse = |code, why: &str| {
             Err(Error::conflict(code, format!("{} cannot be started: {why}", plan.name)))
@@ -73,9 +73,9 @@ impl Agent {
         }
         if self.claims.is_retired() {
             // Clients that still have this machine's address must not write to the old data.
-            self.parts.endpoint.remove(&plan.cluster).await?;
+            self.parts.endpoint.remove_route(&plan.cluster).await?;
             self.parts.endpoint.set_gates(&plan.id, &[]).await?;
-        } else if record.wanted == Wanted::Stopped {
+        } else if record.wanted == DesiredRunState::Stopped {
             return refuse(
                 ErrorCode::ClusterStopped,
                 "Mainstay has stopped it; use `mainstay cluster start`, or restore a backup",
@@ -86,7 +86,7 @@ impl Agent {
                 "another node may have become the primary; `mainstay status` shows which one",
             );
         }
-        let act = Act {
+        let act = CallContext {
             generation: record.generation,
             progress: act.progress.clone(),
             out: act.out.clone(),
@@ -94,7 +94,7 @@ impl Agent {
         self.run(&self.complete(plan).await?, &act, is_ready).await.map(drop)
     }
 
-    pub(crate) async fn close_node(&self, verb: CloseNode, act: &Act) -> Result<Done> {
+    pub(crate) async fn close_node(&self, verb: CloseNode, act: &CallContext) -> Result<Done> {
         let plan = self.find_by_name(&verb.name)?.plan;
         let _held = self.locks.hold(plan.id.as_str(), &act.progress).await?;
         self.stop_cleanly(&served(&plan.id), act).await.map(|_| Done {})

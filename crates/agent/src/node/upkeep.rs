@@ -16,10 +16,10 @@ const PROBE_WAIT: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Default, Clone)]
-pub(crate) struct Findings(Arc<Mutex<HashMap<NodeId, Finding>>>);
+pub(crate) struct Findings(Arc<Mutex<HashMap<NodeId, UpkeepState>>>);
 
 #[derive(Default, Clone)]
-struct Finding {
+struct UpkeepState {
     pid: Option<i32>,
     /// `None` while a check runs.
     next_check: Option<Instant>,
@@ -42,15 +42,15 @@ impl Findings {
         node: &Node,
         pid: Option<i32>,
     ) -> Option<Vec<String>> {
-        engine.abilities().upkeep?;
+        engine.capabilities().maintenance?;
         let (due, should_wait) = {
             let mut all = self.0.lock();
             let known = all.get(&node.plan.id).filter(|known| known.pid == pid).cloned();
             let is_first = known.is_none();
-            let known = known.unwrap_or(Finding {
+            let known = known.unwrap_or(UpkeepState {
                 pid,
                 next_check: Some(Instant::now()),
-                ..Finding::default()
+                ..UpkeepState::default()
             });
             // A replica's finding is out of date as soon as its primary was reindexed.
             let has_changed =
@@ -58,7 +58,7 @@ impl Findings {
             if known.next_check.is_none_or(|at| at > Instant::now() && !has_changed) {
                 return known.changed_collations;
             }
-            all.insert(node.plan.id.clone(), Finding { next_check: None, ..known.clone() });
+            all.insert(node.plan.id.clone(), UpkeepState { next_check: None, ..known.clone() });
             (known, is_first || has_changed)
         };
         let checking = tokio::spawn(self.clone().check(engine.clone(), node.clone(), due));
@@ -68,8 +68,8 @@ impl Findings {
         self.0.lock().get(&node.plan.id)?.changed_collations.clone()
     }
 
-    async fn check(self, engine: Arc<dyn Engine>, node: Node, mut finding: Finding) {
-        let Some(upkeep) = engine.abilities().upkeep else { return };
+    async fn check(self, engine: Arc<dyn Engine>, node: Node, mut finding: UpkeepState) {
+        let Some(upkeep) = engine.capabilities().maintenance else { return };
         let name = &node.plan.name;
         if finding.is_repaired && finding.maintained_at.is_none_or(|at| at.elapsed() >= INTERVAL) {
             finding.maintained_at = Some(Instant::now());

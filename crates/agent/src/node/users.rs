@@ -1,12 +1,12 @@
 //! Database users, databases and replication slots.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     node::{heartbeat::going_on, lifecycle::Entry},
 };
 use mainstay_drivers::{
     engine::NodePlan,
-    users::{Databases, Slots, Users},
+    users::{DatabaseManager, SlotManager, UserManager},
 };
 use mainstay_model::{
     Error, ErrorCode, Result,
@@ -14,27 +14,27 @@ use mainstay_model::{
 };
 use mainstay_rpc::verbs::{
     ApplyUser, CheckDatabase, CheckUser, CheckUserChange, CheckUserRemoval, DisconnectUser, Done,
-    EnforceUser, KeepSlots, ListDatabases, ListSlots, NameSecondLogin, RemoveSlot, SetDatabase,
-    SyncedSlots, UpdateReplicationRights,
+    EnableSlotFailover, EnforceUser, ListDatabases, ListSlots, ListSyncedSlots, NameSecondLogin,
+    RemoveSlot, SetDatabase, UpdateReplicationRights,
 };
 
 impl Agent {
-    fn users(&self, plan: &NodePlan) -> Result<&dyn Users> {
+    fn users(&self, plan: &NodePlan) -> Result<&dyn UserManager> {
         self.ability(plan, "additional users", |abilities| abilities.users)
     }
 
-    fn databases(&self, plan: &NodePlan) -> Result<&dyn Databases> {
+    fn databases(&self, plan: &NodePlan) -> Result<&dyn DatabaseManager> {
         self.ability(plan, "creating and deleting databases", |abilities| abilities.databases)
     }
 
-    fn slots(&self, plan: &NodePlan) -> Result<&dyn Slots> {
+    fn slots(&self, plan: &NodePlan) -> Result<&dyn SlotManager> {
         self.ability(plan, "replication slots", |abilities| abilities.slots)
     }
 
     pub(crate) async fn check_user(
         &self,
         CheckUser { plan, user }: CheckUser,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<Done> {
         self.users(&plan)?
             .check_new(&self.running_node(&plan).await?, &user)
@@ -45,7 +45,7 @@ impl Agent {
     pub(crate) async fn check_user_change(
         &self,
         CheckUserChange { plan, before, after }: CheckUserChange,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<Vec<String>> {
         self.users(&plan)?.check_change(&self.running_node(&plan).await?, &before, &after).await
     }
@@ -53,7 +53,7 @@ impl Agent {
     pub(crate) async fn name_second_login(
         &self,
         NameSecondLogin { plan, name }: NameSecondLogin,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<Option<String>> {
         self.users(&plan)?.second_login(&self.running_node(&plan).await?, &name).await
     }
@@ -61,7 +61,7 @@ impl Agent {
     pub(crate) async fn check_user_removal(
         &self,
         CheckUserRemoval { plan, name }: CheckUserRemoval,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<Vec<String>> {
         self.users(&plan)?.check_removal(&self.running_node(&plan).await?, &name).await
     }
@@ -69,7 +69,7 @@ impl Agent {
     pub(crate) async fn apply_user(
         &self,
         ApplyUser { plan, name }: ApplyUser,
-        act: &Act,
+        act: &CallContext,
     ) -> Result<Done> {
         let _held = self.enter(&plan, act, Entry::Known).await?;
         self.users(&plan)?.apply(&self.complete(&plan).await?, &name).await.map(|()| Done {})
@@ -78,7 +78,7 @@ impl Agent {
     pub(crate) async fn enforce_user(
         &self,
         EnforceUser { plan, name }: EnforceUser,
-        act: &Act,
+        act: &CallContext,
     ) -> Result<Done> {
         let _held = self.enter(&plan, act, Entry::Known).await?;
         self.users(&plan)?.enforce(&self.complete(&plan).await?, &name).await.map(|()| Done {})
@@ -87,7 +87,7 @@ impl Agent {
     pub(crate) async fn disconnect_user(
         &self,
         DisconnectUser { plan, name }: DisconnectUser,
-        act: &Act,
+        act: &CallContext,
     ) -> Result<Done> {
         let _held = self.enter(&plan, act, Entry::Known).await?;
         self.users(&plan)?.disconnect(&self.complete(&plan).await?, &name).await.map(|()| Done {})
@@ -97,13 +97,15 @@ impl Agent {
     pub(crate) async fn update_replication_rights(
         &self,
         verb: UpdateReplicationRights,
-        act: &Act,
+        act: &CallContext,
     ) -> Result<Done> {
         let plan = &verb.plan;
         let _held = self.locks.hold(plan.id.as_str(), &act.progress).await?;
         let node = self.running_node(plan).await?;
         let users = self.users(plan)?;
-        for account in plan.accounts.users.iter().filter(|account| account.user.replicates()) {
+        for account in
+            plan.accounts.users.iter().filter(|account| account.user.is_replication_user())
+        {
             let update = users.update_replication_rights(&node, &account.user.name);
             let late = |_| {
                 Error::unavailable(
@@ -121,7 +123,7 @@ impl Agent {
     pub(crate) async fn list_databases(
         &self,
         ListDatabases { plan }: ListDatabases,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<Vec<Database>> {
         self.databases(&plan)?.list(&self.running_node(&plan).await?).await
     }
@@ -129,7 +131,7 @@ impl Agent {
     pub(crate) async fn check_database(
         &self,
         CheckDatabase { plan, name }: CheckDatabase,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<Done> {
         self.databases(&plan)?.check_name(&name).map(|()| Done {})
     }
@@ -137,7 +139,7 @@ impl Agent {
     pub(crate) async fn set_database(
         &self,
         SetDatabase { plan, name, wanted }: SetDatabase,
-        act: &Act,
+        act: &CallContext,
     ) -> Result<Done> {
         let _held = self.enter(&plan, act, Entry::Known).await?;
         let node = self.complete(&plan).await?;
@@ -155,22 +157,23 @@ impl Agent {
     pub(crate) async fn list_slots(
         &self,
         ListSlots { plan }: ListSlots,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<Vec<ReplicationSlot>> {
         self.slots(&plan)?.list(&self.running_node(&plan).await?).await
     }
 
     /// Not while the node is changed: it may be on its way to being a replica.
-    pub(crate) async fn keep_slots(
+    pub(crate) async fn enable_slot_failover(
         &self,
-        KeepSlots { plan }: KeepSlots,
-        act: &Act,
+        EnableSlotFailover { plan }: EnableSlotFailover,
+        act: &CallContext,
     ) -> Result<Vec<ReplicationSlot>> {
         let _held = self.locks.hold(plan.id.as_str(), &act.progress).await?;
         let node = self.running_node(&plan).await?;
         let slots = self.slots(&plan)?;
         let kept =
-            tokio::time::timeout(std::time::Duration::from_secs(10), slots.keep(&node)).await;
+            tokio::time::timeout(std::time::Duration::from_secs(10), slots.enable_failover(&node))
+                .await;
         if let Ok(Err(e)) = kept {
             tracing::warn!(
                 "the replication slots of {} are not set up for a promotion yet: {e}",
@@ -180,18 +183,18 @@ impl Agent {
         slots.list(&node).await
     }
 
-    pub(crate) async fn synced_slots(
+    pub(crate) async fn list_synced_slots(
         &self,
-        SyncedSlots { plan }: SyncedSlots,
-        _: &Act,
+        ListSyncedSlots { plan }: ListSyncedSlots,
+        _: &CallContext,
     ) -> Result<Vec<String>> {
-        self.slots(&plan)?.synced(&self.running_node(&plan).await?).await
+        self.slots(&plan)?.list_synced(&self.running_node(&plan).await?).await
     }
 
     pub(crate) async fn remove_slot(
         &self,
         RemoveSlot { plan, name }: RemoveSlot,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<Done> {
         self.slots(&plan)?.remove(&self.running_node(&plan).await?, &name).await.map(|()| Done {})
     }

@@ -14,7 +14,7 @@ use crate::host::{
     tree::has_no_files,
 };
 use mainstay_drivers::{
-    engine::{NodePlan, Paths},
+    engine::{NodePaths, NodePlan},
     files,
 };
 use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result};
@@ -56,7 +56,7 @@ impl Label {
             && text.as_bytes().first().is_some_and(first)
             && text.bytes().all(|b| inner(&b));
         if !fits || RESERVED.contains(&text) || text.starts_with(IDENTITY) {
-            let shown = mainstay_model::error::shown(text);
+            let shown = mainstay_model::error::sanitize(text);
             let sentence = format!(
                 "\"{shown}\" is not a valid directory name; use lower-case letters, digits, dots and dashes"
             );
@@ -71,11 +71,11 @@ impl Label {
 
 /// What exists under a name in a node's root.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stands {
-    Nothing,
+pub(crate) enum DirectoryState {
+    Missing,
     /// An empty directory, or one with only the files of a new file system.
     Empty,
-    Filled,
+    NonEmpty,
 }
 
 /// Identifies the node that owns the root.
@@ -127,9 +127,9 @@ impl Volumes {
     }
 
     /// The directories of a node.
-    pub fn served(&self, node: &NodeId) -> Paths {
+    pub fn served(&self, node: &NodeId) -> NodePaths {
         let root = self.root_path(node);
-        Paths {
+        NodePaths {
             data: root.join(DATA),
             run: root.join("run"),
             log: root.join("log"),
@@ -140,10 +140,10 @@ impl Volumes {
 
     /// The directories of an instance that runs on `label`, next to the node's data. It shares no
     /// files with the node.
-    pub fn beside(&self, node: &NodeId, label: &Label) -> Paths {
+    pub fn beside(&self, node: &NodeId, label: &Label) -> NodePaths {
         let served = self.served(node);
         let own = format!("beside-{}", label.as_str());
-        Paths {
+        NodePaths {
             data: served.root.join(label.as_str()),
             run: served.run.join(&own),
             log: served.log.join(&own),
@@ -233,7 +233,7 @@ impl Volumes {
         plan: &NodePlan,
         label: &Label,
         owner: Option<&Owner>,
-    ) -> Result<Paths> {
+    ) -> Result<NodePaths> {
         let paths = self.beside(&plan.id, label);
         let root = self.own_root(plan)?;
         let own = format!("beside-{}", label.as_str());
@@ -251,7 +251,7 @@ impl Volumes {
         if let Some(root) = self.root(node)? {
             let own = format!("beside-{}", label.as_str());
             for parent in ["run", "log"] {
-                if root.stands(parent)? != Stands::Nothing {
+                if root.stands(parent)? != DirectoryState::Missing {
                     Root {
                         fd: root.open(parent)?,
                         path: root.path.join(parent),
@@ -274,7 +274,7 @@ impl Volumes {
                         "its identity file is missing; mount the volume that contains it",
                     ));
                 }
-                None if root.stands(DATA)? == Stands::Filled => {
+                None if root.stands(DATA)? == DirectoryState::NonEmpty => {
                     return Err(self.refused(
                         plan,
                         "it contains data, but no identity file; move the data away",
@@ -326,7 +326,7 @@ impl Volumes {
                     plan,
                     &format!(
                         "{whose}, of installation {}; move the data away",
-                        mainstay_model::error::shown(&found.installation)
+                        mainstay_model::error::sanitize(&found.installation)
                     ),
                 ))
             }
@@ -347,7 +347,7 @@ impl Volumes {
     /// An error if the complete database is gone.
     pub fn data_is_there(&self, root: &Root, plan: &NodePlan) -> Result<()> {
         let place = root.path.join(DATA);
-        if root.stands(DATA)? == Stands::Filled && !has_no_files(&place) {
+        if root.stands(DATA)? == DirectoryState::NonEmpty && !has_no_files(&place) {
             return Ok(());
         }
         let sentence = format!(
@@ -396,7 +396,7 @@ impl Volumes {
         let ours = match root.read_identity()? {
             Some(found) => found.node == *node && found.installation == self.installation,
             // Without an identity file, only a root without data was created by us.
-            None => plan.is_some() && root.stands(DATA)? != Stands::Filled,
+            None => plan.is_some() && root.stands(DATA)? != DirectoryState::NonEmpty,
         };
         if !ours {
             let place = root.path.display();
@@ -438,19 +438,19 @@ impl Root {
     }
 
     /// What exists under `name`. An error if it is not a directory.
-    pub fn stands(&self, name: &str) -> Result<Stands> {
+    pub fn stands(&self, name: &str) -> Result<DirectoryState> {
         let fd = match rustix::fs::openat(&self.fd, name, DIRECTORY, Mode::empty()) {
             Ok(fd) => fd,
-            Err(Errno::NOENT) => return Ok(Stands::Nothing),
+            Err(Errno::NOENT) => return Ok(DirectoryState::Missing),
             Err(e) => return Err(self.at(name, e)),
         };
         for entry in rustix::fs::Dir::new(fd).map_err(|e| self.at(name, e))? {
             let entry = entry.map_err(|e| self.at(name, e))?;
             if ![b".".as_slice(), b"..", b"lost+found"].contains(&entry.file_name().to_bytes()) {
-                return Ok(Stands::Filled);
+                return Ok(DirectoryState::NonEmpty);
             }
         }
-        Ok(Stands::Empty)
+        Ok(DirectoryState::Empty)
     }
 
     /// Creates the directory `name`, or corrects its owner and mode.
@@ -506,7 +506,7 @@ impl Root {
             .map_err(|e| at(&self.path.join(IDENTITY), e))?;
         let damaged = |e| {
             Error::integrity(format!("{} is damaged", self.path.join(IDENTITY).display()))
-                .with_inside(e)
+                .with_internal_detail(e)
         };
         serde_json::from_str(&text).map(Some).map_err(damaged)
     }

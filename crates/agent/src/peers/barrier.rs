@@ -5,9 +5,9 @@
 //! pause of writes.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     backup::{
-        group_barrier::{Party, Writers},
+        group_barrier::{BarrierMember, Writers},
         pipe::TICK,
     },
     host::files::blocking,
@@ -15,11 +15,11 @@ use crate::{
 };
 use async_trait::async_trait;
 use futures::StreamExt;
-use mainstay_drivers::{engine::Held, gate::Gate, progress::Progress};
+use mainstay_drivers::{engine::WriteHold, gate::CaptureGate, progress::Progress};
 use mainstay_model::{Error, ErrorCode, Result};
 use mainstay_rpc::{
-    Chunks, Out,
-    verbs::{Done, GroupBarrier, peers::Meet},
+    CallStreams, ChunkStream,
+    verbs::{Done, GroupBarrier, peers::JoinBarrier},
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,7 @@ use tokio::sync::mpsc;
 
 /// From the barrier to a member.
 #[derive(Serialize, Deserialize)]
-enum Order {
+enum BarrierCommand {
     Hold(Duration),
     Confirm,
     Release,
@@ -62,12 +62,12 @@ fn lost() -> Error {
 #[derive(Clone)]
 struct StandIn {
     waits_for_transactions: bool,
-    orders: mpsc::UnboundedSender<Order>,
+    orders: mpsc::UnboundedSender<BarrierCommand>,
     answers: Arc<tokio::sync::Mutex<mpsc::UnboundedReceiver<Result<()>>>>,
 }
 
 impl StandIn {
-    async fn ask(&self, order: Order) -> Result<()> {
+    async fn ask(&self, order: BarrierCommand) -> Result<()> {
         self.orders.send(order).map_err(|_| lost())?;
         self.answers.lock().await.recv().await.ok_or_else(lost)?
     }
@@ -79,24 +79,24 @@ impl Writers for StandIn {
         self.waits_for_transactions
     }
 
-    async fn hold(&self, at_most: Duration) -> Result<Box<dyn Held>> {
-        self.ask(Order::Hold(at_most)).await.map(|()| Box::new(self.clone()) as _)
+    async fn hold(&self, at_most: Duration) -> Result<Box<dyn WriteHold>> {
+        self.ask(BarrierCommand::Hold(at_most)).await.map(|()| Box::new(self.clone()) as _)
     }
 }
 
 #[async_trait]
-impl Held for StandIn {
+impl WriteHold for StandIn {
     async fn confirm(&mut self) -> Result<()> {
-        self.ask(Order::Confirm).await
+        self.ask(BarrierCommand::Confirm).await
     }
 
     async fn release(self: Box<Self>) -> Result<()> {
-        self.orders.send(Order::Release).map_err(|_| lost())
+        self.orders.send(BarrierCommand::Release).map_err(|_| lost())
     }
 }
 
 impl Agent {
-    pub(crate) async fn meet_for_member(&self, verb: Meet, act: &Act) -> Result<Done> {
+    pub(crate) async fn join_barrier(&self, verb: JoinBarrier, act: &CallContext) -> Result<Done> {
         let (orders, mut to_send) = mpsc::unbounded_channel();
         let (answer, answers) = mpsc::unbounded_channel();
         let stand_in = StandIn {
@@ -105,19 +105,19 @@ impl Agent {
             answers: Arc::new(answers.into()),
         };
         let member = self.barriers.join(&verb.barrier, Arc::new(stand_in.clone()), &act.progress);
-        let wait = |until: fn(&dyn Party) -> Result<()>| {
+        let wait = |until: fn(&dyn BarrierMember) -> Result<()>| {
             let member = member.clone();
             let orders = stand_in.orders.clone();
             tokio::spawn(async move {
-                orders.send(Order::Go(blocking(move || until(&*member)).await)).is_ok()
+                orders.send(BarrierCommand::Go(blocking(move || until(&*member)).await)).is_ok()
             });
         };
         let listen = async {
             while let Some(report) = report(&act.out).await {
                 match report {
-                    Report::Came => wait(|member| member.pass()),
+                    Report::Came => wait(|member| member.wait_until_open()),
                     Report::Passed => {
-                        member.passed();
+                        member.report_point_fixed();
                         wait(|member| member.wait_for_all());
                     }
                     Report::Did(done) => drop(answer.send(done)),
@@ -126,7 +126,7 @@ impl Agent {
         };
         let tell = async {
             while let Some(order) = to_send.recv().await {
-                let _ = act.out.chunk(json(&order)).await;
+                let _ = act.out.send_chunk(json(&order)).await;
             }
         };
         tokio::select! { () = listen => {}, () = tell => {} }
@@ -135,8 +135,8 @@ impl Agent {
     }
 }
 
-async fn report(out: &Out) -> Option<Report> {
-    serde_json::from_slice(&out.input().await?).ok()
+async fn report(out: &CallStreams) -> Option<Report> {
+    serde_json::from_slice(&out.read_input().await?).ok()
 }
 
 /// A capture on this host. It leaves the barrier when it is dropped.
@@ -148,7 +148,7 @@ pub(crate) struct FarMember {
 
 impl FarMember {
     pub async fn join(
-        first: &mainstay_rpc::Agent,
+        first: &mainstay_rpc::AgentClient,
         barrier: &GroupBarrier,
         writers: Arc<dyn Writers>,
         progress: &Progress,
@@ -156,11 +156,11 @@ impl FarMember {
         // More room than all of its messages need.
         let (reports, input) = mpsc::channel(8);
         let (go, goes) = std::sync::mpsc::channel();
-        let verb = Meet {
+        let verb = JoinBarrier {
             barrier: barrier.clone(),
             waits_for_transactions: writers.waits_for_transactions(),
         };
-        let orders = first.exchange(&verb, Some(input), progress).await?;
+        let orders = first.call_with_input(&verb, Some(input), progress).await?;
         tokio::spawn(obey(orders, writers, reports.downgrade(), go));
         Ok(FarMember { reports, goes: Mutex::new(goes), progress: progress.clone() })
     }
@@ -177,12 +177,12 @@ impl FarMember {
 }
 
 async fn obey(
-    mut orders: Chunks,
+    mut orders: ChunkStream,
     writers: Arc<dyn Writers>,
     reports: mpsc::WeakSender<Vec<u8>>,
     go: std::sync::mpsc::Sender<Result<()>>,
 ) {
-    let mut held: Option<Box<dyn Held>> = None;
+    let mut held: Option<Box<dyn WriteHold>> = None;
     let did = |done| {
         reports.upgrade().is_some_and(|reports| reports.try_send(json(&Report::Did(done))).is_ok())
     };
@@ -190,19 +190,19 @@ async fn obey(
         orders.next().await.and_then(|chunk| serde_json::from_slice(&chunk.ok()?).ok())
     {
         match (order, &mut held) {
-            (Order::Hold(at_most), _) => {
-                drop(did(writers.hold(at_most).await.map(|hold| held = Some(hold))))
+            (BarrierCommand::Hold(at_most), _) => {
+                _ = did(writers.hold(at_most).await.map(|hold| held = Some(hold)));
             }
-            (Order::Confirm, Some(hold)) => drop(did(hold.confirm().await)),
-            (Order::Confirm, None) => drop(did(Err(lost()))),
-            (Order::Release, _) => release(held.take()).await,
-            (Order::Go(outcome), _) => drop(go.send(outcome)),
+            (BarrierCommand::Confirm, Some(hold)) => drop(did(hold.confirm().await)),
+            (BarrierCommand::Confirm, None) => drop(did(Err(lost()))),
+            (BarrierCommand::Release, _) => release(held.take()).await,
+            (BarrierCommand::Go(outcome), _) => drop(go.send(outcome)),
         }
     }
     release(held).await;
 }
 
-async fn release(held: Option<Box<dyn Held>>) {
+async fn release(held: Option<Box<dyn WriteHold>>) {
     if let Some(hold) = held
         && let Err(e) = hold.release().await
     {
@@ -210,19 +210,19 @@ async fn release(held: Option<Box<dyn Held>>) {
     }
 }
 
-impl Gate for FarMember {
-    fn pass(&self) -> Result<()> {
+impl CaptureGate for FarMember {
+    fn wait_until_open(&self) -> Result<()> {
         self.reports.try_send(json(&Report::Came)).map_err(|_| lost())?;
         self.wait()
     }
 
-    fn passed(&self) {
+    fn report_point_fixed(&self) {
         // If the connection is lost, the next wait says so.
         let _ = self.reports.try_send(json(&Report::Passed));
     }
 }
 
-impl Party for FarMember {
+impl BarrierMember for FarMember {
     fn wait_for_all(&self) -> Result<()> {
         self.wait()
     }

@@ -2,8 +2,8 @@
 //! others ask it.
 
 pub mod barrier;
-pub mod borrowed;
 pub mod dedup;
-pub mod lent;
 pub mod relay;
+pub mod remote_storage;
 pub mod seed;
+pub mod storage_proxy;

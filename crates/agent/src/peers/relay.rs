@@ -1,5 +1,5 @@
-//! Carries the files of a snapshot between hosts: from a [`Source`] to a storage, and from a
-//! storage to a [`Sink`].
+//! Carries the files of a snapshot between hosts: from a [`SnapshotSource`] to a storage, and from
+//! a storage to a [`SnapshotSink`].
 //!
 //! Each message is a [`Frame`]. Every file and the whole have an explicit end, so a lost connection
 //! never looks like one.
@@ -8,10 +8,11 @@ use crate::backup::pipe::{Budget, CHUNK, Meter, Pipe};
 use mainstay_drivers::{
     progress::Progress,
     storage::{
-        Entry, EntryKind, FileSink, Keep, Opener, Sink, SnapshotEntry, SnapshotEntryKind, Source,
+        BaseReuse, FileOpener, FileSink, SnapshotEntry, SnapshotEntryKind, SnapshotSink,
+        SnapshotSource, SourceEntry, SourceEntryKind,
     },
 };
-use mainstay_model::{Error, ErrorCode, Result, Time, backup::Facts};
+use mainstay_model::{Error, ErrorCode, Result, Time, backup::BackupMetadata};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{HashMap, HashSet},
@@ -45,7 +46,7 @@ pub(crate) enum Frame {
         is_gone: bool,
         why: String,
     },
-    Finished(Box<Result<Facts>>),
+    Finished(Box<Result<BackupMetadata>>),
     /// From a storage.
     Stored(u32, SnapshotEntry),
     /// Bytes that the storage has moved, as a sign of life.
@@ -63,14 +64,14 @@ pub(crate) struct Head {
     path: PathBuf,
     mode: u32,
     mtime: Time,
-    kind: Kind,
+    kind: RelayedEntryKind,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-enum Kind {
+enum RelayedEntryKind {
     Dir,
     Symlink(PathBuf),
-    File { size: Option<u64>, may_vanish: bool, keep: Keep },
+    File { size: Option<u64>, may_vanish: bool, keep: BaseReuse },
 }
 
 impl Frame {
@@ -128,17 +129,17 @@ fn lost() -> Error {
 }
 
 /// Reads all of the source, errors included, and sends it.
-pub(crate) fn send_source(mut source: Box<dyn Source>, send: &Sender) -> io::Result<()> {
+pub(crate) fn send_source(mut source: Box<dyn SnapshotSource>, send: &Sender) -> io::Result<()> {
     while let Some(entry) = source.next() {
-        let Entry { path, mode, mtime, kind } = match entry {
+        let SourceEntry { path, mode, mtime, kind } = match entry {
             Ok(entry) => entry,
             Err(e) => return send(Frame::Finished(Box::new(Err(e))).write()?),
         };
         let (kind, open) = match kind {
-            EntryKind::Dir => (Kind::Dir, None),
-            EntryKind::Symlink { target } => (Kind::Symlink(target), None),
-            EntryKind::File { size, may_vanish, open, keep } => {
-                (Kind::File { size, may_vanish, keep }, Some(open))
+            SourceEntryKind::Dir => (RelayedEntryKind::Dir, None),
+            SourceEntryKind::Symlink { target } => (RelayedEntryKind::Symlink(target), None),
+            SourceEntryKind::File { size, may_vanish, open, reuse } => {
+                (RelayedEntryKind::File { size, may_vanish, keep: reuse }, Some(open))
             }
         };
         send(Frame::Entry(Head { path, mode, mtime, kind }).write()?)?;
@@ -150,7 +151,7 @@ pub(crate) fn send_source(mut source: Box<dyn Source>, send: &Sender) -> io::Res
 }
 
 /// Returns the frame that ends the file.
-fn send_file(open: Opener, send: &Sender) -> io::Result<Frame> {
+fn send_file(open: FileOpener, send: &Sender) -> io::Result<Frame> {
     let unreadable = |e: io::Error| Frame::Unreadable {
         is_gone: e.kind() == io::ErrorKind::NotFound,
         why: e.to_string(),
@@ -170,20 +171,20 @@ fn send_file(open: Opener, send: &Sender) -> io::Result<Frame> {
     }
 }
 
-enum Arrived {
-    Entry(Entry),
-    Finished(Box<Result<Facts>>),
+enum RelayEvent {
+    Entry(SourceEntry),
+    Finished(Box<Result<BackupMetadata>>),
 }
 
 /// The source that [`send_source`] reads on another host.
-pub(crate) struct Received {
-    arrived: Receiver<Arrived>,
-    facts: Option<Facts>,
+pub(crate) struct RelayedSource {
+    arrived: Receiver<RelayEvent>,
+    facts: Option<BackupMetadata>,
     base: Option<String>,
     expected_bytes: Option<u64>,
 }
 
-impl Received {
+impl RelayedSource {
     /// `next` waits for a message, on a thread of its own. That ends with the messages, or when
     /// `progress` is cancelled.
     pub fn new(
@@ -191,7 +192,7 @@ impl Received {
         base: Option<String>,
         expected_bytes: Option<u64>,
         progress: &Progress,
-    ) -> Received {
+    ) -> RelayedSource {
         let (arrive, arrived) = sync_channel(ENTRIES_AHEAD);
         let progress = progress.clone();
         std::thread::spawn(move || {
@@ -199,13 +200,13 @@ impl Received {
             let _ = take_in(next, &arrive, &mut file, &progress);
             file.inspect(|pipe| pipe.end(Err(&broken_off())));
         });
-        Received { arrived, facts: None, base, expected_bytes }
+        RelayedSource { arrived, facts: None, base, expected_bytes }
     }
 }
 
 fn take_in(
     mut next: impl FnMut() -> Option<Vec<u8>>,
-    arrive: &SyncSender<Arrived>,
+    arrive: &SyncSender<RelayEvent>,
     file: &mut Option<Arc<Pipe>>,
     progress: &Progress,
 ) -> Option<()> {
@@ -215,16 +216,18 @@ fn take_in(
         match Frame::read(&next()?).ok()? {
             Frame::Entry(Head { path, mode, mtime, kind }) if file.is_none() => {
                 let kind = match kind {
-                    Kind::Dir => EntryKind::Dir,
-                    Kind::Symlink(target) => EntryKind::Symlink { target },
-                    Kind::File { size, may_vanish, keep } => EntryKind::File {
-                        size,
-                        may_vanish,
-                        keep,
-                        open: file.insert(Pipe::new(&meter, progress)).clone().opener(),
-                    },
+                    RelayedEntryKind::Dir => SourceEntryKind::Dir,
+                    RelayedEntryKind::Symlink(target) => SourceEntryKind::Symlink { target },
+                    RelayedEntryKind::File { size, may_vanish, keep: reuse } => {
+                        SourceEntryKind::File {
+                            size,
+                            may_vanish,
+                            reuse,
+                            open: file.insert(Pipe::new(&meter, progress)).clone().opener(),
+                        }
+                    }
                 };
-                arrive.send(Arrived::Entry(Entry { path, mode, mtime, kind })).ok()?;
+                arrive.send(RelayEvent::Entry(SourceEntry { path, mode, mtime, kind })).ok()?;
             }
             Frame::Opened => file.as_ref()?.open(),
             Frame::Bytes(_, bytes) => {
@@ -237,27 +240,27 @@ fn take_in(
                     why,
                 )));
             }
-            Frame::Finished(facts) => return arrive.send(Arrived::Finished(facts)).ok(),
+            Frame::Finished(facts) => return arrive.send(RelayEvent::Finished(facts)).ok(),
             _ => return None,
         }
     }
 }
 
-impl Source for Received {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for RelayedSource {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         if self.facts.is_some() {
             return None;
         }
         match self.arrived.recv() {
-            Ok(Arrived::Entry(entry)) => Some(Ok(entry)),
-            Ok(Arrived::Finished(facts)) => {
+            Ok(RelayEvent::Entry(entry)) => Some(Ok(entry)),
+            Ok(RelayEvent::Finished(facts)) => {
                 facts.map(|facts| self.facts = Some(facts)).err().map(Err)
             }
             Err(_) => Some(Err(lost())),
         }
     }
 
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         self.facts.clone().ok_or_else(lost)
     }
 
@@ -265,25 +268,25 @@ impl Source for Received {
         self.expected_bytes
     }
 
-    fn base(&self) -> Option<&str> {
+    fn base_snapshot(&self) -> Option<&str> {
         self.base.as_deref()
     }
 }
 
 /// Sends what is written to it, for [`write_all`] on another host.
-pub(crate) struct Sending {
+pub(crate) struct RelaySink {
     send: Sender,
     files: AtomicU32,
     skipped: HashSet<PathBuf>,
 }
 
-impl Sending {
-    pub fn new(send: Sender) -> Sending {
-        Sending { send, files: AtomicU32::new(0), skipped: HashSet::new() }
+impl RelaySink {
+    pub fn new(send: Sender) -> RelaySink {
+        RelaySink { send, files: AtomicU32::new(0), skipped: HashSet::new() }
     }
 
-    pub fn except(self, skipped: Vec<PathBuf>) -> Sending {
-        Sending { skipped: skipped.into_iter().collect(), ..self }
+    pub fn except(self, skipped: Vec<PathBuf>) -> RelaySink {
+        RelaySink { skipped: skipped.into_iter().collect(), ..self }
     }
 
     fn begin(&self, entry: &SnapshotEntry) -> io::Result<u32> {
@@ -292,17 +295,17 @@ impl Sending {
     }
 }
 
-impl Sink for Sending {
+impl SnapshotSink for RelaySink {
     fn wants(&self, entry: &SnapshotEntry) -> bool {
         !self.skipped.contains(&entry.path)
     }
-    fn dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
+    fn create_dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
         self.begin(entry).map(drop)
     }
-    fn symlink(&self, entry: &SnapshotEntry, _: &Path) -> io::Result<()> {
+    fn create_symlink(&self, entry: &SnapshotEntry, _: &Path) -> io::Result<()> {
         self.begin(entry).map(drop)
     }
-    fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
+    fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
         Ok(Box::new(SendingFile(self.begin(entry)?, self.send.clone())))
     }
 }
@@ -318,23 +321,23 @@ impl FileSink for SendingFile {
     }
 }
 
-/// Writes what [`Sending`] sent, up to [`Frame::Whole`].
+/// Writes what [`RelaySink`] sent, up to [`Frame::Whole`].
 pub(crate) fn write_all(
     mut next: impl FnMut() -> Result<Option<Vec<u8>>>,
-    sink: &dyn Sink,
+    sink: &dyn SnapshotSink,
 ) -> Result<()> {
     // `None` for a file that is not wanted.
     let mut files: HashMap<u32, Option<Box<dyn FileSink>>> = HashMap::new();
     loop {
         match Frame::read(&next()?.ok_or_else(lost)?)? {
             Frame::Stored(number, entry) => match &entry.kind {
-                SnapshotEntryKind::File { .. } => drop(
-                    files
-                        .insert(number, sink.wants(&entry).then(|| sink.file(&entry)).transpose()?),
-                ),
+                SnapshotEntryKind::File { .. } => drop(files.insert(
+                    number,
+                    sink.wants(&entry).then(|| sink.create_file(&entry)).transpose()?,
+                )),
                 _ if !sink.wants(&entry) => {}
-                SnapshotEntryKind::Dir => sink.dir(&entry)?,
-                SnapshotEntryKind::Symlink { target } => sink.symlink(&entry, target)?,
+                SnapshotEntryKind::Dir => sink.create_dir(&entry)?,
+                SnapshotEntryKind::Symlink { target } => sink.create_symlink(&entry, target)?,
             },
             Frame::Bytes(number, bytes) => files
                 .get_mut(&number)

@@ -2,26 +2,29 @@
 //! tools copy only on one machine; the capture of a shard; files that an engine lends.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     backup::pipe::CHUNK,
     host::{files::blocking, owner::Owner},
     node::volumes::DATA,
     peers::{
-        borrowed::next,
-        lent::sender,
-        relay::{Received, compressing, send_source},
+        relay::{RelayedSource, compressing, send_source},
+        remote_storage::next,
+        storage_proxy::sender,
     },
     restore::sinks::DirectorySink,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
-    engine::{Node, NodePlan, Seeds, Upstream},
+    engine::{ClusterPeer, Node, NodePlan, ReplicaSeeding},
     files,
-    peers::FarFiles,
+    peers::RemoteFiles,
     progress::Progress,
-    storage::{Entry, EntryKind, Sink, SnapshotEntry, SnapshotEntryKind, Source},
+    storage::{
+        SnapshotEntry, SnapshotEntryKind, SnapshotSink, SnapshotSource, SourceEntry,
+        SourceEntryKind,
+    },
 };
-use mainstay_model::{Error, ErrorCode, HostId, NodeId, Result, Secret, backup::Facts};
+use mainstay_model::{Error, ErrorCode, HostId, NodeId, Result, Secret, backup::BackupMetadata};
 use mainstay_rpc::verbs::{CopyNode, Done};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
@@ -29,7 +32,7 @@ use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 impl Agent {
     /// For a host that knows the password of the cluster's replicas.
-    pub(crate) async fn copy_node(&self, verb: CopyNode, act: &Act) -> Result<Done> {
+    pub(crate) async fn copy_node(&self, verb: CopyNode, act: &CallContext) -> Result<Done> {
         // The time that sums take to compare says nothing of the password.
         let sum = |secret: &Secret| Sha256::digest(secret.reveal());
         let plan = self.registry.find(&verb.node)?.map(|record| record.plan);
@@ -51,14 +54,14 @@ impl Agent {
             let node = self.node(&plan).await?;
             let source = match (&verb.barrier, &verb.lent) {
                 (Some(barrier), _) => self.member_source(&node, barrier, None, act).await?,
-                (None, Some(name)) => self.multi_primary(&node)?.lend(&node, name).await?,
+                (None, Some(name)) => self.multi_primary(&node)?.serve_files(&node, name).await?,
                 (None, None) => self.backups(&plan.engine)?.capture(&node, &act.progress).await?,
             };
             let send = compressing(sender(&act.out), verb.compress);
             blocking(move || Ok(send_source(source, &send)?)).await
         };
         let abandoned = async {
-            act.out.gone().await;
+            act.out.closed().await;
             act.progress.cancel();
             std::future::pending().await
         };
@@ -69,13 +72,13 @@ impl Agent {
     pub(crate) async fn seed_from(
         &self,
         host: &HostId,
-        seeds: &dyn Seeds,
+        seeds: &dyn ReplicaSeeding,
         node: &Node,
-        upstream: &Upstream,
+        upstream: &ClusterPeer,
         progress: &Progress,
     ) -> Result<()> {
         let peer = self.peer(host, &upstream.name)?;
-        progress.say(&format!("copying the data of {}", upstream.name));
+        progress.start_phase(&format!("copying the data of {}", upstream.name));
         let verb = CopyNode {
             node: upstream.node.clone(),
             password: node.plan.accounts.replication.clone(),
@@ -85,10 +88,10 @@ impl Agent {
         };
         let engine = Arc::clone(self.engine(&node.plan.engine)?);
         let owner = Owner::of(node.installed.user.as_deref())?;
-        let place = move |captured: &Path| engine.abilities().backups?.restored_path(captured);
+        let place = move |captured: &Path| engine.capabilities().backups?.restored_path(captured);
         let sink = DirectorySink::new(self.volumes.own_root(&node.plan)?.open(DATA)?, owner, place);
         let facts = copy(&peer, &verb, sink, progress).await?;
-        let checks = self.backups(&node.plan.engine)?.prepare(node, &facts).await?;
+        let checks = self.backups(&node.plan.engine)?.prepare_restore(node, &facts).await?;
         if let Some(failed) = checks.iter().find(|check| check.failed()) {
             return Err(Error::integrity(format!(
                 "the copy of {} is damaged: {}",
@@ -99,18 +102,18 @@ impl Agent {
     }
 
     /// The agent of the host that `node` is on.
-    pub(crate) fn peer(&self, host: &HostId, node: &str) -> Result<mainstay_rpc::Agent> {
+    pub(crate) fn peer(&self, host: &HostId, node: &str) -> Result<mainstay_rpc::AgentClient> {
         self.dial_peer(host).ok_or_else(|| unknown_host(node))
     }
 
-    pub(crate) fn far_files(&self, plan: &NodePlan) -> Option<Arc<dyn FarFiles>> {
-        let peers = plan.peers.as_ref().filter(|_| !plan.far.is_empty())?.iter();
+    pub(crate) fn far_files(&self, plan: &NodePlan) -> Option<Arc<dyn RemoteFiles>> {
+        let peers = plan.peers.as_ref().filter(|_| !plan.remote_nodes.is_empty())?.iter();
         let hosts = peers
             .filter_map(|peer| {
-                Some((peer.node.clone(), self.dial_peer(plan.far.get(&peer.node)?)?))
+                Some((peer.node.clone(), self.dial_peer(plan.remote_nodes.get(&peer.node)?)?))
             })
             .collect();
-        Some(Arc::new(Lenders { hosts, password: plan.accounts.replication.clone() }))
+        Some(Arc::new(PeerFileFetcher { hosts, password: plan.accounts.replication.clone() }))
     }
 }
 
@@ -121,13 +124,13 @@ fn unknown_host(node: &str) -> Error {
     )
 }
 
-struct Lenders {
-    hosts: BTreeMap<NodeId, mainstay_rpc::Agent>,
+struct PeerFileFetcher {
+    hosts: BTreeMap<NodeId, mainstay_rpc::AgentClient>,
     password: Secret,
 }
 
 #[async_trait]
-impl FarFiles for Lenders {
+impl RemoteFiles for PeerFileFetcher {
     async fn fetch(&self, peer: &NodeId, name: &str, into: &Path) -> Result<()> {
         let host = self.hosts.get(peer).ok_or_else(|| unknown_host(peer.as_str()))?;
         let verb = CopyNode {
@@ -147,11 +150,11 @@ impl FarFiles for Lenders {
 pub(crate) type Refusal = Arc<Mutex<Option<Error>>>;
 
 pub(crate) async fn receive(
-    peer: &mainstay_rpc::Agent,
+    peer: &mainstay_rpc::AgentClient,
     verb: &CopyNode,
     progress: &Progress,
-) -> Result<(Received, Refusal)> {
-    let mut chunks = peer.exchange(verb, None, progress).await?;
+) -> Result<(RelayedSource, Refusal)> {
+    let mut chunks = peer.call_with_input(verb, None, progress).await?;
     let refusal = Refusal::default();
     let runtime = tokio::runtime::Handle::current();
     let waiting = progress.clone();
@@ -163,15 +166,15 @@ pub(crate) async fn receive(
             .ok()
             .flatten()
     };
-    Ok((Received::new(messages, None, None, progress), refusal))
+    Ok((RelayedSource::new(messages, None, None, progress), refusal))
 }
 
 async fn copy(
-    peer: &mainstay_rpc::Agent,
+    peer: &mainstay_rpc::AgentClient,
     verb: &CopyNode,
     sink: DirectorySink,
     progress: &Progress,
-) -> Result<Facts> {
+) -> Result<BackupMetadata> {
     let (source, refusal) = receive(peer, verb, progress).await?;
     let counted = progress.clone();
     blocking(move || write(source, &sink, &counted))
@@ -179,25 +182,29 @@ async fn copy(
         .map_err(|e| refusal.lock().take().unwrap_or(e))
 }
 
-fn write(mut source: impl Source, sink: &dyn Sink, progress: &Progress) -> Result<Facts> {
+fn write(
+    mut source: impl SnapshotSource,
+    sink: &dyn SnapshotSink,
+    progress: &Progress,
+) -> Result<BackupMetadata> {
     let mut buffer = vec![0; CHUNK];
-    while let Some(Entry { path, mode, mtime, kind }) = source.next().transpose()? {
+    while let Some(SourceEntry { path, mode, mtime, kind }) = source.next().transpose()? {
         let entry = |kind| {
             Some(SnapshotEntry { path, mode, mtime, kind }).filter(|entry| sink.wants(entry))
         };
         match kind {
-            EntryKind::Dir => {
-                entry(SnapshotEntryKind::Dir).map_or(Ok(()), |entry| sink.dir(&entry))?
+            SourceEntryKind::Dir => {
+                entry(SnapshotEntryKind::Dir).map_or(Ok(()), |entry| sink.create_dir(&entry))?
             }
-            EntryKind::Symlink { .. } => {
+            SourceEntryKind::Symlink { .. } => {
                 return Err(Error::failed(
                     ErrorCode::UnexpectedFile,
                     "a copy for a replica has a symbolic link",
                 ));
             }
-            EntryKind::File { size, open, .. } => {
+            SourceEntryKind::File { size, open, .. } => {
                 let mut file = entry(SnapshotEntryKind::File { size: size.unwrap_or(0) })
-                    .map(|entry| sink.file(&entry))
+                    .map(|entry| sink.create_file(&entry))
                     .transpose()?;
                 let mut reader = open()?;
                 while let read @ 1.. = reader.read(&mut buffer)? {

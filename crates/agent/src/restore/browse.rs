@@ -2,7 +2,7 @@
 //! never written to by users.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     backup::download::Chunks,
     host::files::blocking,
     node::{
@@ -11,14 +11,14 @@ use crate::{
         locks::cancelled,
         volumes::Label,
     },
-    restore::{beside::isolated, markers::Stage, partial::is_partial},
+    restore::{markers::Stage, partial::is_partial, stage_restore::isolated},
 };
 use mainstay_drivers::{
     engine::{Exposure, Node, NodePlan},
     runtime::{InstanceState, StopMode},
 };
-use mainstay_model::{Error, ErrorCode, Kind, Result, contents::BackupContents};
-use mainstay_rpc::verbs::{Done, ExportPart, KeepOpen, ListContents, QueryOpened};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result, backup_contents::BackupContents};
+use mainstay_rpc::verbs::{Done, ExportTable, ListContents, OpenStagedData, QueryStagedData};
 use std::{fs::File, io, os::fd::OwnedFd, time::Duration};
 use tokio::time::Instant;
 
@@ -28,7 +28,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 impl Agent {
     /// Returns when the time is over. The isolated instance always ends with the call.
-    pub(crate) async fn keep_open(&self, verb: KeepOpen, act: &Act) -> Result<Done> {
+    pub(crate) async fn open_staged_data(
+        &self,
+        verb: OpenStagedData,
+        act: &CallContext,
+    ) -> Result<Done> {
         let label = Label::parse(&verb.label)?;
         drop(self.enter(&verb.plan, act, Entry::Known).await?);
         let _held = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
@@ -49,11 +53,11 @@ impl Agent {
         plan: &NodePlan,
         label: &Label,
         until: Instant,
-        act: &Act,
+        act: &CallContext,
     ) -> Result<()> {
-        act.progress.say("starting the backup in isolation");
+        act.progress.start_phase("starting the backup in isolation");
         self.start_restored(plan, label, act).await?;
-        act.progress.say("the backup is open");
+        act.progress.start_phase("the backup is open");
         while Instant::now() < until {
             if act.progress.is_cancelled() {
                 return Err(cancelled());
@@ -88,10 +92,10 @@ impl Agent {
     pub(crate) async fn list_contents(
         &self,
         verb: ListContents,
-        _: &Act,
+        _: &CallContext,
     ) -> Result<BackupContents> {
         let source = self.opened_node(&verb.plan, &Label::parse(&verb.label)?).await?;
-        let contents = self.extract(&verb.plan.engine)?.contents(&source).await?;
+        let contents = self.extract(&verb.plan.engine)?.list_contents(&source).await?;
         Ok(BackupContents { partial: self.is_opened_in_part(&verb.plan, &verb.label)?, ..contents })
     }
 
@@ -103,7 +107,11 @@ impl Agent {
     }
 
     /// As the cluster's user, who can change nothing here.
-    pub(crate) async fn query_opened(&self, verb: QueryOpened, _: &Act) -> Result<String> {
+    pub(crate) async fn query_staged_data(
+        &self,
+        verb: QueryStagedData,
+        _: &CallContext,
+    ) -> Result<String> {
         let source = self.opened_node(&verb.plan, &Label::parse(&verb.label)?).await?;
         if self.is_opened_in_part(&verb.plan, &verb.label)? {
             return Err(Error::conflict(
@@ -119,15 +127,15 @@ impl Agent {
             )
         };
         engine
-            .abilities()
+            .capabilities()
             .assertion_queries
             .ok_or_else(none)?
-            .ask(&source, &verb.query, ANSWER_WITHIN)
+            .run_query(&source, &verb.query, ANSWER_WITHIN)
             .await
     }
 
     /// The file comes as chunks, as it is written.
-    pub(crate) async fn export_part(&self, verb: ExportPart, act: &Act) -> Result<Done> {
+    pub(crate) async fn export_table(&self, verb: ExportTable, act: &CallContext) -> Result<Done> {
         let source = self.opened_node(&verb.plan, &Label::parse(&verb.label)?).await?;
         let (from, to) = io::pipe()?;
         let (mut from, to) = (File::from(OwnedFd::from(from)), File::from(OwnedFd::from(to)));
@@ -143,8 +151,10 @@ impl Agent {
         match written {
             // The engine's own error for an omitted file reads like damage.
             Err(e)
-                if !matches!(e.kind, Kind::NotFound | Kind::Invalid | Kind::Conflict)
-                    && self.is_opened_in_part(&verb.plan, &verb.label)? =>
+                if !matches!(
+                    e.kind,
+                    ErrorKind::NotFound | ErrorKind::Invalid | ErrorKind::Conflict
+                ) && self.is_opened_in_part(&verb.plan, &verb.label)? =>
             {
                 Err(e.with_hint(
                     "the backup was opened for one table, so other tables cannot be read",

@@ -3,7 +3,7 @@
 //! absent. The caller decides what that means.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     text,
 };
 use mainstay_drivers::{
@@ -12,12 +12,12 @@ use mainstay_drivers::{
     runtime::InstanceId,
 };
 use mainstay_model::{
-    Error, ErrorCode, Kind, Result,
+    Error, ErrorCode, ErrorKind, Result,
     assertion::{self, Assertion},
-    backup::{Check, Facts},
-    text::count,
+    backup::{BackupMetadata, Check},
+    text::pluralize,
 };
-use mainstay_rpc::verbs::{Assert, CheckAssertions, Done, Drill};
+use mainstay_rpc::verbs::{CheckAssertions, Done, RestoreTestOptions, RunAssertions};
 use std::time::Duration;
 
 /// The time limit of one query.
@@ -34,20 +34,28 @@ pub(crate) fn drill_limit(bytes: u64) -> Duration {
 
 impl Agent {
     /// Runs a user's assertions on a live node.
-    pub(crate) async fn assert_all(&self, verb: Assert, act: &Act) -> Result<Vec<Check>> {
+    pub(crate) async fn run_assertions(
+        &self,
+        verb: RunAssertions,
+        act: &CallContext,
+    ) -> Result<Vec<Check>> {
         let node = self.node(&verb.plan).await?;
         self.assertions(&node, &verb.assertions, &act.progress).await
     }
 
     /// A query that is slow, or asks about a table that is not there yet, is valid.
-    pub(crate) async fn check_assertions(&self, verb: CheckAssertions, _: &Act) -> Result<Done> {
+    pub(crate) async fn check_assertions(
+        &self,
+        verb: CheckAssertions,
+        _: &CallContext,
+    ) -> Result<Done> {
         let node = self.node(&verb.plan).await?;
-        let Some(queries) = self.engine(&node.plan.engine)?.abilities().assertion_queries else {
+        let Some(queries) = self.engine(&node.plan.engine)?.capabilities().assertion_queries else {
             return Ok(Done {});
         };
         for assertion in &verb.assertions {
-            match queries.ask(&node, &assertion.query, VALIDATION_TIMEOUT).await {
-                Err(e) if e.kind == Kind::Invalid || e.code == ErrorCode::EngineRefused => {
+            match queries.run_query(&node, &assertion.query, VALIDATION_TIMEOUT).await {
+                Err(e) if e.kind == ErrorKind::Invalid || e.code == ErrorCode::EngineRefused => {
                     return Err(Error::invalid(
                         "query",
                         format!(
@@ -66,17 +74,17 @@ impl Agent {
         &self,
         node: &Node,
         instance: &InstanceId,
-        facts: &Facts,
-        drill: &Drill,
+        facts: &BackupMetadata,
+        drill: &RestoreTestOptions,
         progress: &Progress,
     ) -> Result<Vec<Check>> {
-        progress.say("checking the restored data with the tools of the database");
+        progress.start_phase("checking the restored data with the tools of the database");
         let mut proof = vec![self.apart(instance).await?];
-        proof.extend(self.backups(&node.plan.engine)?.prove(node, facts).await?);
+        proof.extend(self.backups(&node.plan.engine)?.run_test_checks(node, facts).await?);
         let engine = self.engine(&node.plan.engine)?;
         let applies = |assertion: &Assertion| {
             engine
-                .abilities()
+                .capabilities()
                 .assertion_queries
                 .is_none_or(|asks| asks.applies_to(&assertion.query, facts))
         };
@@ -90,8 +98,8 @@ impl Agent {
                 .collect::<Vec<_>>()
                 .join(", ");
             let contents = facts.contents.as_deref().unwrap_or("only a part of the data");
-            proof.push(Check::absent(
-                assertion::SKIPPED,
+            proof.push(Check::skipped(
+                assertion::SKIPPED_CHECK,
                 format!("{names}: not run, because the backup has {contents}"),
             ));
         }
@@ -109,7 +117,7 @@ impl Agent {
                 "the temporary instance ran in its own isolated network",
             ));
         }
-        Ok(Check::absent(
+        Ok(Check::skipped(
             NAME,
             "the temporary instance was closed to clients, but was not in an isolated network; that needs root",
         ))
@@ -126,25 +134,27 @@ impl Agent {
             return Ok(vec![]);
         }
         let engine = self.engine(&node.plan.engine)?;
-        let asks = engine.abilities().assertion_queries.ok_or_else(|| {
+        let asks = engine.capabilities().assertion_queries.ok_or_else(|| {
             Error::invalid("query", format!("{} does not support assertions", node.plan.engine))
         })?;
         let mut checks = Vec::new();
         for assertion in all {
-            progress.say(&format!("asking: {}", assertion.name));
-            let name = assertion.check();
-            checks.push(match asks.ask(node, &assertion.query, ANSWER_WITHIN).await {
+            progress.start_phase(&format!("asking: {}", assertion.name));
+            let name = assertion.check_name();
+            checks.push(match asks.run_query(node, &assertion.query, ANSWER_WITHIN).await {
                 Ok(answer) => {
-                    let (ok, detail) = assertion.expect.judge(&answer);
+                    let (ok, detail) = assertion.expect.evaluate(&answer);
                     Check::new(&name, ok, detail)
                 }
                 // The instance may have crashed because of damaged data; its log tells.
-                Err(e) if node.exposure == Exposure::Isolated && e.kind == Kind::Unavailable => {
+                Err(e)
+                    if node.exposure == Exposure::Isolated && e.kind == ErrorKind::Unavailable =>
+                {
                     return Err(e.context(format!("the assertion {}", assertion.name)));
                 }
                 // On the temporary instance, the result is then unknown, not wrong.
                 Err(e) if node.exposure == Exposure::Isolated && !is_of_the_data(&e) => {
-                    Check::absent(&name, format!("not checked: {}", e.message))
+                    Check::skipped(&name, format!("not checked: {}", e.message))
                 }
                 Err(e) => Check::new(
                     &name,
@@ -163,21 +173,21 @@ impl Agent {
         let lines = self.parts.runtime.logs(instance, LOG_LINES).await?;
         let alarms: Vec<String> = lines
             .iter()
-            .filter(|line| backups.is_alarm(line))
+            .filter(|line| backups.is_damage_report(line))
             .map(|line| text::clean(line))
             .collect();
         Ok(match alarms.first() {
             None => Check::new(
                 NAME,
                 true,
-                format!("no damage reported in {} of its log", count(lines.len(), "line")),
+                format!("no damage reported in {} of its log", pluralize(lines.len(), "line")),
             ),
             Some(first) => Check::new(
                 NAME,
                 false,
                 format!(
                     "its log reports damage in {}, the first: {first}",
-                    count(alarms.len(), "line")
+                    pluralize(alarms.len(), "line")
                 ),
             ),
         })
@@ -199,5 +209,5 @@ impl Agent {
 
 /// Whether the engine's error is about the data: something is missing or damaged.
 fn is_of_the_data(e: &Error) -> bool {
-    e.code == NOT_THERE || e.kind == Kind::Integrity
+    e.code == NOT_THERE || e.kind == ErrorKind::Integrity
 }

@@ -6,26 +6,26 @@
 //! their own copy.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::owner::Owner,
     node::{
         heartbeat::going_on,
         lifecycle::{Entry, beside_key},
-        ready::{Awaited, is_ready},
+        ready::{AwaitedInstance, is_ready},
         volumes::Label,
     },
-    restore::beside::isolated,
+    restore::stage_restore::isolated,
 };
 use mainstay_drivers::{
     engine::{Exposure, Node, NodePlan},
-    extract::{Copied, Extract},
+    extract::{CopiedItem, Extractor},
     runtime::StopMode,
 };
 use mainstay_model::{Error, ErrorCode, Result};
-use mainstay_rpc::verbs::{CheckPart, CopyPart, Done, PlacePart};
+use mainstay_rpc::verbs::{ApplyExtractAction, CheckExtract, CopyExtract, Done};
 
 impl Agent {
-    pub(super) fn extract(&self, engine: &str) -> Result<&dyn Extract> {
+    pub(super) fn extract(&self, engine: &str) -> Result<&dyn Extractor> {
         let engine = self.engine(engine)?;
         let none = || {
             let why = format!(
@@ -34,16 +34,24 @@ impl Agent {
             );
             Error::conflict(ErrorCode::NoExtract, why)
         };
-        engine.abilities().extract.ok_or_else(none)
+        engine.capabilities().extract.ok_or_else(none)
     }
 
-    pub(crate) async fn check_part(&self, verb: CheckPart, _: &Act) -> Result<Option<u64>> {
+    pub(crate) async fn check_extract(
+        &self,
+        verb: CheckExtract,
+        _: &CallContext,
+    ) -> Result<Option<u64>> {
         let extract = self.extract(&verb.target.engine)?;
         let target = self.running_node(&verb.target).await?;
         extract.check(&target, &verb.facts, &verb.part).await
     }
 
-    pub(crate) async fn copy_part(&self, verb: CopyPart, act: &Act) -> Result<Copied> {
+    pub(crate) async fn copy_extract(
+        &self,
+        verb: CopyExtract,
+        act: &CallContext,
+    ) -> Result<CopiedItem> {
         let label = Label::parse(&verb.label)?;
         drop(self.enter(&verb.plan, act, Entry::Known).await?);
         let _held = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
@@ -63,14 +71,14 @@ impl Agent {
 
     async fn copy_out(
         &self,
-        verb: &CopyPart,
+        verb: &CopyExtract,
         label: &Label,
         target: &Node,
-        act: &Act,
-    ) -> Result<Copied> {
-        act.progress.say("starting the backup in isolation");
+        act: &CallContext,
+    ) -> Result<CopiedItem> {
+        act.progress.start_phase("starting the backup in isolation");
         let source = self.start_restored(&verb.plan, label, act).await?;
-        act.progress.say("copying");
+        act.progress.start_phase("copying");
         let copy =
             self.extract(&verb.plan.engine)?.copy(&source, target, &verb.part, &act.progress);
         going_on(&act.progress, "copying", copy).await
@@ -81,7 +89,7 @@ impl Agent {
         &self,
         plan: &NodePlan,
         label: &Label,
-        act: &Act,
+        act: &CallContext,
     ) -> Result<Node> {
         let served = self.node(plan).await?;
         let owner = Owner::of(served.installed.user.as_deref())?;
@@ -92,7 +100,7 @@ impl Agent {
         service.spec.restarts = 0;
         let instance = isolated(&plan.id, label);
         self.ensure_instance(&node, &instance, &service).await?;
-        let awaited = Awaited {
+        let awaited = AwaitedInstance {
             node: &node,
             instance,
             log_file: &service.spec.log_file,
@@ -104,9 +112,13 @@ impl Agent {
         Ok(node)
     }
 
-    pub(crate) async fn place_part(&self, verb: PlacePart, _: &Act) -> Result<Done> {
+    pub(crate) async fn apply_extract_action(
+        &self,
+        verb: ApplyExtractAction,
+        _: &CallContext,
+    ) -> Result<Done> {
         let target = self.running_node(&verb.target).await?;
-        self.extract(&verb.target.engine)?.place(&target, &verb.part, verb.placing).await?;
+        self.extract(&verb.target.engine)?.apply_action(&target, &verb.part, verb.placing).await?;
         Ok(Done {})
     }
 }

@@ -10,7 +10,7 @@ use crate::{
     node::volumes::Label,
 };
 use mainstay_model::{ClusterId, NodeId, Result, Time};
-use mainstay_rpc::verbs::RestoredBeside;
+use mainstay_rpc::verbs::StagedData;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -22,7 +22,7 @@ pub(crate) enum Stage {
     Checked,
     /// It can replace the current data. With the result of the call.
     Ready {
-        reply: Box<RestoredBeside>,
+        reply: Box<StagedData>,
     },
 }
 

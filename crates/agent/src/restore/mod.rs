@@ -1,15 +1,15 @@
 //! Restores: next to the current data, with checks, then the switch.
 
-pub mod beside;
 pub mod browse;
 pub mod checks;
 mod delta;
 pub mod extract;
 pub mod markers;
 mod partial;
-mod parts;
 pub mod recovery;
 pub mod script;
+mod shard_parts;
 pub mod sinks;
+pub mod stage_restore;
 pub mod swap;
 pub mod upgrade;

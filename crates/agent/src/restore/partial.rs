@@ -3,7 +3,7 @@
 //! backup.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::files::blocking,
     node::{
         heartbeat::going_on,
@@ -12,24 +12,24 @@ use crate::{
         volumes::Label,
     },
     restore::{
-        beside::{Beside, Ran, good},
         markers::Stage,
-        parts::Parts,
+        shard_parts::ShardParts,
         sinks::DirectorySink,
+        stage_restore::{RestoreChecks, StagedRestore, good},
     },
 };
 use mainstay_drivers::{
-    engine::Restore,
-    partial::{Omitted, PartialRestores, Subset},
+    engine::RestoreHooks,
+    partial::{OmittedFiles, PartialRestores, RestoreSubset},
     runtime::StopMode,
     storage::{SnapshotEntryKind, Storage},
 };
 use mainstay_model::{
     Error, ErrorCode, Result,
-    backup::{Check, Facts, first_failure},
+    backup::{BackupMetadata, Check, ensure_checks_passed},
     output::RestoredFiles,
 };
-use mainstay_rpc::verbs::{RestorePart, RestoredBeside};
+use mainstay_rpc::verbs::{StagePartialRestore, StagedData};
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
@@ -44,29 +44,33 @@ const ATTEMPTS: usize = 2;
 /// So many paths fit well into one request to another host.
 const MOST_SKIPPED: usize = 20_000;
 
-pub(super) fn is_partial(restored: &RestoredBeside) -> bool {
+pub(super) fn is_partial(restored: &StagedData) -> bool {
     restored.checks.iter().any(|check| check.name == NEEDED_FILES)
 }
 
 /// What all attempts have in common.
 struct PartialRestore<'a> {
     engine: &'a dyn PartialRestores,
-    subset: &'a Subset,
+    subset: &'a RestoreSubset,
     storage: Arc<dyn Storage>,
-    facts: Facts,
+    facts: BackupMetadata,
     /// All files of the backup.
-    files: Omitted,
+    files: OmittedFiles,
     /// Their paths in the snapshot, the largest file first.
     captured: Vec<PathBuf>,
 }
 
-enum Attempt {
+enum PartialAttempt {
     Ended(RestoredFiles),
     Missed(BTreeSet<PathBuf>),
 }
 
 impl Agent {
-    pub(crate) async fn restore_part(&self, verb: RestorePart, act: &Act) -> Result<RestoredFiles> {
+    pub(crate) async fn stage_partial_restore(
+        &self,
+        verb: StagePartialRestore,
+        act: &CallContext,
+    ) -> Result<RestoredFiles> {
         let plan = &verb.restore.plan;
         let label = Label::parse(&verb.restore.label)?;
         drop(self.enter(plan, act, Entry::Known).await?);
@@ -90,21 +94,21 @@ impl Agent {
 
     async fn restore_subset(
         &self,
-        verb: &RestorePart,
+        verb: &StagePartialRestore,
         label: &Label,
-        act: &Act,
+        act: &CallContext,
     ) -> Result<RestoredFiles> {
-        let RestorePart { restore, subset } = verb;
+        let StagePartialRestore { restore, subset } = verb;
         let Some(engine) = self.extract(&restore.plan.engine)?.partial_restores() else {
             return Ok(RestoredFiles::full("this engine needs all files of a backup"));
         };
         let storage = self.opened(&restore.repository).await?;
-        let (_, facts) = storage.facts(&restore.snapshot).await?;
+        let (_, facts) = storage.metadata(&restore.snapshot).await?;
         if facts.engine != restore.plan.engine {
             return Ok(RestoredFiles::full("another engine made the backup"));
         }
         let backups = self.backups(&restore.plan.engine)?;
-        let mut files = Omitted::new();
+        let mut files = OmittedFiles::new();
         let mut by_size = BTreeSet::new();
         for entry in storage.entries(&restore.snapshot).await? {
             if let SnapshotEntryKind::File { size } = entry.kind {
@@ -118,8 +122,8 @@ impl Agent {
         for _ in 0..ATTEMPTS {
             let beside = self.beside(restore, label, act).await?;
             match self.attempt_partial(&partial, &beside, missed).await? {
-                Attempt::Ended(outcome) => return Ok(outcome),
-                Attempt::Missed(files) => missed = files,
+                PartialAttempt::Ended(outcome) => return Ok(outcome),
+                PartialAttempt::Missed(files) => missed = files,
             }
             tracing::info!(node = %restore.plan.id, files = missed.len(), "a partial restore needs more files");
             self.clear_beside(&restore.plan, label).await?;
@@ -130,9 +134,9 @@ impl Agent {
     async fn attempt_partial(
         &self,
         partial: &PartialRestore<'_>,
-        beside: &Beside<'_>,
+        beside: &StagedRestore<'_>,
         missed: BTreeSet<PathBuf>,
-    ) -> Result<Attempt> {
+    ) -> Result<PartialAttempt> {
         let begun = Instant::now();
         let plan = &beside.verb.plan;
         self.mark(beside, Stage::Fetching).await?;
@@ -143,14 +147,15 @@ impl Agent {
         let omitted = self.fetch_subset(partial, beside, missed).await?;
         let recovered = self.recover_partial(partial, beside, &omitted).await;
         self.end_isolated(&beside.instance, StopMode::Kill).await?;
-        let Ran { mut checks, proof, answers, start_seconds } = match recovered {
-            _ if beside.act.progress.is_cancelled() => return Err(cancelled()),
-            Ok((ran, missing)) if missing.is_empty() => ran,
-            Ok((_, missing)) => return Ok(Attempt::Missed(missing)),
-            // An omitted file may be the cause, so only a full restore can say that the backup is
-            // bad.
-            Err(e) => return Ok(Attempt::Ended(RestoredFiles::full(e.message))),
-        };
+        let RestoreChecks { mut checks, proof: test_checks, answers, start_seconds } =
+            match recovered {
+                _ if beside.act.progress.is_cancelled() => return Err(cancelled()),
+                Ok((ran, missing)) if missing.is_empty() => ran,
+                Ok((_, missing)) => return Ok(PartialAttempt::Missed(missing)),
+                // An omitted file may be the cause, so only a full restore can say that the backup
+                // is bad.
+                Err(e) => return Ok(PartialAttempt::Ended(RestoredFiles::full(e.message))),
+            };
         blocking(move || Ok(rustix::fs::syncfs(directory).map_err(std::io::Error::from)?)).await?;
         self.clear_isolated_files(&plan.id, beside.label).await?;
         checks.push(Check::new(
@@ -160,33 +165,33 @@ impl Agent {
         ));
         let bytes = partial.files.values().sum::<u64>() - omitted.values().sum::<u64>();
         let seconds = begun.elapsed().as_secs_f64();
-        let reply = RestoredBeside {
+        let reply = StagedData {
             checks,
             facts: partial.facts.clone(),
             bytes,
             seconds,
             start_seconds,
-            proof,
+            test_checks,
             answers,
             delta: None,
         };
         self.mark(beside, Stage::Ready { reply: Box::new(reply) }).await?;
-        Ok(Attempt::Ended(RestoredFiles::Partial { bytes }))
+        Ok(PartialAttempt::Ended(RestoredFiles::Partial { bytes }))
     }
 
     /// Fetches the `wanted` files and those that the engine chooses. Returns the others.
     async fn fetch_subset(
         &self,
         partial: &PartialRestore<'_>,
-        beside: &Beside<'_>,
+        beside: &StagedRestore<'_>,
         mut wanted: BTreeSet<PathBuf>,
-    ) -> Result<Omitted> {
+    ) -> Result<OmittedFiles> {
         let progress = &beside.act.progress;
         let log_bytes = beside.verb.replay.as_ref().map_or(0, |replay| replay.bytes);
         let mut omitted = partial.files.clone();
         loop {
             let choosing =
-                partial.engine.choose(&beside.node, &partial.facts, partial.subset, &omitted);
+                partial.engine.choose_files(&beside.node, &partial.facts, partial.subset, &omitted);
             wanted.extend(going_on(progress, "reading the catalogues", choosing).await?);
             if wanted.is_empty() {
                 return Ok(omitted);
@@ -203,7 +208,7 @@ impl Agent {
     async fn fetch_files(
         &self,
         partial: &PartialRestore<'_>,
-        beside: &Beside<'_>,
+        beside: &StagedRestore<'_>,
         wanted: BTreeSet<PathBuf>,
     ) -> Result<()> {
         let engine = Arc::clone(self.engine(&beside.verb.plan.engine)?);
@@ -212,7 +217,7 @@ impl Agent {
             partial.files.keys().filter(|path| !wanted.contains(*path)).cloned().collect();
         let place = move |captured: &Path| {
             engine
-                .abilities()
+                .capabilities()
                 .backups?
                 .restored_path(captured)
                 .filter(|path| !skipped.contains(path))
@@ -243,38 +248,38 @@ impl Agent {
     async fn recover_partial(
         &self,
         partial: &PartialRestore<'_>,
-        beside: &Beside<'_>,
-        omitted: &Omitted,
-    ) -> Result<(Ran, BTreeSet<PathBuf>)> {
-        let Beside { verb, node, act, .. } = beside;
+        beside: &StagedRestore<'_>,
+        omitted: &OmittedFiles,
+    ) -> Result<(RestoreChecks, BTreeSet<PathBuf>)> {
+        let StagedRestore { verb, node, act, .. } = beside;
         let backups = self.backups(&verb.plan.engine)?;
         let restore = beside.restore.as_deref();
-        act.progress.say("checking the files");
-        partial.engine.unlist(node, omitted).await?;
+        act.progress.start_phase("checking the files");
+        partial.engine.remove_from_manifest(node, omitted).await?;
         let preparing = restore.map_or_else(
-            || backups.prepare(node, &partial.facts),
-            |restore| restore.prepare(&partial.facts),
+            || backups.prepare_restore(node, &partial.facts),
+            |restore| restore.prepare_restore(&partial.facts),
         );
         let prepared = good(going_on(&act.progress, "checking the files", preparing).await?)?;
         partial.engine.add_placeholders(node, omitted).await?;
         if let Some(replay) = &verb.replay {
-            self.fetch_log(beside, replay).await?;
+            self.fetch_wal(beside, replay).await?;
         }
-        let mut ran = self.check_running(beside, &Parts::of(&partial.facts, None)?).await?;
+        let mut ran = self.check_running(beside, &ShardParts::of(&partial.facts, None)?).await?;
         self.end_isolated(&beside.instance, StopMode::Kill).await?;
         ran.checks.extend(prepared);
-        first_failure(&ran.checks)?;
+        ensure_checks_passed(&ran.checks)?;
         partial.engine.remove_placeholders(node, omitted).await?;
         going_on(
             &act.progress,
             "checking every page",
-            restore.map_or_else(|| backups.settle(node), Restore::settle),
+            restore.map_or_else(|| backups.finish_restore(node), RestoreHooks::finish_restore),
         )
         .await?;
 
-        act.progress.say("checking that no file is missing");
+        act.progress.start_phase("checking that no file is missing");
         let running = self.start_restored(&verb.plan, beside.label, act).await?;
-        let missing = partial.engine.missing(&running, partial.subset, omitted).await?;
+        let missing = partial.engine.missing_files(&running, partial.subset, omitted).await?;
         self.stop_cleanly(&beside.instance, act).await?;
         Ok((ran, missing))
     }

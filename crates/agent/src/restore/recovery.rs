@@ -5,22 +5,23 @@
 //! with the reason.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     text::clean,
 };
 use mainstay_drivers::{
     engine::Chunking,
     progress::Progress,
     storage::{
-        CONTROL_PLANE, Depth, Described, FoundBackup, FoundRepository, Holds, LOG, Listing,
-        RepositoryKeys, RepositoryRef, Snapshot, Storage, StorageSpec, Storages,
+        CONTROL_PLANE_KIND, DiscoveredBackup, DiscoveredRepository, RepositoryContent,
+        RepositoryKeys, RepositoryRef, ScrubDepth, Snapshot, SnapshotDescription, SnapshotListing,
+        Storage, StorageSpec, Storages, WAL_KIND,
     },
-    tested::{self, TESTS, Tested},
+    test_results::{self, TEST_RESULTS_KIND, TestVerdict},
     wal_archive,
 };
 use mainstay_model::{
-    ClusterId, ClusterName, Error, ErrorCode, Kind, ProjectId, Result, Secret, Time,
-    backup::BackupKind, build::is_id, control_plane_key,
+    ClusterId, ClusterName, Error, ErrorCode, ErrorKind, ProjectId, Result, Secret, Time,
+    backup::BackupKind, build::is_build_id, control_plane_key,
 };
 use mainstay_rpc::verbs::{AdoptRepository, CheckKey, DiscoverStorage, Done, ExportKey};
 
@@ -33,7 +34,7 @@ pub async fn survey(
     spec: &StorageSpec,
     key: &Secret,
     now: Time,
-) -> Result<Vec<FoundRepository>> {
+) -> Result<Vec<DiscoveredRepository>> {
     let mut found = Vec::new();
     for (project, cluster, edition) in storages.discover(spec).await? {
         let spec = StorageSpec { edition, ..spec.clone() };
@@ -69,8 +70,8 @@ async fn list_repository(
     repository: &RepositoryRef,
     is_thorough: bool,
     now: Time,
-) -> FoundRepository {
-    let mut found = FoundRepository {
+) -> DiscoveredRepository {
+    let mut found = DiscoveredRepository {
         project: repository.project.clone(),
         cluster: repository.cluster.clone(),
         edition: repository.storage.edition,
@@ -78,13 +79,13 @@ async fn list_repository(
         unchecked: false,
         takes_keys: true,
         holds: if control_plane_key::is_repository(&repository.cluster) {
-            Holds::ControlPlane
+            RepositoryContent::ControlPlane
         } else {
-            Holds::Nothing
+            RepositoryContent::Nothing
         },
         name: String::new(),
         backups: vec![],
-        log: vec![],
+        wal_parts: vec![],
         error: None,
     };
     match storages.open(repository, false).await {
@@ -107,20 +108,20 @@ async fn list_repository(
 
 /// Backups that use data which is missing, or known to be damaged, are listed with the reason.
 async fn add_backups(
-    found: &mut FoundRepository,
+    found: &mut DiscoveredRepository,
     storage: &dyn Storage,
     is_thorough: bool,
     now: Time,
 ) -> Result<()> {
-    let Listing { snapshots, damaged } = storage.listing().await?;
+    let SnapshotListing { snapshots, damaged } = storage.list_with_damage().await?;
     let mut all = backups(storage, snapshots, &found.cluster, now).await;
     let plausible: Vec<String> =
         all.iter().filter(|(_, b)| b.error.is_none()).map(|(_, b)| b.snapshot.clone()).collect();
     let progress = Progress::default();
     let is_needed = is_thorough
-        || !storage.scrub(&[], Depth::Structure, &progress).await?.damaged_files.is_empty();
+        || !storage.scrub(&[], ScrubDepth::Structure, &progress).await?.damaged_files.is_empty();
     let scrubbed = if is_needed {
-        storage.scrub(&plausible, Depth::Structure, &progress).await?
+        storage.scrub(&plausible, ScrubDepth::Structure, &progress).await?
     } else {
         Default::default()
     };
@@ -136,12 +137,15 @@ async fn add_backups(
 }
 
 /// The latest backup has the cluster's current name.
-fn name(found: &mut FoundRepository, backups: &[(String, FoundBackup)]) {
+fn name(found: &mut DiscoveredRepository, backups: &[(String, DiscoveredBackup)]) {
     let newest = backups.iter().rev().find(|(_, b)| b.error.is_none());
     if let Some((called, backup)) = newest {
         found.name.clone_from(called);
-        found.holds =
-            if backup.kind == CONTROL_PLANE { Holds::ControlPlane } else { Holds::Cluster };
+        found.holds = if backup.kind == CONTROL_PLANE_KIND {
+            RepositoryContent::ControlPlane
+        } else {
+            RepositoryContent::Cluster
+        };
     }
 }
 
@@ -151,18 +155,21 @@ async fn backups(
     listed: Vec<Snapshot>,
     cluster: &ClusterId,
     now: Time,
-) -> Vec<(String, FoundBackup)> {
+) -> Vec<(String, DiscoveredBackup)> {
     let mut all = Vec::new();
-    let mut tests = tested::found_in(storage, &listed, cluster).await;
-    for snapshot in listed.into_iter().filter(|s| !matches!(s.label.kind.as_str(), LOG | TESTS)) {
+    let mut tests = test_results::load_test_results(storage, &listed, cluster).await;
+    for snapshot in listed
+        .into_iter()
+        .filter(|s| !matches!(s.label.kind.as_str(), WAL_KIND | TEST_RESULTS_KIND))
+    {
         let described = storage.describe(&snapshot.id).await;
         let name = shown(&snapshot.label.cluster_name);
         let tested = tests.remove(&snapshot.label.backup).map(|t| match t {
-            Tested::Passed => t,
-            Tested::Damaged(why) => Tested::Damaged(clean(&why)),
-            Tested::Doubtful(why) => Tested::Doubtful(clean(&why)),
+            TestVerdict::Passed => t,
+            TestVerdict::Damaged(why) => TestVerdict::Damaged(clean(&why)),
+            TestVerdict::Doubtful(why) => TestVerdict::Doubtful(clean(&why)),
         });
-        all.push((name, FoundBackup { tested, ..backup(&snapshot, described, cluster, now) }));
+        all.push((name, DiscoveredBackup { tested, ..backup(&snapshot, described, cluster, now) }));
     }
     all
 }
@@ -170,12 +177,12 @@ async fn backups(
 /// What a snapshot says about itself, with an error if that is not plausible.
 pub fn backup(
     snapshot: &Snapshot,
-    described: Result<Described>,
+    described: Result<SnapshotDescription>,
     cluster: &ClusterId,
     now: Time,
-) -> FoundBackup {
+) -> DiscoveredBackup {
     let label = &snapshot.label;
-    let mut found = FoundBackup {
+    let mut found = DiscoveredBackup {
         snapshot: snapshot.id.clone(),
         backup: label.backup.clone(),
         kind: shown(&label.kind),
@@ -194,16 +201,16 @@ pub fn backup(
 }
 
 fn shown(text: &str) -> String {
-    clean(&mainstay_model::error::shown(text))
+    clean(&mainstay_model::error::sanitize(text))
 }
 
 /// An error if Mainstay would not have written this.
 fn believable(
     snapshot: &Snapshot,
-    d: Described,
+    d: SnapshotDescription,
     cluster: &ClusterId,
     now: Time,
-) -> Result<Described> {
+) -> Result<SnapshotDescription> {
     let word = |w: &str, more: &str| {
         (1..=64).contains(&w.len())
             && w.chars().all(|c| c.is_ascii_alphanumeric() || more.contains(c))
@@ -215,13 +222,13 @@ fn believable(
         "it belongs to a different cluster than its directory"
     } else if ClusterName::parse(&d.label.cluster_name).is_err() {
         "the name of its cluster is not valid"
-    } else if kind.is_err() && d.label.kind != CONTROL_PLANE {
+    } else if kind.is_err() && d.label.kind != CONTROL_PLANE_KIND {
         "this version does not know its kind"
     } else if d.label.created_at.seconds_since(now) > AHEAD_SECONDS {
         "its date is in the future"
     } else if !word(&d.facts.engine, "-_")
         || !word(&d.facts.engine_version, ".-+_")
-        || !d.facts.builds.iter().all(|id| is_id(id))
+        || !d.facts.builds.iter().all(|id| is_build_id(id))
     {
         "its engine is unknown"
     } else {
@@ -234,8 +241,8 @@ impl Agent {
     pub(crate) async fn discover_storage(
         &self,
         verb: DiscoverStorage,
-        _: &Act,
-    ) -> Result<Vec<FoundRepository>> {
+        _: &CallContext,
+    ) -> Result<Vec<DiscoveredRepository>> {
         survey(self.parts.storages.as_ref(), &verb.storage, &verb.recovery, (self.parts.clock)())
             .await
     }
@@ -244,8 +251,8 @@ impl Agent {
     pub(crate) async fn adopt_repository(
         &self,
         verb: AdoptRepository,
-        _: &Act,
-    ) -> Result<FoundRepository> {
+        _: &CallContext,
+    ) -> Result<DiscoveredRepository> {
         let r = &verb.repository;
         let by_recovery = reference(&r.storage, &r.project, &r.cluster, &verb.recovery);
         let storage = self.parts.storages.open(&by_recovery, false).await?;
@@ -255,7 +262,7 @@ impl Agent {
         };
         let takes_keys = match added {
             // A storage that cannot be written to is read with the recovery key.
-            Err(e) if matches!(e.kind, Kind::NoSpace | Kind::Forbidden) => {
+            Err(e) if matches!(e.kind, ErrorKind::NoSpace | ErrorKind::Forbidden) => {
                 tracing::warn!(
                     "the repository accepts no more keys and is read with the recovery key: {e}"
                 );
@@ -271,13 +278,13 @@ impl Agent {
         )
         .await;
         found.takes_keys = takes_keys;
-        found.log = wal_archive::found_in(storage.as_ref(), &r.cluster).await?;
+        found.wal_parts = wal_archive::list_wal_parts(storage.as_ref(), &r.cluster).await?;
         Ok(found)
     }
 }
 
 impl Agent {
-    pub(crate) async fn check_key(&self, verb: CheckKey, _: &Act) -> Result<Done> {
+    pub(crate) async fn check_key(&self, verb: CheckKey, _: &CallContext) -> Result<Done> {
         if let Some(keys) = self.opened(&verb.repository).await?.keys() {
             keys.try_key(&verb.repository.keys.own).await?;
         }
@@ -286,10 +293,14 @@ impl Agent {
 }
 
 impl Agent {
-    pub(crate) async fn export_key(&self, verb: ExportKey, _: &Act) -> Result<Option<Secret>> {
+    pub(crate) async fn export_key(
+        &self,
+        verb: ExportKey,
+        _: &CallContext,
+    ) -> Result<Option<Secret>> {
         match self.opened(&verb.repository).await?.keys() {
-            Some(keys) if verb.of_log => keys.log_key_export().await,
-            Some(keys) => keys.key_export().await,
+            Some(keys) if verb.of_log => keys.export_wal_key().await,
+            Some(keys) => keys.export_key().await,
             None => Ok(None),
         }
     }
@@ -299,7 +310,7 @@ impl Agent {
 mod tests {
     use super::*;
     use mainstay_drivers::storage::SnapshotLabel;
-    use {mainstay_model::BackupId, mainstay_model::backup::Facts};
+    use {mainstay_model::BackupId, mainstay_model::backup::BackupMetadata};
 
     fn snapshot(cluster: &ClusterId) -> Snapshot {
         let label = SnapshotLabel {
@@ -313,10 +324,13 @@ mod tests {
         Snapshot { id: "s".into(), label, time: Time(0) }
     }
 
-    fn described(label: &SnapshotLabel) -> Described {
-        let facts =
-            Facts { engine: "memo".into(), engine_version: "1.2".into(), ..Facts::default() };
-        Described { label: label.clone(), facts, data_bytes: 7 }
+    fn described(label: &SnapshotLabel) -> SnapshotDescription {
+        let facts = BackupMetadata {
+            engine: "memo".into(),
+            engine_version: "1.2".into(),
+            ..BackupMetadata::default()
+        };
+        SnapshotDescription { label: label.clone(), facts, data_bytes: 7 }
     }
 
     #[test]
@@ -325,7 +339,7 @@ mod tests {
         let good = snapshot(&cluster);
         let found = backup(&good, Ok(described(&good.label)), &cluster, Time(0));
         assert_eq!((found.error, found.data_bytes, found.description.as_str()), (None, 7, "ab"));
-        let bad = |change: &dyn Fn(&mut Snapshot, &mut Facts), part: &str| {
+        let bad = |change: &dyn Fn(&mut Snapshot, &mut BackupMetadata), part: &str| {
             let mut s = snapshot(&cluster);
             let mut d = described(&s.label);
             change(&mut s, &mut d.facts);

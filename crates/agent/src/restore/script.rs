@@ -2,31 +2,35 @@
 //! node's.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     node::{
         heartbeat::going_on,
         lifecycle::{Entry, beside_key},
-        ready::{Awaited, is_ready},
+        ready::{AwaitedInstance, is_ready},
         volumes::Label,
     },
     restore::{
-        beside::isolated,
         markers::{Marker, Stage},
+        stage_restore::isolated,
     },
 };
 use mainstay_drivers::{
     engine::{Exposure, Node},
     runtime::{InstanceId, StopMode},
-    script::Scripts,
+    script::ScriptRunner,
 };
 use mainstay_model::{Error, ErrorCode, Result, backup::Check};
-use mainstay_rpc::verbs::MaskBeside;
+use mainstay_rpc::verbs::MaskStagedData;
 
 /// In the marker, once the script has run. Its detail has the notes, from the second line on.
 const CHECK: &str = "script";
 
 impl Agent {
-    pub(crate) async fn mask_beside(&self, verb: MaskBeside, act: &Act) -> Result<Vec<String>> {
+    pub(crate) async fn mask_staged_data(
+        &self,
+        verb: MaskStagedData,
+        act: &CallContext,
+    ) -> Result<Vec<String>> {
         let label = Label::parse(&verb.label)?;
         drop(self.enter(&verb.plan, act, Entry::Known).await?);
         let _held = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
@@ -62,8 +66,8 @@ impl Agent {
         &self,
         node: &Node,
         instance: &InstanceId,
-        verb: &MaskBeside,
-        act: &Act,
+        verb: &MaskStagedData,
+        act: &CallContext,
     ) -> Result<Vec<String>> {
         let engine = self.engine(&node.plan.engine)?;
         let progress = &act.progress;
@@ -73,11 +77,11 @@ impl Agent {
                 format!("{} does not support scripts on restored data", engine.info().title),
             )
         };
-        let scripts: &dyn Scripts = engine.abilities().scripts.ok_or_else(unable)?;
+        let scripts: &dyn ScriptRunner = engine.capabilities().scripts.ok_or_else(unable)?;
         let mut service = engine.service_for(node).await?;
         service.spec.restarts = 0;
         self.ensure_instance(node, instance, &service).await?;
-        let awaited = Awaited {
+        let awaited = AwaitedInstance {
             node,
             instance: instance.clone(),
             log_file: &service.spec.log_file,
@@ -86,7 +90,7 @@ impl Agent {
             is_trial: false,
         };
         self.wait_until(&awaited, is_ready).await?;
-        progress.say("running the script on the restored data");
+        progress.start_phase("running the script on the restored data");
         let masking = scripts.mask(node, &verb.script, &verb.keep_databases);
         let notes = going_on(progress, "running the script on the restored data", masking).await?;
         self.stop_cleanly(instance, act).await?;

@@ -6,8 +6,8 @@
 
 use crate::{host::owner::Owner, node::volumes};
 use mainstay_drivers::{
-    engine::Restore,
-    storage::{FileSink, Sink, SnapshotEntry},
+    engine::RestoreHooks,
+    storage::{FileSink, SnapshotEntry, SnapshotSink},
 };
 use parking_lot::Mutex;
 use rustix::{
@@ -43,7 +43,7 @@ pub(crate) struct DirectorySink {
     root: OwnedFd,
     owner: Option<Owner>,
     place: Place,
-    restore: Option<Arc<dyn Restore>>,
+    restore: Option<Arc<dyn RestoreHooks>>,
     refused: Mutex<Option<String>>,
 }
 
@@ -63,7 +63,7 @@ impl DirectorySink {
     }
 
     /// Lets the engine see the files while they are written.
-    pub fn through(self, restore: Option<Arc<dyn Restore>>) -> Self {
+    pub fn through(self, restore: Option<Arc<dyn RestoreHooks>>) -> Self {
         DirectorySink { restore, ..self }
     }
 
@@ -134,7 +134,7 @@ fn plain_names(path: &Path) -> io::Result<Vec<&OsStr>> {
 }
 
 fn unsafe_entry(path: &Path, why: &str) -> io::Error {
-    let name = mainstay_model::error::shown(&path.to_string_lossy());
+    let name = mainstay_model::error::sanitize(&path.to_string_lossy());
     io::Error::new(io::ErrorKind::InvalidData, format!("the entry \"{name}\" {why}"))
 }
 
@@ -170,25 +170,25 @@ impl DirectorySink {
         let fd = rustix::fs::openat(&parent, name, NEW_FILE, Mode::RUSR | Mode::WUSR)
             .map_err(|e| twice(path, e))?;
         self.own(&fd)?;
-        let file = Box::new(Plain { file: File::from(fd), unflushed: 0..0 });
+        let file = Box::new(PlainFileSink { file: File::from(fd), unflushed: 0..0 });
         match &self.restore {
-            Some(restore) => restore.file(path, file),
+            Some(restore) => restore.wrap_file(path, file),
             None => Ok(file),
         }
     }
 }
 
-impl Sink for DirectorySink {
+impl SnapshotSink for DirectorySink {
     fn wants(&self, entry: &SnapshotEntry) -> bool {
         (self.place)(&entry.path).is_some()
     }
-    fn dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
+    fn create_dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
         self.at(entry, |path| self.put_dir(path))
     }
-    fn symlink(&self, entry: &SnapshotEntry, target: &Path) -> io::Result<()> {
+    fn create_symlink(&self, entry: &SnapshotEntry, target: &Path) -> io::Result<()> {
         self.at(entry, |path| self.put_link(path, target))
     }
-    fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
+    fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
         self.at(entry, |path| self.put_file(path))
     }
 }
@@ -197,13 +197,13 @@ fn twice(path: &Path, e: Errno) -> io::Error {
     if e == Errno::EXIST { unsafe_entry(path, "exists twice") } else { e.into() }
 }
 
-struct Plain {
+struct PlainFileSink {
     file: File,
     /// The bytes that were written, and are not yet on their way to the disk.
     unflushed: Range<u64>,
 }
 
-impl FileSink for Plain {
+impl FileSink for PlainFileSink {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.file.write_all(bytes)?;
         self.unflushed.end += bytes.len() as u64;
@@ -222,7 +222,7 @@ impl FileSink for Plain {
         Ok(())
     }
     /// If the file system cannot share blocks, the bytes are copied.
-    fn share(&mut self, file: &File) -> io::Result<Option<File>> {
+    fn reflink_from(&mut self, file: &File) -> io::Result<Option<File>> {
         match rustix::fs::ioctl_ficlone(&self.file, file) {
             Ok(()) => self.file.try_clone().map(Some),
             Err(Errno::NOSPC | Errno::DQUOT) => Err(Errno::NOSPC.into()),
@@ -252,13 +252,13 @@ mod tests {
     }
 
     fn file(sink: &DirectorySink, path: &str) -> io::Result<()> {
-        let mut f = sink.file(&entry(path, SnapshotEntryKind::File { size: 1 }))?;
+        let mut f = sink.create_file(&entry(path, SnapshotEntryKind::File { size: 1 }))?;
         f.write(b"x")?;
         f.finish()
     }
 
     fn link(sink: &DirectorySink, path: &str, target: &str) -> io::Result<()> {
-        sink.symlink(
+        sink.create_symlink(
             &entry(path, SnapshotEntryKind::Symlink { target: target.into() }),
             Path::new(target),
         )
@@ -283,8 +283,8 @@ mod tests {
         std::os::unix::fs::symlink(&outside, inside.join("trap")).unwrap();
         assert!(file(&s, "trap/c").is_err());
         assert!(file(&s, "trap").is_err());
-        assert!(s.dir(&entry("trap", SnapshotEntryKind::Dir)).is_err());
-        assert!(s.dir(&entry("trap/d", SnapshotEntryKind::Dir)).is_err());
+        assert!(s.create_dir(&entry("trap", SnapshotEntryKind::Dir)).is_err());
+        assert!(s.create_dir(&entry("trap/d", SnapshotEntryKind::Dir)).is_err());
         assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0);
     }
 
@@ -292,7 +292,7 @@ mod tests {
     fn files_are_private_and_come_once() {
         let top = tempfile::tempdir().unwrap();
         let s = sink(top.path());
-        s.dir(&entry("base", SnapshotEntryKind::Dir)).unwrap();
+        s.create_dir(&entry("base", SnapshotEntryKind::Dir)).unwrap();
         file(&s, "base/1").unwrap();
         file(&s, "late/deep/2").unwrap();
         link(&s, "near", "base").unwrap();

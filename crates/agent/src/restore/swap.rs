@@ -7,17 +7,17 @@
 //! it. No data is lost at any moment.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::{files::blocking, owner::Owner},
     node::{
         lifecycle::{Entry, beside_key},
         registry::Record,
-        volumes::{DATA, Label, Root, Stands},
+        volumes::{DATA, DirectoryState, Label, Root},
     },
 };
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{Error, ErrorCode, NodeId, Result};
-use mainstay_rpc::verbs::{Done, DropBeside, SwapBack, SwapData};
+use mainstay_rpc::verbs::{Done, RemoveInactiveData, SwapBack, SwapData};
 
 /// The next step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,16 +39,16 @@ enum Step {
 }
 
 /// `data`, the directory that replaces it, and the new name for `data`.
-fn step(data: Stands, comes: Stands, goes: Stands) -> Step {
-    use {Stands::Empty, Stands::Filled, Stands::Nothing};
+fn step(data: DirectoryState, comes: DirectoryState, goes: DirectoryState) -> Step {
+    use {DirectoryState::Empty, DirectoryState::Missing, DirectoryState::NonEmpty};
     match (data, comes, goes) {
-        (Nothing, Nothing, _) | (_, Nothing, Nothing) => Step::Missing,
-        (_, Nothing, _) => Step::Done,
-        (Nothing, _, Nothing) => Step::StandIn,
-        (_, _, Nothing) => Step::Away,
-        (Nothing, _, _) => Step::In,
-        (Empty, _, Filled | Empty) => Step::Clear,
-        (Filled, _, _) => Step::Taken,
+        (Missing, Missing, _) | (_, Missing, Missing) => Step::Missing,
+        (_, Missing, _) => Step::Done,
+        (Missing, _, Missing) => Step::StandIn,
+        (_, _, Missing) => Step::Away,
+        (Missing, _, _) => Step::In,
+        (Empty, _, NonEmpty | Empty) => Step::Clear,
+        (NonEmpty, _, _) => Step::Taken,
     }
 }
 
@@ -67,7 +67,7 @@ fn exchange(root: &Root, comes: &str, goes: &str, owner: Option<&Owner>) -> Resu
                     root.path().display()
                 );
                 return Err(Error::new(
-                    mainstay_model::Kind::NotFound,
+                    mainstay_model::ErrorKind::NotFound,
                     ErrorCode::NoSuchDirectory,
                     sentence,
                 ));
@@ -84,7 +84,7 @@ fn exchange(root: &Root, comes: &str, goes: &str, owner: Option<&Owner>) -> Resu
 }
 
 impl Agent {
-    pub(crate) async fn swap_data(&self, verb: SwapData, act: &Act) -> Result<Done> {
+    pub(crate) async fn swap_data(&self, verb: SwapData, act: &CallContext) -> Result<Done> {
         self.leads.note_old_data(&verb.plan.id);
         let (label, aside) = labels(&verb.label, &verb.aside)?;
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
@@ -121,7 +121,7 @@ impl Agent {
         self.registry.change(id, |r| r.note_aside(aside.as_str())).await
     }
 
-    pub(crate) async fn swap_back(&self, verb: SwapBack, act: &Act) -> Result<Done> {
+    pub(crate) async fn swap_back(&self, verb: SwapBack, act: &CallContext) -> Result<Done> {
         self.leads.note_old_data(&verb.plan.id);
         let (label, aside) = labels(&verb.label, &verb.aside)?;
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
@@ -130,7 +130,7 @@ impl Agent {
         let id = verb.plan.id.clone();
         match &label {
             Some(label) => {
-                if root.stands(aside.as_str())? != Stands::Nothing {
+                if root.stands(aside.as_str())? != DirectoryState::Missing {
                     self.note_aside(&id, label).await?;
                 }
                 self.exchanged(root, &verb.plan, &aside, label).await?;
@@ -152,7 +152,11 @@ impl Agent {
         Ok(Done {})
     }
 
-    pub(crate) async fn drop_beside(&self, verb: DropBeside, act: &Act) -> Result<Done> {
+    pub(crate) async fn remove_inactive_data(
+        &self,
+        verb: RemoveInactiveData,
+        act: &CallContext,
+    ) -> Result<Done> {
         let label = Label::parse(&verb.label)?;
         self.cancel(&verb.node, &beside_key(&verb.node), act)?;
         // The node is locked only while its record changes, as deleting a large directory takes
@@ -198,11 +202,11 @@ impl Agent {
         let owner = self.owner_of(plan).await?;
         let emptied = blocking(move || match (root.stands(DATA)?, root.stands(goes.as_str())?) {
             // `data` is missing: an empty directory takes its place, so that the undo finds it.
-            (Stands::Nothing, Stands::Nothing) => {
+            (DirectoryState::Missing, DirectoryState::Missing) => {
                 root.ensure_dir(goes.as_str(), owner.as_ref()).map(|()| true)
             }
-            (_, Stands::Nothing) => root.rename(DATA, goes.as_str()).map(|()| true),
-            (data, _) => Ok(data != Stands::Filled),
+            (_, DirectoryState::Missing) => root.rename(DATA, goes.as_str()).map(|()| true),
+            (data, _) => Ok(data != DirectoryState::NonEmpty),
         });
         if emptied.await? {
             self.registry.change(&plan.id, |r| (r.initialised, r.fenced) = (false, false)).await?;
@@ -214,8 +218,8 @@ impl Agent {
     async fn take_back(&self, root: Root, aside: &Label) -> Result<()> {
         let comes = aside.clone();
         blocking(move || {
-            if root.stands(comes.as_str())? == Stands::Nothing {
-                return if root.stands(DATA)? == Stands::Nothing {
+            if root.stands(comes.as_str())? == DirectoryState::Missing {
+                return if root.stands(DATA)? == DirectoryState::Missing {
                     Err(no_data(&root))
                 } else {
                     Ok(())
@@ -253,22 +257,22 @@ fn labels(label: &str, aside: &str) -> Result<(Option<Label>, Label)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use {Stands::Empty, Stands::Filled, Stands::Nothing};
+    use {DirectoryState::Empty, DirectoryState::Missing, DirectoryState::NonEmpty};
 
-    const ALL: [Stands; 3] = [Nothing, Empty, Filled];
+    const ALL: [DirectoryState; 3] = [Missing, Empty, NonEmpty];
 
     /// Does all steps from this state.
     fn walk(
-        mut data: Stands,
-        mut comes: Stands,
-        mut goes: Stands,
-    ) -> (Step, Stands, Stands, Stands) {
+        mut data: DirectoryState,
+        mut comes: DirectoryState,
+        mut goes: DirectoryState,
+    ) -> (Step, DirectoryState, DirectoryState, DirectoryState) {
         for _ in 0..4 {
             match step(data, comes, goes) {
                 Step::StandIn => data = Empty,
-                Step::Clear => (data, _) = (Nothing, assert_eq!(data, Empty)),
-                Step::Away => (goes, data, _) = (data, Nothing, assert_eq!(goes, Nothing)),
-                Step::In => (data, comes, _) = (comes, Nothing, assert_eq!(data, Nothing)),
+                Step::Clear => (data, _) = (Missing, assert_eq!(data, Empty)),
+                Step::Away => (goes, data, _) = (data, Missing, assert_eq!(goes, Missing)),
+                Step::In => (data, comes, _) = (comes, Missing, assert_eq!(data, Missing)),
                 end => return (end, data, comes, goes),
             }
         }
@@ -283,9 +287,9 @@ mod tests {
                 for goes in ALL {
                     let (end, d, c, g) = walk(data, comes, goes);
                     match end {
-                        Step::Done => assert!(d != Nothing && c == Nothing && g != Nothing),
-                        Step::Missing => assert_eq!(comes, Nothing),
-                        Step::Taken => assert!(d == Filled && c != Nothing && g != Nothing),
+                        Step::Done => assert!(d != Missing && c == Missing && g != Missing),
+                        Step::Missing => assert_eq!(comes, Missing),
+                        Step::Taken => assert!(d == NonEmpty && c != Missing && g != Missing),
                         other => panic!("{other:?} is no end"),
                     }
                     assert!(

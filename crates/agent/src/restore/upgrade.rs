@@ -2,32 +2,32 @@
 //! served. The result can replace that data like a restored backup.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::files::blocking,
     host::tree::tree_bytes,
     node::{
         heartbeat::going_on,
         lifecycle::{Entry, beside_key},
-        ready::{Awaited, is_ready},
-        volumes::{Label, Stands},
+        ready::{AwaitedInstance, is_ready},
+        volumes::{DirectoryState, Label},
     },
     restore::{
-        beside::{isolated, mib},
         markers::{Marker, Stage},
+        stage_restore::{isolated, mib},
     },
 };
 use mainstay_drivers::{
-    engine::{Engine, Exposure, Installed, Node, NodePlan},
+    engine::{Engine, Exposure, InstalledEngine, Node, NodePlan},
     runtime::{InstanceId, StopMode},
-    upgrade::{UpgradePlan, Upgrades, order},
+    upgrade::{UpgradePlan, Upgrades, compare_versions},
 };
 use mainstay_model::{
-    Error, ErrorCode, Kind, Result,
-    backup::{Check, Facts},
-    build::{ids, is_pinned},
-    engine::PRELOAD,
+    Error, ErrorCode, ErrorKind, Result,
+    backup::{BackupMetadata, Check},
+    build::{build_ids, is_pinned},
+    engine::PRELOAD_SETTING,
 };
-use mainstay_rpc::verbs::{PlanUpgrade, RestoredBeside, UpgradeBeside};
+use mainstay_rpc::verbs::{PlanUpgrade, StageUpgrade, StagedData};
 use std::{
     cmp::Ordering,
     collections::{BTreeMap, BTreeSet},
@@ -43,7 +43,7 @@ const KEEP_OLD: &str = "the database runs on until it is stopped; unpack the pac
 const OWN_FILES_BYTES: u64 = 128 << 20;
 
 /// The results of the new version's isolated instance.
-struct Ran {
+struct UpgradeChecks {
     checks: Vec<Check>,
     proof: Vec<Check>,
     start_seconds: f64,
@@ -52,14 +52,18 @@ struct Ran {
 }
 
 impl Agent {
-    pub(crate) async fn plan_upgrade(&self, verb: PlanUpgrade, _: &Act) -> Result<UpgradePlan> {
+    pub(crate) async fn plan_upgrade(
+        &self,
+        verb: PlanUpgrade,
+        _: &CallContext,
+    ) -> Result<UpgradePlan> {
         let engine = self.engine(&verb.plan.engine)?;
         let version = self.target_version(engine.as_ref(), &verb).await?;
         // A build and a package sort text with different libraries, and have different extensions.
         let changes_maker =
             engine.info().sorts_by_locale && is_pinned(&verb.plan.version) != is_pinned(&version);
         let restart_only =
-            engine.info().serves_data_of(&verb.plan.version, &version) && !changes_maker;
+            engine.info().is_data_compatible(&verb.plan.version, &version) && !changes_maker;
         let (settings, mut warnings) = known_settings(engine.as_ref(), &verb.plan, &version);
         if !restart_only {
             let upgrades = upgrades(engine.as_ref())?;
@@ -79,8 +83,9 @@ impl Agent {
 
     async fn target_version(&self, engine: &dyn Engine, verb: &PlanUpgrade) -> Result<String> {
         let from = &verb.plan.version;
-        let is_successor = |found: &Installed| {
-            ids(&found.version) == ids(from) && engine.info().serves_data_of(from, &found.version)
+        let is_successor = |found: &InstalledEngine| {
+            build_ids(&found.version) == build_ids(from)
+                && engine.info().is_data_compatible(from, &found.version)
         };
         let newest = self.installed_of(engine, Duration::ZERO).await.into_iter().find(is_successor);
         let to = match (&verb.version, newest) {
@@ -90,7 +95,7 @@ impl Agent {
                 self.installed(engine, from).await.map_err(|e| e.with_hint(KEEP_OLD))?.version
             }
         };
-        match order(&to, from) {
+        match compare_versions(&to, from) {
             Ordering::Less => Err(Error::invalid(
                 "to",
                 format!("version {to} is older than {from}; only an upgrade can be undone"),
@@ -99,11 +104,11 @@ impl Agent {
         }
     }
 
-    pub(crate) async fn upgrade_beside(
+    pub(crate) async fn stage_upgrade(
         &self,
-        verb: UpgradeBeside,
-        act: &Act,
-    ) -> Result<RestoredBeside> {
+        verb: StageUpgrade,
+        act: &CallContext,
+    ) -> Result<StagedData> {
         let label = Label::parse(&verb.label)?;
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let _beside = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
@@ -122,13 +127,10 @@ impl Agent {
     }
 
     /// The result, if an earlier call has already upgraded the data.
-    fn upgraded_already(
-        &self,
-        verb: &UpgradeBeside,
-        label: &Label,
-    ) -> Result<Option<RestoredBeside>> {
+    fn upgraded_already(&self, verb: &StageUpgrade, label: &Label) -> Result<Option<StagedData>> {
         let marker = self.markers.get(&verb.plan.id, label)?.filter(|m| m.snapshot == marked(verb));
-        let is_there = self.volumes.own_root(&verb.plan)?.stands(label.as_str())? == Stands::Filled;
+        let is_there =
+            self.volumes.own_root(&verb.plan)?.stands(label.as_str())? == DirectoryState::NonEmpty;
         Ok(match marker.map(|m| m.stage) {
             Some(Stage::Ready { reply }) if is_there => Some(*reply),
             _ => None,
@@ -137,35 +139,37 @@ impl Agent {
 
     async fn upgrade(
         &self,
-        verb: &UpgradeBeside,
+        verb: &StageUpgrade,
         label: &Label,
-        act: &Act,
-    ) -> Result<RestoredBeside> {
+        act: &CallContext,
+    ) -> Result<StagedData> {
         let begun = Instant::now();
         let (old, new) = self.old_and_new(verb, label).await?;
         let upgrades = upgrades(self.engine(&verb.plan.engine)?.as_ref())?;
         let bytes = self.refuse_without_copy(&old).await?;
         self.mark_upgrade(verb, label, Stage::Fetching).await?;
-        act.progress
-            .say(&format!("upgrading a copy of the data to version {}", new.installed.version));
+        act.progress.start_phase(&format!(
+            "upgrading a copy of the data to version {}",
+            new.installed.version
+        ));
         upgrades.convert(&old, &new, &act.progress).await?;
         let instance = isolated(&verb.plan.id, label);
         let ran = self.run_upgraded(&new, &instance, verb, act).await;
         // The isolated instance always ends here.
         let ended = self.end_isolated(&instance, StopMode::Kill).await;
-        let Ran { checks, proof, start_seconds, proof_seconds } = ran?;
+        let UpgradeChecks { checks, proof: test_checks, start_seconds, proof_seconds } = ran?;
         ended?;
         let data = self.volumes.own_root(&verb.plan)?.open(label.as_str())?;
         blocking(move || Ok(rustix::fs::syncfs(&data).map_err(std::io::Error::from)?)).await?;
         self.clear_isolated_files(&verb.plan.id, label).await?;
         let seconds = begun.elapsed().as_secs_f64() - proof_seconds;
-        let reply = RestoredBeside {
+        let reply = StagedData {
             checks,
-            facts: Facts::default(),
+            facts: BackupMetadata::default(),
             bytes,
             seconds,
             start_seconds,
-            proof,
+            test_checks,
             answers: Default::default(),
             delta: None,
         };
@@ -174,7 +178,7 @@ impl Agent {
     }
 
     /// The data as the old version left it, and the place for the upgraded data.
-    async fn old_and_new(&self, verb: &UpgradeBeside, label: &Label) -> Result<(Node, Node)> {
+    async fn old_and_new(&self, verb: &StageUpgrade, label: &Label) -> Result<(Node, Node)> {
         let mut old = self.node(&verb.plan).await?;
         let mut new = self.node(&verb.to).await?;
         if !verb.source.is_empty() {
@@ -191,7 +195,7 @@ impl Agent {
         let data = node.paths.data.clone();
         let bytes = blocking(move || Ok(tree_bytes(&data))).await?;
         let needed = bytes.saturating_add(bytes / 10).saturating_add(OWN_FILES_BYTES);
-        let free = self.parts.runtime.host(&self.parts.data_dir).await?.disk_free_bytes;
+        let free = self.parts.runtime.host_resources(&self.parts.data_dir).await?.disk_free_bytes;
         if free >= needed {
             return Ok(bytes);
         }
@@ -202,7 +206,7 @@ impl Agent {
             mib(free)
         );
         Err(Error::new(
-            Kind::NoSpace,
+            ErrorKind::NoSpace,
             ErrorCode::NoSpace,
             format!("{sentence}; free {} there", mib(needed - free)),
         ))
@@ -212,17 +216,17 @@ impl Agent {
         &self,
         node: &Node,
         instance: &InstanceId,
-        verb: &UpgradeBeside,
-        act: &Act,
-    ) -> Result<Ran> {
+        verb: &StageUpgrade,
+        act: &CallContext,
+    ) -> Result<UpgradeChecks> {
         let engine = self.engine(&node.plan.engine)?;
         let progress = &act.progress;
-        progress.say("starting the new version in isolation");
+        progress.start_phase("starting the new version in isolation");
         let mut service = engine.service_for(node).await?;
         service.spec.restarts = 0;
         let begun = Instant::now();
         self.ensure_instance(node, instance, &service).await?;
-        let awaited = Awaited {
+        let awaited = AwaitedInstance {
             node,
             instance: instance.clone(),
             log_file: &service.spec.log_file,
@@ -232,7 +236,7 @@ impl Agent {
         };
         self.wait_until(&awaited, is_ready).await?;
         let start_seconds = begun.elapsed().as_secs_f64();
-        progress.say("gathering statistics");
+        progress.start_phase("gathering statistics");
         let checks = going_on(
             progress,
             "gathering statistics",
@@ -241,7 +245,9 @@ impl Agent {
         .await?;
         let proving = Instant::now();
         let mut proof = match &verb.drill {
-            Some(drill) => self.prove(node, instance, &Facts::default(), drill, progress).await?,
+            Some(drill) => {
+                self.prove(node, instance, &BackupMetadata::default(), drill, progress).await?
+            }
             None => vec![],
         };
         if verb.drill.is_some() {
@@ -249,7 +255,7 @@ impl Agent {
                 going_on(
                     progress,
                     "trying the new version",
-                    upgrades(engine.as_ref())?.rehearse(node),
+                    upgrades(engine.as_ref())?.test_compatibility(node),
                 )
                 .await?,
             );
@@ -259,10 +265,10 @@ impl Agent {
         if verb.drill.is_some() {
             proof.push(self.read_log(&node.plan.engine, instance).await?);
         }
-        Ok(Ran { checks, proof, start_seconds, proof_seconds })
+        Ok(UpgradeChecks { checks, proof, start_seconds, proof_seconds })
     }
 
-    async fn mark_upgrade(&self, verb: &UpgradeBeside, label: &Label, stage: Stage) -> Result<()> {
+    async fn mark_upgrade(&self, verb: &StageUpgrade, label: &Label, stage: Stage) -> Result<()> {
         let marker = Marker {
             snapshot: marked(verb),
             source: verb.plan.cluster.clone(),
@@ -274,7 +280,7 @@ impl Agent {
 }
 
 /// What stands in the marker in the place of a snapshot.
-fn marked(verb: &UpgradeBeside) -> String {
+fn marked(verb: &StageUpgrade) -> String {
     format!("upgrade to {}", verb.to.version)
 }
 
@@ -283,7 +289,7 @@ fn upgrades(engine: &dyn Engine) -> Result<&dyn Upgrades> {
     let sentence = format!(
         "{title} cannot be upgraded in place to this version; create a cluster with it and import the data"
     );
-    engine.abilities().upgrades.ok_or_else(|| Error::conflict(ErrorCode::NoUpgrades, sentence))
+    engine.capabilities().upgrades.ok_or_else(|| Error::conflict(ErrorCode::NoUpgrades, sentence))
 }
 
 /// The settings that `version` has too, and a warning for each of the others.
@@ -293,7 +299,7 @@ fn known_settings(
     version: &str,
 ) -> (BTreeMap<String, String>, Vec<String>) {
     let known: BTreeSet<String> = engine.parameters(version).into_iter().map(|p| p.name).collect();
-    let is_known = |(name, _): &(String, String)| name == PRELOAD || known.contains(name);
+    let is_known = |(name, _): &(String, String)| name == PRELOAD_SETTING || known.contains(name);
     let (kept, removed): (BTreeMap<_, _>, BTreeMap<_, _>) =
         plan.settings.clone().into_iter().partition(is_known);
     let warning = |name: &String| format!("version {version} has no setting {name}; it is removed");

@@ -7,25 +7,30 @@
 //! the WAL that the database itself keeps.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     backup::{
         capture::{delete, deleted},
-        copies::{PATIENCE, moving, within},
+        copies::{STORAGE_TIMEOUT, moving, within},
     },
     host::owner::Owner,
     node::lifecycle::refuse_past,
     restore::sinks,
-    wal::spool::{self, Spooled},
+    wal::spool::{self, SpooledChain},
 };
 use mainstay_drivers::{
     engine::{Node, NodePlan},
     files,
     runtime::{InstanceId, InstanceState, StopMode},
-    storage::{Entry, EntryKind, Keep, LOG, Source, Storage},
-    wal_archive::{COUNT, FIRST, FROM, LAST, LINE, PIECES, Piece, UNTIL, WalArchive},
+    storage::{BaseReuse, SnapshotSource, SourceEntry, SourceEntryKind, Storage, WAL_KIND},
+    wal_archive::{
+        KEY_CHAIN, KEY_FIRST_SEGMENT, KEY_FROM, KEY_LAST_SEGMENT, KEY_SEGMENT_COUNT, KEY_UNTIL,
+        SEGMENTS_DIR, WalArchiver, WalSegment,
+    },
 };
-use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, Time, backup::Facts};
-use mainstay_rpc::verbs::{Deleted, Done, KeepLog, KeptLog, ReleaseLog, StoreLog, StoredLog};
+use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, Time, backup::BackupMetadata};
+use mainstay_rpc::verbs::{
+    DeleteOutcome, Done, ReleaseWal, SpoolStatus, SpoolWal, StoreWalPart, StoredWalPart,
+};
 use std::{
     fs::File,
     io::{self, Read},
@@ -42,7 +47,7 @@ pub(crate) fn key(cluster: &ClusterId) -> String {
 }
 
 impl Agent {
-    pub(crate) fn wal_archive(&self, engine: &str) -> Result<&dyn WalArchive> {
+    pub(crate) fn wal_archive(&self, engine: &str) -> Result<&dyn WalArchiver> {
         let engine = self.engine(engine)?;
         let none = || {
             Error::conflict(
@@ -50,18 +55,18 @@ impl Agent {
                 format!("{} does not support point-in-time recovery", engine.info().title),
             )
         };
-        engine.abilities().wal_archive.ok_or_else(none)
+        engine.capabilities().wal_archive.ok_or_else(none)
     }
 
-    pub(crate) async fn keep_log(&self, verb: KeepLog, act: &Act) -> Result<KeptLog> {
+    pub(crate) async fn spool_wal(&self, verb: SpoolWal, act: &CallContext) -> Result<SpoolStatus> {
         let cluster = &verb.plan.cluster;
         let _held = self.locks.hold(key(cluster), &act.progress).await?;
         let node = self.running(&verb.plan, act).await?;
         let segments = self.wal_archive(&verb.plan.engine)?;
         let spool = self.keeping(&verb, &node, segments).await?;
-        let reach = segments.reach(&node, &spool).await?;
+        let reach = segments.spool_end(&node, &spool).await?;
         trim(segments, &spool, reach.position.bytes, verb.trim_before, verb.limit_bytes)?;
-        Ok(KeptLog {
+        Ok(SpoolStatus {
             position: reach.position,
             at: reach.at,
             broken: reach.broken,
@@ -69,7 +74,7 @@ impl Agent {
         })
     }
 
-    pub(crate) async fn running(&self, plan: &NodePlan, act: &Act) -> Result<Node> {
+    pub(crate) async fn running(&self, plan: &NodePlan, act: &CallContext) -> Result<Node> {
         refuse_past(&self.registry.get(&plan.id)?, act.generation)?;
         if !self.runs(&plan.id).await? {
             return Err(Error::unavailable(
@@ -83,13 +88,13 @@ impl Agent {
     /// Starts the process with a spool for this line. A spool with another line is emptied first.
     async fn keeping(
         &self,
-        verb: &KeepLog,
+        verb: &SpoolWal,
         node: &Node,
-        segments: &dyn WalArchive,
+        segments: &dyn WalArchiver,
     ) -> Result<PathBuf> {
         let cluster = &verb.plan.cluster;
         let instance = keeper(&verb.plan.cluster);
-        let wanted = Spooled { line: verb.line.clone(), node: verb.plan.id.clone() };
+        let wanted = SpooledChain { line: verb.line.clone(), node: verb.plan.id.clone() };
         let known = self.spools.get(cluster)?;
         let fresh = known.as_ref().is_none_or(|s| s.line != wanted.line);
         let owner = Owner::of(node.installed.user.as_deref())?;
@@ -107,12 +112,12 @@ impl Agent {
             spool::clear(self.volumes.spools()?, cluster).await?;
         }
         let spool = spool::ensure(self.volumes.spools()?, cluster, owner).await?;
-        if let Some(keeper) = segments.keep(node, &spool, fresh).await? {
+        if let Some(keeper) = segments.ensure_archiving(node, &spool, fresh).await? {
             let runs = self.parts.runtime.inspect(&instance).await?.state == InstanceState::Running;
             if !runs {
                 node.put_files(keeper.files).await?;
             }
-            self.parts.runtime.ensure(&instance, &keeper.spec.with_access(&spool)).await?;
+            self.parts.runtime.ensure_running(&instance, &keeper.spec.with_access(&spool)).await?;
         }
         if known.as_ref() != Some(&wanted) {
             self.spools.put(cluster, wanted).await?;
@@ -120,13 +125,18 @@ impl Agent {
         Ok(spool)
     }
 
-    pub(crate) async fn store_log(&self, verb: StoreLog, act: &Act) -> Result<StoredLog> {
+    pub(crate) async fn store_wal_part(
+        &self,
+        verb: StoreWalPart,
+        act: &CallContext,
+    ) -> Result<StoredWalPart> {
         let cluster = &verb.plan.cluster;
         let _held = self
             .locks
             .hold(format!("{}/{}", key(cluster), verb.repository.storage.id), &act.progress)
             .await?;
-        let storage = within(PATIENCE, self.parts.storages.open(&verb.repository, true)).await?;
+        let storage =
+            within(STORAGE_TIMEOUT, self.parts.storages.open(&verb.repository, true)).await?;
         let spool = spool::path(&self.volumes.spools()?, cluster)?;
         let ours = self.spools.get(cluster)?.is_some_and(|s| s.line == verb.line);
         let spool = spool.filter(|_| ours).ok_or_else(|| {
@@ -136,19 +146,19 @@ impl Agent {
             )
         })?;
         let pieces =
-            self.wal_archive(&verb.plan.engine)?.pieces(&spool, verb.from, verb.to.bytes)?;
+            self.wal_archive(&verb.plan.engine)?.list_segments(&spool, verb.from, verb.to.bytes)?;
         if pieces.iter().all(|p| p.range.is_none()) {
             return Err(Error::unavailable(
                 ErrorCode::LogMissing,
                 "the WAL on this host does not contain the part to archive",
             ));
         }
-        let source = Box::new(Spooling::new(&verb, pieces));
+        let source = Box::new(SpoolSource::new(&verb, pieces));
         let stored = moving(&act.progress, storage.put(&verb.label, source, &act.progress)).await?;
         stored_part(stored, remove(&*storage, &verb).await)
     }
 
-    pub(crate) async fn release_log(&self, verb: ReleaseLog, act: &Act) -> Result<Done> {
+    pub(crate) async fn release_wal(&self, verb: ReleaseWal, act: &CallContext) -> Result<Done> {
         let _held = self.locks.hold(key(&verb.cluster), &act.progress).await?;
         self.parts.runtime.stop(&keeper(&verb.cluster), StopMode::Graceful).await?;
         self.parts.runtime.remove(&keeper(&verb.cluster)).await?;
@@ -163,7 +173,7 @@ impl Agent {
     async fn let_go(&self, nodes: &[NodePlan]) -> Result<()> {
         for plan in nodes {
             if self.registry.find(&plan.id)?.is_some() && self.runs(&plan.id).await? {
-                self.wal_archive(&plan.engine)?.release(&self.node(plan).await?).await?;
+                self.wal_archive(&plan.engine)?.release_wal(&self.node(plan).await?).await?;
             }
         }
         Ok(())
@@ -190,7 +200,7 @@ impl Agent {
         storage: &dyn Storage,
         snapshot: &str,
         sink: std::sync::Arc<sinks::DirectorySink>,
-        act: &Act,
+        act: &CallContext,
     ) -> Result<()> {
         let got = storage.get(snapshot, std::sync::Arc::clone(&sink) as _, &act.progress).await;
         if let Some(entry) = sink.refused() {
@@ -204,15 +214,15 @@ impl Agent {
 
 /// Deletes the parts that the new one replaces. An error does not affect the new part; `None` means
 /// that they still exist.
-async fn remove(storage: &dyn Storage, verb: &StoreLog) -> Option<Deleted> {
+async fn remove(storage: &dyn Storage, verb: &StoreWalPart) -> Option<DeleteOutcome> {
     if verb.garbage.is_empty() {
-        return Some(Deleted::default());
+        return Some(DeleteOutcome::default());
     }
-    match deleted(within(PATIENCE, delete(storage, &verb.garbage, false)).await) {
+    match deleted(within(STORAGE_TIMEOUT, delete(storage, &verb.garbage, false)).await) {
         Ok(deleted) => Some(deleted),
         Err(e) => {
             tracing::warn!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "expired parts of the WAL archive are still in storage {}: {e}",
                 verb.repository.storage.name
             );
@@ -224,14 +234,17 @@ async fn remove(storage: &dyn Storage, verb: &StoreLog) -> Option<Deleted> {
 /// Deletes WAL that all storages have, then the oldest if the spool is still too large. The newest
 /// file stays, as the process continues from it.
 pub(crate) fn trim(
-    segments: &dyn WalArchive,
+    segments: &dyn WalArchiver,
     spool: &Path,
     reach: u64,
     before: u64,
     limit_bytes: u64,
 ) -> Result<()> {
-    let pieces: Vec<Piece> =
-        segments.pieces(spool, 0, reach)?.into_iter().filter(|p| p.range.is_some()).collect();
+    let pieces: Vec<WalSegment> = segments
+        .list_segments(spool, 0, reach)?
+        .into_iter()
+        .filter(|p| p.range.is_some())
+        .collect();
     let mut total: u64 = pieces.iter().map(|p| p.size).sum();
     for piece in pieces.iter().take(pieces.len().saturating_sub(1)) {
         let (_, end) = piece.range.unwrap_or_default();
@@ -254,9 +267,9 @@ fn size(spool: &Path) -> Result<u64> {
 
 /// The stored part, from this call or from an earlier one whose reply was lost.
 fn stored_part(
-    stored: mainstay_drivers::storage::Stored,
-    garbage: Option<Deleted>,
-) -> Result<StoredLog> {
+    stored: mainstay_drivers::storage::StoredSnapshot,
+    garbage: Option<DeleteOutcome>,
+) -> Result<StoredWalPart> {
     let missing = || {
         Error::integrity(format!(
             "part {} of the WAL archive has no list of its contents",
@@ -264,65 +277,68 @@ fn stored_part(
         ))
     };
     let names = &stored.facts.names;
-    let from = names.get(FROM).and_then(|text| text.parse().ok()).ok_or_else(missing)?;
-    let until = names.get(UNTIL).and_then(|text| Time::parse(text)).ok_or_else(missing)?;
+    let from = names.get(KEY_FROM).and_then(|text| text.parse().ok()).ok_or_else(missing)?;
+    let until = names.get(KEY_UNTIL).and_then(|text| Time::parse(text)).ok_or_else(missing)?;
     let to = stored.facts.stop.clone().ok_or_else(missing)?;
-    let (first, last) =
-        names.get(FIRST).cloned().zip(names.get(LAST).cloned()).ok_or_else(missing)?;
-    let pieces = stored.facts.exact.get(COUNT).copied().ok_or_else(missing)?;
-    Ok(StoredLog { from, to, until, first, last, pieces, stored, garbage })
+    let (first, last) = names
+        .get(KEY_FIRST_SEGMENT)
+        .cloned()
+        .zip(names.get(KEY_LAST_SEGMENT).cloned())
+        .ok_or_else(missing)?;
+    let segments = stored.facts.exact.get(KEY_SEGMENT_COUNT).copied().ok_or_else(missing)?;
+    Ok(StoredWalPart { from, to, until, first, last, segments, stored, garbage })
 }
 
 /// The files of one part.
-struct Spooling {
-    entries: std::vec::IntoIter<Option<Piece>>,
-    facts: Facts,
+struct SpoolSource {
+    entries: std::vec::IntoIter<Option<WalSegment>>,
+    facts: BackupMetadata,
     bytes: u64,
     at: Time,
 }
 
-impl Spooling {
-    fn new(verb: &StoreLog, pieces: Vec<Piece>) -> Spooling {
-        let ranged: Vec<&Piece> = pieces.iter().filter(|p| p.range.is_some()).collect();
+impl SpoolSource {
+    fn new(verb: &StoreWalPart, pieces: Vec<WalSegment>) -> SpoolSource {
+        let ranged: Vec<&WalSegment> = pieces.iter().filter(|p| p.range.is_some()).collect();
         let from =
             ranged.iter().filter_map(|p| p.range).map(|(from, _)| from).min().unwrap_or_default();
-        let name = |p: Option<&&Piece>| p.map(|p| p.name.clone()).unwrap_or_default();
+        let name = |p: Option<&&WalSegment>| p.map(|p| p.name.clone()).unwrap_or_default();
         let names = [
-            (FROM, from.to_string()),
-            (UNTIL, verb.until.to_string()),
-            (FIRST, name(ranged.first())),
-            (LAST, name(ranged.last())),
-            (LINE, verb.line.clone()),
+            (KEY_FROM, from.to_string()),
+            (KEY_UNTIL, verb.until.to_string()),
+            (KEY_FIRST_SEGMENT, name(ranged.first())),
+            (KEY_LAST_SEGMENT, name(ranged.last())),
+            (KEY_CHAIN, verb.line.clone()),
         ];
-        let facts = Facts {
+        let facts = BackupMetadata {
             engine: verb.plan.engine.clone(),
             engine_version: verb.plan.version.clone(),
             history: verb.to.history.clone(),
             stop: Some(verb.to.clone()),
-            exact: [(COUNT.to_string(), ranged.len() as u64)].into(),
+            exact: [(KEY_SEGMENT_COUNT.to_string(), ranged.len() as u64)].into(),
             names: names.into_iter().map(|(k, v)| (k.to_string(), v)).collect(),
             node: verb.plan.name.clone(),
             stopped_at: Some(verb.until),
-            ..Facts::default()
+            ..BackupMetadata::default()
         };
         let bytes = pieces.iter().map(|p| p.size).sum();
         let mut pieces = pieces;
         pieces.sort_by(|a, b| a.name.cmp(&b.name));
         let entries: Vec<_> = std::iter::once(None).chain(pieces.into_iter().map(Some)).collect();
-        debug_assert_eq!(verb.label.kind, LOG);
-        Spooling { entries: entries.into_iter(), facts, bytes, at: verb.label.created_at }
+        debug_assert_eq!(verb.label.kind, WAL_KIND);
+        SpoolSource { entries: entries.into_iter(), facts, bytes, at: verb.label.created_at }
     }
 }
 
-impl Source for Spooling {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for SpoolSource {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         let (path, kind) = match self.entries.next()? {
-            None => (PIECES.into(), EntryKind::Dir),
-            Some(piece) => (Path::new(PIECES).join(&piece.name), file(piece)),
+            None => (SEGMENTS_DIR.into(), SourceEntryKind::Dir),
+            Some(piece) => (Path::new(SEGMENTS_DIR).join(&piece.name), file(piece)),
         };
-        Some(Ok(Entry { path, mode: 0o700, mtime: self.at, kind }))
+        Some(Ok(SourceEntry { path, mode: 0o700, mtime: self.at, kind }))
     }
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         Ok(self.facts.clone())
     }
     fn expected_bytes(&self) -> Option<u64> {
@@ -331,9 +347,9 @@ impl Source for Spooling {
 }
 
 /// Bytes beyond the end of the WAL are replaced by zeros, as they may still change.
-fn file(piece: Piece) -> EntryKind {
+fn file(piece: WalSegment) -> SourceEntryKind {
     let size = piece.size;
-    let valid = piece.valid;
+    let valid = piece.valid_bytes;
     let open = move || {
         let opened = match (files::open(&piece.path), &piece.completed) {
             (Err(e), Some(completed)) if e.kind() == io::ErrorKind::NotFound => {
@@ -341,24 +357,24 @@ fn file(piece: Piece) -> EntryKind {
             }
             (opened, _) => opened?,
         };
-        let log = Exactly { inner: opened, left: valid };
+        let log = ExactReader { inner: opened, left: valid };
         Ok(Box::new(log.chain(io::repeat(0).take(size - valid))) as Box<dyn Read + Send>)
     };
-    EntryKind::File {
+    SourceEntryKind::File {
         size: Some(size),
         may_vanish: false,
-        keep: Keep::Nothing,
+        reuse: BaseReuse::Nothing,
         open: Box::new(open),
     }
 }
 
 /// Reads exactly this many bytes; an error if there are fewer.
-struct Exactly {
+struct ExactReader {
     inner: File,
     left: u64,
 }
 
-impl Read for Exactly {
+impl Read for ExactReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let room = usize::try_from(self.left).unwrap_or(usize::MAX).min(into.len());
         let n = self.inner.read(&mut into[..room])?;

@@ -1,30 +1,30 @@
 //! Moves a spool to the host of a new primary, so that the archive goes on there without a gap.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     backup::pipe::CHUNK,
     host::{files::blocking, owner::Owner},
     peers::{
-        lent::{input, sender},
-        relay::{self, Frame, Sending},
+        relay::{self, Frame, RelaySink},
+        storage_proxy::{input, sender},
     },
     restore::sinks::DirectorySink,
     wal::{
         archive::{keeper, key},
-        spool::{self, Spooled},
+        spool::{self, SpooledChain},
     },
 };
 use mainstay_drivers::{
     files,
     runtime::StopMode,
-    storage::{Sink, SnapshotEntry, SnapshotEntryKind},
+    storage::{SnapshotEntry, SnapshotEntryKind, SnapshotSink},
 };
 use mainstay_model::{Error, ErrorCode, Result, Time};
 use mainstay_rpc::verbs::{Done, ReceiveSpool, SendSpool};
 use std::{io::Read, path::Path};
 
 impl Agent {
-    pub(crate) async fn send_spool(&self, verb: SendSpool, act: &Act) -> Result<Done> {
+    pub(crate) async fn send_spool(&self, verb: SendSpool, act: &CallContext) -> Result<Done> {
         let _held = self.locks.hold(key(&verb.cluster), &act.progress).await?;
         let ours = self.spools.get(&verb.cluster)?.is_some_and(|s| s.line == verb.line);
         let spool = spool::path(&self.volumes.spools()?, &verb.cluster)?.filter(|_| ours);
@@ -35,13 +35,17 @@ impl Agent {
             )
         })?;
         self.parts.runtime.stop(&keeper(&verb.cluster), StopMode::Graceful).await?;
-        let sink = Sending::new(sender(&act.out));
+        let sink = RelaySink::new(sender(&act.out));
         blocking(move || Ok(send_files(&spool, &sink)?)).await?;
-        act.out.chunk(Frame::Whole.write()?).await.map(|()| Done {})
+        act.out.send_chunk(Frame::Whole.write()?).await.map(|()| Done {})
     }
 
     /// The record is written last: without it, what is in the directory is no spool.
-    pub(crate) async fn receive_spool(&self, verb: ReceiveSpool, act: &Act) -> Result<Done> {
+    pub(crate) async fn receive_spool(
+        &self,
+        verb: ReceiveSpool,
+        act: &CallContext,
+    ) -> Result<Done> {
         let cluster = &verb.plan.cluster;
         let _held = self.locks.hold(key(cluster), &act.progress).await?;
         let owner = Owner::of(self.node(&verb.plan).await?.installed.user.as_deref())?;
@@ -57,14 +61,14 @@ impl Agent {
         blocking(move || relay::write_all(|| Ok(next()), &sink).and_then(|()| Ok(sink.sync()?)))
             .await?;
         self.spools
-            .put(cluster, Spooled { line: verb.line, node: verb.plan.id })
+            .put(cluster, SpooledChain { line: verb.line, node: verb.plan.id })
             .await
             .map(|()| Done {})
     }
 }
 
 /// A spool has only plain files.
-fn send_files(spool: &Path, sink: &dyn Sink) -> std::io::Result<()> {
+fn send_files(spool: &Path, sink: &dyn SnapshotSink) -> std::io::Result<()> {
     let mut chunk = vec![0; CHUNK];
     for found in files::read_dir(spool)? {
         let found = found?;
@@ -73,7 +77,7 @@ fn send_files(spool: &Path, sink: &dyn Sink) -> std::io::Result<()> {
         }
         let mut file = files::open(found.path())?;
         let kind = SnapshotEntryKind::File { size: file.metadata()?.len() };
-        let mut to = sink.file(&SnapshotEntry {
+        let mut to = sink.create_file(&SnapshotEntry {
             path: found.file_name().into(),
             mode: 0o600,
             mtime: Time(0),

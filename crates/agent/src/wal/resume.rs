@@ -2,22 +2,22 @@
 //! hold the WAL that is not archived yet, and the one that becomes the primary supplies it.
 
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::owner::Owner,
     wal::{
         archive::key,
-        spool::{self, Spooled},
+        spool::{self, SpooledChain},
     },
 };
 use mainstay_model::{Error, Result};
-use mainstay_rpc::verbs::{Done, HoldLog, ResumeLog};
+use mainstay_rpc::verbs::{Done, ResumeWalArchiving, RetainWal};
 use std::time::Duration;
 
 /// Other work on the cluster's WAL waits meanwhile.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Agent {
-    pub(crate) async fn hold_log(&self, verb: HoldLog, act: &Act) -> Result<Done> {
+    pub(crate) async fn retain_wal(&self, verb: RetainWal, act: &CallContext) -> Result<Done> {
         let _held = self.locks.hold(key(&verb.cluster), &act.progress).await?;
         if self.spools.get(&verb.cluster)?.is_some() {
             // It was left here when this host was lost.
@@ -29,7 +29,7 @@ impl Agent {
                     && self.runs(&plan.id).await?
                 {
                     self.wal_archive(&plan.engine)?
-                        .retain(&self.node(plan).await?, verb.from)
+                        .retain_wal(&self.node(plan).await?, verb.from)
                         .await?;
                 }
             }
@@ -41,7 +41,11 @@ impl Agent {
     }
 
     /// The record is written last: without it, what is in the directory is no spool.
-    pub(crate) async fn resume_log(&self, verb: ResumeLog, act: &Act) -> Result<Option<String>> {
+    pub(crate) async fn resume_wal_archiving(
+        &self,
+        verb: ResumeWalArchiving,
+        act: &CallContext,
+    ) -> Result<Option<String>> {
         let cluster = &verb.plan.cluster;
         let _held = self.locks.hold(key(cluster), &act.progress).await?;
         let node = self.running(&verb.plan, act).await?;
@@ -52,11 +56,13 @@ impl Agent {
             Owner::of(node.installed.user.as_deref())?,
         )
         .await?;
-        let refusal =
-            self.wal_archive(&verb.plan.engine)?.resume(&node, &spool, &verb.after).await?;
+        let refusal = self
+            .wal_archive(&verb.plan.engine)?
+            .resume_archiving(&node, &spool, &verb.after)
+            .await?;
         if refusal.is_none() {
             self.spools
-                .put(cluster, Spooled { line: verb.line, node: verb.plan.id.clone() })
+                .put(cluster, SpooledChain { line: verb.line, node: verb.plan.id.clone() })
                 .await?;
         }
         Ok(refusal)

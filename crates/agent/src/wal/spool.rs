@@ -6,7 +6,7 @@ use crate::{
         files::{blocking, own_dir, read_json, remove_file, write_json},
         owner::Owner,
     },
-    node::volumes::{Root, Stands},
+    node::volumes::{DirectoryState, Root},
 };
 use mainstay_model::{ClusterId, NodeId, Result};
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,7 @@ use std::path::PathBuf;
 
 /// The line in a spool, and the node that it comes from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Spooled {
+pub(crate) struct SpooledChain {
     pub line: String,
     pub node: NodeId,
 }
@@ -27,11 +27,11 @@ impl Spools {
         Ok(Spools(dir))
     }
 
-    pub fn get(&self, cluster: &ClusterId) -> Result<Option<Spooled>> {
+    pub fn get(&self, cluster: &ClusterId) -> Result<Option<SpooledChain>> {
         read_json(&self.file(cluster))
     }
 
-    pub async fn put(&self, cluster: &ClusterId, spooled: Spooled) -> Result<()> {
+    pub async fn put(&self, cluster: &ClusterId, spooled: SpooledChain) -> Result<()> {
         let file = self.file(cluster);
         blocking(move || write_json(&file, &spooled)).await
     }
@@ -63,7 +63,7 @@ pub(crate) async fn ensure(
 
 /// `None` if there is no such directory.
 pub(crate) fn path(spools: &Root, cluster: &ClusterId) -> Result<Option<PathBuf>> {
-    let there = spools.stands(cluster.as_str())? != Stands::Nothing;
+    let there = spools.stands(cluster.as_str())? != DirectoryState::Missing;
     Ok(there.then(|| spools.path().join(cluster.as_str())))
 }
 

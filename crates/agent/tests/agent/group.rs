@@ -1,7 +1,7 @@
 //! Group backups: all members are captured at the same point in time.
 
 use crate::{host::Host, restore::stored};
-use mainstay_drivers::{engine::NodePlan, storage::Stored};
+use mainstay_drivers::{engine::NodePlan, storage::StoredSnapshot};
 use mainstay_model::{ClusterId, Error, Result};
 use mainstay_rpc::verbs::*;
 use std::time::Duration;
@@ -26,27 +26,27 @@ async fn two(host: &Host) -> [NodePlan; 2] {
     plans
 }
 
-fn part(host: &Host, plan: &NodePlan) -> Capture {
+fn part(host: &Host, plan: &NodePlan) -> CaptureBackup {
     let barrier =
         Some(GroupBarrier { id: "gb_1".into(), members: 2, gather_ms: 2_000, hold_ms: 10_000 });
     let repositories = vec![host.world.repository(&plan.cluster)];
-    Capture {
+    CaptureBackup {
         plan: plan.clone(),
         repositories,
         label: host.world.label(&plan.cluster),
         barrier,
         base: None,
-        giving_way: None,
+        lag_limits: None,
         expected: vec![],
         shards: Default::default(),
     }
 }
 
-async fn captured(host: &Host, operation: &str, verb: &Capture) -> Result<Stored> {
+async fn captured(host: &Host, operation: &str, verb: &CaptureBackup) -> Result<StoredSnapshot> {
     stored(host.client().perform(operation, 1, verb, |_| {}).await?)
 }
 
-async fn both(host: &Host, verbs: &[Capture; 2]) -> [Result<Stored, Error>; 2] {
+async fn both(host: &Host, verbs: &[CaptureBackup; 2]) -> [Result<StoredSnapshot, Error>; 2] {
     let (one, two) =
         tokio::join!(captured(host, "op_1", &verbs[0]), captured(host, "op_2", &verbs[1]));
     [one, two]

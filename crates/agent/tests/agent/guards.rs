@@ -1,9 +1,9 @@
 //! The agent's safety checks: it refuses outdated generations, directories that do not belong to
 //! the node, and paths given as names.
 
-use crate::{host::Host, life::pair};
+use crate::{host::Host, lifecycle::pair};
 use mainstay_drivers::engine::NodePlan;
-use mainstay_model::{ClusterId, Error, Kind, NodeId};
+use mainstay_model::{ClusterId, Error, ErrorKind, NodeId};
 use mainstay_rpc::verbs::*;
 use std::{os::unix::fs::MetadataExt, os::unix::fs::PermissionsExt, path::PathBuf};
 
@@ -22,23 +22,34 @@ async fn an_order_of_the_past_is_refused_also_after_a_crash() {
             host.open().await.unwrap();
         }
         let before = host.world.snapshot();
-        let stale =
-            |e: Error| assert_eq!((e.kind, e.code.as_str()), (Kind::Conflict, "stale_generation"));
+        let stale = |e: Error| {
+            assert_eq!((e.kind, e.code.as_str()), (ErrorKind::Conflict, "stale_generation"))
+        };
         stale(host.does_at(4, StopNode { node: one.id.clone() }).await.unwrap_err());
         stale(host.does_at(4, RemoveNode { node: one.id.clone() }).await.unwrap_err());
-        stale(host.does_at(0, Promote { plan: one.clone(), replicas: vec![] }).await.unwrap_err());
         stale(
-            host.does_at(4, DropBeside { node: one.id.clone(), label: "x".into() })
+            host.does_at(0, PromoteReplica { plan: one.clone(), replicas: vec![] })
                 .await
                 .unwrap_err(),
         );
         stale(
-            host.does_at(4, Follow { plan: one.clone(), upstream: host.world.upstream(&two) })
+            host.does_at(4, RemoveInactiveData { node: one.id.clone(), label: "x".into() })
                 .await
                 .unwrap_err(),
+        );
+        stale(
+            host.does_at(
+                4,
+                FollowPrimary { plan: one.clone(), upstream: host.world.upstream(&two) },
+            )
+            .await
+            .unwrap_err(),
         );
         assert_eq!(host.world.snapshot(), before);
-        assert_eq!(host.does_at(0, Probe { plans: vec![one.clone()] }).await.unwrap().len(), 1);
+        assert_eq!(
+            host.does_at(0, ProbeNodes { plans: vec![one.clone()] }).await.unwrap().len(),
+            1
+        );
     }
     host.does_at(5, StopNode { node: one.id.clone() }).await.unwrap();
 }
@@ -50,7 +61,7 @@ async fn a_node_of_another_cluster_is_refused() {
     let other = NodePlan { cluster: ClusterId::new(), ..one.clone() };
     assert_eq!(host.fails(StartNode { plan: other }).await.code, "other_cluster");
     let e = host.fails(StartNode { plan: NodePlan { id: NodeId::new(), ..one } }).await;
-    assert_eq!(e.kind, Kind::NotFound);
+    assert_eq!(e.kind, ErrorKind::NotFound);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -65,7 +76,7 @@ async fn a_directory_that_is_not_the_nodes_is_never_started_nor_removed() {
 
     std::fs::copy(identity(&two), identity(&one)).unwrap();
     let e = host.fails(StartNode { plan: one.clone() }).await;
-    assert_eq!((e.kind, e.code.as_str()), (Kind::Integrity, "foreign_directory"));
+    assert_eq!((e.kind, e.code.as_str()), (ErrorKind::Integrity, "foreign_directory"));
     assert!(e.message.contains(two.id.as_str()), "{e}");
     assert_eq!(host.fails(RemoveNode { node: one.id.clone() }).await.code, "foreign_directory");
     let swap = SwapData { plan: one.clone(), label: String::new(), aside: "old".into() };
@@ -88,7 +99,8 @@ async fn a_directory_that_is_not_the_nodes_is_never_started_nor_removed() {
 async fn data_that_is_gone_is_never_made_anew() {
     let host = Host::new().await;
     let (one, two) = pair(&host, "memo").await;
-    let gone = |e: Error| assert_eq!((e.kind, e.code.as_str()), (Kind::Integrity, "data_missing"));
+    let gone =
+        |e: Error| assert_eq!((e.kind, e.code.as_str()), (ErrorKind::Integrity, "data_missing"));
     for plan in [&one, &two] {
         host.does(StopNode { node: plan.id.clone() }).await.unwrap();
         let data = root(&host, plan).join("data");
@@ -132,7 +144,7 @@ async fn lost_records_are_made_again_from_the_identity_of_the_directory() {
     std::fs::write(&record, "{").unwrap();
     host.open().await.unwrap();
     let e = host.fails(StartNode { plan: one.clone() }).await;
-    assert_eq!(e.kind, Kind::Integrity, "{e}");
+    assert_eq!(e.kind, ErrorKind::Integrity, "{e}");
     host.kill().await;
     std::fs::remove_file(record).unwrap();
     host.open().await.unwrap();
@@ -186,7 +198,7 @@ async fn labels_are_names_and_never_paths() {
         &long,
     ] {
         let repository = host.world.repository(&host.cluster);
-        let restore = RestoreBeside {
+        let restore = StageRestore {
             plan: one.clone(),
             repository,
             snapshot: "s".into(),
@@ -204,13 +216,17 @@ async fn labels_are_names_and_never_paths() {
                 .await,
             host.fails(SwapBack { plan: one.clone(), label: "new".into(), aside: bad.into() })
                 .await,
-            host.fails(DropBeside { node: one.id.clone(), label: bad.into() }).await,
+            host.fails(RemoveInactiveData { node: one.id.clone(), label: bad.into() }).await,
         ] {
-            assert_eq!((e.kind, e.code.as_str()), (Kind::Invalid, "invalid_label"), "{bad:?}: {e}");
+            assert_eq!(
+                (e.kind, e.code.as_str()),
+                (ErrorKind::Invalid, "invalid_label"),
+                "{bad:?}: {e}"
+            );
         }
     }
     let same = SwapData { plan: one.clone(), label: "x".into(), aside: "x".into() };
-    assert_eq!(host.fails(same).await.kind, Kind::Invalid);
+    assert_eq!(host.fails(same).await.kind, ErrorKind::Invalid);
     assert_eq!(host.world.snapshot(), before);
 }
 
@@ -225,15 +241,15 @@ async fn a_link_in_the_place_of_a_directory_is_not_followed() {
     std::os::unix::fs::symlink(&outside, root(&host, &one).join("new")).unwrap();
     let e =
         host.fails(SwapData { plan: one.clone(), label: "new".into(), aside: "old".into() }).await;
-    assert_eq!(e.kind, Kind::Integrity, "{e}");
+    assert_eq!(e.kind, ErrorKind::Integrity, "{e}");
     // Dropping removes the link, and the link only.
-    host.does(DropBeside { node: one.id.clone(), label: "new".into() }).await.unwrap();
+    host.does(RemoveInactiveData { node: one.id.clone(), label: "new".into() }).await.unwrap();
     assert!(!root(&host, &one).join("new").exists());
     assert!(outside.join("precious").exists());
     let data = root(&host, &one).join("data");
     std::fs::rename(&data, root(&host, &one).join("kept")).unwrap();
     std::os::unix::fs::symlink(&outside, &data).unwrap();
-    assert_eq!(host.fails(StartNode { plan: one.clone() }).await.kind, Kind::Integrity);
+    assert_eq!(host.fails(StartNode { plan: one.clone() }).await.kind, ErrorKind::Integrity);
     host.does(RemoveNode { node: one.id.clone() }).await.unwrap();
     assert!(outside.join("precious").exists());
 }
@@ -253,11 +269,11 @@ async fn a_failed_start_says_why_and_no_secret_leaves() {
     host.does(RemoveNode { node: squatter.id }).await.unwrap();
     let said =
         Error::failed("sql".into(), "ALTER ROLE app PASSWORD 'users-password' \x1b[31mfailed")
-            .with_inside("admins-password");
+            .with_internal_detail("admins-password");
     host.world.faults.fail("engine.accounts", 1, said);
     let e = host.fails(EnsureAccounts { plan: two }).await;
     assert_eq!(e.message, "ALTER ROLE app PASSWORD '•••' failed");
-    assert_eq!(e.inside.as_deref(), Some("•••"));
+    assert_eq!(e.internal_detail.as_deref(), Some("•••"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -326,7 +342,7 @@ async fn a_fenced_node_is_started_by_nothing_until_its_data_was_replaced() {
     let mut host = Host::new().await;
     let (one, two) = pair(&host, "ledger").await;
     host.does(FenceNode { node: one.id.clone() }).await.unwrap();
-    host.does(Promote { plan: two.clone(), replicas: vec![] }).await.unwrap();
+    host.does(PromoteReplica { plan: two.clone(), replicas: vec![] }).await.unwrap();
     let upstream = host.world.upstream(&two);
     for restart in [false, true] {
         if restart {
@@ -336,12 +352,12 @@ async fn a_fenced_node_is_started_by_nothing_until_its_data_was_replaced() {
         for e in [
             host.fails(StartNode { plan: one.clone() }).await,
             host.fails(ResumeWrites { plan: one.clone() }).await,
-            host.fails(Follow { plan: one.clone(), upstream: upstream.clone() }).await,
+            host.fails(FollowPrimary { plan: one.clone(), upstream: upstream.clone() }).await,
             host.fails(JoinNode { from: None, plan: one.clone(), upstream: upstream.clone() })
                 .await,
             host.fails(BootstrapNode { plan: one.clone() }).await,
         ] {
-            assert_eq!((e.kind, e.code.as_str()), (Kind::Conflict, "fenced"), "{e}");
+            assert_eq!((e.kind, e.code.as_str()), (ErrorKind::Conflict, "fenced"), "{e}");
         }
     }
     // A new copy that is given up brings back the old data, which stays fenced.
@@ -358,7 +374,7 @@ async fn a_fenced_node_is_started_by_nothing_until_its_data_was_replaced() {
     }
     host.does(aside).await.unwrap();
     host.does(JoinNode { from: None, plan: one.clone(), upstream }).await.unwrap();
-    host.does(DropBeside { node: one.id.clone(), label: "old".into() }).await.unwrap();
+    host.does(RemoveInactiveData { node: one.id.clone(), label: "old".into() }).await.unwrap();
     host.does(StopNode { node: one.id.clone() }).await.unwrap();
     host.does(StartNode { plan: one.clone() }).await.unwrap();
     // And a fence that is taken back starts nothing, and lets it start.

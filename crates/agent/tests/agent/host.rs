@@ -1,10 +1,10 @@
 //! A test agent in its own async runtime, so that it can be killed like a process: its tasks are
 //! dropped at their next await, while the fakes around it keep running.
 
-use mainstay_agent::{Agent, Parts};
+use mainstay_agent::{Agent, AgentConfig};
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::{ClusterId, Error, Result};
-use mainstay_rpc::{Agent as Client, Verb};
+use mainstay_rpc::{AgentClient as Client, Verb};
 use mainstay_testkit::FakeWorld;
 use std::{
     sync::Arc,
@@ -42,8 +42,8 @@ impl Host {
         }
     }
 
-    fn parts(&self) -> Parts {
-        Parts {
+    fn parts(&self) -> AgentConfig {
+        AgentConfig {
             data_dir: self.world.data_dir(),
             engines: self.world.engines(),
             runtime: self.world.runtime.clone(),
@@ -56,7 +56,7 @@ impl Host {
             engine_user: self.engine_user.clone(),
             clock: mainstay_testkit::now,
             version: "0.0.0".into(),
-            stall: Parts::STALL,
+            stall: AgentConfig::STALL,
         }
     }
 
@@ -84,7 +84,7 @@ impl Host {
         while tokio::net::UnixStream::connect(&socket).await.is_err() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
-        self.client = Some(Client::on_socket(socket)?);
+        self.client = Some(Client::local(socket)?);
         Ok(())
     }
 

@@ -2,11 +2,11 @@
 //! tests can kill and restart it.
 
 mod etcd;
+mod fault_injection;
 mod group;
 mod guards;
 mod host;
-mod life;
-mod looks;
-mod loops;
+mod lifecycle;
+mod probes;
+mod restart_settings;
 mod restore;
-mod tuning;

@@ -1,24 +1,27 @@
 //! Backups, restores beside the live data, swaps and downloads.
 
-use crate::{host::Host, life::pair};
+use crate::{host::Host, lifecycle::pair};
 use futures::StreamExt;
 use mainstay_drivers::{
     engine::NodePlan,
-    storage::{CONTROL_PLANE, Depth, SnapshotEntry, SnapshotEntryKind, SnapshotLabel, Stored},
+    storage::{
+        CONTROL_PLANE_KIND, ScrubDepth, SnapshotEntry, SnapshotEntryKind, SnapshotLabel,
+        StoredSnapshot,
+    },
 };
-use mainstay_model::{Error, Kind, Time};
+use mainstay_model::{Error, ErrorKind, Time};
 use mainstay_rpc::verbs::*;
 use std::{collections::BTreeMap, io::Read, path::Path};
 
-pub async fn backed_up(host: &Host, plan: &NodePlan) -> Stored {
+pub async fn backed_up(host: &Host, plan: &NodePlan) -> StoredSnapshot {
     let repositories = vec![host.world.repository(&plan.cluster)];
-    let capture = Capture {
+    let capture = CaptureBackup {
         plan: plan.clone(),
         repositories,
         label: host.world.label(&plan.cluster),
         barrier: None,
         base: None,
-        giving_way: None,
+        lag_limits: None,
         expected: vec![],
         shards: Default::default(),
     };
@@ -26,13 +29,13 @@ pub async fn backed_up(host: &Host, plan: &NodePlan) -> Stored {
 }
 
 /// The result of the only copy.
-pub fn stored(mut results: Vec<Result<Stored, Error>>) -> Result<Stored, Error> {
+pub fn stored(mut results: Vec<Result<StoredSnapshot, Error>>) -> Result<StoredSnapshot, Error> {
     results.pop().expect("one for each repository")
 }
 
-pub fn beside(host: &Host, plan: &NodePlan, stored: &Stored) -> RestoreBeside {
+pub fn beside(host: &Host, plan: &NodePlan, stored: &StoredSnapshot) -> StageRestore {
     let repository = host.world.repository(&host.cluster);
-    RestoreBeside {
+    StageRestore {
         plan: plan.clone(),
         repository,
         snapshot: stored.snapshot.clone(),
@@ -56,23 +59,23 @@ fn swap_back(plan: &NodePlan) -> SwapBack {
 async fn a_backup_counts_among_what_was_done_last() {
     let mut host = Host::new().await;
     let (one, _) = pair(&host, "memo").await;
-    let before = host.does(LastActs {}).await.unwrap().generation;
+    let before = host.does(GetAgentRecords {}).await.unwrap().generation;
     let repositories = vec![host.world.repository(&one.cluster)];
     let label = host.world.label(&one.cluster);
-    let capture = Capture {
+    let capture = CaptureBackup {
         plan: one,
         repositories,
         label,
         barrier: None,
         base: None,
-        giving_way: None,
+        lag_limits: None,
         expected: vec![],
         shards: Default::default(),
     };
     stored(host.does_at(before + 5, capture).await.unwrap()).unwrap();
     host.kill().await;
     host.open().await.unwrap();
-    assert_eq!(host.does(LastActs {}).await.unwrap().generation, before + 5);
+    assert_eq!(host.does(GetAgentRecords {}).await.unwrap().generation, before + 5);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -118,7 +121,9 @@ async fn a_restore_in_place_and_its_undo() {
             "what was put aside is not taken for a half-made restore"
         );
         for _ in 0..2 {
-            host.does(DropBeside { node: one.id.clone(), label: "new".into() }).await.unwrap();
+            host.does(RemoveInactiveData { node: one.id.clone(), label: "new".into() })
+                .await
+                .unwrap();
         }
         host.does(beside(&host, &one, &stored)).await.unwrap();
     }
@@ -164,7 +169,9 @@ async fn a_swap_that_was_interrupted_goes_either_way() {
             host.open().await.unwrap();
             if back {
                 host.does(swap_back(&one)).await.unwrap();
-                host.does(DropBeside { node: one.id.clone(), label: "new".into() }).await.unwrap();
+                host.does(RemoveInactiveData { node: one.id.clone(), label: "new".into() })
+                    .await
+                    .unwrap();
             } else {
                 host.does(swap(&one)).await.unwrap();
             }
@@ -233,14 +240,14 @@ async fn a_restore_that_fails_leaves_nothing_and_touches_nothing() {
 
     faults.switch("engine.check_finds_loss", true);
     let e = host.fails(beside(&host, &one, &stored)).await;
-    assert_eq!(e.kind, Kind::Integrity);
+    assert_eq!(e.kind, ErrorKind::Integrity);
     assert!(e.message.contains("row_counts"), "{e}");
     assert_eq!(host.world.snapshot(), before);
     faults.clear();
 
     host.world.runtime.set_disk_free(10);
     let e = host.fails(beside(&host, &one, &stored)).await;
-    assert_eq!(e.kind, Kind::NoSpace);
+    assert_eq!(e.kind, ErrorKind::NoSpace);
     assert!(e.message.contains("(10 bytes) free"), "{e}");
     assert_eq!(host.world.snapshot(), before);
     host.world.runtime.set_disk_free(1 << 40);
@@ -269,14 +276,14 @@ async fn a_restore_that_fails_leaves_nothing_and_touches_nothing() {
     host.does(RemoveNode { node: wrong.plan.id }).await.unwrap();
 
     host.world.storages.damage(&stored.snapshot);
-    assert_eq!(host.fails(beside(&host, &one, &stored)).await.kind, Kind::Integrity);
+    assert_eq!(host.fails(beside(&host, &one, &stored)).await.kind, ErrorKind::Integrity);
     assert_eq!(host.world.snapshot(), before);
     let verify = VerifySnapshot {
         repository: host.world.repository(&host.cluster),
         snapshot: stored.snapshot,
-        depth: Depth::Data,
+        depth: ScrubDepth::Data,
     };
-    assert_eq!(host.fails(verify).await.kind, Kind::Integrity);
+    assert_eq!(host.fails(verify).await.kind, ErrorKind::Integrity);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -294,7 +301,7 @@ async fn a_smuggled_entry_is_refused_by_name() {
     };
     host.world.storages.smuggle(&stored.snapshot, entry, b"evil");
     let e = host.fails(beside(&host, &one, &stored)).await;
-    assert_eq!((e.kind, e.code.as_str()), (Kind::Invalid, "unsafe_archive"));
+    assert_eq!((e.kind, e.code.as_str()), (ErrorKind::Invalid, "unsafe_archive"));
     assert!(e.message.contains("evil"), "{e}");
     assert_eq!(host.world.snapshot(), before);
 }
@@ -336,13 +343,13 @@ async fn a_backup_is_made_once_and_a_failed_one_is_invisible() {
     let host = Host::new().await;
     let (one, _) = pair(&host, "ledger").await;
     let repository = host.world.repository(&host.cluster);
-    let capture = Capture {
+    let capture = CaptureBackup {
         plan: one.clone(),
         repositories: vec![repository.clone()],
         label: host.world.label(&host.cluster),
         barrier: None,
         base: None,
-        giving_way: None,
+        lag_limits: None,
         expected: vec![],
         shards: Default::default(),
     };
@@ -351,7 +358,7 @@ async fn a_backup_is_made_once_and_a_failed_one_is_invisible() {
     host.world.faults.switch("source.fails", false);
     assert!(
         host.client()
-            .look(&ListSnapshots { repository: repository.clone() })
+            .call(&ListSnapshots { repository: repository.clone() })
             .await
             .unwrap()
             .is_empty()
@@ -365,26 +372,29 @@ async fn a_backup_is_made_once_and_a_failed_one_is_invisible() {
     let stored = stored(host.does(capture.clone()).await.unwrap()).unwrap();
     assert_eq!(host.world.faults.visits("engine.capture"), captures);
     assert_eq!(stored.facts.exact["rows"], 2);
-    let fresh = Capture { label: host.world.label(&host.cluster), ..capture };
+    let fresh = CaptureBackup { label: host.world.label(&host.cluster), ..capture };
     assert_eq!(host.fails(fresh).await.code, "node_not_running");
 
     let usage =
-        host.client().look(&RepositoryUsage { repository: repository.clone() }).await.unwrap();
+        host.client().call(&GetRepositoryUsage { repository: repository.clone() }).await.unwrap();
     assert_eq!(usage.snapshots, 1);
     let facts = host
         .client()
-        .look(&SnapshotFacts { repository: repository.clone(), snapshot: stored.snapshot.clone() })
+        .call(&GetBackupMetadata {
+            repository: repository.clone(),
+            snapshot: stored.snapshot.clone(),
+        })
         .await
         .unwrap();
     assert_eq!(facts, stored.facts);
-    let commands = ManualCommands {
+    let commands = GetManualCommands {
         engine: "ledger".into(),
         version: "3.1".into(),
         repository: repository.clone(),
         snapshot: stored.snapshot.clone(),
         is_sharded: false,
     };
-    let lines = host.client().look(&commands).await.unwrap();
+    let lines = host.client().call(&commands).await.unwrap();
     assert!(lines.len() == 2, "{lines:?}");
     assert!(lines.iter().all(|l| !l.contains("repository-key")), "{lines:?}");
     let delete = DeleteSnapshots {
@@ -395,8 +405,8 @@ async fn a_backup_is_made_once_and_a_failed_one_is_invisible() {
     host.does(delete).await.unwrap();
     host.does(RemoveRepository { repository: repository.clone() }).await.unwrap();
     assert_eq!(
-        host.client().look(&ListSnapshots { repository }).await.unwrap_err().kind,
-        Kind::NotFound
+        host.client().call(&ListSnapshots { repository }).await.unwrap_err().kind,
+        ErrorKind::NotFound
     );
 }
 
@@ -407,7 +417,7 @@ async fn download(host: &Host, engine: &str, snapshot: &str) -> mainstay_model::
         snapshot: snapshot.into(),
         is_sharded: false,
     };
-    let mut chunks = host.client().chunks(&verb).await?;
+    let mut chunks = host.client().call_streaming(&verb).await?;
     let mut all = vec![];
     while let Some(chunk) = chunks.next().await {
         all.extend_from_slice(&chunk?);
@@ -461,7 +471,7 @@ async fn a_data_directory_is_downloaded_as_a_tar_and_a_dump_as_it_is() {
     host.world.storages.damage(&stored.snapshot);
     assert_eq!(
         download(&host, "ledger", &stored.snapshot).await.unwrap_err().kind,
-        Kind::Integrity
+        ErrorKind::Integrity
     );
 
     let memo = host.world.plan("memo", &host.cluster, 5);
@@ -469,7 +479,7 @@ async fn a_data_directory_is_downloaded_as_a_tar_and_a_dump_as_it_is() {
     host.world.memo.write(&memo.id, "x").unwrap();
     let stored = backed_up(&host, &memo).await;
     assert_eq!(download(&host, "memo", &stored.snapshot).await.unwrap(), b"x\n");
-    assert_eq!(download(&host, "memo", "nothing").await.unwrap_err().kind, Kind::NotFound);
+    assert_eq!(download(&host, "memo", "nothing").await.unwrap_err().kind, ErrorKind::NotFound);
     assert!(Path::new(&live).exists());
 }
 
@@ -480,7 +490,8 @@ async fn the_control_planes_copies_go_on_where_nobody_may_delete() {
     let repository = host.world.repository(&host.cluster);
     std::fs::write(host.world.data_dir().join("agent/installation.json"), "{}").unwrap();
     let copy = async |keep| {
-        let label = SnapshotLabel { kind: CONTROL_PLANE.into(), ..host.world.label(&host.cluster) };
+        let label =
+            SnapshotLabel { kind: CONTROL_PLANE_KIND.into(), ..host.world.label(&host.cluster) };
         let dir = host.world.data_dir().join("control-plane").join(label.backup.as_str());
         std::fs::create_dir_all(&dir).unwrap();
         for name in ["key", "mainstay.db"] {
@@ -489,13 +500,13 @@ async fn the_control_planes_copies_go_on_where_nobody_may_delete() {
         host.does(StoreControlPlane { repository: repository.clone(), label, keep }).await
     };
     let held = async || {
-        host.client().look(&ListSnapshots { repository: repository.clone() }).await.unwrap().len()
+        host.client().call(&ListSnapshots { repository: repository.clone() }).await.unwrap().len()
     };
     copy(1).await.unwrap();
     let append_only = format!("storage.append_only.{}", repository.storage.name);
     host.world.faults.switch(&append_only, true);
     let stored = copy(1).await.unwrap();
-    assert!(stored.stays.is_some_and(|why| why.contains("append-only")));
+    assert!(stored.refusal.is_some_and(|why| why.contains("append-only")));
     assert_eq!(held().await, 2);
     host.world.faults.switch(&append_only, false);
     host.world.faults.fail(
@@ -504,7 +515,7 @@ async fn the_control_planes_copies_go_on_where_nobody_may_delete() {
         Error::unavailable("away".into(), "it does not answer"),
     );
     assert!(copy(1).await.is_ok());
-    assert_eq!((copy(1).await.unwrap().stays, held().await), (None, 1));
+    assert_eq!((copy(1).await.unwrap().refusal, held().await), (None, 1));
 }
 
 /// What is read from falls behind: reading stops until it has caught up, and ends where it does
@@ -515,20 +526,20 @@ async fn a_backup_gives_way_to_the_replica_it_reads_from() {
     let (one, two) = pair(&host, "ledger").await;
     let way =
         LagLimits { primary: one.clone(), lag_bytes: 0, lag_seconds: 60.0, wait_seconds: 600 };
-    let capture = Capture {
+    let capture = CaptureBackup {
         plan: two.clone(),
         repositories: vec![host.world.repository(&host.cluster)],
         label: host.world.label(&host.cluster),
         barrier: None,
         base: None,
-        giving_way: Some(way.clone()),
+        lag_limits: Some(way.clone()),
         expected: vec![],
         shards: Default::default(),
     };
     host.world.faults.switch("engine.replication_stopped", true);
     host.world.ledger.write(&one.id, "c").unwrap();
     let given_up =
-        Capture { giving_way: Some(LagLimits { wait_seconds: 0, ..way }), ..capture.clone() };
+        CaptureBackup { lag_limits: Some(LagLimits { wait_seconds: 0, ..way }), ..capture.clone() };
     let e = host.fails(given_up).await;
     assert!(e.code == "source_behind", "{e:?}");
     assert!(e.is_transient(), "{e:?}");

@@ -69,7 +69,7 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
     }
     "clusters" in clusters {
         list_clusters() -> list<Cluster>: Get "/clusters", "List clusters", VIEWER query(WITH_DELETED) for_copies => list;
-        create_cluster() with CreateCluster -> operation(OfCluster): Post "/clusters", "Create a cluster", ADMIN dry => create;
+        create_cluster() with CreateCluster -> operation(ClusterOutput): Post "/clusters", "Create a cluster", ADMIN dry => create;
         show_cluster(id) -> reply<Cluster>: Get "/clusters/{id}", "Show a cluster", VIEWER for_copies => show;
         show_activity(id) -> reply<ClusterEvents>: Get "/clusters/{id}/activity",
             "List recent events of a cluster", VIEWER for_copies => show_activity;
@@ -77,18 +77,18 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
             "Change options of a cluster", ADMIN checked guarded => patch;
         delete_cluster(id) with DeleteCluster -> operation(ClusterDeleted): Delete "/clusters/{id}",
             "Delete a cluster", OWNER dry guarded for_copies => delete;
-        stop_cluster(id) -> operation(OfCluster): Post "/clusters/{id}/stop", "Stop a cluster", ADMIN dry guarded => stop;
-        start_cluster(id) -> operation(OfCluster): Post "/clusters/{id}/start", "Start a cluster", OPERATOR dry guarded => start;
-        start_cluster_empty(id) with Confirm -> operation(OfCluster): Post "/clusters/{id}/start-empty",
+        stop_cluster(id) -> operation(ClusterOutput): Post "/clusters/{id}/stop", "Stop a cluster", ADMIN dry guarded => stop;
+        start_cluster(id) -> operation(ClusterOutput): Post "/clusters/{id}/start", "Start a cluster", OPERATOR dry guarded => start;
+        start_cluster_empty(id) with Confirm -> operation(ClusterOutput): Post "/clusters/{id}/start-empty",
             "Start a cluster whose data is lost, without data", ADMIN dry guarded => start_empty;
-        restart_cluster(id) -> operation(OfCluster): Post "/clusters/{id}/restart", "Restart a cluster", OPERATOR dry guarded => restart;
-        reindex_cluster(id) -> operation(Reindexed): Post "/clusters/{id}/reindex",
+        restart_cluster(id) -> operation(ClusterOutput): Post "/clusters/{id}/restart", "Restart a cluster", OPERATOR dry guarded => restart;
+        reindex_cluster(id) -> operation(ClusterReindexed): Post "/clusters/{id}/reindex",
             "Rebuild indexes after a collation change", ADMIN dry guarded => reindex;
-        rotate_credentials(id) -> operation(OfCluster): Post "/clusters/{id}/rotate",
+        rotate_credentials(id) -> operation(ClusterOutput): Post "/clusters/{id}/rotate",
             "Change the password of a cluster", ADMIN dry guarded => rotate;
-        move_endpoint(id) -> operation(OfCluster): Post "/clusters/{id}/move-endpoint",
+        move_endpoint(id) -> operation(ClusterOutput): Post "/clusters/{id}/move-endpoint",
             "Move the endpoint to the default address", ADMIN dry guarded => move_endpoint;
-        resync_cluster(id) with Resync -> operation(Resynced): Post "/clusters/{id}/resync",
+        resync_cluster(id) with Resync -> operation(NodesResynced): Post "/clusters/{id}/resync",
             "Rebuild replicas from the primary", ADMIN dry guarded => resync;
         show_credentials(id) -> reply<Credentials>: Get "/clusters/{id}/credentials",
             "Show credentials of a cluster", ADMIN audited for_copies => credentials;
@@ -97,24 +97,24 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
     }
     "clusters" in attached {
         // Attaching makes Mainstay read directories of its host, which belong to no project.
-        attach_cluster() with AttachCluster -> operation(OfCluster): Post "/attachments",
+        attach_cluster() with AttachCluster -> operation(ClusterOutput): Post "/attachments",
             "Attach a cluster that runs without Mainstay", ADMINISTRATOR dry => attach;
         show_restore_steps(id) -> reply<RestoreSteps>: Get "/backups/{id}/steps",
             "Show the steps to restore an attached cluster", VIEWER => restore_steps;
     }
     "settings" in settings {
         show_settings(id) -> reply<Settings>: Get "/clusters/{id}/settings", "Show engine parameters", VIEWER => show_settings;
-        patch_settings(id) with PatchSettings -> operation(Configured): Patch "/clusters/{id}/settings",
+        patch_settings(id) with PatchSettings -> operation(ClusterConfigured): Patch "/clusters/{id}/settings",
             "Change engine parameters", ADMIN dry guarded => patch_settings;
         show_allow_list(id) -> reply<AllowList>: Get "/clusters/{id}/allow-list", "Show the allow list", VIEWER => show_allow_list;
-        set_allow_list(id) with SetAllowList -> operation(OfCluster): Put "/clusters/{id}/allow-list",
+        set_allow_list(id) with SetAllowList -> operation(ClusterOutput): Put "/clusters/{id}/allow-list",
             "Set the allow list", ADMIN dry guarded => set_allow_list;
-        set_pooling(id) with SetPooling -> operation(OfCluster): Put "/clusters/{id}/pooling",
+        set_pooling(id) with SetPooling -> operation(ClusterOutput): Put "/clusters/{id}/pooling",
             "Set connection pooling", ADMIN dry guarded => set_pooling;
     }
     "connections" in connections {
         show_tls(id) -> reply<ClusterTls>: Get "/clusters/{id}/tls", "Show whether TLS is required", VIEWER => show_tls;
-        set_tls(id) with SetTls -> operation(OfCluster): Put "/clusters/{id}/tls",
+        set_tls(id) with SetTls -> operation(ClusterOutput): Put "/clusters/{id}/tls",
             "Require TLS or allow plain text", ADMIN dry guarded => set_tls;
         show_connection_log(id) -> reply<ConnectionLog>: Get "/clusters/{id}/connections",
             "Show the log of connections", VIEWER query(CONNECTION_FILTERS) => log;
@@ -164,12 +164,12 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
             "Terminate a session", OPERATOR checked => terminate;
         show_top_queries(id) -> reply<TopQueries>: Get "/clusters/{id}/top-queries",
             "Show top queries", VIEWER query(QUERY_PERIOD) => top_queries;
-        show_largest(id) -> reply<Largest>: Get "/clusters/{id}/largest", "Show the largest tables or keys", VIEWER => largest;
+        show_largest(id) -> reply<LargestItems>: Get "/clusters/{id}/largest", "Show the largest tables or keys", VIEWER => largest;
         browse_data(id) -> reply<DataItems>: Get "/clusters/{id}/data", "List tables or keys", ADMIN query(DATA_PAGE) audited => items;
         browse_rows(id) -> reply<DataRows>: Get "/clusters/{id}/data/rows", "Show rows or a value", ADMIN query(ROW_PAGE) audited => rows;
     }
     "maintenance" in resize {
-        resize_cluster(id) with NodeSize -> operation(Resized): Post "/clusters/{id}/resize",
+        resize_cluster(id) with NodeSize -> operation(ClusterResized): Post "/clusters/{id}/resize",
             "Change the size of a cluster's nodes", ADMIN dry guarded => resize_now;
         plan_maintenance(id) with PlanMaintenance -> no_content: Put "/clusters/{id}/maintenance",
             "Plan a restart or resize", OPERATOR dry guarded => plan;
@@ -181,7 +181,7 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
             "Set the maintenance window of a cluster", ADMIN dry guarded => set;
     }
     "shards" in shards {
-        set_shards(id) with SetShards -> operation(Resharded): Put "/clusters/{id}/shards",
+        set_shards(id) with SetShards -> operation(ClusterResharded): Put "/clusters/{id}/shards",
             "Change the number of a cluster's shards", ADMIN dry guarded => set;
     }
     "upgrades" in upgrades {
@@ -191,14 +191,14 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         undo_upgrade(id) with Confirm -> operation(UpgradeUndone): Post "/clusters/{id}/undo-upgrade",
             "Undo the upgrade of a cluster", ADMIN dry guarded => undo;
     }
-    "copies" in staging {
+    "copies" in copies {
         // A script may contain secrets.
         copy_cluster(id) with CopyCluster -> operation(RestoredToNew): Post "/clusters/{id}/copy",
             "Copy a cluster for tests", ADMIN dry discreet for_copies => copy;
         refresh_copy(id) -> operation(RestoredInPlace): Post "/clusters/{id}/refresh",
             "Refresh the data of a cluster copy", ADMIN dry guarded => refresh;
     }
-    "point-in-time" in log {
+    "point-in-time" in pitr {
         show_point_in_time(id) -> reply<PointInTime>: Get "/clusters/{id}/point-in-time",
             "Show point-in-time recovery (PITR)", VIEWER => show;
         set_point_in_time(id) with SetPointInTime -> operation(PitrSet): Put "/clusters/{id}/point-in-time",
@@ -206,15 +206,15 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
     }
     "nodes" in nodes {
         list_nodes(id) -> list<Node>: Get "/clusters/{id}/nodes", "List nodes", VIEWER => list;
-        add_node(id) with AddNode -> operation(OfNode): Post "/clusters/{id}/nodes", "Add a node", ADMIN dry guarded => add;
+        add_node(id) with AddNode -> operation(NodeOutput): Post "/clusters/{id}/nodes", "Add a node", ADMIN dry guarded => add;
         show_node(id, node) -> reply<Node>: Get "/clusters/{id}/nodes/{node}", "Show a node", VIEWER => show;
         remove_node(id, node) with RemoveNode -> operation(NodeRemoved): Delete "/clusters/{id}/nodes/{node}",
             "Remove a node", ADMIN dry guarded => remove;
-        promote_node(id, node) with PromoteNode -> operation(Promoted): Post "/clusters/{id}/nodes/{node}/promote",
+        promote_node(id, node) with PromoteNode -> operation(NodePromoted): Post "/clusters/{id}/nodes/{node}/promote",
             "Promote a replica to primary", ADMIN dry guarded => promote;
         move_node(id, node) with PlaceNode -> operation(NodeMoved): Post "/clusters/{id}/nodes/{node}/move",
             "Move a node to another host", ADMIN dry guarded => move_to;
-        reboot_node(id, node) with Confirm -> operation(OfNode): Post "/clusters/{id}/nodes/{node}/reboot",
+        reboot_node(id, node) with Confirm -> operation(NodeOutput): Post "/clusters/{id}/nodes/{node}/reboot",
             "Restart a node", OPERATOR dry guarded => reboot;
         show_metrics(id, node) -> reply<NodeMetrics>: Get "/clusters/{id}/nodes/{node}/metrics",
             "Show current resource usage of a node", VIEWER => metrics;
@@ -242,7 +242,7 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         take_over() with Confirm -> no_content: Post "/system/take-over", "Make a replaced Mainstay lead again", ADMINISTRATOR => run;
     }
     "hosts" in host_setup {
-        add_host() with AddHost -> operation(OfHost): Post "/hosts", "Set up a machine as a host", ADMINISTRATOR dry => add;
+        add_host() with AddHost -> operation(HostOutput): Post "/hosts", "Set up a machine as a host", ADMINISTRATOR dry => add;
         upgrade_hosts() with UpgradeHosts -> operation: Post "/host-upgrades",
             "Give hosts the first host's version", ADMINISTRATOR dry => upgrade;
         show_ssh_key() -> reply<SshKey>: Get "/ssh-key", "Show the public SSH key of Mainstay", ADMINISTRATOR => key;
@@ -292,13 +292,13 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
             "List backups of a cluster", VIEWER query(BACKUP_FILTERS) => of_cluster;
         show_latest_backup(id) -> reply<Backup>: Get "/clusters/{id}/backups/latest",
             "Show the newest good backup of a cluster", VIEWER => latest;
-        create_backup(id) with CreateBackup -> operation(OfBackup): Post "/clusters/{id}/backups",
+        create_backup(id) with CreateBackup -> operation(BackupOutput): Post "/clusters/{id}/backups",
             "Create a backup", OPERATOR dry => create;
         show_backup(id) -> reply<Backup>: Get "/backups/{id}", "Show a backup", VIEWER => show;
         delete_backup(id) with Confirm -> operation(BackupDeleted): Delete "/backups/{id}", "Delete a backup", ADMIN dry guarded => delete;
-        copy_backup(id) with CopyBackup -> operation(OfBackup): Post "/backups/{id}/copies",
+        copy_backup(id) with CopyBackup -> operation(BackupOutput): Post "/backups/{id}/copies",
             "Copy a backup to another storage", OPERATOR dry => copy;
-        verify_backup(id) -> operation(OfBackup): Post "/backups/{id}/verify", "Verify a backup", OPERATOR dry guarded => verify;
+        verify_backup(id) -> operation(BackupOutput): Post "/backups/{id}/verify", "Verify a backup", OPERATOR dry guarded => verify;
         drill_backup(id) -> operation(RestoreTested): Post "/backups/{id}/drill", "Run a restore test", OPERATOR dry guarded => drill;
         undelete_backup(id) -> reply<Backup>: Post "/backups/{id}/undelete", "Undo the deletion of a backup", OPERATOR checked => undelete;
         pin_backup(id) -> reply<Backup>: Post "/backups/{id}/pin", "Pin a backup", OPERATOR checked => pin_it;
@@ -307,7 +307,7 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         show_commands(id) -> reply<Commands>: Get "/backups/{id}/commands",
             "Show commands to restore a backup without Mainstay", VIEWER => commands;
     }
-    "drills" in drills {
+    "drills" in restore_tests {
         list_drills(id) -> list<DrillRun>: Get "/clusters/{id}/drills", "List restore tests of a cluster", VIEWER => list;
     }
     "assertions" in assertions {
@@ -322,13 +322,13 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         list_restores() -> list<Restore>: Get "/restores", "List restores", VIEWER query(RESTORES_OF_CLUSTER) => list;
         run_restore() with RestoreRequest -> operation(RestoredInPlace): Post "/restores",
             "Restore a backup", OPERATOR dry precondition(RESTORE_PLAN_HASH) => run;
-        extract_table() with ExtractRequest -> operation(Extracted): Post "/restores/extract",
+        extract_table() with ExtractRequest -> operation(DataExtracted): Post "/restores/extract",
             "Restore one table or some keys", ADMIN dry => extract;
         show_restore(id) -> reply<Restore>: Get "/restores/{id}", "Show a restore", VIEWER => show;
         undo_restore(id) with Confirm -> operation(RestoreUndone): Post "/restores/{id}/undo", "Undo a restore", ADMIN dry guarded => undo;
     }
     "opened-backups" in opened_backups {
-        open_backup() with OpenBackup -> operation(OfBackup): Post "/opened-backups", "Open a backup to browse it", ADMIN => open;
+        open_backup() with OpenBackup -> operation(BackupOutput): Post "/opened-backups", "Open a backup to browse it", ADMIN => open;
         show_backup_contents(id) -> reply<BackupContents>: Get "/opened-backups/{id}/contents",
             "List the tables of an opened backup", ADMIN query(BACKUP_DATABASE) => contents;
         query_backup(id) with QueryBackup -> reply<QueryResult>: Post "/opened-backups/{id}/query",
@@ -340,9 +340,9 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         // Like storages and notification channels, a source decides where Mainstay connects to.
         check_migration() with MigrationRequest -> reply<MigrationPlan>: Post "/migrations/check",
             "Check whether a migration can start", OWNER => check;
-        start_migration() with MigrationRequest -> operation(Migrated): Post "/migrations",
+        start_migration() with MigrationRequest -> operation(ClusterMigrated): Post "/migrations",
             "Migrate a database into a cluster", OWNER dry precondition(MIGRATION_HASH) => start;
-        cut_over_migration(id) -> operation(Migrated): Post "/clusters/{id}/cutover",
+        cut_over_migration(id) -> operation(ClusterMigrated): Post "/clusters/{id}/cutover",
             "Cut over a live migration to the cluster", OWNER checked => cut_over;
         upload_dump(id) with DumpPart -> no_content: Put "/clusters/{id}/dump",
             "Upload part of a dump for a migration", OWNER discreet silent => upload;
@@ -351,7 +351,7 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         show_backup_policy(id) -> reply<BackupPolicy>: Get "/clusters/{id}/backup-policy", "Show the backup policy", VIEWER => show;
         set_backup_policy(id) with SetBackupPolicy -> reply<BackupPolicy>: Put "/clusters/{id}/backup-policy",
             "Set the backup policy", ADMIN dry guarded => set;
-        apply_backup_policy(id) with Confirm -> reply<Announced>: Post "/clusters/{id}/backup-policy/apply",
+        apply_backup_policy(id) with Confirm -> reply<AnnouncedDeletions>: Post "/clusters/{id}/backup-policy/apply",
             "Apply the backup policy now", ADMIN dry => apply;
         undelete_cluster(id) with UndeleteCluster -> operation(ClusterUndeleted): Post "/clusters/{id}/undelete",
             "Restore a deleted cluster", OWNER dry => undelete;
@@ -363,7 +363,7 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         set_group(id) with PatchGroup -> reply<Group>: Patch "/groups/{id}", "Change the members of a group", ADMIN checked guarded => set;
         delete_group(id) -> no_content: Delete "/groups/{id}", "Delete a group", ADMIN checked guarded => delete;
         list_group_backups(id) -> list<GroupBackup>: Get "/groups/{id}/backups", "List backups of a group", VIEWER => backups;
-        back_up_group(id) with CreateBackup -> operation(OfGroupBackup): Post "/groups/{id}/backups",
+        back_up_group(id) with CreateBackup -> operation(GroupBackupOutput): Post "/groups/{id}/backups",
             "Create a group backup", OPERATOR dry => back_up;
         show_group_backup(id) -> reply<GroupBackup>: Get "/group-backups/{id}", "Show a group backup", VIEWER => show_backup;
         pin_group_backup(id) -> reply<GroupBackup>: Post "/group-backups/{id}/pin", "Pin a group backup", OPERATOR checked => pin_it;
@@ -372,7 +372,7 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
             "Restore a group backup", OPERATOR dry => restore;
     }
     "recoveries" in recovery {
-        look_for_backups() with LookForBackups -> reply<WhatIsThere>: Post "/recoveries/look",
+        look_for_backups() with LookForBackups -> reply<FoundRepositories>: Post "/recoveries/look",
             "Search a storage for backups with a recovery key", OWNER => look;
         look_for_deletions() with LookForDeletions -> reply<StorageDeletions>: Post "/recoveries/deletions",
             "Search a bucket for deleted or overwritten backups", OWNER => deletions;
@@ -435,7 +435,7 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         check_storage(id) -> reply<StorageCheck>: Post "/storages/{id}/check", "Check a backup storage", OPERATOR => check;
     }
     "storages" in storage_use {
-        use_storage(id) with UseStorage -> operation(OfBackup): Post "/clusters/{id}/storages",
+        use_storage(id) with UseStorage -> operation(BackupOutput): Post "/clusters/{id}/storages",
             "Add a storage to a cluster and back it up there", ADMIN dry => add;
         retire_storage(id) with Confirm -> no_content: Post "/storages/{id}/retire", "Forget a lost backup storage", OWNER dry => retire;
     }

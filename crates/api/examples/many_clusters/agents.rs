@@ -2,20 +2,21 @@
 
 use mainstay_drivers::{
     progress::Progress,
-    runtime::{HostFacts, Usage},
+    runtime::{HostResources, ResourceUsage},
 };
 use mainstay_model::{
     ClusterId, Error, NodeId, Result,
-    leader::{Key, Replication, Versioned},
-    node::{EngineState, NodeRole, Observed, Position},
+    leader::{LeaderRecord, ReplicationMode, VersionedRecord},
+    node::{EngineState, NodeObservation, NodeRole, WalPosition},
     route::RouteStatus,
 };
 use mainstay_operations::{Clock, SystemClock};
 use mainstay_rpc::{
-    Call, Out, Performer,
+    CallStreams, IncomingCall, VerbHandler,
     verbs::{
-        ActedLast, Disk, DiskUseLimited, EtcdHealth, Measure, Measured, NodeMeasured, PollKeys,
-        PollNodes, PollRoutes, Polled, Probe, RouteState, SetCoordination,
+        AgentRecords, DiskCleanupReport, DiskStatus, EtcdHealth, HostMeasurement, MeasureNodes,
+        NodeMeasurement, PollLeaders, PollNodes, PollRoutes, Polled, ProbeNodes, RouteState,
+        SetCoordination,
     },
 };
 use serde::{Deserialize, Serialize};
@@ -43,7 +44,7 @@ pub struct Placed {
 /// Replies that are the same on all hosts are computed once: real agents have processors of their
 /// own.
 struct Shared {
-    keys: Polled<Versioned>,
+    keys: Polled<VersionedRecord>,
     routes: Polled<RouteState>,
     routes_to_come: AtomicUsize,
     told: PathBuf,
@@ -57,12 +58,12 @@ struct Simulated {
     names: Mutex<HashMap<(NodeId, u64), String>>,
 }
 
-fn position(bytes: u64) -> Option<Position> {
-    Some(Position::in_bytes("7723647405424201183/1", format!("0/{bytes:X}"), bytes))
+fn position(bytes: u64) -> Option<WalPosition> {
+    Some(WalPosition::from_bytes("7723647405424201183/1", format!("0/{bytes:X}"), bytes))
 }
 
-pub fn measured() -> NodeMeasured {
-    let host = HostFacts {
+pub fn measured() -> NodeMeasurement {
+    let host = HostResources {
         cpus: 64,
         memory_bytes: 1 << 40,
         disk_total_bytes: 1 << 44,
@@ -72,17 +73,17 @@ pub fn measured() -> NodeMeasured {
         memory_used_bytes: Some(1 << 39),
         processors: None,
     };
-    NodeMeasured {
-        usage: Usage { memory_bytes: 1 << 27, ..Usage::default() },
+    NodeMeasurement {
+        usage: ResourceUsage { memory_bytes: 1 << 27, ..ResourceUsage::default() },
         host,
         rates: Default::default(),
     }
 }
 
-fn observed(name: &str) -> Observed {
+fn observed(name: &str) -> NodeObservation {
     let now = SystemClock.now();
     let is_primary = name.ends_with("-1");
-    Observed {
+    NodeObservation {
         state: EngineState::Ready,
         role: Some(if is_primary { NodeRole::Primary } else { NodeRole::Replica }),
         position: position(now.micros() as u64 >> 20),
@@ -90,12 +91,12 @@ fn observed(name: &str) -> Observed {
         lag_bytes: (!is_primary).then_some(0),
         connections: Some(3),
         detail: None,
-        ..Observed::unknown(now, "")
+        ..NodeObservation::unknown(now, "")
     }
 }
 
 impl Simulated {
-    fn poll_nodes(&self, verb: PollNodes) -> Result<Option<Vec<Observed>>> {
+    fn poll_nodes(&self, verb: PollNodes) -> Result<Option<Vec<NodeObservation>>> {
         let mut names = self.names.lock().map_err(Error::internal)?;
         names.extend(
             verb.versions.iter().cloned().zip(verb.plans.into_iter().map(|plan| plan.name)),
@@ -105,38 +106,41 @@ impl Simulated {
 }
 
 #[async_trait::async_trait]
-impl Performer for Simulated {
-    async fn perform(&self, call: Call, _: Progress, _: Out) -> Result<String> {
+impl VerbHandler for Simulated {
+    async fn perform(&self, call: IncomingCall, _: Progress, _: CallStreams) -> Result<String> {
         let mut members = self.members_of_etcd.lock().map_err(Error::internal)?;
         let Shared { keys, routes, .. } = &*self.shared;
         let reply = match &*call.verb {
-            "PollKeys" => {
-                to_string(&(call.read::<PollKeys>()?.digest != Some(keys.digest)).then_some(keys))
-            }
-            "PollRoutes" => to_string(
-                &(call.read::<PollRoutes>()?.digest != Some(routes.digest)).then_some(routes),
+            "PollKeys" => to_string(
+                &(call.parse::<PollLeaders>()?.digest != Some(keys.digest)).then_some(keys),
             ),
-            "PollNodes" => to_string(&self.poll_nodes(call.read()?)?),
-            "LastActs" => to_string(&ActedLast {
+            "PollRoutes" => to_string(
+                &(call.parse::<PollRoutes>()?.digest != Some(routes.digest)).then_some(routes),
+            ),
+            "PollNodes" => to_string(&self.poll_nodes(call.parse()?)?),
+            "LastActs" => to_string(&AgentRecords {
                 generation: 1,
                 nodes: self.nodes.iter().map(|id| (id.to_string(), "n".into())).collect(),
             }),
-            "LimitDiskUse" => to_string(&DiskUseLimited::default()),
+            "LimitDiskUse" => to_string(&DiskCleanupReport::default()),
             "NewDamage" => Ok("[]".into()),
             "Probe" => to_string(&BTreeMap::from_iter(
-                call.read::<Probe>()?.plans.iter().map(|plan| (&plan.id, observed(&plan.name))),
+                call.parse::<ProbeNodes>()?
+                    .plans
+                    .iter()
+                    .map(|plan| (&plan.id, observed(&plan.name))),
             )),
             "Measure" => {
                 let nodes = call
-                    .read::<Measure>()?
+                    .parse::<MeasureNodes>()?
                     .nodes
                     .iter()
                     .map(|node| (node.to_string(), measured()))
                     .collect();
-                to_string(&Measured {
+                to_string(&HostMeasurement {
                     traffic: Default::default(),
                     nodes,
-                    protocol: mainstay_rpc::PROTOCOL,
+                    protocol: mainstay_rpc::PROTOCOL_VERSION,
                     host: Some(measured().host),
                 })
             }
@@ -153,7 +157,7 @@ impl Performer for Simulated {
             "Disks" => {
                 let nodes = self.nodes.clone();
                 let places = vec![];
-                to_string(&[Disk {
+                to_string(&[DiskStatus {
                     path: "/".into(),
                     total_bytes: 1 << 44,
                     free_bytes: 1 << 43,
@@ -167,7 +171,7 @@ impl Performer for Simulated {
                 to_string(&EtcdHealth { is_installed: true, members, ..EtcdHealth::default() })
             }
             "SetCoordination" => {
-                *members = call.read::<SetCoordination>()?.coordination.members();
+                *members = call.parse::<SetCoordination>()?.coordination.etcd_members();
                 Ok("{}".into())
             }
             "SetRoute" => {
@@ -188,15 +192,15 @@ impl Performer for Simulated {
 pub async fn serve(dir: &Path) -> Result<()> {
     let all: Vec<Placed> =
         serde_json::from_slice(&std::fs::read(dir.join(PLACED))?).map_err(Error::internal)?;
-    let key = |placed: &Placed| {
-        let heirs = placed.nodes[1..].iter().map(|(node, _)| node.clone()).collect();
-        let key = Key {
-            heirs,
+    let record = |placed: &Placed| {
+        let candidates = placed.nodes[1..].iter().map(|(node, _)| node.clone()).collect();
+        let record = LeaderRecord {
+            candidates,
             confirmed: true,
             position: position(1),
-            ..Key::led_by(&placed.nodes[0].0, 1, Replication::Sync)
+            ..LeaderRecord::led_by(&placed.nodes[0].0, 1, ReplicationMode::Sync)
         };
-        (placed.cluster.clone(), Versioned { revision: 0, key })
+        (placed.cluster.clone(), VersionedRecord { revision: 0, record })
     };
     let route = |placed: &Placed| {
         (placed.cluster.to_string(), RouteStatus { generation: 1, ..RouteStatus::default() })
@@ -208,8 +212,8 @@ pub async fn serve(dir: &Path) -> Result<()> {
         .max()
         .unwrap_or_default();
     let shared = Arc::new(Shared {
-        keys: Polled::keys(all.iter().map(key).collect()),
-        routes: Polled::routes(all.iter().map(route).collect()),
+        keys: Polled::from_leaders(all.iter().map(record).collect()),
+        routes: Polled::from_routes(all.iter().map(route).collect()),
         routes_to_come: (hosts * all.len()).into(),
         told: dir.join(TOLD),
     });

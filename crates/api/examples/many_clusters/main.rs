@@ -8,21 +8,21 @@ mod agents;
 
 use agents::Placed;
 use mainstay_control::{
-    App, Options, Parts,
-    app::{agents::Network, measures::Sample},
+    App, AppDependencies, ControlOptions,
+    app::{agents::HostNetwork, recent_metrics::NodeSample},
     requests::{hosts, people::tokens},
-    state::{self, nodes::leaders, people::projects},
+    services::{self, nodes::leaders, people::projects},
     tasks,
 };
 use mainstay_model::{
     ClusterId, ClusterName, Error, HostId, NodeId, Result, Secret, Time,
-    cluster::{Cluster, Mode, SocketAddress, Wanted},
+    cluster::{Cluster, ClusterMode, DesiredState, SocketAddress},
     credentials::{Accounts, Credentials},
-    fleet::{Host, Member},
+    fleet::{Host, HostIdentity},
     node::{EngineState, Node},
 };
 use mainstay_operations::{RunnerOptions, SystemClock};
-use mainstay_rpc::Agent;
+use mainstay_rpc::AgentClient;
 use mainstay_store::{self as store, Sealer, Store};
 use std::{
     collections::BTreeMap,
@@ -48,14 +48,14 @@ const ASKED: [&str; 8] = [
 
 struct Sockets(PathBuf);
 
-impl Network for Sockets {
-    fn agent(&self, host: &Host) -> Agent {
-        Agent::on_socket(self.0.join(&host.name)).expect("an agent")
+impl HostNetwork for Sockets {
+    fn agent_client(&self, host: &Host) -> AgentClient {
+        AgentClient::local(self.0.join(&host.name)).expect("an agent")
     }
-    fn fingerprint(&self) -> Result<String> {
+    fn ca_fingerprint(&self) -> Result<String> {
         Err(Error::internal("no host joins"))
     }
-    fn sign(&self, _: &Host, _: &str) -> Result<(String, Time)> {
+    fn sign_host(&self, _: &Host, _: &str) -> Result<(String, Time)> {
         Err(Error::internal("no certificate ends"))
     }
     fn sign_node(&self, _: &[String]) -> Result<(mainstay_model::Secret, Time)> {
@@ -67,10 +67,12 @@ async fn add_hosts(app: &App, count: usize) -> Result<Vec<Host>> {
     let first = Host {
         name: "h0".into(),
         address: Some([10, 77, 0, 1].into()),
-        ..state::hosts::first(app).await?
+        ..services::hosts::first(app).await?
     };
-    let member =
-        Some(Member { public_key: String::new(), certificate_until: app.now().plus_days(90) });
+    let member = Some(HostIdentity {
+        public_key: String::new(),
+        certificate_until: app.now().plus_days(90),
+    });
     let other = |n: usize| {
         let address = Some([10, 77, 0, n as u8 + 1].into());
         Host {
@@ -116,8 +118,8 @@ async fn add_clusters(app: &App, hosts: &[Host], count: usize) -> Result<Vec<Pla
             name: ClusterName::parse(&format!("shop-{n}"))?,
             engine: "postgres".into(),
             version: "15".into(),
-            mode: Mode::PrimaryReplica,
-            wanted: Wanted::Running,
+            mode: ClusterMode::PrimaryReplica,
+            desired_state: DesiredState::Running,
             phase: None,
             phase_reason: None,
             primary: Some(placed.nodes[0].0.clone()),
@@ -134,13 +136,13 @@ async fn add_clusters(app: &App, hosts: &[Host], count: usize) -> Result<Vec<Pla
             bin: None,
             setup: Default::default(),
             failover: None,
-            log: None,
+            pitr: None,
         };
         store::clusters::insert(&mut tx, &cluster).await?;
         store::accounts::put(&mut tx, app.store.sealer(), &cluster.id, &accounts).await?;
         for (i, (id, host)) in (1..).zip(placed.nodes.clone()) {
             let name = format!("shop-{n}-{i}");
-            let host = hosts[host].key();
+            let host = hosts[host].id_unless_first();
             let address = address(4 * n + i as usize);
             let node = Node {
                 id,
@@ -158,7 +160,7 @@ async fn add_clusters(app: &App, hosts: &[Host], count: usize) -> Result<Vec<Pla
     }
     store::commit(tx).await?;
     leaders::change(app, |stored| {
-        stored.led = all.iter().map(|placed| placed.cluster.clone()).collect();
+        stored.agent_managed = all.iter().map(|placed| placed.cluster.clone()).collect();
         stored.coordination.etcd = hosts[..3].iter().map(|host| host.id.clone()).collect();
         stored.coordination.hosts =
             hosts[..3].iter().filter_map(|host| Some((host.id.clone(), host.address?))).collect();
@@ -169,14 +171,14 @@ async fn add_clusters(app: &App, hosts: &[Host], count: usize) -> Result<Vec<Pla
     for at in (0..3600)
         .step_by(5)
         .map(|seconds| began.plus_seconds(seconds))
-        .filter(|at| app.measures.is_due(3 * count, *at))
+        .filter(|at| app.metrics.try_begin_step(3 * count, *at))
     {
-        let sample = Sample::of(at, &measured, &app.observed(&NodeId::new()));
+        let sample = NodeSample::new(at, &measured, &app.observed(&NodeId::new()));
         all.iter()
             .flat_map(|placed| &placed.nodes)
-            .for_each(|(node, _)| app.measures.note(node.clone(), sample.clone()));
+            .for_each(|(node, _)| app.metrics.record(node.clone(), sample.clone()));
     }
-    app.measures.stored(app.now().micros() / 300_000_000 * 300 - 300);
+    app.metrics.mark_stored(app.now().micros() / 300_000_000 * 300 - 300);
     Ok(all)
 }
 
@@ -260,11 +262,14 @@ fn oldest_probe(app: &App, all: &[Placed]) -> Option<f64> {
 }
 
 async fn open(dir: &std::path::Path) -> Result<Arc<App>> {
-    App::open(Parts {
+    App::open(AppDependencies {
         store: Store::open(&store::sqlite_url(&dir.join("db"))?, Sealer::from_key([5; 32])).await?,
-        agent: Agent::on_socket(dir.join("h0"))?,
+        agent: AgentClient::local(dir.join("h0"))?,
         clock: Arc::new(SystemClock),
-        options: Options { default_storage: dir.join("storage"), ..Options::default() },
+        options: ControlOptions {
+            default_storage: dir.join("storage"),
+            ..ControlOptions::default()
+        },
         runner_options: RunnerOptions::default(),
         notifiers: Arc::new(mainstay_testkit::FakeNotifiers::default()),
         providers: Arc::new(mainstay_world::FakeCloud::default()),
@@ -348,7 +353,8 @@ async fn run(clusters: usize, host_count: usize, seconds: u64) -> Result<bool> {
 
     println!("\nafter the start; the daily retention check of every cluster begins at 60 s:");
     let starts_well = measure(&app, &all, &url, token.reveal(), seconds).await?;
-    until("retention has checked all clusters", &|| app.tasks.all().contains_key("expire")).await;
+    until("retention has checked all clusters", &|| app.task_results.all().contains_key("expire"))
+        .await;
     println!("\nat rest:");
     let rests_well = measure(&app, &all, &url, token.reveal(), seconds).await?;
     stop.cancel();

@@ -1,27 +1,27 @@
 //! Limits of request fields beyond their types, for the document: lengths, patterns, ranges and
 //! fixed words. The limits are enforced elsewhere.
 
-use Bound::{Form, Length, Range};
+use FieldConstraint::{Form, Length, Range};
 use mainstay_model::{
     name,
-    user::{PASSWORD_MAX, PASSWORD_MIN},
+    user::{MAX_PASSWORD_CHARS, MIN_PASSWORD_CHARS},
 };
 use std::collections::BTreeMap;
 use utoipa::openapi::{RefOr, Schema, schema::ArrayItems};
 
 #[derive(Clone, Copy)]
-enum Bound {
+enum FieldConstraint {
     Form(&'static str),
     Length(usize, usize),
     Range(isize, isize),
 }
 
-const DAYS: Bound = Range(1, 36_500);
-const PATH: Bound = Length(1, 1024);
-const WORD: Bound = Form("^[!-~]+$");
+const DAYS: FieldConstraint = Range(1, 36_500);
+const PATH: FieldConstraint = Length(1, 1024);
+const WORD: FieldConstraint = Form("^[!-~]+$");
 
 /// Schema, field and limit. For a list, the limit applies to its items.
-const ROWS: [(&str, &str, Bound); 43] = [
+const ROWS: [(&str, &str, FieldConstraint); 43] = [
     ("CreateCluster", "name", Form(name::PATTERN)),
     ("CreateProject", "name", Form(name::PATTERN)),
     ("CreateToken", "name", Form(name::PATTERN)),
@@ -62,9 +62,9 @@ const ROWS: [(&str, &str, Bound); 43] = [
     ("PatchStorage", "parallel", Range(1, 1000)),
     ("AddNotifier", "url", Form("^https?://")),
     ("AddNotifier", "smtp", Form("^smtps?://")),
-    ("SignIn", "password", Length(0, PASSWORD_MAX)),
-    ("AcceptLink", "password", Length(0, PASSWORD_MAX)),
-    ("ChangePassword", "new", Length(PASSWORD_MIN, PASSWORD_MAX)),
+    ("SignIn", "password", Length(0, MAX_PASSWORD_CHARS)),
+    ("AcceptLink", "password", Length(0, MAX_PASSWORD_CHARS)),
+    ("ChangePassword", "new", Length(MIN_PASSWORD_CHARS, MAX_PASSWORD_CHARS)),
 ];
 
 /// Pattern of a query parameter, the same for all routes.
@@ -88,7 +88,7 @@ pub fn apply(schemas: &mut BTreeMap<String, RefOr<Schema>>) {
     }
 }
 
-fn hold(property: &mut Schema, bound: Bound) {
+fn hold(property: &mut Schema, bound: FieldConstraint) {
     match property {
         Schema::Object(value) => match bound {
             Form(pattern) => value.pattern = Some(pattern.into()),

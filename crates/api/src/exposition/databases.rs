@@ -4,15 +4,15 @@
 //! No series has the label `role`, so that a failover does not split a series.
 
 use super::families::{Families, Labels};
-use crate::{shared::Shared, views::host_name};
+use crate::{shared::ApiState, views::host_name};
 use mainstay_control::requests::clusters::ClusterView;
 use mainstay_model::{
-    Error, Result, backup::Backup, fleet::Host, node::NodeRole, workload::Counters,
+    Error, Result, backup::Backup, fleet::Host, node::NodeRole, workload::ActivityCounters,
 };
 use mainstay_store as store;
 
 pub(super) async fn add_cluster(
-    s: &Shared,
+    s: &ApiState,
     view: &ClusterView,
     hosts: &[Host],
     families: &mut Families,
@@ -47,7 +47,7 @@ pub(super) async fn add_cluster(
             &labels,
             f64::from(node.role == NodeRole::Primary),
         );
-        if let Some(counters) = s.app.measures.counters(&node.node.id, s.app.now()) {
+        if let Some(counters) = s.app.metrics.counters(&node.node.id, s.app.now()) {
             add_counters(&counters, &labels, families);
         }
     }
@@ -73,7 +73,7 @@ fn with_label(labels: &Labels, name: &'static str, value: &str) -> Labels {
     [labels.clone(), vec![(name, value.to_string())]].concat()
 }
 
-fn add_counters(counters: &Counters, labels: &Labels, families: &mut Families) {
+fn add_counters(counters: &ActivityCounters, labels: &Labels, families: &mut Families) {
     let all = [
         (
             "node_operations",

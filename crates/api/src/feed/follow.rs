@@ -1,8 +1,8 @@
 //! The task behind the event stream: it watches for changed objects and renders them.
 
 use crate::{
-    feed::{Feed, objects},
-    shared::Shared,
+    feed::{EventFeed, objects},
+    shared::ApiState,
 };
 use mainstay_model::{OperationId, ProjectId, Result};
 use mainstay_store::changes;
@@ -21,7 +21,7 @@ const BATCH: i64 = 500;
 
 type Dirty = BTreeSet<(String, String, String)>;
 
-pub(crate) async fn run(s: Shared) {
+pub(crate) async fn run(s: ApiState) {
     let shutdown = s.shutdown.clone();
     let _ = shutdown
         .run_until_cancelled(async {
@@ -33,11 +33,11 @@ pub(crate) async fn run(s: Shared) {
 }
 
 /// Runs from the first client until the last one has been gone for some time.
-async fn listen(s: &Shared) {
+async fn listen(s: &ApiState) {
     s.feed.heard.notified().await;
     let Ok(mut seq) = newest(s).await else { return tokio::time::sleep(LOOK).await };
-    let mut operations = s.app.runner.changes();
-    let mut observed = s.app.looks.subscribe();
+    let mut operations = s.app.runner.subscribe();
+    let mut observed = s.app.probe_changes.subscribe();
     let mut alone_since = None;
     let mut moved: BTreeSet<OperationId> = BTreeSet::new();
     s.feed.following.send_replace(true);
@@ -73,7 +73,7 @@ async fn listen(s: &Shared) {
     s.feed.forget();
 }
 
-async fn newest(s: &Shared) -> Result<i64> {
+async fn newest(s: &ApiState) -> Result<i64> {
     changes::head(&mut *s.app.store.read().await?).await
 }
 
@@ -93,7 +93,7 @@ async fn wait(
     }
 }
 
-async fn noted(s: &Shared, seq: &mut i64, dirty: &mut Dirty) -> Result<()> {
+async fn noted(s: &ApiState, seq: &mut i64, dirty: &mut Dirty) -> Result<()> {
     let mut conn = s.app.store.read().await?;
     if changes::head(&mut conn).await? == *seq {
         return Ok(());
@@ -106,7 +106,7 @@ async fn noted(s: &Shared, seq: &mut i64, dirty: &mut Dirty) -> Result<()> {
     }
 }
 
-fn is_over(feed: &Feed, alone_since: &mut Option<Instant>) -> bool {
+fn is_over(feed: &EventFeed, alone_since: &mut Option<Instant>) -> bool {
     if feed.listeners() > 0 {
         *alone_since = None;
         return false;
@@ -115,6 +115,6 @@ fn is_over(feed: &Feed, alone_since: &mut Option<Instant>) -> bool {
 }
 
 /// Starts the task that follows changes. It ends with the server.
-pub fn start(shared: &Shared) {
+pub fn start(shared: &ApiState) {
     tokio::spawn(run(shared.clone()));
 }

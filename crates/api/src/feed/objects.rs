@@ -1,6 +1,6 @@
 //! Objects in the format of their routes.
 
-use crate::{routes, shared::Shared, views};
+use crate::{routes, shared::ApiState, views};
 use mainstay_control::{
     requests::{
         backups::{self, groups, retention, schedules},
@@ -8,19 +8,19 @@ use mainstay_control::{
         monitoring::{alerts, notifiers},
         restores,
     },
-    state::storages,
+    services::storages,
 };
-use mainstay_model::{Error, Kind, OperationId, ProjectId, Result};
-use mainstay_operations::Filter;
+use mainstay_model::{Error, ErrorKind, OperationId, ProjectId, Result};
+use mainstay_operations::OperationFilter;
 use serde::Serialize;
 use serde_json::Value;
 
 /// Operations that may change without a notification.
-pub fn active() -> Filter {
-    Filter { active_only: true, ..Filter::default() }
+pub fn active() -> OperationFilter {
+    OperationFilter { active_only: true, ..OperationFilter::default() }
 }
 
-pub(crate) async fn operation(s: &Shared, id: &OperationId) {
+pub(crate) async fn operation(s: &ApiState, id: &OperationId) {
     let Ok(view) = s.app.runner.get(id).await else { return };
     let Some(project) = view.project.as_deref().and_then(ProjectId::parse) else { return };
     if let Ok(object) = value(views::operation(view)) {
@@ -29,11 +29,11 @@ pub(crate) async fn operation(s: &Shared, id: &OperationId) {
 }
 
 /// Sends the current state of an object. If it cannot be read, the next change tries again.
-pub(crate) async fn tell(s: &Shared, noun: &str, id: &str, project: &ProjectId) {
+pub(crate) async fn tell(s: &ApiState, noun: &str, id: &str, project: &ProjectId) {
     match object(s, noun, id, project).await {
         Ok(Some(object)) => s.feed.put(noun, id, project, &object),
         Ok(None) => {}
-        Err(e) if e.kind == Kind::NotFound => s.feed.remove(noun, id, project),
+        Err(e) if e.kind == ErrorKind::NotFound => s.feed.remove(noun, id, project),
         Err(e) => tracing::debug!("{noun} {id} could not be shown: {e}"),
     }
 }
@@ -43,7 +43,7 @@ fn value(of: impl Serialize) -> Result<Value> {
 }
 
 /// All object types of the event stream. `None` for types that are not sent.
-async fn object(s: &Shared, noun: &str, id: &str, project: &ProjectId) -> Result<Option<Value>> {
+async fn object(s: &ApiState, noun: &str, id: &str, project: &ProjectId) -> Result<Option<Value>> {
     let app = &s.app;
     let shown = match noun {
         "cluster" => {

@@ -1,11 +1,11 @@
 //! The public certificate of the API and the dashboard.
 
-use crate::{problem::Answer, shared::Shared};
+use crate::{problem::Answer, shared::ApiState};
 use axum::{Json, extract::State, response::IntoResponse};
 use mainstay_api_types as dto;
 use mainstay_control::requests::monitoring::public_certificate;
 
-pub(crate) async fn show(State(s): State<Shared>) -> Answer {
+pub(crate) async fn show(State(s): State<ApiState>) -> Answer {
     let now = s.app.now();
     let certificate = public_certificate::show(&s.app).map(|found| dto::PublicCertificate {
         valid: found.is_valid(now),

@@ -5,7 +5,7 @@ use crate::{
     body::{Json as Body, Query},
     problem::Answer,
     remedies,
-    shared::Shared,
+    shared::ApiState,
     views,
 };
 use axum::{
@@ -18,10 +18,10 @@ use mainstay_control::requests::{
     clusters,
     monitoring::{
         alerts,
-        thresholds::{self, View},
+        thresholds::{self, ThresholdView},
     },
 };
-use mainstay_model::{Error, Result, alert::Alert, cluster::Cluster, error::shown};
+use mainstay_model::{Error, Result, alert::Alert, cluster::Cluster, error::sanitize};
 use mainstay_store::alerts::AlertFilter;
 
 fn open(q: &Query) -> Result<Option<bool>> {
@@ -31,12 +31,12 @@ fn open(q: &Query) -> Result<Option<bool>> {
         Some("all") => Ok(None),
         Some(other) => Err(Error::invalid(
             "state",
-            format!("\"{}\" is not allowed; use open, cleared or all", shown(other)),
+            format!("\"{}\" is not allowed; use open, cleared or all", sanitize(other)),
         )),
     }
 }
 
-async fn cluster(s: &Shared, c: &Caller, q: &Query) -> Result<Option<Cluster>> {
+async fn cluster(s: &ApiState, c: &Caller, q: &Query) -> Result<Option<Cluster>> {
     match q.get("cluster") {
         Some(name) => clusters::resolve(&s.app, &c.project.id, name)
             .await
@@ -47,7 +47,7 @@ async fn cluster(s: &Shared, c: &Caller, q: &Query) -> Result<Option<Cluster>> {
 }
 
 pub(crate) async fn list(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
 ) -> Answer {
@@ -61,14 +61,14 @@ pub(crate) async fn list(
     .into_response())
 }
 
-async fn get(s: &Shared, c: &Caller, id: &str) -> Result<Alert> {
+async fn get(s: &ApiState, c: &Caller, id: &str) -> Result<Alert> {
     let alert = alerts::resolve(&s.app, &c.project.id, id).await?;
     c.on("alert", alert.id.as_str(), alert.condition.kind.as_str());
     Ok(alert)
 }
 
 pub(crate) async fn show(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -77,7 +77,7 @@ pub(crate) async fn show(
 }
 
 pub(crate) async fn acknowledge(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -85,14 +85,14 @@ pub(crate) async fn acknowledge(
     Ok(Json(views::alert(alerts::acknowledge(&s.app, &c.actor, &alert).await?)).into_response())
 }
 
-async fn view_thresholds(s: &Shared, c: &Caller, cluster: Option<&Cluster>) -> Answer {
-    let threshold = |View { row, value, from }| dto::Threshold {
+async fn view_thresholds(s: &ApiState, c: &Caller, cluster: Option<&Cluster>) -> Answer {
+    let threshold = |ThresholdView { row, value, from }| dto::Threshold {
         name: row.name.into(),
         value,
         from: from.into(),
-        least: row.least,
-        most: row.most,
-        meaning: row.meaning.into(),
+        least: row.min,
+        most: row.max,
+        meaning: row.description.into(),
     };
     let all = thresholds::view(&s.app, &c.project.id, cluster).await?;
     Ok(Json(dto::Thresholds { thresholds: all.into_iter().map(threshold).collect() })
@@ -100,7 +100,7 @@ async fn view_thresholds(s: &Shared, c: &Caller, cluster: Option<&Cluster>) -> A
 }
 
 pub(crate) async fn show_thresholds(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
 ) -> Answer {
@@ -108,7 +108,7 @@ pub(crate) async fn show_thresholds(
 }
 
 pub(crate) async fn patch_thresholds(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
     Body(b): Body<dto::PatchThresholds>,

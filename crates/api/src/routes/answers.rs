@@ -1,11 +1,11 @@
 //! Helpers for responses: accepted operations, dry-run plans, pagination, and ETags for `If-Match`.
 
 use crate::{
-    audit::Begun,
+    audit::StartedOperation,
     body::Query,
-    limited,
     problem::{Answer, Fault},
-    shared::{self, Shared},
+    redaction,
+    shared::{self, ApiState},
     views,
 };
 use axum::{
@@ -15,8 +15,8 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::Actor;
-use mainstay_model::{Error, ErrorCode, Kind, OperationId, text::operation_title};
-use mainstay_operations::{Lock, Operation, Step, View};
+use mainstay_model::{Error, ErrorCode, ErrorKind, OperationId, text::operation_title};
+use mainstay_operations::{LockMode, Operation, OperationView, Step};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
@@ -24,29 +24,29 @@ use std::collections::BTreeMap;
 type Made<'a> = Option<(&'static str, &'a str)>;
 
 /// 202 with the operation, its location and the object that it creates.
-pub(crate) async fn accepted(shared: &Shared, id: &OperationId, made: Made<'_>) -> Answer {
+pub(crate) async fn accepted(shared: &ApiState, id: &OperationId, made: Made<'_>) -> Answer {
     Ok(accepted_view(shared.app.runner.get(id).await?, made))
 }
 
 /// The same for a route that a limited token can use.
 pub(crate) async fn accepted_for(
-    shared: &Shared,
+    shared: &ApiState,
     actor: &Actor,
     id: &OperationId,
     made: Made<'_>,
 ) -> Answer {
     let operation = shared.app.runner.get(id).await?;
-    Ok(accepted_view(limited::redact_operation(actor, operation), made))
+    Ok(accepted_view(redaction::redact_operation(actor, operation), made))
 }
 
-fn accepted_view(operation: View, made: Made<'_>) -> Response {
+fn accepted_view(operation: OperationView, made: Made<'_>) -> Response {
     let id = operation.id.clone();
     let mut view = views::operation(operation);
     view.object = made.map(|(kind, id)| dto::ObjectRef { kind: kind.into(), id: id.into() });
     let location = format!("{}/operations/{id}", shared::BASE);
     let mut answer =
         (StatusCode::ACCEPTED, [(header::LOCATION, location)], Json(view)).into_response();
-    answer.extensions_mut().insert(Begun {
+    answer.extensions_mut().insert(StartedOperation {
         operation: id.to_string(),
         made: made.map(|(kind, id)| (kind, id.to_string())),
     });
@@ -68,10 +68,10 @@ pub(crate) fn warned(
 }
 
 /// The plan of a request.
-pub(crate) struct Would<'a> {
+pub(crate) struct DryRunPlan<'a> {
     kind: &'static str,
     steps: Vec<Step>,
-    lock: Lock,
+    lock: LockMode,
     /// ID of the cluster or backup that it locks.
     locks: Option<&'a str>,
     summary: Vec<String>,
@@ -79,9 +79,9 @@ pub(crate) struct Would<'a> {
     numbers: BTreeMap<String, Option<u64>>,
 }
 
-impl<'a> Would<'a> {
+impl<'a> DryRunPlan<'a> {
     pub(crate) fn of<O: Operation>(summary: impl Into<String>) -> Self {
-        Would {
+        DryRunPlan {
             kind: O::KIND,
             steps: O::STEPS.to_vec(),
             lock: O::LOCK,
@@ -97,7 +97,7 @@ impl<'a> Would<'a> {
         self
     }
     pub(crate) fn locking(self, key: &'a str) -> Self {
-        Would { locks: Some(key), ..self }
+        DryRunPlan { locks: Some(key), ..self }
     }
     pub(crate) fn also(mut self, sentence: impl Into<String>) -> Self {
         self.summary.push(sentence.into());
@@ -115,13 +115,13 @@ impl<'a> Would<'a> {
     }
 
     /// The response to `?dry_run=true`.
-    pub(crate) async fn planned(mut self, shared: &Shared) -> Answer {
+    pub(crate) async fn planned(mut self, shared: &ApiState) -> Answer {
         let holder = match self.locks {
             Some(key) => shared.app.runner.blocker(key, self.lock).await?,
             None => None,
         };
         if let Some(h) = holder {
-            self.warnings.push(match shared.app.runner.gives_way(&h.id).await? {
+            self.warnings.push(match shared.app.runner.can_preempt(&h.id).await? {
                 true => format!("the operation \"{}\" ({}) is stuck and will be abandoned", operation_title(&h.kind), h.id),
                 false => format!(
                     "the operation \"{}\" ({}) is running; this request will be refused until it ends",
@@ -136,7 +136,7 @@ impl<'a> Would<'a> {
             point_of_no_return: s.point_of_no_return,
         };
         let steps = self.steps.iter().map(step).collect();
-        let Would { kind, summary, warnings, numbers, .. } = self;
+        let DryRunPlan { kind, summary, warnings, numbers, .. } = self;
         Ok(Json(dto::Plan { kind: kind.into(), summary, steps, warnings, numbers }).into_response())
     }
 }
@@ -201,7 +201,7 @@ pub(crate) fn still(headers: &HeaderMap, tags: &[&str]) -> Answer<()> {
         return Ok(());
     }
     Err(Fault(Error::new(
-        Kind::Stale,
+        ErrorKind::Stale,
         ErrorCode::Stale,
         "the object was changed since you read it; reload it and try again",
     )))
@@ -224,7 +224,7 @@ mod tests {
         for stale in ["\"x\"", "", "W/\"a\"", "\"ab\""] {
             assert_eq!(
                 still(&seen(stale), &["a", "b"]).unwrap_err().0.kind,
-                Kind::Stale,
+                ErrorKind::Stale,
                 "{stale}"
             );
         }
@@ -251,7 +251,7 @@ mod tests {
         assert_eq!(read("").unwrap(), (vec!["a", "b", "c"], None));
         assert_eq!(read("limit=2").unwrap(), (vec!["a", "b"], Some("b".into())));
         assert_eq!(read("limit=2&cursor=b").unwrap(), (vec!["c"], None));
-        assert_eq!(read("cursor=x").unwrap_err().0.kind, Kind::Malformed);
+        assert_eq!(read("cursor=x").unwrap_err().0.kind, ErrorKind::Malformed);
         assert_eq!(read("limit=0").unwrap_err().0.field.as_deref(), Some("limit"));
     }
 }

@@ -8,7 +8,7 @@ use crate::{
         answers::{etag, still, with_etag},
         on_cluster::find,
     },
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -17,15 +17,17 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::requests::backups::assertions::{self, Wish};
+use mainstay_control::requests::backups::assertions::{self, AssertionRequest};
 use mainstay_model::{assertion::Assertion, backup::Check, cluster::Cluster};
 
 fn seen(a: Assertion) -> dto::Assertion {
     dto::Assertion { name: a.name.to_string(), query: a.query, expect: a.expect.to_string() }
 }
 
-fn wishes(all: Vec<dto::Assertion>) -> Vec<Wish> {
-    all.into_iter().map(|a| Wish { name: a.name, query: a.query, expect: a.expect }).collect()
+fn wishes(all: Vec<dto::Assertion>) -> Vec<AssertionRequest> {
+    all.into_iter()
+        .map(|a| AssertionRequest { name: a.name, query: a.query, expect: a.expect })
+        .collect()
 }
 
 fn list_tag(all: &[Assertion]) -> String {
@@ -36,7 +38,7 @@ fn list_tag(all: &[Assertion]) -> String {
     )
 }
 
-async fn answer(s: &Shared, cluster: &Cluster, all: Vec<Assertion>) -> Answer {
+async fn answer(s: &ApiState, cluster: &Cluster, all: Vec<Assertion>) -> Answer {
     let tag = list_tag(&all);
     let form = assertions::form(&s.app, cluster).await?;
     let assertions = all.into_iter().map(seen).collect();
@@ -47,7 +49,7 @@ async fn answer(s: &Shared, cluster: &Cluster, all: Vec<Assertion>) -> Answer {
 }
 
 pub(crate) async fn list(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -57,7 +59,7 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn set(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -98,7 +100,7 @@ fn planned(cluster: &Cluster, today: &[Assertion], all: &[Assertion]) -> Answer 
 }
 
 pub(crate) async fn try_now(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     Body(b): Body<dto::TryAssertions>,

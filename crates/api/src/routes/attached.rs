@@ -5,10 +5,10 @@ use crate::{
     body::{Json as Body, Query},
     problem::Answer,
     routes::{
-        answers::{Would, accepted, warned},
+        answers::{DryRunPlan, accepted, warned},
         schedules,
     },
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -22,12 +22,12 @@ use mainstay_control::{
         backups,
         clusters::attach::{self, Attachment},
     },
-    state::hosts::engines,
+    services::hosts::engines,
 };
 use mainstay_model::{Error, Secret};
 
 pub(crate) async fn attach(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
     Body(b): Body<dto::AttachCluster>,
@@ -49,7 +49,7 @@ pub(crate) async fn attach(
             "{} cluster {} at {} answers and {what}",
             cluster.engine, cluster.name, cluster.read_write
         );
-        return Would::of::<AttachCluster>(summary).warning(warnings).planned(&s).await;
+        return DryRunPlan::of::<AttachCluster>(summary).warning(warnings).planned(&s).await;
     }
     let (attached, operation) = attach::attach(&s.app, &c.actor, &c.project, wish).await?;
     c.on("cluster", attached.cluster.id.as_str(), attached.cluster.name.as_str());
@@ -60,7 +60,7 @@ pub(crate) async fn attach(
 }
 
 pub(crate) async fn restore_steps(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {

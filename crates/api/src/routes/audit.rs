@@ -5,7 +5,7 @@ use crate::{
     body::Query,
     problem::Answer,
     routes::{answers::page, audit_export},
-    shared::Shared,
+    shared::ApiState,
     views,
 };
 use axum::{Extension, Json, extract::State, response::IntoResponse};
@@ -13,7 +13,7 @@ use mainstay_api_types as dto;
 use mainstay_store::audit;
 
 pub(crate) async fn list(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
 ) -> Answer {
@@ -22,7 +22,7 @@ pub(crate) async fn list(
     Ok(page(found, views::audit).into_response())
 }
 
-pub(crate) async fn verify(State(s): State<Shared>) -> Answer {
+pub(crate) async fn verify(State(s): State<ApiState>) -> Answer {
     let rows = audit::verify(&mut *s.app.store.read().await?).await?;
     Ok(Json(dto::AuditVerified { rows }).into_response())
 }

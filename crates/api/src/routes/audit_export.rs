@@ -1,6 +1,6 @@
 //! Export of the audit log.
 
-use crate::{auth::Caller, body::Query, problem::Answer, shared::Shared, views};
+use crate::{auth::Caller, body::Query, problem::Answer, shared::ApiState, views};
 use axum::{
     Extension,
     extract::State,
@@ -8,14 +8,14 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use mainstay_api_types as dto;
-use mainstay_control::{requests::clusters, state::storages};
+use mainstay_control::{requests::clusters, services::storages};
 use mainstay_model::{AuditResult, Error, Result};
 use mainstay_store::{
     Paging,
     audit::{self, AuditFilter, ObjectFilter},
 };
 
-pub(crate) async fn filter(s: &Shared, c: &Caller, q: &Query) -> Result<AuditFilter> {
+pub(crate) async fn filter(s: &ApiState, c: &Caller, q: &Query) -> Result<AuditFilter> {
     // An administrator also sees entries without a project.
     let project = if c.actor.administrator && q.get("project").is_none() {
         None
@@ -42,7 +42,7 @@ pub(crate) async fn filter(s: &Shared, c: &Caller, q: &Query) -> Result<AuditFil
 
 /// Entries have IDs, but users enter names. If there is no such object, the text is compared as it
 /// is.
-async fn object(s: &Shared, c: &Caller, named: &str) -> ObjectFilter {
+async fn object(s: &ApiState, c: &Caller, named: &str) -> ObjectFilter {
     if let Ok(cluster) = clusters::resolve(&s.app, &c.project.id, named).await {
         return ObjectFilter::Cluster(cluster.id);
     }
@@ -57,7 +57,7 @@ async fn object(s: &Shared, c: &Caller, named: &str) -> ObjectFilter {
 const MOST: usize = 50_000;
 
 pub(crate) async fn export(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
 ) -> Answer {
@@ -71,7 +71,7 @@ pub(crate) async fn export(
 }
 
 /// Entries, newest first.
-async fn rows(s: &Shared, c: &Caller, q: &Query) -> Result<Vec<dto::AuditEntry>> {
+async fn rows(s: &ApiState, c: &Caller, q: &Query) -> Result<Vec<dto::AuditEntry>> {
     let filter = filter(s, c, q).await?;
     let mut conn = s.app.store.read().await?;
     let mut rows = Vec::new();

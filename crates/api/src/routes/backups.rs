@@ -6,10 +6,10 @@ use crate::{
     kit,
     problem::Answer,
     routes::{
-        answers::{Would, accepted, etag, still, warned, with_etag},
+        answers::{DryRunPlan, accepted, etag, still, warned, with_etag},
         on_cluster::find,
     },
-    shared::Shared,
+    shared::ApiState,
     views,
 };
 use axum::{
@@ -26,7 +26,7 @@ use mainstay_control::{
         self,
         backups::{self, retention},
     },
-    state::{
+    services::{
         self,
         backups::{DEFAULT_RETENTION_DAYS, new_backup::NewBackup},
     },
@@ -34,7 +34,7 @@ use mainstay_control::{
 use mainstay_model::{Error, ErrorCode, Result, backup::Backup, cluster::Cluster, text};
 use mainstay_store::backups::BackupFilter;
 
-async fn get(s: &Shared, c: &Caller, id: &str) -> Result<Backup> {
+async fn get(s: &ApiState, c: &Caller, id: &str) -> Result<Backup> {
     let backup = backups::resolve(&s.app, &c.project.id, id).await?;
     c.on_part(
         &backup.cluster,
@@ -49,10 +49,10 @@ async fn get(s: &Shared, c: &Caller, id: &str) -> Result<Backup> {
 fn tag(b: &Backup) -> String {
     let copies: Vec<_> =
         b.copies.iter().map(|c| (&c.storage, c.status, &c.snapshot, c.expires_at)).collect();
-    etag(&(&b.id, b.status, b.proof, b.pinned, b.expires_at, copies))
+    etag(&(&b.id, b.status, b.verification, b.pinned, b.expires_at, copies))
 }
 
-async fn filtered(s: &Shared, c: &Caller, q: &Query, cluster: Option<Cluster>) -> Answer {
+async fn filtered(s: &ApiState, c: &Caller, q: &Query, cluster: Option<Cluster>) -> Answer {
     let filter = BackupFilter {
         project: Some(c.project.id.clone()),
         recovered_from: cluster.as_ref().and_then(|cluster| cluster.setup.recovered_from.clone()),
@@ -68,7 +68,7 @@ async fn filtered(s: &Shared, c: &Caller, q: &Query, cluster: Option<Cluster>) -
 }
 
 pub(crate) async fn list(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
 ) -> Answer {
@@ -80,7 +80,7 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn of_cluster(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -107,7 +107,7 @@ pub(crate) fn new_backup(b: dto::CreateBackup) -> Result<NewBackup> {
 }
 
 pub(crate) async fn create(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -116,18 +116,17 @@ pub(crate) async fn create(
     let cluster = find(&s, &c, &id).await?;
     let new = new_backup(b)?;
     let retention_days = new.retention_days;
-    let note = state::hosts::engines::backup_note(&s.app, &cluster.engine)
+    let note = services::hosts::engines::backup_note(&s.app, &cluster.engine)
         .await?
-        .filter(|_| state::clusters::running(&cluster).is_ok());
+        .filter(|_| services::clusters::running(&cluster).is_ok());
     if q.is_true("dry_run") {
         backups::may_create(&s.app, &cluster).await?;
         let kept = match new.by_policy {
             true => retention::manual_default(&s.app, &cluster.id).await?,
-            false => {
-                retention_days.map_or("until it is deleted".into(), |days| text::count(days, "day"))
-            }
+            false => retention_days
+                .map_or("until it is deleted".into(), |days| text::pluralize(days, "day")),
         };
-        let would = Would::of::<back_up::BackUp>(format!(
+        let would = DryRunPlan::of::<back_up::BackUp>(format!(
             "cluster {} will be backed up; the backup will be kept {kept}",
             cluster.name
         ));
@@ -141,7 +140,7 @@ pub(crate) async fn create(
 }
 
 pub(crate) async fn copy(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -149,12 +148,12 @@ pub(crate) async fn copy(
 ) -> Answer {
     let backup = get(&s, &c, &id).await?;
     if q.is_true("dry_run") {
-        let storage = state::backups::copies::wanted(&s.app, &backup, &b.storage).await?;
+        let storage = services::backups::copies::wanted(&s.app, &backup, &b.storage).await?;
         let summary = format!(
             "backup {} of {} will be copied to storage {}",
             backup.id, backup.cluster_name, storage.name
         );
-        return Would::of::<copy_backup::CopyBackup>(summary)
+        return DryRunPlan::of::<copy_backup::CopyBackup>(summary)
             .locking(backup.id.as_str())
             .planned(&s)
             .await;
@@ -167,14 +166,14 @@ pub(crate) async fn copy(
     .await
 }
 
-async fn shown(s: &Shared, backup: Backup) -> Answer {
+async fn shown(s: &ApiState, backup: Backup) -> Answer {
     let why =
         retention::explain(&s.app, std::slice::from_ref(&backup)).await?.pop().unwrap_or_default();
     Ok(with_etag(&tag(&backup), Json(views::backup(backup, why))))
 }
 
 pub(crate) async fn show(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -183,7 +182,7 @@ pub(crate) async fn show(
 }
 
 pub(crate) async fn latest(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -192,7 +191,7 @@ pub(crate) async fn latest(
 }
 
 pub(crate) async fn delete(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -203,7 +202,7 @@ pub(crate) async fn delete(
     still(&headers, &[&tag(&backup)])?;
     if q.is_true("dry_run") {
         backups::unread(&s.app, &backup).await?;
-        let would = Would::of::<delete_backup::DeleteBackup>(format!(
+        let would = DryRunPlan::of::<delete_backup::DeleteBackup>(format!(
             "backup {} of {} will be deleted",
             backup.id, backup.cluster_name
         ));
@@ -212,7 +211,7 @@ pub(crate) async fn delete(
             .then(|| backups::last_good_warning(&backup));
         let part = retention::whole_of(&s.app, &backup).await?.map(|whole| {
             let group = whole.group_name;
-            let at = whole.created_at.in_utc();
+            let at = whole.created_at.format_utc();
             format!("the backup is part of the backup of group {group} from {at}, which cannot be restored without it")
         });
         return would
@@ -237,7 +236,7 @@ pub(crate) fn confirmed(typed: Option<&str>, what: &str, name: &str) -> Result<(
 }
 
 pub(crate) async fn verify(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -246,7 +245,7 @@ pub(crate) async fn verify(
     let backup = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&backup)])?;
     if q.is_true("dry_run") {
-        let would = Would::of::<verify::Verify>(format!(
+        let would = DryRunPlan::of::<verify::Verify>(format!(
             "all data of backup {} will be read and checked",
             backup.id
         ));
@@ -256,7 +255,7 @@ pub(crate) async fn verify(
 }
 
 pub(crate) async fn drill(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -265,7 +264,7 @@ pub(crate) async fn drill(
     let backup = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&backup)])?;
     if q.is_true("dry_run") {
-        let would = Would::of::<restore_test::Drill>(format!(
+        let would = DryRunPlan::of::<restore_test::Drill>(format!(
             "backup {} will be restored into a temporary instance and checked",
             backup.id
         ));
@@ -275,7 +274,7 @@ pub(crate) async fn drill(
 }
 
 pub(crate) async fn undelete(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -284,7 +283,7 @@ pub(crate) async fn undelete(
 }
 
 pub(crate) async fn pin_it(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -292,21 +291,21 @@ pub(crate) async fn pin_it(
 }
 
 pub(crate) async fn unpin(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
     pinned(&s, &c, &id, false).await
 }
 
-async fn pinned(s: &Shared, c: &Caller, id: &str, pinned: bool) -> Answer {
+async fn pinned(s: &ApiState, c: &Caller, id: &str, pinned: bool) -> Answer {
     let backup = backups::set_pinned(&s.app, &get(s, c, id).await?, pinned).await?;
     shown(s, backup).await
 }
 
 /// The file name consists of the cluster name and an ID. Nothing in it needs escaping.
 pub(crate) async fn download(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -321,7 +320,7 @@ pub(crate) async fn download(
 }
 
 pub(crate) async fn commands(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {

@@ -4,8 +4,8 @@ use crate::{
     auth::Caller,
     body::{Json as Body, Query},
     problem::Answer,
-    routes::answers::{Would, accepted, part, warned},
-    shared::Shared,
+    routes::answers::{DryRunPlan, accepted, part, warned},
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -20,19 +20,19 @@ use mainstay_control::{
     },
     requests::hosts::{
         build_updates,
-        builds::{self, Placed},
+        builds::{self, BuildPlacement},
     },
 };
 use mainstay_model::{
-    amount::about,
+    amount::approximate_size,
     build::EngineBuild,
     {Error, ErrorCode},
 };
 
 const MAX_DETAILS: usize = 100;
 
-pub(crate) async fn list(State(s): State<Shared>, q: Query) -> Answer {
-    let view = |Placed { build, hosts, unknown }| {
+pub(crate) async fn list(State(s): State<ApiState>, q: Query) -> Answer {
+    let view = |BuildPlacement { build, hosts, unknown }| {
         dto::BuildOnHosts::new(
             build,
             hosts.into_iter().map(|host| host.name).collect(),
@@ -44,7 +44,7 @@ pub(crate) async fn list(State(s): State<Shared>, q: Query) -> Answer {
 }
 
 pub(crate) async fn install(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
     Body(b): Body<dto::InstallEngines>,
@@ -55,7 +55,7 @@ pub(crate) async fn install(
     if q.is_true("dry_run") {
         let hosts: String =
             planned.hosts.iter().map(|(_, name)| format!(" and on {name}")).collect();
-        let would = Would::of::<InstallEngine>(format!(
+        let would = DryRunPlan::of::<InstallEngine>(format!(
             "these builds will be installed on the first host{hosts}"
         ));
         let would = planned.builds.iter().fold(would, |would, build| would.also(describe(build)));
@@ -71,7 +71,7 @@ pub(crate) async fn install(
 }
 
 pub(crate) async fn update(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
     Body(b): Body<dto::UpdateEngines>,
@@ -79,7 +79,7 @@ pub(crate) async fn update(
     let ids = build_updates::plan(&s.app, b.engine.as_deref()).await?;
     c.on("build", &ids.join(" "), b.engine.as_deref().unwrap_or("all"));
     if q.is_true("dry_run") {
-        let mut would = Would::of::<UpdateEngines>(
+        let mut would = DryRunPlan::of::<UpdateEngines>(
             "the channel will be searched for newer builds; no cluster will be changed",
         );
         if ids.is_empty() {
@@ -87,9 +87,9 @@ pub(crate) async fn update(
         }
         for search in build_updates::preview(&s.app, ids).await? {
             would = if search.is_failed() {
-                would.warning(vec![search.sentence()])
+                would.warning(vec![search.describe()])
             } else {
-                would.also(search.sentence())
+                would.also(search.describe())
             };
         }
         return would.planned(&s).await;
@@ -109,8 +109,8 @@ fn describe(build: &EngineBuild) -> String {
         }
         false => format!(
             "{} to download, {} on disk",
-            about(build.download_bytes),
-            about(build.disk_bytes)
+            approximate_size(build.download_bytes),
+            approximate_size(build.disk_bytes)
         ),
     };
     let license = if build.license.is_empty() {
@@ -121,14 +121,14 @@ fn describe(build: &EngineBuild) -> String {
     format!("{} (build {}{license}): {size}", build.label(), build.id)
 }
 
-async fn find(s: &Shared, c: &Caller, id: &str) -> Answer<Placed> {
+async fn find(s: &ApiState, c: &Caller, id: &str) -> Answer<BuildPlacement> {
     let placed = builds::resolve(&s.app, id).await?;
     c.on("build", &placed.build.id, &placed.build.spec());
     Ok(placed)
 }
 
 pub(crate) async fn verify(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -156,7 +156,7 @@ pub(crate) async fn verify(
 }
 
 pub(crate) async fn remove(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -173,9 +173,9 @@ pub(crate) async fn remove(
             "{} (build {}) will be removed, which frees {} on each host",
             placed.build.label(),
             placed.build.id,
-            about(placed.build.disk_bytes)
+            approximate_size(placed.build.disk_bytes)
         );
-        return Would::of::<RemoveEngine>(summary).warning(warnings).planned(&s).await;
+        return DryRunPlan::of::<RemoveEngine>(summary).warning(warnings).planned(&s).await;
     }
     Ok(warned(
         accepted(&s, &builds::remove(&s.app, &c.actor, &c.project.id, placed).await?, None).await?,
@@ -184,7 +184,7 @@ pub(crate) async fn remove(
 }
 
 pub(crate) async fn upload(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Path(id): Path<String>,
     Body(b): Body<dto::DumpPart>,
 ) -> Answer {
@@ -193,7 +193,7 @@ pub(crate) async fn upload(
 }
 
 pub(crate) async fn import(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {

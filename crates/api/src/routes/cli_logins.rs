@@ -6,7 +6,7 @@ use crate::{
     body::Json as Body,
     problem::Answer,
     rate::counted,
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -16,13 +16,13 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    app::cli_logins::{CliLogin, LIFETIME_SECONDS},
+    app::cli_logins::{LIFETIME_SECONDS, PendingLogin},
     requests::people::cli_logins,
 };
 use mainstay_model::Result;
 
 pub(crate) async fn start(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(v): Extension<Visitor>,
     headers: HeaderMap,
     Body(b): Body<dto::StartCliLogin>,
@@ -41,7 +41,7 @@ pub(crate) async fn start(
     Ok((StatusCode::CREATED, Json(started)).into_response())
 }
 
-pub(crate) async fn poll(State(s): State<Shared>, Body(b): Body<dto::PollCliLogin>) -> Answer {
+pub(crate) async fn poll(State(s): State<ApiState>, Body(b): Body<dto::PollCliLogin>) -> Answer {
     let begun = cli_logins::poll(&s.app, &b.secret).await?;
     let session = begun.map(|(user, session, secret)| dto::CliSession {
         token: secret.reveal().into(),
@@ -52,7 +52,7 @@ pub(crate) async fn poll(State(s): State<Shared>, Body(b): Body<dto::PollCliLogi
 }
 
 pub(crate) async fn look(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(v): Extension<Visitor>,
     Body(b): Body<dto::CliLoginCode>,
 ) -> Answer {
@@ -62,14 +62,14 @@ pub(crate) async fn look(
     let view = dto::CliLogin {
         code,
         client: login.client,
-        address: login.from.to_string(),
+        address: login.client_ip.to_string(),
         created_at: login.created_at,
     };
     Ok(Json(view).into_response())
 }
 
 pub(crate) async fn approve(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(v): Extension<Visitor>,
     Body(b): Body<dto::CliLoginCode>,
 ) -> Answer {
@@ -77,14 +77,14 @@ pub(crate) async fn approve(
 }
 
 pub(crate) async fn deny(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(v): Extension<Visitor>,
     Body(b): Body<dto::CliLoginCode>,
 ) -> Answer {
     decide(&s, &v, &b.code, false)
 }
 
-fn decide(s: &Shared, v: &Visitor, code: &str, approves: bool) -> Answer {
+fn decide(s: &ApiState, v: &Visitor, code: &str, approves: bool) -> Answer {
     let person = v.person()?;
     let login = counting(s, v, || cli_logins::decide(&s.app, person, code, approves))?;
     on(v, &login);
@@ -92,7 +92,11 @@ fn decide(s: &Shared, v: &Visitor, code: &str, approves: bool) -> Answer {
 }
 
 /// Wrong codes count like wrong passwords.
-fn counting(s: &Shared, v: &Visitor, find: impl FnOnce() -> Result<CliLogin>) -> Answer<CliLogin> {
+fn counting(
+    s: &ApiState,
+    v: &Visitor,
+    find: impl FnOnce() -> Result<PendingLogin>,
+) -> Answer<PendingLogin> {
     let address = counted(v.peer);
     if let Some(wait) = s.tries.note(address) {
         return Err(auth::too_many(wait).into());
@@ -103,6 +107,10 @@ fn counting(s: &Shared, v: &Visitor, find: impl FnOnce() -> Result<CliLogin>) ->
 }
 
 /// Without the code, with which a reader of the audit log could decide first.
-fn on(v: &Visitor, login: &CliLogin) {
-    v.on("cli-login", &login.hash[..12], &format!("{} from {}", login.client, login.from));
+fn on(v: &Visitor, login: &PendingLogin) {
+    v.on(
+        "cli-login",
+        &login.secret_hash[..12],
+        &format!("{} from {}", login.client, login.client_ip),
+    );
 }

@@ -3,15 +3,15 @@
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    limited,
     problem::Answer,
+    redaction,
     routes::{
-        answers::{Would, accepted, page, still, warned, with_etag},
-        log,
+        answers::{DryRunPlan, accepted, page, still, warned, with_etag},
+        copies,
         on_cluster::{self, OnCluster},
-        retention, schedules, staging,
+        pitr, retention, schedules,
     },
-    shared::Shared,
+    shared::ApiState,
     views,
 };
 use axum::{
@@ -46,19 +46,19 @@ use mainstay_control::{
         monitoring::activity,
         nodes,
     },
-    state::{
+    services::{
         clusters::{alive, managed, running, unprotected},
         hosts::engines,
     },
 };
 use mainstay_model::{
-    AllowEntry, Error, ErrorCode, Kind, Result,
-    build::{plain, split_engine},
+    AllowEntry, Error, ErrorCode, ErrorKind, Result,
+    build::{plain_version, split_engine},
     cluster::Cluster,
-    text::count,
+    text::pluralize,
 };
 
-async fn shown(s: &Shared, c: &Caller, cluster: &Cluster) -> Answer {
+async fn shown(s: &ApiState, c: &Caller, cluster: &Cluster) -> Answer {
     let view = clusters::show(&s.app, cluster).await?;
     let hosts = on_cluster::host(s).await;
     let remedies = crate::remedies::of_view(&s.app, &c.actor, &view).await;
@@ -68,16 +68,16 @@ async fn shown(s: &Shared, c: &Caller, cluster: &Cluster) -> Answer {
     {
         alert.remedies.clone_from(&shown.remedies);
     }
-    Ok(with_etag(&on_cluster::tag(cluster), Json(limited::redact_cluster(&c.actor, shown))))
+    Ok(with_etag(&on_cluster::tag(cluster), Json(redaction::redact_cluster(&c.actor, shown))))
 }
 
 pub(crate) async fn list(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
 ) -> Answer {
-    if let Some(scope) = &c.actor.copies {
-        return staging::list_own(&s, &c, scope, &q).await;
+    if let Some(scope) = &c.actor.copy_scope {
+        return copies::list_own(&s, &c, scope, &q).await;
     }
     let found = clusters::list(&s.app, &c.project.id, q.is_true("deleted"), &q.paging()?).await?;
     let host = on_cluster::host(&s).await;
@@ -90,7 +90,7 @@ pub(crate) fn entries(list: Vec<dto::AllowListEntry>) -> Result<Vec<AllowEntry>>
 }
 
 pub(crate) async fn create(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
     Body(b): Body<dto::CreateCluster>,
@@ -116,32 +116,34 @@ pub(crate) async fn create(
             b.maintenance_window.unwrap_or_default(),
         ),
         schedule: schedules::wish(b.schedule.unwrap_or_default())?,
-        pitr: log::wish(b.point_in_time.unwrap_or_default()),
+        pitr: pitr::wish(b.point_in_time.unwrap_or_default()),
         storages: b.storages,
     };
     if q.is_true("dry_run") {
         let (p, ordered) = create::plan_create(&s.app, &c.project, &new).await?;
         let size = p.plan.as_ref().map(|plan| format!(", plan {}", plan.name)).unwrap_or_default();
-        let replicas = count(p.replicas, "replica");
+        let replicas = pluralize(p.replicas, "replica");
         let replicas = p
             .shards
-            .map(|shards| format!("{} with {replicas} each", count(shards, "shard")))
+            .map(|shards| format!("{} with {replicas} each", pluralize(shards, "shard")))
             .unwrap_or(replicas);
         let mode = p.mode.label(engines::votes(&s.app, &p.engine).await?);
         let summary = format!(
             "{} {} cluster {}, mode {mode}, {replicas}{size}",
             p.engine,
-            plain(&p.version),
+            plain_version(&p.version),
             p.name
         );
         let backups = create::plan_backups(&s.app, &c.project, &p, &new).await?;
         let fitting = create::for_new(&s.app, &p, &new).await?;
         let assumed = settings::assumed_units(&s.app, &p.engine, &new.settings).await?;
         let would = match ordered {
-            Some(ordered) => Would::of::<OnMachines<create_cluster::CreateCluster>>(summary)
+            Some(ordered) => DryRunPlan::of::<OnMachines<create_cluster::CreateCluster>>(summary)
                 .also(ordered.sentence),
-            None if s.app.agent.is_alone() => Would::of::<create_cluster::CreateCluster>(summary),
-            None => Would::of::<create_cluster::CreateCluster>(summary).also(format!(
+            None if s.app.agent.is_single_host() => {
+                DryRunPlan::of::<create_cluster::CreateCluster>(summary)
+            }
+            None => DryRunPlan::of::<create_cluster::CreateCluster>(summary).also(format!(
                 "hosts of the nodes: {}",
                 create::hosts(&s.app, &c.project, &p, &new).await?.names.join(", ")
             )),
@@ -150,10 +152,10 @@ pub(crate) async fn create(
         let would = backups
             .into_iter()
             .chain(new.require_tls.then(|| "clients must use TLS".into()))
-            .fold(would, Would::also);
+            .fold(would, DryRunPlan::also);
         let window =
             maintenance_window::for_new(&s.app, &p.engine, &new.maintenance_window).await?;
-        let would = window.iter().map(maintenance_window::in_words).fold(would, Would::also);
+        let would = window.iter().map(maintenance_window::in_words).fold(would, DryRunPlan::also);
         let sentence = |r: mainstay_model::engine::RecommendedSetting| {
             format!("{}={}: {}", r.name, r.value, r.reason)
         };
@@ -182,7 +184,7 @@ pub(crate) async fn create(
 }
 
 pub(crate) async fn show(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -191,12 +193,12 @@ pub(crate) async fn show(
 }
 
 pub(crate) async fn show_activity(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
     let cluster = on_cluster::find(&s, &c, &id).await?;
-    if c.actor.copies.is_some() {
+    if c.actor.copy_scope.is_some() {
         // The events quote failures, which a limited token must not read.
         return Ok(Json(dto::ClusterEvents { events: vec![] }).into_response());
     }
@@ -213,7 +215,7 @@ pub(crate) async fn show_activity(
 }
 
 pub(crate) async fn patch(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     headers: HeaderMap,
@@ -222,9 +224,11 @@ pub(crate) async fn patch(
     let mut cluster = on_cluster::find(&s, &c, &id).await?;
     still(&headers, &[&on_cluster::tag(&cluster)])?;
     if let Some(replication) = b.replication {
-        mainstay_control::state::nodes::replication::allow(&s.app, &cluster, replication).await?;
+        mainstay_control::services::nodes::replication::allow(&s.app, &cluster, replication)
+            .await?;
     }
-    let lifetime = b.expires.as_deref().map(mainstay_model::copy::parse_lifetime).transpose()?;
+    let lifetime =
+        b.expires.as_deref().map(mainstay_model::cluster_copy::parse_lifetime).transpose()?;
     // These come first, as they may refuse.
     if let Some(refresh) = &b.refresh {
         cluster = test_copies::set_refresh(&s.app, &cluster, refresh).await?;
@@ -244,15 +248,15 @@ pub(crate) async fn patch(
 }
 
 pub(crate) async fn delete(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
     headers: HeaderMap,
     Body(b): Body<dto::DeleteCluster>,
 ) -> Answer {
-    if c.actor.copies.is_some() {
-        return staging::delete_own(&s, &c, &id, &q, &headers, b).await;
+    if c.actor.copy_scope.is_some() {
+        return copies::delete_own(&s, &c, &id, &q, &headers, b).await;
     }
     if b.now && b.destroy {
         return Err(Error::invalid(
@@ -291,7 +295,7 @@ pub(crate) async fn delete(
 }
 
 async fn deletion_warnings(
-    s: &Shared,
+    s: &ApiState,
     cluster: &Cluster,
     b: &dto::DeleteCluster,
     machines: Option<&Machines>,
@@ -315,7 +319,7 @@ async fn deletion_warnings(
 }
 
 async fn would_delete(
-    s: &Shared,
+    s: &ApiState,
     cluster: &Cluster,
     b: &dto::DeleteCluster,
     machines: Option<&Machines>,
@@ -334,10 +338,10 @@ async fn would_delete(
     let summary = format!("cluster {} {what}", cluster.name);
     let destroyed = machines.map(destruction::summary).unwrap_or_default();
     let would = match destroyed.is_empty() {
-        true => Would::of::<cluster::DeleteCluster>(summary),
-        false => Would::of::<WithMachines<cluster::DeleteCluster>>(summary),
+        true => DryRunPlan::of::<cluster::DeleteCluster>(summary),
+        false => DryRunPlan::of::<WithMachines<cluster::DeleteCluster>>(summary),
     };
-    let would = destroyed.into_iter().fold(would, Would::also).without(&idle);
+    let would = destroyed.into_iter().fold(would, DryRunPlan::also).without(&idle);
     if cluster.setup.attached {
         return would
             .warning(impact::broken_groups(&s.app, cluster).await?)
@@ -368,10 +372,10 @@ fn what_is_made(b: &dto::DeleteCluster) -> &'static str {
     }
 }
 
-fn what_stays(s: &Shared, b: &dto::DeleteCluster, left: u64, removed: u64) -> String {
+fn what_stays(s: &ApiState, b: &dto::DeleteCluster, left: u64, removed: u64) -> String {
     let days = s.app.options.final_backup_days;
     let gone = if removed > 0 {
-        format!("{} will be deleted; ", count(removed, "backup"))
+        format!("{} will be deleted; ", pluralize(removed, "backup"))
     } else {
         String::new()
     };
@@ -380,13 +384,15 @@ fn what_stays(s: &Shared, b: &dto::DeleteCluster, left: u64, removed: u64) -> St
         _ if b.skip_final_backup && b.keep_backups => {
             format!(
                 "{} will be kept until a user deletes them; `cluster undelete` restores the cluster",
-                count(left, "backup")
+                pluralize(left, "backup")
             )
         }
-        _ => format!(
-            "{gone}{} will be kept for {days} days; until then `cluster undelete` restores the cluster",
-            count(left, "backup")
-        ),
+        _ => {
+            format!(
+                "{gone}{} will be kept for {days} days; until then `cluster undelete` restores the cluster",
+                pluralize(left, "backup")
+            )
+        }
     }
 }
 
@@ -493,7 +499,7 @@ pub(crate) async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer 
     }
     let (resync::State { nodes: chosen, .. }, _) =
         nodes::plan_rebuild(app, &cluster, &b.nodes, b.rewind).await?;
-    let mut would = Would::of::<resync::Resync>(format!(
+    let mut would = DryRunPlan::of::<resync::Resync>(format!(
         "the selected replicas of {} will be rebuilt",
         cluster.name
     ));
@@ -519,13 +525,13 @@ pub(crate) async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer 
 }
 
 pub(crate) async fn credentials(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
     let cluster = on_cluster::find(&s, &c, &id).await?;
-    if c.actor.copies.is_some() {
-        staging::check_masked(&cluster)?;
+    if c.actor.copy_scope.is_some() {
+        copies::check_masked(&cluster)?;
     }
     Ok(Json(shown_credentials(clusters::credentials(&s.app, &cluster).await?)).into_response())
 }
@@ -556,10 +562,10 @@ pub(crate) fn shown_credentials(login: clusters::Login) -> dto::Credentials {
     }
 }
 
-pub(crate) async fn ca_certificate(State(s): State<Shared>) -> Answer {
+pub(crate) async fn ca_certificate(State(s): State<ApiState>) -> Answer {
     let missing = || {
         Error::new(
-            Kind::NotFound,
+            ErrorKind::NotFound,
             ErrorCode::NoCa,
             "this installation has no CA certificate; the log of `mainstay up` says why",
         )

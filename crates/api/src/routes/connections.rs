@@ -5,10 +5,10 @@ use crate::{
     body::{Json as Body, Query},
     problem::Answer,
     routes::{
-        answers::{Would, accepted, with_etag},
+        answers::{DryRunPlan, accepted, with_etag},
         on_cluster::{OnCluster, find, tag},
     },
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -27,7 +27,7 @@ use mainstay_control::{
 use mainstay_model::{
     Error,
     connection::{LoggedConnections, PlainTextClient},
-    text::count,
+    text::pluralize,
 };
 use std::net::IpAddr;
 
@@ -35,7 +35,7 @@ use std::net::IpAddr;
 const NAMED_CLIENTS: usize = 20;
 
 pub(crate) async fn show_tls(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -62,7 +62,7 @@ pub(crate) async fn set_tls(on: OnCluster, Body(b): Body<dto::SetTls>) -> Answer
         .await;
     }
     tls::check(&s.app, &cluster, b.require_tls).await?;
-    let would = |summary: String| Would::of::<SetTls>(summary).locking(cluster.id.as_str());
+    let would = |summary: String| DryRunPlan::of::<SetTls>(summary).locking(cluster.id.as_str());
     if !b.require_tls {
         return would(format!(
             "clients will be able to connect to {} with or without TLS",
@@ -97,12 +97,12 @@ fn lockout_warnings(clients: &[PlainTextClient]) -> Vec<String> {
         Some(at) => format!(
             "{} last connected without TLS at {}, and will be refused",
             client.address,
-            at.in_utc()
+            at.format_utc()
         ),
         None => format!(
             "{} has {} without TLS, and will be refused",
             client.address,
-            count(client.open, "open connection")
+            pluralize(client.open, "open connection")
         ),
     };
     let mut warnings: Vec<String> = clients.iter().take(NAMED_CLIENTS).map(sentence).collect();
@@ -116,7 +116,7 @@ fn lockout_warnings(clients: &[PlainTextClient]) -> Vec<String> {
 }
 
 pub(crate) async fn log(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,

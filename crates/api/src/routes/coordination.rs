@@ -1,11 +1,11 @@
 //! The etcd that failover between hosts needs.
 
-use crate::{auth::Caller, body::Json as Body, problem::Answer, shared::Shared};
+use crate::{auth::Caller, body::Json as Body, problem::Answer, shared::ApiState};
 use axum::{Extension, Json, extract::State, response::IntoResponse};
 use mainstay_api_types as dto;
 use mainstay_control::requests::hosts::coordination;
 
-pub(crate) async fn show(State(s): State<Shared>) -> Answer {
+pub(crate) async fn show(State(s): State<ApiState>) -> Answer {
     let view = coordination::show(&s.app).await?;
     let members =
         view.members.into_iter().map(|(host, answers)| dto::EtcdMember { host, answers }).collect();
@@ -20,7 +20,7 @@ pub(crate) async fn show(State(s): State<Shared>) -> Answer {
 }
 
 pub(crate) async fn change(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Body(b): Body<dto::ChangeCoordination>,
 ) -> Answer {
@@ -29,7 +29,7 @@ pub(crate) async fn change(
     show(State(s)).await
 }
 
-pub(crate) async fn rebuild(State(s): State<Shared>, Extension(c): Extension<Caller>) -> Answer {
+pub(crate) async fn rebuild(State(s): State<ApiState>, Extension(c): Extension<Caller>) -> Answer {
     c.on("coordination", "etcd", "etcd");
     coordination::rebuild(&s.app).await?;
     show(State(s)).await

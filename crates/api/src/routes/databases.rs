@@ -5,10 +5,10 @@ use crate::{
     body::{Json as Body, Query},
     problem::Answer,
     routes::{
-        answers::{Would, accepted, part},
+        answers::{DryRunPlan, accepted, part},
         on_cluster::{OnCluster, find},
     },
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension,
@@ -18,14 +18,15 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::clusters::set_database::SetDatabase, requests::clusters::db_users, state::clusters::slots,
+    ops::clusters::set_database::SetDatabase, requests::clusters::db_users,
+    services::clusters::slots,
 };
-use mainstay_model::{amount::about, error::shown};
+use mainstay_model::{amount::approximate_size, error::sanitize};
 
 type Named = Path<(String, String)>;
 
 pub(crate) async fn list(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -41,9 +42,9 @@ pub(crate) async fn create(on: OnCluster, Body(b): Body<dto::CreateDatabase>) ->
     let cluster = on.cluster().await?;
     db_users::check_new_database(&s.app, &cluster, &b.name).await?;
     if on.is_dry_run() {
-        let would = Would::of::<SetDatabase>(format!(
+        let would = DryRunPlan::of::<SetDatabase>(format!(
             "database {} will be created in {}",
-            shown(&b.name),
+            sanitize(&b.name),
             cluster.name
         ));
         return would.without(&["back_up", "delete"]).locking(cluster.id.as_str()).planned(s).await;
@@ -65,11 +66,13 @@ pub(crate) async fn delete(
     let cluster = on.cluster().await?;
     let (database, users) = db_users::removable_database(&s.app, &cluster, &name).await?;
     if on.is_dry_run() {
-        let size =
-            database.size_bytes.map(|bytes| format!(" ({})", about(bytes))).unwrap_or_default();
-        let would = Would::of::<SetDatabase>(format!(
+        let size = database
+            .size_bytes
+            .map(|bytes| format!(" ({})", approximate_size(bytes)))
+            .unwrap_or_default();
+        let would = DryRunPlan::of::<SetDatabase>(format!(
             "database {}{size} of {} will be deleted; its connections will be closed",
-            shown(&name),
+            sanitize(&name),
             cluster.name
         ));
         let would = match b.skip_backup {
@@ -90,7 +93,7 @@ pub(crate) async fn delete(
         let would = would.warning(
             users
                 .iter()
-                .map(|user| format!("user {} is limited to this database", shown(user)))
+                .map(|user| format!("user {} is limited to this database", sanitize(user)))
                 .collect(),
         );
         let would = would.warning(
@@ -111,7 +114,7 @@ pub(crate) async fn delete(
 }
 
 pub(crate) async fn slots(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -121,7 +124,7 @@ pub(crate) async fn slots(
 }
 
 pub(crate) async fn delete_slot(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path((id, name)): Named,
     Body(b): Body<dto::Confirm>,

@@ -5,10 +5,10 @@ use crate::{
     body::{Json as Body, Query},
     problem::Answer,
     routes::{
-        answers::{Would, accepted, part},
+        answers::{DryRunPlan, accepted, part},
         on_cluster::{OnCluster, find},
     },
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -20,12 +20,12 @@ use mainstay_control::{
     ops::clusters::set_db_user::{self, Change, SetDbUser},
     requests::clusters::{self, db_users},
 };
-use mainstay_model::{amount::write_duration, cluster::Cluster, error::shown};
+use mainstay_model::{amount::format_duration, cluster::Cluster, error::sanitize};
 
 type Named = Path<(String, String)>;
 
 pub(crate) async fn list(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -35,7 +35,7 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn show_credentials(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path((id, name)): Named,
 ) -> Answer {
@@ -88,10 +88,10 @@ pub(crate) async fn rotate(
     let state = db_users::plan_overlap(&on.shared.app, &cluster, &name, seconds).await?;
     let notes = Vec::from_iter(state.overlap.as_ref().and_then(|overlap| overlap.second_login.as_ref()).map(|second| {
         let next = if state.user.login.is_some() { &state.user.name } else { second };
-        let current = shown(state.user.login_name());
+        let current = sanitize(state.user.login_name());
         format!(
             "the new password is for the login {}, not {current}: applications need both the new name and the new password",
-            shown(next)
+            sanitize(next)
         )
     }));
     answer(&on, &cluster, (state, notes), None).await
@@ -149,9 +149,9 @@ async fn answer(
                 .into(),
         );
     }
-    let would = Would::of::<SetDbUser>(format!(
+    let would = DryRunPlan::of::<SetDbUser>(format!(
         "user {} of {} {}",
-        shown(&state.user.name),
+        sanitize(&state.user.name),
         cluster.name,
         outcome(&state)
     ));
@@ -174,7 +174,7 @@ fn outcome(state: &set_db_user::State) -> String {
         (Change::Set, _) => "will keep its rights; its limits will apply to new connections".into(),
         (Change::Rotate, None) => "will get a new password; open connections will be kept".into(),
         (Change::Rotate, Some(overlap)) => {
-            let time = write_duration(u64::from(overlap.seconds) * 1000);
+            let time = format_duration(u64::from(overlap.seconds) * 1000);
             format!(
                 "will get a new password; the old one will work for {time} more, and open connections will be kept"
             )

@@ -5,7 +5,7 @@ use crate::{
     body::{Json as Body, Query},
     problem::Answer,
     routes::{answers::part, on_cluster::find},
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -46,7 +46,7 @@ fn view(usage: DiskUsage, tenant: Tenant, uses: Option<Vec<DiskUse>>) -> dto::Di
 }
 
 pub(crate) async fn list(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
 ) -> Answer {
@@ -58,13 +58,13 @@ pub(crate) async fn list(
     Ok(part(&q, items, |d| &d.path)?.into_response())
 }
 
-pub(crate) async fn release(State(s): State<Shared>, Extension(c): Extension<Caller>) -> Answer {
+pub(crate) async fn release(State(s): State<ApiState>, Extension(c): Extension<Caller>) -> Answer {
     c.on("disk", "reserve", "reserve");
     Ok(Json(dto::ReleasedReserve { bytes: disks::release(&s.app, None).await? }).into_response())
 }
 
 pub(crate) async fn free(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     Body(b): Body<dto::FreeDiskSpace>,

@@ -4,18 +4,18 @@ use crate::{
     auth::Caller,
     body::{Json as Body, Query},
     problem::Answer,
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{Extension, Json, extract::State, http::StatusCode, response::IntoResponse};
 use mainstay_api_types as dto;
 use mainstay_control::{
-    plan::monitoring::doctor::{self as planner, Finding, Object},
+    plan::monitoring::doctor::{self as planner, DoctorFinding, Object},
     requests::monitoring::doctor::{self, Target},
 };
 use mainstay_model::Result;
 
 pub(crate) async fn show(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
 ) -> Answer {
@@ -30,7 +30,7 @@ pub(crate) async fn show(
 }
 
 pub(crate) async fn accept(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Body(b): Body<dto::AcceptFinding>,
 ) -> Answer {
@@ -40,7 +40,7 @@ pub(crate) async fn accept(
 }
 
 pub(crate) async fn reopen(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Body(b): Body<dto::ReopenFinding>,
 ) -> Answer {
@@ -49,13 +49,13 @@ pub(crate) async fn reopen(
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-async fn target(s: &Shared, c: &Caller, code: &str, name: Option<&str>) -> Result<Target> {
+async fn target(s: &ApiState, c: &Caller, code: &str, name: Option<&str>) -> Result<Target> {
     let target = doctor::resolve(&s.app, &c.actor, &c.project, code, name).await?;
     c.on(target.check.test.object_kind(), &target.id, &target.name);
     Ok(target)
 }
 
-fn finding(found: Finding) -> dto::Finding {
+fn finding(found: DoctorFinding) -> dto::Finding {
     let state = match found.state {
         planner::State::Open => dto::FindingState::Open,
         planner::State::Unknown => dto::FindingState::Unknown,

@@ -1,6 +1,6 @@
 //! The event stream.
 
-use crate::{auth::Caller, feed::Told, problem::Answer, shared::Shared};
+use crate::{auth::Caller, feed::FeedEvent, problem::Answer, shared::ApiState};
 use axum::{
     Extension,
     extract::State,
@@ -11,7 +11,7 @@ use axum::{
     },
 };
 use futures::StreamExt;
-use mainstay_model::{Error, ErrorCode, Kind};
+use mainstay_model::{Error, ErrorCode, ErrorKind};
 use serde_json::json;
 use std::{collections::VecDeque, convert::Infallible, time::Duration};
 use tokio::{
@@ -24,20 +24,20 @@ const HEARTBEAT: Duration = Duration::from_secs(15);
 const LISTENERS: usize = 1_000;
 
 struct Listener {
-    s: Shared,
+    s: ApiState,
     ready: VecDeque<Event>,
-    live: Receiver<Told>,
+    live: Receiver<FeedEvent>,
     heart: Interval,
 }
 
 pub(crate) async fn follow(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     headers: HeaderMap,
 ) -> Answer {
     if s.feed.listeners() >= LISTENERS {
         return Err(Error::new(
-            Kind::Unavailable,
+            ErrorKind::Unavailable,
             ErrorCode::TooManyListeners,
             "too many clients follow the event stream; try again later",
         )
@@ -73,7 +73,7 @@ fn reset() -> Event {
     Event::default().event("reset").data("{}")
 }
 
-fn event(s: &Shared, told: &Told) -> Event {
+fn event(s: &ApiState, told: &FeedEvent) -> Event {
     let event = Event::default().data(&*told.data);
     match told.seq {
         Some(seq) => event.id(s.feed.id(seq)),

@@ -8,7 +8,7 @@ use crate::{
         answers::part,
         on_cluster::{OnCluster, find},
     },
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension,
@@ -18,12 +18,12 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::{
     ops::clusters::set_extension::SetExtension,
-    requests::clusters::extensions::{self, Change},
+    requests::clusters::extensions::{self, ExtensionChange},
 };
-use mainstay_model::{cluster::Cluster, error::shown};
+use mainstay_model::{cluster::Cluster, error::sanitize};
 
 pub(crate) async fn list(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -34,7 +34,7 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn create(on: OnCluster, Body(b): Body<dto::CreateExtension>) -> Answer {
-    set(on, Change { database: b.database.as_deref(), name: &b.name, wanted: true }).await
+    set(on, ExtensionChange { database: b.database.as_deref(), name: &b.name, wanted: true }).await
 }
 
 pub(crate) async fn remove(
@@ -42,15 +42,15 @@ pub(crate) async fn remove(
     Path((_, name)): Path<(String, String)>,
     q: Query,
 ) -> Answer {
-    set(on, Change { database: q.get("database"), name: &name, wanted: false }).await
+    set(on, ExtensionChange { database: q.get("database"), name: &name, wanted: false }).await
 }
 
-async fn set(on: OnCluster, change: Change<'_>) -> Answer {
+async fn set(on: OnCluster, change: ExtensionChange<'_>) -> Answer {
     let app = &on.shared.app;
     let actor = &on.caller.actor;
     let place = change
         .database
-        .map(|database| format!(" in database {}", shown(database)))
+        .map(|database| format!(" in database {}", sanitize(database)))
         .unwrap_or_default();
     let summary = match change.wanted {
         true => format!("extension {} will be created{place}", change.name),

@@ -5,10 +5,10 @@ use crate::{
     body::{Json as Body, Query},
     problem::Answer,
     routes::{
-        answers::{Would, accepted, etag, page, part, still, with_etag},
+        answers::{DryRunPlan, accepted, etag, page, part, still, with_etag},
         backups::{self, confirmed},
     },
-    shared::Shared,
+    shared::ApiState,
     views,
 };
 use axum::{
@@ -20,13 +20,13 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::{
     ops::{backups::back_up_group::BackUpGroup, restores::restore_group::RestoreGroup},
-    requests::backups::groups::{self, Into},
-    state::backups::group_backups::GroupBackupView,
+    requests::backups::groups::{self, GroupRestoreTarget},
+    services::backups::group_backups::GroupBackupView,
 };
 use mainstay_model::{Error, Result, group::Group, role::Role};
 
 pub(crate) async fn list(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
 ) -> Answer {
@@ -35,7 +35,7 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn create(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Body(b): Body<dto::CreateGroup>,
 ) -> Answer {
@@ -45,14 +45,14 @@ pub(crate) async fn create(
     Ok((StatusCode::CREATED, with_etag(&tag, Json(views::group(group)))).into_response())
 }
 
-pub(crate) async fn get(s: &Shared, c: &Caller, id: &str) -> Result<Group> {
+pub(crate) async fn get(s: &ApiState, c: &Caller, id: &str) -> Result<Group> {
     let group = groups::resolve(&s.app, &c.project.id, id).await?;
     c.on("group", group.id.as_str(), group.name.as_str());
     Ok(group)
 }
 
 pub(crate) async fn show(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -62,7 +62,7 @@ pub(crate) async fn show(
 }
 
 pub(crate) async fn set(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     headers: HeaderMap,
@@ -79,7 +79,7 @@ pub(crate) async fn set(
 }
 
 pub(crate) async fn pin_it(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -88,7 +88,7 @@ pub(crate) async fn pin_it(
 }
 
 pub(crate) async fn unpin(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -97,7 +97,7 @@ pub(crate) async fn unpin(
 }
 
 pub(crate) async fn delete(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     headers: HeaderMap,
@@ -109,7 +109,7 @@ pub(crate) async fn delete(
 }
 
 pub(crate) async fn backups(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -120,7 +120,7 @@ pub(crate) async fn backups(
 }
 
 pub(crate) async fn back_up(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -135,20 +135,20 @@ pub(crate) async fn back_up(
             "the clusters {} will be backed up at one consistent point in time; writes will pause briefly",
             names.join(", ")
         );
-        return Would::of::<BackUpGroup>(summary).locking(group.id.as_str()).planned(&s).await;
+        return DryRunPlan::of::<BackUpGroup>(summary).locking(group.id.as_str()).planned(&s).await;
     }
     let (whole, operation) = groups::back_up(&s.app, &c.actor, &group, new).await?;
     accepted(&s, &operation, Some(("group_backup", whole.id.as_str()))).await
 }
 
-async fn find(s: &Shared, c: &Caller, id: &str) -> Result<GroupBackupView> {
+async fn find(s: &ApiState, c: &Caller, id: &str) -> Result<GroupBackupView> {
     let found = groups::resolve_backup(&s.app, &c.project.id, id).await?;
     c.on("group_backup", found.whole.id.as_str(), found.whole.group_name.as_str());
     Ok(found)
 }
 
 pub(crate) async fn show_backup(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -156,7 +156,7 @@ pub(crate) async fn show_backup(
 }
 
 pub(crate) async fn restore(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -164,8 +164,8 @@ pub(crate) async fn restore(
 ) -> Answer {
     let found = find(&s, &c, &id).await?;
     let into = match (b.in_place, b.new_suffix) {
-        (true, None) => Into::Members,
-        (false, Some(suffix)) => Into::New { suffix },
+        (true, None) => GroupRestoreTarget::Members,
+        (false, Some(suffix)) => GroupRestoreTarget::New { suffix },
         _ => {
             return Err(Error::invalid(
                 "in_place",
@@ -174,12 +174,12 @@ pub(crate) async fn restore(
             .into());
         }
     };
-    if into == Into::Members {
+    if into == GroupRestoreTarget::Members {
         c.require(Role::Admin)?;
     }
     let plans = groups::plan_restore(&s.app, &c.project.id, &found, &into).await?;
     if q.is_true("dry_run") {
-        let mut would = Would::of::<RestoreGroup>(format!(
+        let mut would = DryRunPlan::of::<RestoreGroup>(format!(
             "{} clusters will be restored to one consistent point in time",
             plans.len()
         ));
@@ -197,7 +197,7 @@ pub(crate) async fn restore(
         }
         return would.planned(&s).await;
     }
-    if into == Into::Members {
+    if into == GroupRestoreTarget::Members {
         confirmed(b.confirm.as_deref(), "name", found.whole.group_name.as_str())?;
     }
     let operation = groups::restore(&s.app, &c.actor, &found, plans).await?;

@@ -5,10 +5,10 @@ use crate::{
     body::{Json as Body, Query},
     problem::Answer,
     routes::{
-        answers::{Would, accepted, warned},
+        answers::{DryRunPlan, accepted, warned},
         providers,
     },
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{Extension, Json, extract::State, response::IntoResponse};
 use mainstay_api_types as dto;
@@ -18,12 +18,12 @@ use mainstay_control::{
         upgrade_hosts::UpgradeHosts,
     },
     requests::hosts::{
-        add::{self, Access, Wish},
+        add::{self, Access, NewHost},
         machines, upgrade,
     },
-    state::hosts::ssh,
+    services::hosts::ssh,
 };
-use mainstay_drivers::ssh::SignIn;
+use mainstay_drivers::ssh::SshCredential;
 use mainstay_model::{
     Error, Result,
     fleet::{self, SshLogin},
@@ -39,12 +39,12 @@ pub(super) fn access(
     let fingerprint = fingerprint.filter(|text| !text.trim().is_empty());
     Ok(Access {
         login: SshLogin::parse(&login, fingerprint.as_deref())?,
-        once: ssh_key.map(SignIn::Key).or(password.map(SignIn::Password)),
+        once: ssh_key.map(SshCredential::Key).or(password.map(SshCredential::Password)),
     })
 }
 
 pub(crate) async fn add(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
     Body(b): Body<dto::AddHost>,
@@ -57,7 +57,7 @@ pub(crate) async fn add(
             };
             let address = address.map(|text| text.trim().parse().map_err(unread)).transpose()?;
             let planned =
-                add::plan(&s.app, Wish { name, address, region, labels, no_etcd }, access(ssh)?)
+                add::plan(&s.app, NewHost { name, address, region, labels, no_etcd }, access(ssh)?)
                     .await?;
             if q.is_true("dry_run") {
                 return would(&planned.state, &planned.summary)
@@ -73,9 +73,12 @@ pub(crate) async fn add(
                 dto::MachineOrder { no_etcd: no_etcd || order.no_etcd, ..order },
             )?;
             let mut ordered =
-                machines::plan(&s.app, &order, 1, Some(&name), &machines::Apart::FromAll).await?;
-            let state =
-                add_host::State { labels: fleet::labels(labels)?, ..ordered.hosts.remove(0) };
+                machines::plan(&s.app, &order, 1, Some(&name), &machines::SpreadRule::FromAll)
+                    .await?;
+            let state = add_host::State {
+                labels: fleet::normalize_labels(labels)?,
+                ..ordered.hosts.remove(0)
+            };
             if q.is_true("dry_run") {
                 return would(
                     &state,
@@ -99,13 +102,16 @@ pub(crate) async fn add(
     accepted(&s, &operation, Some(("host", host.host.as_str()))).await
 }
 
-fn would<'a>(state: &add_host::State, summary: &[String]) -> Would<'a> {
-    let idle = AddHost.idle_steps(state);
-    summary[1..].iter().fold(Would::of::<AddHost>(&summary[0]), Would::also).without(&idle)
+fn would<'a>(state: &add_host::State, summary: &[String]) -> DryRunPlan<'a> {
+    let idle = AddHost.skipped_steps(state);
+    summary[1..]
+        .iter()
+        .fold(DryRunPlan::of::<AddHost>(&summary[0]), DryRunPlan::also)
+        .without(&idle)
 }
 
 pub(crate) async fn upgrade(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
     Body(b): Body<dto::UpgradeHosts>,
@@ -115,11 +121,11 @@ pub(crate) async fn upgrade(
     c.on("host", &names, &names);
     if q.is_true("dry_run") {
         let would = match names.is_empty() {
-            true => Would::of::<UpgradeHosts>(
+            true => DryRunPlan::of::<UpgradeHosts>(
                 "no host will be upgraded: all that have a login run the first host's version",
             )
             .without(&["upgrade"]),
-            false => Would::of::<UpgradeHosts>(format!(
+            false => DryRunPlan::of::<UpgradeHosts>(format!(
                 "Mainstay will be upgraded on {names}, one host at a time; databases will keep running"
             )),
         };
@@ -136,6 +142,6 @@ pub(crate) async fn upgrade(
     ))
 }
 
-pub(crate) async fn key(State(s): State<Shared>) -> Answer {
+pub(crate) async fn key(State(s): State<ApiState>) -> Answer {
     Ok(Json(dto::SshKey { public_key: ssh::public_key(&s.app).await?.line }).into_response())
 }

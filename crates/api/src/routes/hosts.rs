@@ -5,7 +5,7 @@ use crate::{
     body::{Json as Body, Query},
     problem::Answer,
     routes::answers::{part, warned},
-    shared::Shared,
+    shared::ApiState,
     views,
 };
 use axum::{
@@ -17,8 +17,8 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::{
     Actor,
-    requests::hosts::{self, Change, HostView, join, machines, remove},
-    state::hosts::providers,
+    requests::hosts::{self, HostChange, HostView, join, machines, remove},
+    services::hosts::providers,
 };
 use mainstay_model::{
     Error, OperationId, Result, cluster::Cluster, fleet::Host, node::Node, provider::Machine,
@@ -41,21 +41,20 @@ fn view(found: HostView, actor: &Actor) -> dto::Host {
         memory_used_bytes: facts.memory_used_bytes,
         memory_planned_bytes: nodes
             .iter()
-            .filter_map(|(cluster, node)| cluster.setup.size_of(&node.id))
+            .filter_map(|(cluster, node)| cluster.setup.plan_for_node(&node.id))
             .map(|plan| plan.memory_bytes)
             .sum(),
         disk_total_bytes: facts.disk_total_bytes,
         disk_free_bytes: facts.disk_free_bytes,
     });
-    let shown =
-        nodes.iter().filter(|(cluster, _)| actor.sees(&cluster.project)).map(|(cluster, node)| {
-            dto::HostNode {
-                name: node.name.clone(),
-                cluster: cluster.id.to_string(),
-                project: cluster.project.to_string(),
-                role: cluster.role_of(&node.id),
-            }
-        });
+    let shown = nodes.iter().filter(|(cluster, _)| actor.can_see(&cluster.project)).map(
+        |(cluster, node)| dto::HostNode {
+            name: node.name.clone(),
+            cluster: cluster.id.to_string(),
+            project: cluster.project.to_string(),
+            role: cluster.role_of(&node.id),
+        },
+    );
     let protocol = seen.description.as_ref().map(|d| d.protocol);
     let (version, engines) = seen.description.map(|d| (d.version, d.engines)).unzip();
     dto::Host {
@@ -103,19 +102,19 @@ fn rented(machine: Machine, provider: String) -> dto::HostMachine {
 fn still_paid(machine: &Machine) -> String {
     format!(
         "its machine costs {} until you run `mainstay provider destroy-machine {}`",
-        machine.cost(),
+        machine.format_cost(),
         machine.name
     )
 }
 
-async fn find(s: &Shared, c: &Caller, id: &str) -> Result<Host> {
+async fn find(s: &ApiState, c: &Caller, id: &str) -> Result<Host> {
     let host = hosts::resolve(&s.app, id).await?;
     c.on("host", host.id.as_str(), &host.name);
     Ok(host)
 }
 
 pub(crate) async fn list(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
 ) -> Answer {
@@ -125,7 +124,7 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn show(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -133,7 +132,7 @@ pub(crate) async fn show(
 }
 
 pub(crate) async fn token(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Body(b): Body<dto::CreateHostToken>,
 ) -> Answer {
@@ -150,12 +149,12 @@ pub(crate) async fn token(
 }
 
 pub(crate) async fn update(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     Body(b): Body<dto::ChangeHost>,
 ) -> Answer {
-    let change = Change {
+    let change = HostChange {
         name: b.name,
         region: b.region,
         labels: b.labels,
@@ -171,7 +170,7 @@ pub(crate) async fn update(
 }
 
 pub(crate) async fn drain(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -180,7 +179,7 @@ pub(crate) async fn drain(
 }
 
 pub(crate) async fn replace_gateway(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -190,7 +189,7 @@ pub(crate) async fn replace_gateway(
 }
 
 pub(crate) async fn replace(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -200,9 +199,9 @@ pub(crate) async fn replace(
     let new = hosts::resolve(&s.app, &b.with).await?;
     if q.is_true("dry_run") {
         let HostView { nodes, seen, .. } = remove::plan_replace(&s.app, &old, &new, b.gone).await?;
-        let one = |(cluster, node): &(Cluster, Node)| match seen.silent {
+        let one = |(cluster, node): &(Cluster, Node)| match seen.health_error {
             None => format!("{} will move to host {}", node.name, new.name),
-            Some(_) if cluster.depends_on(&node.id) => {
+            Some(_) if cluster.is_sole_primary(&node.id) => {
                 format!("{}, the primary of {}, will lose its data", node.name, cluster.name)
             }
             Some(_) => {
@@ -241,7 +240,7 @@ pub(crate) async fn replace(
     Ok(warned(Json(replacement).into_response(), kept))
 }
 
-async fn moves(s: &Shared, all: Vec<(Cluster, Result<OperationId>)>) -> Result<dto::HostDrain> {
+async fn moves(s: &ApiState, all: Vec<(Cluster, Result<OperationId>)>) -> Result<dto::HostDrain> {
     let mut answer = dto::HostDrain { moves: vec![], refused: vec![] };
     for (cluster, begun) in all {
         match begun {
@@ -258,7 +257,7 @@ async fn moves(s: &Shared, all: Vec<(Cluster, Result<OperationId>)>) -> Result<d
 }
 
 pub(crate) async fn remove(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -289,7 +288,10 @@ pub(crate) async fn remove(
             format!("Mainstay's SSH key will be removed from the authorized_keys of {login}")
         }));
         summary.extend(destroyed.map(|machine| {
-            format!("its machine and its disk will be destroyed, which saves {}", machine.cost())
+            format!(
+                "its machine and its disk will be destroyed, which saves {}",
+                machine.format_cost()
+            )
         }));
         if b.destroy && host.standby {
             warnings.push("it is a standby: backups that it stored in its own directories as the first host are destroyed too".into());

@@ -6,7 +6,7 @@ use crate::{
     problem::Answer,
     rate::counted,
     routes::answers::part,
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -17,16 +17,16 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::{
     Actor,
-    app::Person,
+    app::SignedInUser,
     requests::people::{self, IDLE_SECONDS, Profile, projects},
 };
 use mainstay_model::{
-    Error, ErrorCode, Kind, Result, SessionId,
-    user::{Session, User},
+    Error, ErrorCode, ErrorKind, Result, SessionId,
+    user::{User, UserSession},
 };
 use std::net::IpAddr;
 
-pub(crate) async fn view(s: &Shared, actor: &Actor, peer: IpAddr) -> Result<dto::Me> {
+pub(crate) async fn view(s: &ApiState, actor: &Actor, peer: IpAddr) -> Result<dto::Me> {
     let mut roles = Vec::new();
     for project in projects::list(&s.app).await? {
         if let Some(role) = actor.role_in(&project.id) {
@@ -37,7 +37,7 @@ pub(crate) async fn view(s: &Shared, actor: &Actor, peer: IpAddr) -> Result<dto:
             });
         }
     }
-    let person = actor.person.as_deref();
+    let person = actor.signed_in.as_deref();
     let token = actor.token.as_ref().map(ToString::to_string).unwrap_or_default();
     Ok(dto::Me {
         kind: if person.is_some() { "user" } else { "token" }.into(),
@@ -58,7 +58,7 @@ pub(crate) async fn view(s: &Shared, actor: &Actor, peer: IpAddr) -> Result<dto:
 }
 
 /// A user who has accepted a link, and has no rights before signing in with a second factor.
-pub(super) fn without_session(s: &Shared, user: User, peer: IpAddr) -> dto::Me {
+pub(super) fn without_session(s: &ApiState, user: User, peer: IpAddr) -> dto::Me {
     dto::Me {
         kind: "user".into(),
         id: user.id.to_string(),
@@ -74,12 +74,12 @@ pub(super) fn without_session(s: &Shared, user: User, peer: IpAddr) -> dto::Me {
     }
 }
 
-fn session(of: &Session, person: &Person) -> dto::Session {
+fn session(of: &UserSession, person: &SignedInUser) -> dto::Session {
     dto::Session {
         id: of.id.to_string(),
         current: of.id == person.session.id,
         address: of.from.clone(),
-        browser: of.agent.clone(),
+        browser: of.user_agent.clone(),
         created_at: of.created_at,
         last_seen_at: of.last_seen_at,
         expires_at: of.expires_at,
@@ -87,17 +87,17 @@ fn session(of: &Session, person: &Person) -> dto::Session {
     }
 }
 
-pub(crate) async fn show(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> Answer {
+pub(crate) async fn show(State(s): State<ApiState>, Extension(v): Extension<Visitor>) -> Answer {
     Ok(Json(view(&s, v.known()?, v.peer).await?).into_response())
 }
 
-pub(super) fn on(v: &Visitor, person: &Person) {
+pub(super) fn on(v: &Visitor, person: &SignedInUser) {
     v.on("user", person.user_id().as_str(), &person.user.name);
 }
 
 /// Password attempts are limited as for signing in.
 pub(super) async fn counting<T>(
-    s: &Shared,
+    s: &ApiState,
     v: &Visitor,
     work: impl Future<Output = Result<T>>,
 ) -> Answer<T> {
@@ -106,7 +106,7 @@ pub(super) async fn counting<T>(
         return Err(auth::too_many(wait).into());
     }
     let done = work.await;
-    if !done.as_ref().is_err_and(|e| e.kind == Kind::Unauthenticated) {
+    if !done.as_ref().is_err_and(|e| e.kind == ErrorKind::Unauthenticated) {
         s.tries.forgive(&address);
     }
     // The user is signed in, so a wrong password or code is not a 401, which would end the session.
@@ -120,7 +120,7 @@ pub(super) async fn counting<T>(
 }
 
 pub(crate) async fn patch(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(v): Extension<Visitor>,
     Body(b): Body<dto::PatchMe>,
 ) -> Answer {
@@ -130,14 +130,14 @@ pub(crate) async fn patch(
         Profile { name: b.name, email: b.email, password: b.password, preferences: b.preferences };
     let user = counting(&s, &v, people::set_profile(&s.app, person.user_id(), new)).await?;
     let mut actor = v.known()?.clone();
-    if let Some(person) = &mut actor.person {
+    if let Some(person) = &mut actor.signed_in {
         person.user = user;
     }
     Ok(Json(view(&s, &actor, v.peer).await?).into_response())
 }
 
 pub(crate) async fn password(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(v): Extension<Visitor>,
     Body(b): Body<dto::ChangePassword>,
 ) -> Answer {
@@ -153,7 +153,7 @@ pub(crate) async fn password(
 }
 
 pub(crate) async fn sessions(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(v): Extension<Visitor>,
     q: Query,
 ) -> Answer {
@@ -164,7 +164,7 @@ pub(crate) async fn sessions(
 }
 
 pub(crate) async fn end_others(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(v): Extension<Visitor>,
 ) -> Answer {
     let person = v.person()?;
@@ -174,7 +174,7 @@ pub(crate) async fn end_others(
 }
 
 pub(crate) async fn end(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(v): Extension<Visitor>,
     Path(id): Path<String>,
 ) -> Answer {

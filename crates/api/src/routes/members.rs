@@ -5,7 +5,7 @@ use crate::{
     body::{Json as Body, Query},
     problem::Answer,
     routes::{answers::part, projects::seen, users::made},
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -18,7 +18,7 @@ use mainstay_control::{
     App,
     requests::people::{self, sso_accounts},
 };
-use mainstay_model::{Error, Project, ProjectId, Result, user::Link};
+use mainstay_model::{Error, Project, ProjectId, Result, user::OneTimeLink};
 use mainstay_store::members::Member;
 
 fn view(m: Member) -> dto::Member {
@@ -63,7 +63,7 @@ pub(crate) async fn one(app: &App, project: &ProjectId, id: &str) -> Result<dto:
 }
 
 pub(crate) async fn list(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -74,7 +74,7 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn add(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     Body(b): Body<dto::AddMember>,
@@ -87,7 +87,7 @@ pub(crate) async fn add(
 }
 
 pub(crate) async fn set_role(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path((id, user)): Path<(String, String)>,
     Body(b): Body<dto::SetRole>,
@@ -98,7 +98,7 @@ pub(crate) async fn set_role(
 }
 
 pub(crate) async fn remove(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path((id, user)): Path<(String, String)>,
 ) -> Answer {
@@ -107,7 +107,7 @@ pub(crate) async fn remove(
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-fn invitation(l: Link) -> Option<dto::Invitation> {
+fn invitation(l: OneTimeLink) -> Option<dto::Invitation> {
     let email = l.email?;
     let role = l.role?;
     Some(dto::Invitation {
@@ -121,7 +121,7 @@ fn invitation(l: Link) -> Option<dto::Invitation> {
 }
 
 pub(crate) async fn invitations(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -133,7 +133,7 @@ pub(crate) async fn invitations(
 }
 
 pub(crate) async fn invite(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     headers: HeaderMap,
     Path(id): Path<String>,
@@ -150,7 +150,7 @@ pub(crate) async fn invite(
 }
 
 pub(crate) async fn withdraw(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path((id, invitation)): Path<(String, String)>,
 ) -> Answer {

@@ -1,18 +1,22 @@
 //! Resource usage over time.
 
-use crate::{auth::Caller, body::Query, problem::Answer, routes::on_cluster::find, shared::Shared};
+use crate::{
+    auth::Caller, body::Query, problem::Answer, routes::on_cluster::find, shared::ApiState,
+};
 use axum::{
     Extension, Json,
     extract::{Path, State},
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::{app::measures::NodeCurves, plan::monitoring::metrics::Range, requests};
+use mainstay_control::{
+    app::recent_metrics::NodeChart, plan::monitoring::metrics::Range, requests,
+};
 use mainstay_model::{Error, Time, node::NodeRole};
 use std::collections::BTreeMap;
 
 pub(crate) async fn show(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -44,7 +48,7 @@ pub(crate) async fn show(
     let by_name = |series: BTreeMap<&str, Vec<Option<f64>>>| {
         series.into_iter().map(|(name, values)| (name.to_owned(), values)).collect()
     };
-    let node = |n: NodeCurves| dto::NodeCurves {
+    let node = |n: NodeChart| dto::NodeCurves {
         id: n.node.to_string(),
         name: n.name,
         role: if n.is_primary { NodeRole::Primary } else { NodeRole::Replica },

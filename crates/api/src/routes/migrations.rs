@@ -5,10 +5,10 @@ use crate::{
     body::{Json as Body, Query},
     problem::Answer,
     routes::{
-        answers::{Would, accepted, if_match},
+        answers::{DryRunPlan, accepted, if_match},
         on_cluster::find,
     },
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -19,11 +19,11 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::{
     ops::clusters::migrate::{Migrate, WAIT},
-    requests::clusters::migrations::{self, Checked, MigrationRequest, NewSource},
+    requests::clusters::migrations::{self, CheckedMigration, MigrationRequest, NewSource},
 };
 use mainstay_model::{
-    Error, ErrorCode, Kind, Secret,
-    migration::{CheckResult, MigrationMethod, obstacles},
+    Error, ErrorCode, ErrorKind, Secret,
+    migration::{MigrationCheckResult, MigrationMethod, describe_blockers},
 };
 
 fn request(b: dto::MigrationRequest) -> MigrationRequest {
@@ -58,13 +58,13 @@ fn request(b: dto::MigrationRequest) -> MigrationRequest {
     }
 }
 
-fn view(checked: Checked) -> dto::MigrationPlan {
-    let Checked { cluster, survey, method, hash, .. } = checked;
+fn view(checked: CheckedMigration) -> dto::MigrationPlan {
+    let CheckedMigration { cluster, survey, method, hash, .. } = checked;
     dto::MigrationPlan {
         hash,
         cluster: cluster.name.to_string(),
         method,
-        possible: obstacles(&survey.checks).is_none(),
+        possible: describe_blockers(&survey.checks).is_none(),
         bytes: survey.bytes,
         tables: survey.tables,
         checks: survey.checks,
@@ -72,7 +72,7 @@ fn view(checked: Checked) -> dto::MigrationPlan {
 }
 
 pub(crate) async fn check(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Body(b): Body<dto::MigrationRequest>,
 ) -> Answer {
@@ -82,7 +82,7 @@ pub(crate) async fn check(
 }
 
 pub(crate) async fn start(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
     headers: HeaderMap,
@@ -100,11 +100,13 @@ pub(crate) async fn start(
             .survey
             .checks
             .iter()
-            .filter(|check| check.result != CheckResult::Ok)
+            .filter(|check| check.result != MigrationCheckResult::Ok)
             .map(|check| check.detail.clone());
-        let would =
-            Would::of::<Migrate>(format!("data will be migrated into {}", checked.cluster.name))
-                .without(unneeded);
+        let would = DryRunPlan::of::<Migrate>(format!(
+            "data will be migrated into {}",
+            checked.cluster.name
+        ))
+        .without(unneeded);
         return would
             .warning(found.collect())
             .locking(checked.cluster.id.as_str())
@@ -113,7 +115,7 @@ pub(crate) async fn start(
     }
     let missing = || {
         let why = "send the hash of the checks as If-Match; POST /migrations/check returns it";
-        Error::new(Kind::PreconditionRequired, ErrorCode::PlanRequired, why)
+        Error::new(ErrorKind::PreconditionRequired, ErrorCode::PlanRequired, why)
     };
     let hashes = if_match(&headers).ok_or_else(missing)?;
     let hash = hashes.first().copied().unwrap_or_default();
@@ -124,7 +126,7 @@ pub(crate) async fn start(
 }
 
 pub(crate) async fn cut_over(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -133,7 +135,7 @@ pub(crate) async fn cut_over(
 }
 
 pub(crate) async fn upload(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     Body(b): Body<dto::DumpPart>,

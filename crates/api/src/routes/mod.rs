@@ -14,18 +14,17 @@ mod cli_logins;
 pub mod clusters;
 mod connections;
 pub mod coordination;
+pub mod copies;
 mod databases;
 mod db_users;
 pub mod disks;
 mod doctor;
-pub mod drills;
 pub mod engines;
 pub mod events;
 pub mod extensions;
 pub mod groups;
 mod host_setup;
 pub mod hosts;
-pub mod log;
 mod maintenance_window;
 pub mod me;
 pub mod members;
@@ -37,6 +36,7 @@ pub mod notifiers;
 pub mod on_cluster;
 pub mod opened_backups;
 pub mod operations;
+pub mod pitr;
 pub mod plans;
 pub mod projects;
 mod providers;
@@ -44,6 +44,7 @@ pub mod recovery;
 mod rehearsals;
 mod repair;
 mod resize;
+pub mod restore_tests;
 pub mod restores;
 pub mod retention;
 pub mod schedules;
@@ -53,7 +54,6 @@ pub mod settings;
 mod shards;
 mod sso;
 mod sso_session;
-pub mod staging;
 mod storage_use;
 pub mod storages;
 mod take_over;
@@ -71,7 +71,7 @@ pub use storages::new_storage;
 
 use crate::{
     endpoint::{self, BoxHandler, Endpoint, Method, Noun},
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::Router;
 use mainstay_api_types::{self as dto, routes::parameters::*};
@@ -103,7 +103,7 @@ pub fn all() -> Vec<Noun> {
 }
 
 /// The routes without any check of who calls them; `guard` adds that.
-pub fn router() -> Router<Shared> {
+pub fn router() -> Router<ApiState> {
     handlers().into_iter().fold(Router::new(), |router, (method, path, handler)| {
         router.route(path, endpoint::method_router(method, handler))
     })

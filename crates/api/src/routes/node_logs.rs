@@ -1,6 +1,8 @@
 //! The logs of a node's server.
 
-use crate::{auth::Caller, body::Query, problem::Answer, routes::on_cluster::find, shared::Shared};
+use crate::{
+    auth::Caller, body::Query, problem::Answer, routes::on_cluster::find, shared::ApiState,
+};
 use axum::{
     Extension, Json,
     body::Body,
@@ -12,7 +14,7 @@ use mainstay_api_types::{self as dto, routes::parameters::LOG_FILTERS};
 use mainstay_control::requests::monitoring::inspect;
 use mainstay_model::{Result, server_log::LogFilter};
 
-fn filter(s: &Shared, c: &Caller, q: &Query) -> Result<LogFilter> {
+fn filter(s: &ApiState, c: &Caller, q: &Query) -> Result<LogFilter> {
     Ok(LogFilter {
         grep: q.get("grep").filter(|text| !text.is_empty()).map(Into::into),
         since: q.time("since", s.app.now())?,
@@ -24,7 +26,7 @@ fn filter(s: &Shared, c: &Caller, q: &Query) -> Result<LogFilter> {
 }
 
 pub(crate) async fn show(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path((id, node)): Path<(String, String)>,
     q: Query,
@@ -56,7 +58,7 @@ pub(crate) async fn show(
 }
 
 pub(crate) async fn download(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path((id, node)): Path<(String, String)>,
     q: Query,

@@ -5,10 +5,10 @@ use crate::{
     body::{Json as Body, Query},
     problem::Answer,
     routes::{
-        answers::{Would, accepted, etag, part, still, warned, with_etag},
+        answers::{DryRunPlan, accepted, etag, part, still, warned, with_etag},
         on_cluster::{find, host, tag},
     },
-    shared::Shared,
+    shared::ApiState,
     views,
 };
 use axum::{
@@ -31,28 +31,30 @@ use mainstay_control::{
     },
     plan::{
         clusters::resize::in_words,
-        nodes::{candidate::Loss, leader::spans_hosts},
+        nodes::{candidate::DataLoss, leader::spans_hosts},
     },
     requests::{
         clusters::{impact, resize},
         hosts::{destruction, machines},
         nodes::{self, Promotion},
     },
-    state::{
+    services::{
         clusters::{running, slots, topology::Topology, unlogged},
         nodes::{destroy, multi_primary},
     },
 };
-use mainstay_model::{Error, ErrorCode, Result, cluster::Cluster, leader::Replication, node::Node};
+use mainstay_model::{
+    Error, ErrorCode, Result, cluster::Cluster, leader::ReplicationMode, node::Node,
+};
 
-pub(crate) async fn topology(s: &Shared, cluster: &Cluster) -> Result<Topology> {
-    mainstay_control::state::nodes::shards::load(&s.app, &cluster.id).await
+pub(crate) async fn topology(s: &ApiState, cluster: &Cluster) -> Result<Topology> {
+    mainstay_control::services::nodes::shards::load(&s.app, &cluster.id).await
 }
 
 /// A node whose data can be replaced by a copy: not the primary, unless others accept writes too.
 pub(crate) fn replica<'a>(topology: &'a Topology, name: &str) -> Result<&'a Node> {
     let node = nodes::find(topology, name)?;
-    match topology.cluster.depends_on(&node.id) {
+    match topology.cluster.is_sole_primary(&node.id) {
         true => Err(Error::conflict(
             ErrorCode::IsPrimary,
             format!("{} is the primary; promote another node first", node.name),
@@ -67,7 +69,7 @@ fn node_tag(topology: &Topology, node: &Node) -> String {
 }
 
 pub(crate) async fn list(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -82,7 +84,7 @@ pub(crate) async fn list(
 type Named = Path<(String, String)>;
 
 pub(crate) async fn show(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path((id, node)): Named,
 ) -> Answer {
@@ -94,7 +96,7 @@ pub(crate) async fn show(
 }
 
 pub(crate) async fn add(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -115,7 +117,7 @@ pub(crate) async fn add(
             nodes::plan_on_machine(&s.app, &cluster, b.shard, &super::providers::order(&c, order)?)
                 .await?;
         if q.is_true("dry_run") {
-            let would = Would::of::<OnMachines<add_node::AddNode>>(format!(
+            let would = DryRunPlan::of::<OnMachines<add_node::AddNode>>(format!(
                 "a node will be added to {}, on a new machine",
                 cluster.name
             ));
@@ -139,7 +141,8 @@ pub(crate) async fn add(
     if q.is_true("dry_run") {
         let placed =
             nodes::plan_add(&s.app, &cluster, (b.host.as_deref(), b.shard), size.as_ref()).await?;
-        let votes = mainstay_control::state::hosts::engines::votes(&s.app, &cluster.engine).await?;
+        let votes =
+            mainstay_control::services::hosts::engines::votes(&s.app, &cluster.engine).await?;
         let kind = if cluster.is_multi_primary() || votes {
             "node that accepts writes"
         } else {
@@ -148,7 +151,7 @@ pub(crate) async fn add(
         let shard = nodes::shard_for(&cluster, b.shard)?
             .map(|shard| format!("shard {} of ", shard.number))
             .unwrap_or_default();
-        let would = Would::of::<add_node::AddNode>(format!(
+        let would = DryRunPlan::of::<add_node::AddNode>(format!(
             "a {kind} will be added to {shard}{}",
             cluster.name
         ));
@@ -158,7 +161,7 @@ pub(crate) async fn add(
                 in_words(&size.plan)
             ))
         });
-        let would = if s.app.agent.is_alone() {
+        let would = if s.app.agent.is_single_host() {
             would
         } else {
             would.also(format!("it will run on host {}", placed.names.join(", ")))
@@ -171,7 +174,7 @@ pub(crate) async fn add(
 }
 
 pub(crate) async fn move_to(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path((id, node)): Named,
     q: Query,
@@ -184,12 +187,13 @@ pub(crate) async fn move_to(
     let names = std::slice::from_ref(&node.name);
     if q.is_true("dry_run") {
         let placed = nodes::plan_move(&s.app, &topology, names, to).await?;
-        let would = Would::of::<move_node::MoveNode>(format!(
+        let would = DryRunPlan::of::<move_node::MoveNode>(format!(
             "{} will be replaced by a new node on host {}",
             node.name,
             placed.names.join(", ")
         ));
-        let votes = mainstay_control::state::hosts::engines::votes(&s.app, &cluster.engine).await?;
+        let votes =
+            mainstay_control::services::hosts::engines::votes(&s.app, &cluster.engine).await?;
         let would = match topology.is_primary(node) {
             true if cluster.is_multi_primary() || votes => {
                 would.also("clients will be sent to the new node; their open connections will be closed")
@@ -209,7 +213,7 @@ pub(crate) async fn move_to(
 /// The cluster and its nodes for a request on `node`. Fails if the node has changed since the
 /// caller read it.
 async fn seen(
-    s: &Shared,
+    s: &ApiState,
     c: &Caller,
     id: &str,
     node: &str,
@@ -223,7 +227,7 @@ async fn seen(
 }
 
 pub(crate) async fn remove(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path((id, node)): Named,
     q: Query,
@@ -252,10 +256,11 @@ pub(crate) async fn remove(
         let only_copy = destroy::coverage(&s.app, &topology, node).await?.risk(&node.name);
         let summary = format!("node {} and its data will be deleted", node.name);
         let would = match &destroyed {
-            Some(machines) => destruction::summary(machines)
-                .into_iter()
-                .fold(Would::of::<WithMachines<remove_node::RemoveNode>>(summary), Would::also),
-            None => Would::of::<remove_node::RemoveNode>(summary),
+            Some(machines) => destruction::summary(machines).into_iter().fold(
+                DryRunPlan::of::<WithMachines<remove_node::RemoveNode>>(summary),
+                DryRunPlan::also,
+            ),
+            None => DryRunPlan::of::<remove_node::RemoveNode>(summary),
         };
         return would
             .warning(only_copy.into_iter().chain(alone).chain(warnings).collect())
@@ -276,7 +281,7 @@ pub(crate) async fn remove(
 }
 
 pub(crate) async fn promote(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path((id, node)): Named,
     q: Query,
@@ -323,8 +328,8 @@ pub(crate) async fn promote(
     accepted(&s, &operation, None).await
 }
 
-fn in_shard(node: &Node, how: &Promotion) -> Would<'static> {
-    let would = Would::of::<PromoteInShard>(format!(
+fn in_shard(node: &Node, how: &Promotion) -> DryRunPlan<'static> {
+    let would = DryRunPlan::of::<PromoteInShard>(format!(
         "{} will become the primary of its shard, and the old primary a replica",
         node.name
     ))
@@ -341,12 +346,17 @@ fn in_shard(node: &Node, how: &Promotion) -> Would<'static> {
     }
 }
 
-fn handed_over(cluster: &Cluster, node: &Node, lag: u64, keeps_sessions: bool) -> Would<'static> {
+fn handed_over(
+    cluster: &Cluster,
+    node: &Node,
+    lag: u64,
+    keeps_sessions: bool,
+) -> DryRunPlan<'static> {
     let summary = format!(
         "{} will become the primary of {}; it is {lag} bytes behind and will catch up first, so no data will be lost",
         node.name, cluster.name
     );
-    Would::of::<promote::Promote>(summary)
+    DryRunPlan::of::<promote::Promote>(summary)
         .also(match keeps_sessions {
             true => {
                 "the old primary will become a replica; connections will wait and then continue on the new primary; \
@@ -357,8 +367,8 @@ fn handed_over(cluster: &Cluster, node: &Node, lag: u64, keeps_sessions: bool) -
         .number("bytes_lost", Some(0))
 }
 
-fn reinstated(cluster: &Cluster, node: &Node) -> Would<'static> {
-    Would::of::<forced::ForcePromote>(format!(
+fn reinstated(cluster: &Cluster, node: &Node) -> DryRunPlan<'static> {
+    DryRunPlan::of::<forced::ForcePromote>(format!(
         "{} will be started as the primary of {}, with the data that it has",
         node.name, cluster.name
     ))
@@ -366,13 +376,13 @@ fn reinstated(cluster: &Cluster, node: &Node) -> Would<'static> {
     .warning(vec![format!("writes that {} lacks will be lost; how many is unknown", node.name)])
 }
 
-fn forced(topology: &Topology, node: &Node, loss: &Loss) -> Result<Would<'static>> {
+fn forced(topology: &Topology, node: &Node, loss: &DataLoss) -> Result<DryRunPlan<'static>> {
     let old = &topology.primary()?.name;
     let summary = format!(
         "{} will become the primary of {} without waiting for the old primary",
         node.name, topology.cluster.name
     );
-    let is_strict = topology.cluster.setup.replication == Some(Replication::Strict)
+    let is_strict = topology.cluster.setup.replication == Some(ReplicationMode::Strict)
         && spans_hosts(&topology.nodes);
     let waits = (is_strict && !spans_hosts(topology.replicas())).then(|| {
         let name = &topology.cluster.name;
@@ -381,18 +391,18 @@ fn forced(topology: &Topology, node: &Node, loss: &Loss) -> Result<Would<'static
         )
     });
     let unseen = loss.seconds.map(|s| s.round() as u64);
-    Ok(Would::of::<forced::ForcePromote>(summary)
+    Ok(DryRunPlan::of::<forced::ForcePromote>(summary)
         .also(format!(
             "{old} will be stopped and fenced; `cluster resync --rewind` makes it a replica"
         ))
-        .warning(std::iter::once(loss.sentence(&node.name)).chain(waits).collect())
+        .warning(std::iter::once(loss.warning(&node.name)).chain(waits).collect())
         // The primary may have taken writes since it was last seen.
         .number("bytes_lost", loss.bytes.filter(|bytes| *bytes > 0))
         .number("seconds_unseen", unseen))
 }
 
 pub(crate) async fn reboot(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path((id, node)): Named,
     q: Query,
@@ -403,7 +413,7 @@ pub(crate) async fn reboot(
     if q.is_true("dry_run") {
         running(&cluster)?;
         let node = nodes::find(&topology, &node)?;
-        return Would::of::<restart_node::RestartNode>(format!("{} will restart", node.name))
+        return DryRunPlan::of::<restart_node::RestartNode>(format!("{} will restart", node.name))
             .locking(cluster.id.as_str())
             .planned(&s)
             .await;
@@ -412,7 +422,7 @@ pub(crate) async fn reboot(
 }
 
 pub(crate) async fn metrics(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path((id, node)): Named,
 ) -> Answer {

@@ -5,7 +5,7 @@ use crate::{
     body::{Json as Body, Query},
     problem::Answer,
     routes::answers::{etag, part, still, with_etag},
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -14,9 +14,13 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::requests::monitoring::notifiers::{self, Changes, NewNotifier, NotifierView};
-use mainstay_drivers::notifier::{Channel, Chat, Email, Webhook};
-use mainstay_model::{Error, Kind, Result, Secret, error::shown, notice::Events};
+use mainstay_control::requests::monitoring::notifiers::{
+    self, NewNotifier, NotifierChange, NotifierView,
+};
+use mainstay_drivers::notifier::{ChatService, EmailChannel, NotificationChannel, WebhookChannel};
+use mainstay_model::{
+    Error, ErrorKind, Result, Secret, error::sanitize, notification::EventFilter,
+};
 use mainstay_store::{
     notifiers::NotifierRow,
     outbox::{Delivery, DeliveryStatus},
@@ -60,7 +64,7 @@ fn tag(row: &NotifierRow) -> String {
 }
 
 pub(crate) async fn list(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
 ) -> Answer {
@@ -68,21 +72,21 @@ pub(crate) async fn list(
     Ok(part(&q, all.into_iter().map(view).collect(), |n: &dto::Notifier| &n.id)?.into_response())
 }
 
-fn channel(b: &dto::AddNotifier) -> Result<Channel> {
+fn channel(b: &dto::AddNotifier) -> Result<NotificationChannel> {
     let needs = |field: &str| {
         Error::invalid(
             field,
-            format!("a notification channel of kind {} requires {field}", shown(&b.kind)),
+            format!("a notification channel of kind {} requires {field}", sanitize(&b.kind)),
         )
     };
     let foreign = |given: &[(&str, bool)]| match given.iter().find(|(_, given)| *given) {
         Some((field, _)) => Err(Error::invalid(
             field,
-            format!("a notification channel of kind {} has no {field}", shown(&b.kind)),
+            format!("a notification channel of kind {} has no {field}", sanitize(&b.kind)),
         )),
         None => Ok(()),
     };
-    let chat = Chat::ALL.into_iter().find(|chat| chat.as_str() == b.kind);
+    let chat = ChatService::ALL.into_iter().find(|chat| chat.as_str() == b.kind);
     match b.kind.as_str() {
         kind if kind == "webhook" || chat.is_some() => {
             foreign(&[
@@ -92,7 +96,7 @@ fn channel(b: &dto::AddNotifier) -> Result<Channel> {
                 ("username", b.username.is_some()),
                 ("password", b.password.is_some()),
             ])?;
-            Ok(Channel::Webhook(Webhook {
+            Ok(NotificationChannel::Webhook(WebhookChannel {
                 url: b.url.clone().ok_or_else(|| needs("url"))?,
                 ca: b.ca.clone(),
                 chat,
@@ -100,7 +104,7 @@ fn channel(b: &dto::AddNotifier) -> Result<Channel> {
         }
         "email" => {
             foreign(&[("url", b.url.is_some()), ("secret", b.secret.is_some())])?;
-            Ok(Channel::Email(Email {
+            Ok(NotificationChannel::Email(EmailChannel {
                 smtp: b.smtp.clone().ok_or_else(|| needs("smtp"))?,
                 from: b.from.clone().ok_or_else(|| needs("from"))?,
                 to: b.to.clone(),
@@ -113,18 +117,18 @@ fn channel(b: &dto::AddNotifier) -> Result<Channel> {
             format!(
                 "\"{}\" is not a kind of notification channel; use email, webhook, slack, discord, teams or ntfy (for a \
                  heartbeat: a webhook with the event heartbeat)",
-                shown(other)
+                sanitize(other)
             ),
         )),
     }
 }
 
 pub(crate) async fn add(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Body(b): Body<dto::AddNotifier>,
 ) -> Answer {
-    let events = b.events.as_deref().map(Events::parse).transpose()?.unwrap_or_default();
+    let events = b.events.as_deref().map(EventFilter::parse).transpose()?.unwrap_or_default();
     let new = NewNotifier {
         channel: channel(&b)?,
         name: b.name,
@@ -138,14 +142,14 @@ pub(crate) async fn add(
     Ok((StatusCode::CREATED, with_etag(&tag, Json(shown))).into_response())
 }
 
-async fn get(s: &Shared, c: &Caller, id: &str) -> Result<NotifierRow> {
+async fn get(s: &ApiState, c: &Caller, id: &str) -> Result<NotifierRow> {
     let row = notifiers::resolve(&s.app, &c.project.id, id).await?;
     c.on("notifier", row.id.as_str(), row.name.as_str());
     Ok(row)
 }
 
 pub(crate) async fn show(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -154,7 +158,7 @@ pub(crate) async fn show(
 }
 
 pub(crate) async fn set(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     headers: HeaderMap,
@@ -174,14 +178,15 @@ pub(crate) async fn set(
         )
         .into());
     }
-    let events = b.events.as_deref().map(Events::parse).transpose()?;
-    let changes = Changes { events, enabled: b.enabled, url: b.url, secret: own.map(Secret::new) };
+    let events = b.events.as_deref().map(EventFilter::parse).transpose()?;
+    let changes =
+        NotifierChange { events, enabled: b.enabled, url: b.url, secret: own.map(Secret::new) };
     let row = notifiers::set(&s.app, &row, changes).await?;
     Ok(with_etag(&tag(&row), Json(view(notifiers::view(&s.app, row).await?))))
 }
 
 pub(crate) async fn remove(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     headers: HeaderMap,
@@ -194,7 +199,7 @@ pub(crate) async fn remove(
 
 /// A refused notification is a result of the test, not an error.
 pub(crate) async fn test(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -204,7 +209,10 @@ pub(crate) async fn test(
         Err(e)
             if matches!(
                 e.kind,
-                Kind::Unavailable | Kind::TimedOut | Kind::Failed | Kind::Invalid
+                ErrorKind::Unavailable
+                    | ErrorKind::TimedOut
+                    | ErrorKind::Failed
+                    | ErrorKind::Invalid
             ) =>
         {
             (false, e.message)

@@ -5,8 +5,8 @@ use crate::{
     auth::Caller,
     body::Query,
     problem::Answer,
-    routes::answers::{Would, accepted, etag, still},
-    shared::Shared,
+    routes::answers::{DryRunPlan, accepted, etag, still},
+    shared::ApiState,
 };
 use axum::{
     Extension,
@@ -19,8 +19,8 @@ use mainstay_model::{OperationId, Result, cluster::Cluster, fleet::Host};
 use mainstay_operations::Operation;
 use serde::Deserialize;
 
-pub(crate) async fn find(s: &Shared, c: &Caller, id: &str) -> Result<Cluster> {
-    let cluster = match &c.actor.copies {
+pub(crate) async fn find(s: &ApiState, c: &Caller, id: &str) -> Result<Cluster> {
+    let cluster = match &c.actor.copy_scope {
         Some(scope) => copy_tokens::resolve_copy(&s.app, scope, &c.project.id, id).await?,
         None => clusters::resolve(&s.app, &c.project.id, id).await?,
     };
@@ -31,13 +31,14 @@ pub(crate) async fn find(s: &Shared, c: &Caller, id: &str) -> Result<Cluster> {
 /// ETag of a cluster: changes with everything that matters for a decision about it, but not with
 /// running operations.
 pub(crate) fn tag(c: &Cluster) -> String {
-    let shape = (&c.id, &c.version, c.mode, c.wanted, &c.primary, c.next_node, &c.setup.shards);
+    let shape =
+        (&c.id, &c.version, c.mode, c.desired_state, &c.primary, c.next_node, &c.setup.shards);
     etag(&(shape, c.protected, c.auto_failover, &c.settings, &c.allow_list, c.setup.require_tls))
 }
 
 /// The hosts, to name those of nodes. Clusters are also shown if they cannot be read.
-pub(crate) async fn host(s: &Shared) -> Vec<Host> {
-    mainstay_control::state::hosts::all(&s.app).await.unwrap_or_default()
+pub(crate) async fn host(s: &ApiState) -> Vec<Host> {
+    mainstay_control::services::hosts::all(&s.app).await.unwrap_or_default()
 }
 
 /// Names and values of the numbers in a plan.
@@ -45,7 +46,7 @@ pub(crate) type Numbers = Vec<(&'static str, Option<u64>)>;
 
 /// A request that starts an operation on the cluster in its path.
 pub(crate) struct OnCluster {
-    pub shared: Shared,
+    pub shared: ApiState,
     pub caller: Caller,
     path: ClusterPath,
     query: Query,
@@ -57,12 +58,12 @@ struct ClusterPath {
     id: String,
 }
 
-impl FromRequestParts<Shared> for OnCluster {
+impl FromRequestParts<ApiState> for OnCluster {
     type Rejection = Response;
 
     async fn from_request_parts(
         parts: &mut Parts,
-        shared: &Shared,
+        shared: &ApiState,
     ) -> std::result::Result<Self, Response> {
         let Extension(caller) = Extension::from_request_parts(parts, shared)
             .await
@@ -117,7 +118,7 @@ impl OnCluster {
         let cluster = self.cluster().await?;
         let numbers = check(&cluster).await?;
         if self.is_dry_run() {
-            let would = Would::of::<O>(format!("in cluster {}, {summary}", cluster.name))
+            let would = DryRunPlan::of::<O>(format!("in cluster {}, {summary}", cluster.name))
                 .locking(cluster.id.as_str());
             return numbers
                 .into_iter()

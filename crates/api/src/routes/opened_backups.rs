@@ -5,7 +5,7 @@ use crate::{
     body::{Json as Body, Query},
     problem::Answer,
     routes::answers::{accepted, warned},
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -17,13 +17,13 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::requests::restores::{
     RestoreRequest,
-    open::{self, OPEN_SECONDS, Subset},
+    open::{self, OPEN_SECONDS, RestoreSubset},
     source::time_warning,
 };
-use mainstay_model::{Error, contents::ExportFormat};
+use mainstay_model::{Error, backup_contents::ExportFormat};
 
 pub(crate) async fn open(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Body(b): Body<dto::OpenBackup>,
 ) -> Answer {
@@ -33,7 +33,7 @@ pub(crate) async fn open(
             Error::invalid("database", "choose a table of this database, or give neither").into()
         );
     }
-    let subset = table.is_some().then_some(Subset { database, table });
+    let subset = table.is_some().then_some(RestoreSubset { database, table });
     let request =
         RestoreRequest { backup, until, from_cluster, storage, ..RestoreRequest::default() };
     let (cluster, operation) =
@@ -44,7 +44,7 @@ pub(crate) async fn open(
 }
 
 pub(crate) async fn contents(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -54,7 +54,7 @@ pub(crate) async fn contents(
 }
 
 pub(crate) async fn query(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     Body(b): Body<dto::QueryBackup>,
@@ -65,7 +65,7 @@ pub(crate) async fn query(
 }
 
 pub(crate) async fn file(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,

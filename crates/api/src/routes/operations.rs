@@ -3,13 +3,13 @@
 use crate::{
     auth::Caller,
     body::Query,
-    limited::redact_operation,
     problem::Answer,
+    redaction::redact_operation,
     routes::{
         answers::{etag, still, with_etag},
         on_cluster::find,
     },
-    shared::Shared,
+    shared::ApiState,
     views,
 };
 use axum::{
@@ -24,10 +24,10 @@ use axum::{
 use futures::{Stream, StreamExt};
 use mainstay_api_types as dto;
 use mainstay_model::{Error, OperationId, OptionalExtension, Result};
-use mainstay_operations::{Filter, Status, View};
+use mainstay_operations::{ExecutionStatus, OperationFilter, OperationView};
 use std::{convert::Infallible, time::Duration};
 
-async fn get(s: &Shared, c: &Caller, id: &str) -> Result<View> {
+async fn get(s: &ApiState, c: &Caller, id: &str) -> Result<OperationView> {
     let missing = || Error::no_such_id("operation", id, "operation list");
     let view = s
         .app
@@ -41,7 +41,7 @@ async fn get(s: &Shared, c: &Caller, id: &str) -> Result<View> {
         None => c.actor.administrator,
     };
     // A limited token does not see the backup of the source that its request has started.
-    let is_hidden = c.actor.copies.as_deref().is_some_and(|scope| {
+    let is_hidden = c.actor.copy_scope.as_deref().is_some_and(|scope| {
         view.requested_by != scope.requester()
             || view.cluster_key.as_deref() == Some(scope.source.as_str())
     });
@@ -53,16 +53,16 @@ async fn get(s: &Shared, c: &Caller, id: &str) -> Result<View> {
 }
 
 /// ETag of an operation: changes with its status and steps, not with its progress.
-fn tag(v: &View) -> String {
+fn tag(v: &OperationView) -> String {
     etag(&(&v.id, v.status, v.steps.iter().map(|s| s.status).collect::<Vec<_>>()))
 }
 
-fn shown(view: View) -> Answer {
+fn shown(view: OperationView) -> Answer {
     Ok(with_etag(&tag(&view), Json(views::operation(view))))
 }
 
 pub(crate) async fn list(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
 ) -> Answer {
@@ -70,11 +70,11 @@ pub(crate) async fn list(
         Some(name) => Some(find(&s, &c, name).await?.id.to_string()),
         None => None,
     };
-    let filter = Filter {
+    let filter = OperationFilter {
         project: Some(c.project.id.to_string()),
         cluster_key,
         kind: q.get("kind").map(String::from),
-        status: q.word::<Status>("status")?,
+        status: q.word::<ExecutionStatus>("status")?,
         active_only: q.is_true("active"),
     };
     let paging = q.paging()?;
@@ -87,7 +87,7 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn show(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -95,13 +95,13 @@ pub(crate) async fn show(
     Ok(with_etag(&tag(&view), Json(with_remedies(&s, &c, view).await)))
 }
 
-async fn with_remedies(s: &Shared, c: &Caller, view: View) -> dto::Operation {
+async fn with_remedies(s: &ApiState, c: &Caller, view: OperationView) -> dto::Operation {
     let remedies = crate::remedies::of_operation(&s.app, &c.actor, &view).await;
     dto::Operation { remedies, ..views::operation(view) }
 }
 
 pub(crate) async fn events(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -123,26 +123,26 @@ pub(crate) async fn events(
 
 /// Includes the last state: the end of the operation, or `stuck`.
 fn until_over(
-    stream: impl Stream<Item = View> + Send + 'static,
-) -> impl Stream<Item = View> + Send {
+    stream: impl Stream<Item = OperationView> + Send + 'static,
+) -> impl Stream<Item = OperationView> + Send {
     let stream = Box::pin(stream);
     futures::stream::unfold(Some(stream), |state| async move {
         let mut stream = state?;
         let view = stream.next().await?;
-        let over = view.status.is_final() || view.status == Status::Stuck;
+        let over = view.status.is_final() || view.status == ExecutionStatus::Stuck;
         Some((view, if over { None } else { Some(stream) }))
     })
 }
 
 /// The operation for a decision. Fails if it has changed since the caller read it.
-async fn chosen(s: &Shared, c: &Caller, id: &str, headers: &HeaderMap) -> Answer<OperationId> {
+async fn chosen(s: &ApiState, c: &Caller, id: &str, headers: &HeaderMap) -> Answer<OperationId> {
     let view = get(s, c, id).await?;
     still(headers, &[&tag(&view)])?;
     Ok(view.id)
 }
 
 pub(crate) async fn cancel(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     headers: HeaderMap,
@@ -152,7 +152,7 @@ pub(crate) async fn cancel(
 }
 
 pub(crate) async fn force_cancel(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     headers: HeaderMap,
@@ -163,7 +163,7 @@ pub(crate) async fn force_cancel(
 }
 
 pub(crate) async fn retry(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     headers: HeaderMap,
@@ -173,7 +173,7 @@ pub(crate) async fn retry(
 }
 
 pub(crate) async fn skip(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     headers: HeaderMap,
@@ -183,7 +183,7 @@ pub(crate) async fn skip(
 }
 
 pub(crate) async fn abandon(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     headers: HeaderMap,

@@ -4,13 +4,13 @@ use crate::{
     body::Query,
     problem::Answer,
     routes::answers::{part, warned},
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::extract::State;
 use axum::response::IntoResponse;
-use mainstay_control::state::clusters::plans;
+use mainstay_control::services::clusters::plans;
 
-pub(crate) async fn list(State(s): State<Shared>, q: Query) -> Answer {
-    let plans::Offered { plans, warning } = plans::offered(&s.app).await?;
+pub(crate) async fn list(State(s): State<ApiState>, q: Query) -> Answer {
+    let plans::OfferedPlans { plans, warning } = plans::offered(&s.app).await?;
     Ok(warned(part(&q, plans, |p| &p.name)?.into_response(), warning))
 }

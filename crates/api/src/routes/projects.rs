@@ -6,7 +6,7 @@ use crate::{
     kit,
     problem::Answer,
     routes::answers::{accepted, etag, part, with_etag},
-    shared::Shared,
+    shared::ApiState,
     views,
 };
 use axum::{
@@ -18,7 +18,7 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::{
     requests::{self, people::projects, restores::recovery_kit},
-    state,
+    services,
 };
 use mainstay_model::{OperationId, ProjectId, Result, Secret, project::Project};
 use mainstay_store as store;
@@ -27,19 +27,19 @@ fn exported_mark(project: &ProjectId) -> String {
     format!("recovery_key_exported/{project}")
 }
 
-async fn mark_exported(s: &Shared, project: &ProjectId) -> Result<()> {
+async fn mark_exported(s: &ApiState, project: &ProjectId) -> Result<()> {
     let mut tx = s.app.store.begin_write().await?;
     store::kv::put(&mut tx, &exported_mark(project), &s.app.now().to_string()).await?;
     store::commit(tx).await
 }
 
-async fn view(s: &Shared, project: Project) -> Result<dto::Project> {
+async fn view(s: &ApiState, project: Project) -> Result<dto::Project> {
     let mark = store::kv::get(&mut *s.app.store.read().await?, &exported_mark(&project.id)).await?;
     Ok(views::project(project, mark.is_some()))
 }
 
 pub(crate) async fn create(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Body(b): Body<dto::CreateProject>,
 ) -> Answer {
@@ -49,28 +49,28 @@ pub(crate) async fn create(
 }
 
 pub(crate) async fn list(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(v): Extension<Visitor>,
     q: Query,
 ) -> Answer {
     let actor = v.known()?;
     let mut items = Vec::new();
     for project in projects::list(&s.app).await? {
-        if actor.sees(&project.id) {
+        if actor.can_see(&project.id) {
             items.push(view(&s, project).await?);
         }
     }
     Ok(part(&q, items, |p| &p.id)?.into_response())
 }
 
-pub(crate) async fn seen(s: &Shared, c: &Caller, id: &str) -> Result<Project> {
+pub(crate) async fn seen(s: &ApiState, c: &Caller, id: &str) -> Result<Project> {
     let project = auth::seen(&s.app, &c.actor, id).await?;
     c.on("project", project.id.as_str(), project.name.as_str());
     Ok(project)
 }
 
 pub(crate) async fn show(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -79,7 +79,7 @@ pub(crate) async fn show(
 }
 
 pub(crate) async fn recovery_key(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer<Response> {
@@ -91,19 +91,19 @@ pub(crate) async fn recovery_key(
 }
 
 pub(crate) async fn export_kit(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer<Response> {
     let project = seen(&s, &c, &id).await?;
     let made = recovery_kit::make(&s.app, &project).await?;
-    state::restores::recovery_keys::note_kit_exported(&s.app, &project.id, made.made_at).await?;
+    services::restores::recovery_keys::note_kit_exported(&s.app, &project.id, made.made_at).await?;
     mark_exported(&s, &project.id).await?;
     Ok(Json(kit::of(&project, made)).into_response())
 }
 
 pub(crate) async fn keys(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -133,7 +133,7 @@ fn made(project: &Project, name: &str, (key, operation): (Secret, OperationId)) 
 }
 
 pub(crate) async fn add_key(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     Body(b): Body<dto::AddRecoveryKey>,
@@ -147,18 +147,18 @@ pub(crate) async fn add_key(
 }
 
 pub(crate) async fn rotate_key(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
     let project = seen(&s, &c, &id).await?;
     let rotated = requests::restores::recovery_keys::rotate(&s.app, &c.actor, &project).await?;
     mark_exported(&s, &project.id).await?;
-    Ok(made(&project, state::restores::recovery_keys::FIRST, rotated))
+    Ok(made(&project, services::restores::recovery_keys::FIRST, rotated))
 }
 
 pub(crate) async fn remove_key(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path((id, name)): Path<(String, String)>,
 ) -> Answer {

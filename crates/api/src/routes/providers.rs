@@ -4,8 +4,8 @@ use crate::{
     auth::Caller,
     body::{Json as Body, Query},
     problem::Answer,
-    routes::answers::{Would, accepted, part, warned},
-    shared::Shared,
+    routes::answers::{DryRunPlan, accepted, part, warned},
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -17,33 +17,33 @@ use mainstay_api_types as dto;
 use mainstay_control::{
     ops::hosts::destroy_machine::DestroyMachine,
     requests::hosts::{
-        machines::{self, MachineView, Order},
-        provider_accounts::{self, Wish},
+        machines::{self, MachineView, RentalRequest},
+        provider_accounts::{self, ProviderSettings},
     },
-    state::hosts::providers as accounts,
+    services::hosts::providers as accounts,
 };
-use mainstay_model::{Error, Result, provider::Account};
+use mainstay_model::{Error, Result, provider::ProviderAccount};
 
 /// Machines cost money, whichever route orders them.
 pub(super) fn order(
     c: &Caller,
     dto::MachineOrder { provider, region, plan, price_per_month, no_etcd }: dto::MachineOrder,
-) -> Result<Order> {
+) -> Result<RentalRequest> {
     match c.actor.administrator {
-        true => Ok(Order { provider, region, plan, price_per_month, no_etcd }),
+        true => Ok(RentalRequest { provider, region, plan, price_per_month, no_etcd }),
         false => Err(Error::forbidden(
             "only an administrator can rent machines; use existing hosts, or ask one",
         )),
     }
 }
 
-async fn view(s: &Shared, account: Account) -> Result<dto::Provider> {
+async fn view(s: &ApiState, account: ProviderAccount) -> Result<dto::Provider> {
     let machine_count = accounts::machines(&s.app)
         .await?
         .iter()
         .filter(|machine| machine.provider == account.id)
         .count() as u32;
-    let Account {
+    let ProviderAccount {
         id,
         name,
         kind,
@@ -71,13 +71,13 @@ async fn view(s: &Shared, account: Account) -> Result<dto::Provider> {
     })
 }
 
-async fn find(s: &Shared, c: &Caller, id: &str) -> Result<Account> {
+async fn find(s: &ApiState, c: &Caller, id: &str) -> Result<ProviderAccount> {
     let account = accounts::resolve(&s.app, id).await?;
     c.on("provider", account.id.as_str(), &account.name);
     Ok(account)
 }
 
-pub(crate) async fn list(State(s): State<Shared>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<ApiState>, q: Query) -> Answer {
     let mut items = vec![];
     for account in accounts::all(&s.app).await? {
         items.push(view(&s, account).await?);
@@ -86,7 +86,7 @@ pub(crate) async fn list(State(s): State<Shared>, q: Query) -> Answer {
 }
 
 pub(crate) async fn add(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Body(b): Body<dto::AddProvider>,
 ) -> Answer {
@@ -101,7 +101,7 @@ pub(crate) async fn add(
         ssh_public_keys,
         max_machines,
     } = b;
-    let wish = Wish {
+    let wish = ProviderSettings {
         token,
         access_key,
         secret_key,
@@ -116,7 +116,7 @@ pub(crate) async fn add(
 }
 
 pub(crate) async fn change(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     Body(b): Body<dto::ChangeProvider>,
@@ -129,7 +129,7 @@ pub(crate) async fn change(
         ssh_public_keys: ssh_keys,
         max_machines,
     } = b;
-    let wish = Wish { token, access_key, secret_key, image, ssh_keys, max_machines };
+    let wish = ProviderSettings { token, access_key, secret_key, image, ssh_keys, max_machines };
     Ok(Json(
         view(&s, provider_accounts::change(&s.app, find(&s, &c, &id).await?, wish).await?).await?,
     )
@@ -137,7 +137,7 @@ pub(crate) async fn change(
 }
 
 pub(crate) async fn remove(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     Body(b): Body<dto::RemoveProvider>,
@@ -153,7 +153,7 @@ pub(crate) async fn remove(
 }
 
 pub(crate) async fn check(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -171,7 +171,7 @@ pub(crate) async fn check(
 }
 
 pub(crate) async fn regions(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -182,7 +182,7 @@ pub(crate) async fn regions(
 }
 
 pub(crate) async fn plans(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -235,7 +235,7 @@ fn machine(
 }
 
 pub(crate) async fn list_machines(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
 ) -> Answer {
@@ -250,7 +250,7 @@ pub(crate) async fn list_machines(
 }
 
 pub(crate) async fn destroy(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -263,9 +263,9 @@ pub(crate) async fn destroy(
         let summary = format!(
             "machine {} and its disk will be destroyed, which saves {}",
             machine.name,
-            machine.cost()
+            machine.format_cost()
         );
-        return Would::of::<DestroyMachine>(summary).planned(&s).await;
+        return DryRunPlan::of::<DestroyMachine>(summary).planned(&s).await;
     }
     accepted(
         &s,

@@ -6,10 +6,10 @@ use crate::{
     kit,
     problem::Answer,
     routes::{
-        answers::{Would, accepted},
+        answers::{DryRunPlan, accepted},
         storages,
     },
-    shared::Shared,
+    shared::ApiState,
     views,
 };
 use axum::{Extension, Json, extract::State, response::IntoResponse};
@@ -19,29 +19,31 @@ use mainstay_control::{
     requests::{
         restores::{
             control_plane_kit,
-            recovery::{self, From, Request},
+            recovery::{self, RecoverySource, Request},
         },
         storages::deleted,
     },
-    state,
+    services,
     tasks::backups::self_backup,
 };
-use mainstay_model::{Error, Result, amount::about, cluster::Mode, secret::recovery_key};
+use mainstay_model::{
+    Error, Result, amount::approximate_size, cluster::ClusterMode, secret::parse_recovery_key,
+};
 
 async fn from(
-    s: &Shared,
+    s: &ApiState,
     c: &Caller,
     storage: Option<String>,
     place: Option<dto::AddStorage>,
-) -> Result<From> {
+) -> Result<RecoverySource> {
     match (storage, place) {
         (Some(name), None) => {
-            let row = state::storages::resolve(&s.app, &c.project.id, &name)
+            let row = services::storages::resolve(&s.app, &c.project.id, &name)
                 .await
                 .map_err(|e| e.with_field("storage"))?;
-            Ok(From::Storage(Box::new(row)))
+            Ok(RecoverySource::Storage(Box::new(row)))
         }
-        (None, Some(b)) => Ok(From::Place(Box::new(storages::chosen(s, c, b).await?))),
+        (None, Some(b)) => Ok(RecoverySource::Place(Box::new(storages::chosen(s, c, b).await?))),
         _ => Err(Error::invalid(
             "storage",
             "set either storage (a storage of the project) or place (another location)",
@@ -49,7 +51,7 @@ async fn from(
     }
 }
 
-async fn as_of(s: &Shared, from: From, time: Option<String>) -> Result<From> {
+async fn as_of(s: &ApiState, from: RecoverySource, time: Option<String>) -> Result<RecoverySource> {
     match time {
         Some(time) => from.as_of(&s.app, deleted::past_time(&time, s.app.now())?).await,
         None => Ok(from),
@@ -57,7 +59,7 @@ async fn as_of(s: &Shared, from: From, time: Option<String>) -> Result<From> {
 }
 
 pub(crate) async fn deletions(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Body(b): Body<dto::LookForDeletions>,
 ) -> Answer {
@@ -70,18 +72,18 @@ pub(crate) async fn deletions(
 }
 
 pub(crate) async fn look(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Body(b): Body<dto::LookForBackups>,
 ) -> Answer {
     let from = as_of(&s, from(&s, &c, b.storage, b.place).await?, b.as_of).await?;
-    let found = recovery::list(&s.app, &from, &recovery_key(&b.key)?).await?;
-    Ok(Json(dto::WhatIsThere { items: found.into_iter().map(views::found).collect() })
+    let found = recovery::list(&s.app, &from, &parse_recovery_key(&b.key)?).await?;
+    Ok(Json(dto::FoundRepositories { items: found.into_iter().map(views::found).collect() })
         .into_response())
 }
 
 pub(crate) async fn recover(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
     Body(b): Body<dto::Recover>,
@@ -89,7 +91,7 @@ pub(crate) async fn recover(
     let request = Request {
         use_installed: b.use_installed,
         from: as_of(&s, from(&s, &c, b.storage, b.place).await?, b.as_of).await?,
-        key: recovery_key(&b.key)?,
+        key: parse_recovery_key(&b.key)?,
         cluster: b.cluster,
         backup: b.backup.filter(|backup| !mainstay_model::restore::is_latest(backup)),
         name: b.name,
@@ -108,15 +110,15 @@ pub(crate) async fn recover(
             repository.backups.iter().filter(|b| b.error.is_none()).count()
         );
         if !request.use_installed {
-            state::hosts::found_builds::learn_from_backup(&s.app, &backup.facts).await?;
+            services::hosts::found_builds::learn_from_backup(&s.app, &backup.facts).await?;
         }
         let engine = &backup.facts.engine;
         let version = backup.facts.pinned_version();
-        let install = match state::hosts::engines::choose_for_data(
+        let install = match services::hosts::engines::choose_for_data(
             &s.app,
             engine,
             &version,
-            Mode::Single,
+            ClusterMode::Single,
             request.use_installed,
         )
         .await
@@ -128,10 +130,10 @@ pub(crate) async fn recover(
             format!(
                 "{} must be installed first: {} to download",
                 offer.label(),
-                about(offer.download_bytes())
+                approximate_size(offer.download_bytes())
             )
         });
-        return Would::of::<RecoverCluster>(summary)
+        return DryRunPlan::of::<RecoverCluster>(summary)
             .also(also)
             .warning(Vec::from_iter(install))
             .planned(&s)
@@ -142,36 +144,39 @@ pub(crate) async fn recover(
     accepted(&s, &operation, Some(("restore", restore.id.as_str()))).await
 }
 
-pub(crate) async fn copies(State(s): State<Shared>) -> Answer {
+pub(crate) async fn copies(State(s): State<ApiState>) -> Answer {
     let items = self_backup::list(&s.app).await?.into_iter().map(copy).collect();
-    let key_saved_at = state::backups::control_plane_key::saved_at(&s.app).await?;
+    let key_saved_at = services::backups::control_plane_key::saved_at(&s.app).await?;
     Ok(Json(dto::ControlPlaneBackups { items, key_saved_at }).into_response())
 }
 
-pub(crate) async fn delete_earlier(State(s): State<Shared>) -> Answer {
+pub(crate) async fn delete_earlier(State(s): State<ApiState>) -> Answer {
     control_plane_kit::delete_earlier_backups(&s.app).await?;
     copies(State(s)).await
 }
 
-pub(crate) async fn copy_now(State(s): State<Shared>) -> Answer {
+pub(crate) async fn copy_now(State(s): State<ApiState>) -> Answer {
     s.app.signals.control_plane_changed.notify_one();
     copies(State(s)).await
 }
 
-pub(crate) async fn export_kit(State(s): State<Shared>) -> Answer {
+pub(crate) async fn export_kit(State(s): State<ApiState>) -> Answer {
     let (project, made) = control_plane_kit::make(&s.app).await?;
     Ok(Json(kit::of_control_plane(&project, made)).into_response())
 }
 
 pub(crate) async fn confirm_kit(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Body(b): Body<dto::ConfirmControlPlaneKit>,
 ) -> Answer {
-    control_plane_kit::confirm_saved(&s.app, &recovery_key(&b.key)?).await?;
+    control_plane_kit::confirm_saved(&s.app, &parse_recovery_key(&b.key)?).await?;
     copies(State(s)).await
 }
 
-pub(crate) async fn rotate_key(State(s): State<Shared>, Extension(c): Extension<Caller>) -> Answer {
+pub(crate) async fn rotate_key(
+    State(s): State<ApiState>,
+    Extension(c): Extension<Caller>,
+) -> Answer {
     accepted(&s, &control_plane_kit::rotate_key(&s.app, &c.actor).await?, None).await
 }
 

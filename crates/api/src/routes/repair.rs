@@ -5,7 +5,7 @@ use crate::{
     body::Json as Body,
     problem::Answer,
     routes::{answers::accepted, on_cluster::find},
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -15,12 +15,12 @@ use axum::{
 use mainstay_api_types::{self as dto, RemedyAction};
 use mainstay_control::requests::clusters::{
     self,
-    remedies::{self, Choice},
+    remedies::{self, RemedyChoice},
 };
 use mainstay_model::role::Role;
 
 pub(crate) async fn show(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -36,14 +36,14 @@ pub(crate) async fn show(
 }
 
 pub(crate) async fn perform(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     Body(b): Body<dto::PerformRemedy>,
 ) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     c.require(role_for(b.action))?;
-    let choice = Choice {
+    let choice = RemedyChoice {
         action: b.action,
         target: b.target.as_deref(),
         loss: b.loss,

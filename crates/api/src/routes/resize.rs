@@ -5,11 +5,11 @@ use crate::{
     body::Json as Body,
     problem::Answer,
     routes::{
-        answers::{Would, accepted},
+        answers::{DryRunPlan, accepted},
         on_cluster::{OnCluster, find},
         upgrades::read_window,
     },
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension,
@@ -21,7 +21,7 @@ use mainstay_api_types as dto;
 use mainstay_control::{
     ops::clusters::{resize::Resize, start_stop::restart::RestartCluster},
     plan::clusters::resize::{SizeWish, in_words},
-    requests::clusters::resize::{self, Planned},
+    requests::clusters::resize::{self, PlannedResize},
 };
 use mainstay_model::{Result, Role, cluster::Cluster};
 
@@ -31,12 +31,12 @@ pub(crate) fn wish(
     SizeWish { plan, cpus, memory_bytes, storage_bytes }
 }
 
-async fn planned(s: &Shared, cluster: &Cluster, size: dto::NodeSize) -> Result<Planned> {
+async fn planned(s: &ApiState, cluster: &Cluster, size: dto::NodeSize) -> Result<PlannedResize> {
     resize::plan(&s.app, cluster, resize::choose(&s.app, cluster, &wish(size)).await?).await
 }
 
-fn would_resize(cluster: &Cluster, planned: Planned) -> Would<'static> {
-    let would = Would::of::<Resize>(format!(
+fn would_resize(cluster: &Cluster, planned: PlannedResize) -> DryRunPlan<'static> {
+    let would = DryRunPlan::of::<Resize>(format!(
         "the nodes of {} will get {}",
         cluster.name,
         in_words(&planned.size)
@@ -92,7 +92,7 @@ pub(crate) async fn plan(on: OnCluster, Body(b): Body<dto::PlanMaintenance>) -> 
     };
     if on.is_dry_run() {
         let restart = || {
-            Would::of::<RestartCluster>(format!(
+            DryRunPlan::of::<RestartCluster>(format!(
                 "the nodes of {} will restart, one after the other",
                 cluster.name
             ))
@@ -121,7 +121,7 @@ pub(crate) async fn plan(on: OnCluster, Body(b): Body<dto::PlanMaintenance>) -> 
 }
 
 pub(crate) async fn cancel(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {

@@ -5,11 +5,11 @@ use crate::{
     body::{Json as Body, Query},
     problem::Answer,
     routes::{
-        answers::{Would, accepted, etag, if_match, page, still, warned, with_etag},
+        answers::{DryRunPlan, accepted, etag, if_match, page, still, warned, with_etag},
         backups::confirmed,
         on_cluster::find,
     },
-    shared::Shared,
+    shared::ApiState,
     views,
 };
 use axum::{
@@ -33,10 +33,10 @@ use mainstay_control::{
         extract::{ExtractRequest, Extraction},
         source::time_warning,
     },
-    state::clusters::slots,
+    services::clusters::slots,
 };
 use mainstay_model::{
-    Error, ErrorCode, Kind, Result,
+    Error, ErrorCode, ErrorKind, Result,
     restore::{Restore, RestoreStatus},
     role::Role,
 };
@@ -77,7 +77,7 @@ fn request(b: dto::RestoreRequest) -> RestoreRequest {
 }
 
 pub(crate) async fn plan(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Body(b): Body<dto::RestoreRequest>,
 ) -> Answer {
@@ -86,7 +86,7 @@ pub(crate) async fn plan(
 }
 
 pub(crate) async fn run(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
     headers: HeaderMap,
@@ -104,18 +104,18 @@ pub(crate) async fn run(
         let summary = format!("backup {} will be restored to {}{moment}", plan.backup, plan.target);
         let would = match request.to {
             Some(_) if request.skip_safety_backup => {
-                Would::of::<DeltaRestore>(summary).without(&[SAFETY_BACKUP])
+                DryRunPlan::of::<DeltaRestore>(summary).without(&[SAFETY_BACKUP])
             }
-            Some(_) if request.delta => Would::of::<DeltaRestore>(summary),
-            Some(_) => Would::of::<restore_in_place::RestoreInPlace>(summary),
-            None => Would::of::<restore_new::RestoreNew>(summary),
+            Some(_) if request.delta => DryRunPlan::of::<DeltaRestore>(summary),
+            Some(_) => DryRunPlan::of::<restore_in_place::RestoreInPlace>(summary),
+            None => DryRunPlan::of::<restore_new::RestoreNew>(summary),
         };
-        let would = plan.notes.into_iter().fold(would.without(&[GATHER, MEET]), Would::also);
+        let would = plan.notes.into_iter().fold(would.without(&[GATHER, MEET]), DryRunPlan::also);
         return would.warning(plan.loses).warning(plan.warnings).planned(&s).await;
     }
     let missing = || {
         let why = "send the hash of the plan as If-Match; POST /restores/plan returns it";
-        Error::new(Kind::PreconditionRequired, ErrorCode::PlanRequired, why)
+        Error::new(ErrorKind::PreconditionRequired, ErrorCode::PlanRequired, why)
     };
     let hashes = if_match(&headers).ok_or_else(missing)?;
     let hash = hashes.first().copied().unwrap_or_default();
@@ -126,7 +126,7 @@ pub(crate) async fn run(
 }
 
 pub(crate) async fn extract(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
     Body(b): Body<dto::ExtractRequest>,
@@ -168,7 +168,7 @@ pub(crate) async fn extract(
     Ok(warned(accepted(&s, &operation, None).await?, inexact))
 }
 
-async fn would_extract(s: &Shared, source: &RestoreRequest, planned: Extraction) -> Answer {
+async fn would_extract(s: &ApiState, source: &RestoreRequest, planned: Extraction) -> Answer {
     let Extraction { target, state, recovery_point, rows, seconds } = planned;
     let what =
         state.part.name.as_deref().or(state.part.database.as_deref()).unwrap_or("the database");
@@ -187,7 +187,7 @@ async fn would_extract(s: &Shared, source: &RestoreRequest, planned: Extraction)
         .is_none()
         .then(|| format!("not checked: whether the backup has {what}, and whether it can be copied; that shows when the backup runs"));
     let inexact = time_warning(&s.app, &target.engine, source).await;
-    Would::of::<ops::restores::extract::Extract>(summary)
+    DryRunPlan::of::<ops::restores::extract::Extract>(summary)
         .warning(loses.into_iter().chain(unknown).chain(inexact).collect())
         .number("rows", rows)
         .number("seconds", seconds.map(|s| s.ceil() as u64))
@@ -197,7 +197,7 @@ async fn would_extract(s: &Shared, source: &RestoreRequest, planned: Extraction)
 }
 
 pub(crate) async fn list(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
 ) -> Answer {
@@ -210,7 +210,7 @@ pub(crate) async fn list(
     Ok(page(restores::list(&s.app, &filter, &q.paging()?).await?, views::restore).into_response())
 }
 
-async fn get(s: &Shared, c: &Caller, id: &str) -> Result<Restore> {
+async fn get(s: &ApiState, c: &Caller, id: &str) -> Result<Restore> {
     let restore = restores::resolve(&s.app, &c.project.id, id).await?;
     c.on_part(&restore.target, "restore", restore.id.as_str(), &restore.target_name);
     Ok(restore)
@@ -221,7 +221,7 @@ fn tag(r: &Restore) -> String {
 }
 
 pub(crate) async fn show(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -230,7 +230,7 @@ pub(crate) async fn show(
 }
 
 pub(crate) async fn undo(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -248,10 +248,10 @@ pub(crate) async fn undo(
         let summary = format!("{} will return to the data it had {from}", restore.target_name);
         let aside = format!(
             "data written since {since} will be kept for {} days; undo again to return to it",
-            s.app.options.previous_days
+            s.app.options.replaced_data_days
         );
         if let Some(planned) = restores::plan_undo_by_backup(&s.app, &restore).await? {
-            let would = Would::of::<DeltaRestore>(summary)
+            let would = DryRunPlan::of::<DeltaRestore>(summary)
                 .also(aside)
                 .warning(planned.plan.loses)
                 .warning(planned.plan.warnings);
@@ -260,7 +260,7 @@ pub(crate) async fn undo(
         restores::undoable(&s.app, &restore).await?;
         let emptied = restores::emptied_by_undo(&s.app, &restore).await?;
         let lost_slots = slots::lost_with_data(&s.app, &restore.target).await?;
-        let would = Would::of::<undo_restore::UndoRestore>(summary)
+        let would = DryRunPlan::of::<undo_restore::UndoRestore>(summary)
             .also(aside)
             .warning(emptied.into_iter().chain(lost_slots).collect());
         return would.locking(restore.target.as_str()).planned(&s).await;

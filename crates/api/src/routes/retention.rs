@@ -5,11 +5,11 @@ use crate::{
     body::{Json as Body, Query},
     problem::Answer,
     routes::{
-        answers::{Would, accepted, etag, still, with_etag},
+        answers::{DryRunPlan, accepted, etag, still, with_etag},
         backups::confirmed,
         on_cluster::{find, tag},
     },
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -25,7 +25,7 @@ use mainstay_control::{
         restores::recycle_bin,
     },
 };
-use mainstay_model::{Result, cluster::Cluster, retention::BackupPolicy, text::count};
+use mainstay_model::{Result, cluster::Cluster, retention::BackupPolicy, text::pluralize};
 
 fn seen(cluster: &Cluster, p: &BackupPolicy) -> dto::BackupPolicy {
     dto::BackupPolicy {
@@ -42,7 +42,7 @@ fn policy_tag(p: &BackupPolicy) -> String {
 }
 
 pub(crate) async fn show(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -81,17 +81,17 @@ fn how_many(preview: &Preview) -> String {
     let good = preview.deletes.iter().filter(|(b, _)| b.is_good()).count();
     let copies = match preview.copies.len() {
         0 => String::new(),
-        n => format!(", and {} of other backups", count(n, "copy")),
+        n => format!(", and {} of other backups", pluralize(n, "copy")),
     };
     format!(
         "{} will be deleted, including {good} of {} good ones{copies}",
-        count(preview.deletes.len(), "backup"),
+        pluralize(preview.deletes.len(), "backup"),
         preview.of
     )
 }
 
 pub(crate) async fn set(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -125,7 +125,7 @@ pub(crate) async fn set(
 }
 
 pub(crate) async fn apply(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -140,17 +140,18 @@ pub(crate) async fn apply(
     let marked = retention::apply(&s.app, &cluster).await?;
     let backups = marked.backups as u64;
     let copies = marked.copies as u64;
-    Ok(Json(dto::Announced { cluster: cluster.name.to_string(), backups, copies }).into_response())
+    Ok(Json(dto::AnnouncedDeletions { cluster: cluster.name.to_string(), backups, copies })
+        .into_response())
 }
 
-async fn deleted(s: &Shared, c: &Caller, id: &str) -> Result<Cluster> {
+async fn deleted(s: &ApiState, c: &Caller, id: &str) -> Result<Cluster> {
     let cluster = recycle_bin::resolve(&s.app, &c.project.id, id).await?;
     c.on("cluster", cluster.id.as_str(), cluster.name.as_str());
     Ok(cluster)
 }
 
 pub(crate) async fn undelete(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -165,7 +166,7 @@ pub(crate) async fn undelete(
             backup.id, backup.created_at
         );
         let address = &cluster.read_write;
-        let would = Would::of::<UndeleteCluster>(summary).locking(cluster.id.as_str());
+        let would = DryRunPlan::of::<UndeleteCluster>(summary).locking(cluster.id.as_str());
         let would = match recycle_bin::keeps_address(&s.app, &cluster).await? {
             true => would.also(format!("its address will still be {address}")),
             false => would.warning(vec![format!(
@@ -181,7 +182,7 @@ pub(crate) async fn undelete(
 
 /// `DELETE /clusters/{id}` of a cluster in the recycle bin.
 pub(crate) async fn purge(
-    s: &Shared,
+    s: &ApiState,
     c: &Caller,
     id: &str,
     q: &Query,
@@ -192,7 +193,7 @@ pub(crate) async fn purge(
     still(headers, &[&tag(&cluster)])?;
     if q.is_true("dry_run") {
         recycle_bin::may_purge(&s.app, &cluster).await?;
-        let would = Would::of::<PurgeCluster>(format!(
+        let would = DryRunPlan::of::<PurgeCluster>(format!(
             "cluster {} and all its backups will be deleted permanently",
             cluster.name
         ));

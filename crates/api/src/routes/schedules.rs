@@ -9,7 +9,7 @@ use crate::{
         groups,
         on_cluster::find,
     },
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -20,11 +20,11 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::{
     plan::backups::{count_forecast, schedule},
-    requests::backups::schedules::{self, ScheduleView, SetSchedule, Times},
+    requests::backups::schedules::{self, ScheduleTimes, ScheduleView, SetSchedule},
 };
 use mainstay_model::{
     Error, Result, Time,
-    schedule::{Owner, Schedule, Timing},
+    schedule::{Schedule, ScheduleOwner, Timing},
 };
 
 /// Default number of runs in a preview.
@@ -79,20 +79,20 @@ fn shown(v: ScheduleView) -> axum::response::Response {
     with_etag(&tag(&v.schedule), Json(view(v)))
 }
 
-async fn get(s: &Shared, c: &Caller, id: &str) -> Result<Schedule> {
+async fn get(s: &ApiState, c: &Caller, id: &str) -> Result<Schedule> {
     let schedule = schedules::resolve(&s.app, &c.project.id, id).await?;
     let name = format!("{} of {}", schedule.name, schedule.owner.name());
     match &schedule.owner {
-        Owner::Cluster { cluster, .. } => {
+        ScheduleOwner::Cluster { cluster, .. } => {
             c.on_part(cluster, "schedule", schedule.id.as_str(), &name)
         }
-        Owner::Group { .. } => c.on("schedule", schedule.id.as_str(), &name),
+        ScheduleOwner::Group { .. } => c.on("schedule", schedule.id.as_str(), &name),
     }
     Ok(schedule)
 }
 
 pub(crate) async fn list(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
 ) -> Answer {
@@ -100,8 +100,8 @@ pub(crate) async fn list(
         (Some(_), Some(_)) => {
             return Err(Error::invalid("group", "cluster and group cannot be combined").into());
         }
-        (Some(name), None) => Some(Owner::from(&find(&s, &c, name).await?)),
-        (None, Some(name)) => Some(Owner::from(&groups::get(&s, &c, name).await?)),
+        (Some(name), None) => Some(ScheduleOwner::from(&find(&s, &c, name).await?)),
+        (None, Some(name)) => Some(ScheduleOwner::from(&groups::get(&s, &c, name).await?)),
         (None, None) => None,
     };
     Ok(page(schedules::list(&s.app, &c.project.id, owner.as_ref(), &q.paging()?).await?, view)
@@ -109,23 +109,23 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn of_cluster(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
 ) -> Answer {
-    let owner = Owner::from(&find(&s, &c, &id).await?);
+    let owner = ScheduleOwner::from(&find(&s, &c, &id).await?);
     Ok(page(schedules::list(&s.app, &c.project.id, Some(&owner), &q.paging()?).await?, view)
         .into_response())
 }
 
 pub(crate) async fn of_group(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
 ) -> Answer {
-    let owner = Owner::from(&groups::get(&s, &c, &id).await?);
+    let owner = ScheduleOwner::from(&groups::get(&s, &c, &id).await?);
     Ok(page(schedules::list(&s.app, &c.project.id, Some(&owner), &q.paging()?).await?, view)
         .into_response())
 }
@@ -149,9 +149,11 @@ pub(crate) fn wish(b: dto::SetSchedule) -> Result<SetSchedule> {
                 "every_hour cannot be combined with hours or times",
             ));
         }
-        (None, None, true) => Some(Times::Hours(Timing::every_hour())),
-        (None, times, false) => times.map(|times| Times::All(times.into_iter().collect())),
-        (hours, None, false) => hours.map(|hours| Times::Hours(hours.into_iter().collect())),
+        (None, None, true) => Some(ScheduleTimes::Hours(Timing::every_hour())),
+        (None, times, false) => times.map(|times| ScheduleTimes::All(times.into_iter().collect())),
+        (hours, None, false) => {
+            hours.map(|hours| ScheduleTimes::Hours(hours.into_iter().collect()))
+        }
     };
     if b.retention.is_some() && (b.retention_days.is_some() || b.keep_last.is_some()) {
         return Err(Error::invalid(
@@ -182,7 +184,7 @@ pub(crate) fn wish(b: dto::SetSchedule) -> Result<SetSchedule> {
 }
 
 pub(crate) async fn set(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     Body(b): Body<dto::SetSchedule>,
@@ -192,7 +194,7 @@ pub(crate) async fn set(
 }
 
 pub(crate) async fn set_of_group(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     Body(b): Body<dto::SetSchedule>,
@@ -202,33 +204,33 @@ pub(crate) async fn set_of_group(
 }
 
 pub(crate) async fn preview(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
     Body(b): Body<dto::SetSchedule>,
 ) -> Answer {
-    previewed(&s, Owner::from(&find(&s, &c, &id).await?), &q, b).await
+    previewed(&s, ScheduleOwner::from(&find(&s, &c, &id).await?), &q, b).await
 }
 
 pub(crate) async fn preview_of_group(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
     Body(b): Body<dto::SetSchedule>,
 ) -> Answer {
-    previewed(&s, Owner::from(&groups::get(&s, &c, &id).await?), &q, b).await
+    previewed(&s, ScheduleOwner::from(&groups::get(&s, &c, &id).await?), &q, b).await
 }
 
-async fn previewed(s: &Shared, owner: Owner, q: &Query, b: dto::SetSchedule) -> Answer {
+async fn previewed(s: &ApiState, owner: ScheduleOwner, q: &Query, b: dto::SetSchedule) -> Answer {
     let count = usize::try_from(q.number("count")?.unwrap_or(PREVIEW)).unwrap_or(usize::MAX);
     let (schedule, next_runs) = schedules::preview(&s.app, owner, wish(b)?, count).await?;
     let outlook = count_forecast::in_a_year(&schedule.timing, &schedule.retention, s.app.now())?;
     let days = |since: Time| (outlook.at.micros() - since.micros()) / 86_400_000_000;
     let (cluster, group) = owned(&schedule);
     let preview = dto::SchedulePreview {
-        in_a_year: Some(dto::InAYear {
+        in_a_year: Some(dto::YearForecast {
             backups: outlook.backups,
             oldest_days: outlook.oldest.map_or(0, days),
         }),
@@ -247,7 +249,7 @@ async fn previewed(s: &Shared, owner: Owner, q: &Query, b: dto::SetSchedule) -> 
 }
 
 pub(crate) async fn show(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -256,7 +258,7 @@ pub(crate) async fn show(
 }
 
 pub(crate) async fn remove(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     headers: HeaderMap,
@@ -268,7 +270,7 @@ pub(crate) async fn remove(
 }
 
 pub(crate) async fn pause(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     headers: HeaderMap,
@@ -277,7 +279,7 @@ pub(crate) async fn pause(
 }
 
 pub(crate) async fn resume(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     headers: HeaderMap,
@@ -285,7 +287,13 @@ pub(crate) async fn resume(
     switched(&s, &c, &id, &headers, true).await
 }
 
-async fn switched(s: &Shared, c: &Caller, id: &str, headers: &HeaderMap, enabled: bool) -> Answer {
+async fn switched(
+    s: &ApiState,
+    c: &Caller,
+    id: &str,
+    headers: &HeaderMap,
+    enabled: bool,
+) -> Answer {
     let schedule = get(s, c, id).await?;
     still(headers, &[&tag(&schedule)])?;
     Ok(shown(schedules::set_enabled(&s.app, &schedule, enabled).await?))

@@ -5,7 +5,7 @@ use crate::{
     body::Json as Body,
     problem::Answer,
     routes::{me, session, users},
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -19,7 +19,7 @@ use mainstay_control::requests::people::{
     second_factors::{self, Enrolment, Policy},
 };
 
-pub(crate) async fn show(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> Answer {
+pub(crate) async fn show(State(s): State<ApiState>, Extension(v): Extension<Visitor>) -> Answer {
     let status = second_factors::status(&s.app, v.person()?.user_id()).await?;
     let view = dto::SecondFactor {
         enabled: status.enabled,
@@ -31,7 +31,7 @@ pub(crate) async fn show(State(s): State<Shared>, Extension(v): Extension<Visito
 }
 
 pub(crate) async fn set_up(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(v): Extension<Visitor>,
     Body(b): Body<dto::ChangeSecondFactor>,
 ) -> Answer {
@@ -47,7 +47,7 @@ pub(crate) async fn set_up(
 }
 
 pub(crate) async fn set_up_at_sign_in(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(v): Extension<Visitor>,
     Body(b): Body<dto::SetUpAtSignIn>,
 ) -> Answer {
@@ -65,7 +65,7 @@ pub(crate) async fn set_up_at_sign_in(
 }
 
 pub(crate) async fn confirm(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(v): Extension<Visitor>,
     Body(b): Body<dto::ConfirmSecondFactor>,
 ) -> Answer {
@@ -76,7 +76,7 @@ pub(crate) async fn confirm(
 }
 
 pub(crate) async fn disable(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(v): Extension<Visitor>,
     Body(b): Body<dto::ChangeSecondFactor>,
 ) -> Answer {
@@ -92,7 +92,7 @@ pub(crate) async fn disable(
 }
 
 pub(crate) async fn reset(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -101,12 +101,12 @@ pub(crate) async fn reset(
     Ok(Json(dto::SessionsEnded { ended }).into_response())
 }
 
-pub(crate) async fn policy(State(s): State<Shared>) -> Answer {
+pub(crate) async fn policy(State(s): State<ApiState>) -> Answer {
     Ok(policy_view(second_factors::policy(&s.app).await?))
 }
 
 pub(crate) async fn set_policy(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Body(b): Body<dto::SetSecondFactorPolicy>,
 ) -> Answer {
     Ok(policy_view(second_factors::require(&s.app, b.required).await?))

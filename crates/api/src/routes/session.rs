@@ -7,7 +7,7 @@ use crate::{
     problem::Answer,
     rate::{Rate, counted},
     routes::me,
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -18,27 +18,30 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::requests::people::{self, Accept};
 use mainstay_model::{
-    Kind, Result, Secret,
-    user::{Session, User, key},
+    ErrorKind, Result, Secret,
+    user::{User, UserSession, lookup_key},
 };
 use std::net::IpAddr;
 
 /// Counted before the password is checked, so that concurrent attempts are limited like sequential
 /// ones.
 pub(super) async fn counting<T>(
-    s: &Shared,
+    s: &ApiState,
     v: &Visitor,
     name: &str,
     work: impl Future<Output = Result<T>>,
 ) -> Answer<T> {
     let address = counted(v.peer);
-    let name = key(name);
+    let name = lookup_key(name);
     let known = people::known_addresses(&s.app, &name).await?;
     if let Some(wait) = wait(&s.tries, &s.tries_for, address, &name, &known) {
         return Err(auth::too_many(wait).into());
     }
     let done = work.await;
-    if !done.as_ref().is_err_and(|e| e.kind == Kind::Unauthenticated || e.kind == Kind::NotFound) {
+    if !done
+        .as_ref()
+        .is_err_and(|e| e.kind == ErrorKind::Unauthenticated || e.kind == ErrorKind::NotFound)
+    {
         s.tries.forgive(&address);
         s.tries_for.forgive(&name);
     }
@@ -63,7 +66,7 @@ fn agent(headers: &HeaderMap) -> &str {
 }
 
 pub(crate) async fn sign_in(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(v): Extension<Visitor>,
     headers: HeaderMap,
     Body(b): Body<dto::SignIn>,
@@ -82,10 +85,10 @@ pub(crate) async fn sign_in(
 }
 
 async fn entered(
-    s: &Shared,
+    s: &ApiState,
     v: &Visitor,
     status: StatusCode,
-    (user, session, secret): (User, Session, Secret),
+    (user, session, secret): (User, UserSession, Secret),
 ) -> Answer {
     let _ = v.became.set(format!("user:{}", user.name));
     v.on("user", user.id.as_str(), &user.name);
@@ -96,7 +99,10 @@ async fn entered(
         .into_response())
 }
 
-pub(crate) async fn sign_out(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> Answer {
+pub(crate) async fn sign_out(
+    State(s): State<ApiState>,
+    Extension(v): Extension<Visitor>,
+) -> Answer {
     let person = v.person()?;
     v.on("user", person.user_id().as_str(), &person.user.name);
     people::end(&s.app, person.user_id(), person.session_id()).await?;
@@ -104,12 +110,16 @@ pub(crate) async fn sign_out(State(s): State<Shared>, Extension(v): Extension<Vi
 }
 
 pub(crate) async fn look(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(v): Extension<Visitor>,
     Body(b): Body<dto::LookAtLink>,
 ) -> Answer {
     let looked = counting(&s, &v, &v.peer.to_string(), people::link_info(&s.app, &b.token)).await?;
-    let host = s.app.description().await.map_or_else(|_| "this machine".into(), |d| d.host_name);
+    let host = s
+        .app
+        .first_host_description()
+        .await
+        .map_or_else(|_| "this machine".into(), |d| d.host_name);
     let kind = looked.kind;
     let project = looked.project;
     let role = looked.role;
@@ -119,7 +129,7 @@ pub(crate) async fn look(
 }
 
 pub(crate) async fn accept(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(v): Extension<Visitor>,
     headers: HeaderMap,
     Body(b): Body<dto::AcceptLink>,

@@ -5,11 +5,11 @@ use crate::{
     body::Json as Body,
     problem::Answer,
     routes::{
-        answers::{Would, accepted, warned, with_etag},
+        answers::{DryRunPlan, accepted, warned, with_etag},
         clusters::entries,
         on_cluster::{OnCluster, find, tag},
     },
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -19,7 +19,7 @@ use mainstay_api_types as dto;
 use mainstay_control::{
     ops::clusters::{configure, set_allow_list, set_pooling},
     requests::clusters::{self, impact, pooling, settings},
-    state::clusters::alive,
+    services::clusters::alive,
 };
 use mainstay_model::{
     Error,
@@ -43,7 +43,7 @@ pub(crate) async fn set_pooling(on: OnCluster, Body(b): Body<dto::SetPooling>) -
 }
 
 pub(crate) async fn show_settings(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -62,7 +62,7 @@ pub(crate) async fn show_settings(
 }
 
 pub(crate) async fn patch_settings(on: OnCluster, Body(b): Body<dto::PatchSettings>) -> Answer {
-    let change = settings::Change { settings: b.settings, recommended: b.recommended };
+    let change = settings::SettingsChange { settings: b.settings, recommended: b.recommended };
     let set = change
         .settings
         .iter()
@@ -80,9 +80,11 @@ pub(crate) async fn patch_settings(on: OnCluster, Body(b): Body<dto::PatchSettin
         names.join(", ")
     );
     if on.is_dry_run() {
-        let mut would =
-            Would::of::<configure::Configure>(format!("in cluster {}, {summary}", cluster.name))
-                .locking(cluster.id.as_str());
+        let mut would = DryRunPlan::of::<configure::Configure>(format!(
+            "in cluster {}, {summary}",
+            cluster.name
+        ))
+        .locking(cluster.id.as_str());
         if !warnings.is_empty() {
             would = would
                 .number("primaries_without_room", Some(warnings.len() as u64))
@@ -97,7 +99,7 @@ pub(crate) async fn patch_settings(on: OnCluster, Body(b): Body<dto::PatchSettin
 }
 
 pub(crate) async fn show_allow_list(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -126,7 +128,7 @@ pub(crate) async fn set_allow_list(on: OnCluster, Body(b): Body<dto::SetAllowLis
         1 => "only this address or range will be able to connect; other open connections will be closed".into(),
         n => format!("only these {n} addresses or ranges will be able to connect; other open connections will be closed"),
     };
-    let mut own = on.caller.actor.from;
+    let mut own = on.caller.actor.client_ip;
     let check = async |cluster: &Cluster| {
         alive(cluster)?;
         // A caller on this machine reaches an endpoint for other machines from that endpoint's
@@ -143,12 +145,12 @@ pub(crate) async fn set_allow_list(on: OnCluster, Body(b): Body<dto::SetAllowLis
                 "connections_cut",
                 impact::route(&on.shared.app, &cluster.id)
                     .await
-                    .and_then(|route| route.cut_by(&list)),
+                    .and_then(|route| route.sessions_closed_by(&list)),
             )]),
             false => Ok(vec![]),
         }
     };
     let answer = on.counted::<set_allow_list::SetAllowList, _, _>(&summary, check, act).await?;
     let locked_out = clusters::locks_out(&list, own).then_some(LOCKED_OUT);
-    Ok(warned(answer, locked_out.into_iter().chain(allow_list::notes(&list))))
+    Ok(warned(answer, locked_out.into_iter().chain(allow_list::warnings(&list))))
 }

@@ -4,23 +4,23 @@ use crate::{
     body::Json as Body,
     problem::Answer,
     routes::{
-        answers::{Would, accepted},
+        answers::{DryRunPlan, accepted},
         on_cluster::OnCluster,
     },
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
     ops::nodes::shards::{convert::ConvertToShards, reshard::Reshard},
-    requests::nodes::shard_count::{self, Planned},
+    requests::nodes::shard_count::{self, PlannedReshard},
 };
-use mainstay_model::{cluster::Cluster, text::count};
+use mainstay_model::{cluster::Cluster, text::pluralize};
 
 pub(crate) async fn set(on: OnCluster, Body(b): Body<dto::SetShards>) -> Answer {
     let s = &on.shared;
     let cluster = on.cluster().await?;
     let planned = shard_count::plan(&s.app, &cluster, b.shards).await?;
     if on.is_dry_run() {
-        return would(&cluster, b.shards, planned, s.app.agent.is_alone())
+        return would(&cluster, b.shards, planned, s.app.agent.is_single_host())
             .locking(cluster.id.as_str())
             .planned(s)
             .await;
@@ -34,18 +34,23 @@ pub(crate) async fn set(on: OnCluster, Body(b): Body<dto::SetShards>) -> Answer 
     .await
 }
 
-fn would(cluster: &Cluster, shards: u32, planned: Planned, is_alone: bool) -> Would<'static> {
+fn would(
+    cluster: &Cluster,
+    shards: u32,
+    planned: PlannedReshard,
+    is_alone: bool,
+) -> DryRunPlan<'static> {
     let name = &cluster.name;
-    let shards = count(shards, "shard");
-    let slots = count(planned.slots_to_move, "slot");
+    let shards = pluralize(shards, "shard");
+    let slots = pluralize(planned.slots_to_move, "slot");
     let mut would = match planned.converts {
-        true => Would::of::<ConvertToShards>(format!("cluster {name} will get {shards}, and will lose its read-only endpoint"))
+        true => DryRunPlan::of::<ConvertToShards>(format!("cluster {name} will get {shards}, and will lose its read-only endpoint"))
             .also("its primary will restart, and all connections will be closed; clients without cluster support will then get errors"),
-        false => Would::of::<Reshard>(format!("cluster {name} will get {shards}; clients will keep working while {slots} move")),
+        false => DryRunPlan::of::<Reshard>(format!("cluster {name} will get {shards}; clients will keep working while {slots} move")),
     };
     would = match planned.hosts.len() {
         0 => would.without(&["reserve", "add_nodes", "ready"]),
-        new if is_alone => would.also(format!("it will get {}", count(new, "new node"))),
+        new if is_alone => would.also(format!("it will get {}", pluralize(new, "new node"))),
         _ => would.also(format!("hosts of the new nodes: {}", planned.hosts.join(", "))),
     };
     would = match planned.removed.is_empty() {

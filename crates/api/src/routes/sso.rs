@@ -5,7 +5,7 @@ use crate::{
     body::{Json as Body, Query},
     problem::Answer,
     routes::{answers::part, sso_session::redirect_uri},
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -19,7 +19,7 @@ use mainstay_control::{
         sso_accounts,
         sso_settings::{self, ProviderChange},
     },
-    state::people::projects,
+    services::people::projects,
 };
 use mainstay_model::{
     Error, ProjectId, Result,
@@ -27,7 +27,7 @@ use mainstay_model::{
     user::User,
 };
 
-pub(crate) async fn show(State(s): State<Shared>, headers: HeaderMap) -> Answer {
+pub(crate) async fn show(State(s): State<ApiState>, headers: HeaderMap) -> Answer {
     let mut view = dto::Sso {
         redirect_uri: redirect_uri(&s, &headers),
         provider: None,
@@ -51,7 +51,7 @@ pub(crate) async fn show(State(s): State<Shared>, headers: HeaderMap) -> Answer 
     Ok(Json(view).into_response())
 }
 
-async fn mapping_view(s: &Shared, mapping: GroupMapping) -> Result<dto::SsoMapping> {
+async fn mapping_view(s: &ApiState, mapping: GroupMapping) -> Result<dto::SsoMapping> {
     let GroupGrant::Member { project, role } = mapping.grant else {
         return Ok(dto::SsoMapping {
             group: mapping.group,
@@ -70,7 +70,7 @@ async fn mapping_view(s: &Shared, mapping: GroupMapping) -> Result<dto::SsoMappi
 }
 
 pub(crate) async fn set(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     headers: HeaderMap,
     Body(b): Body<dto::SetSso>,
 ) -> Answer {
@@ -83,13 +83,13 @@ pub(crate) async fn set(
     show(State(s), headers).await
 }
 
-pub(crate) async fn remove(State(s): State<Shared>, Body(b): Body<dto::Confirm>) -> Answer {
+pub(crate) async fn remove(State(s): State<ApiState>, Body(b): Body<dto::Confirm>) -> Answer {
     sso_settings::remove(&s.app, b.confirm.as_deref()).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 pub(crate) async fn require(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     headers: HeaderMap,
     Body(b): Body<dto::RequireSso>,
 ) -> Answer {
@@ -99,7 +99,7 @@ pub(crate) async fn require(
 
 /// `None` for a mapping to administrator.
 async fn mapped_project(
-    s: &Shared,
+    s: &ApiState,
     c: &Caller,
     mapping: &dto::MapGroup,
 ) -> Result<Option<ProjectId>> {
@@ -113,7 +113,7 @@ async fn mapped_project(
 }
 
 pub(crate) async fn map(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     headers: HeaderMap,
     Body(b): Body<dto::MapGroup>,
@@ -130,7 +130,7 @@ pub(crate) async fn map(
 }
 
 pub(crate) async fn unmap(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     headers: HeaderMap,
     Body(b): Body<dto::MapGroup>,
@@ -140,7 +140,7 @@ pub(crate) async fn unmap(
     show(State(s), headers).await
 }
 
-pub(crate) async fn accounts(State(s): State<Shared>, q: Query) -> Answer {
+pub(crate) async fn accounts(State(s): State<ApiState>, q: Query) -> Answer {
     let accounts = sso_accounts::list(&s.app).await?;
     let view = |(user, account): (User, LinkedAccount)| dto::SsoAccount {
         access_until: account

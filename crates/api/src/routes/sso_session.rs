@@ -10,7 +10,7 @@ use crate::{
     cookies,
     problem::Answer,
     rate::{Rate, counted},
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -26,7 +26,7 @@ use mainstay_control::requests::people::{
 use mainstay_model::Secret;
 use std::net::IpAddr;
 
-pub(crate) fn redirect_uri(s: &Shared, headers: &HeaderMap) -> String {
+pub(crate) fn redirect_uri(s: &ApiState, headers: &HeaderMap) -> String {
     format!("{}/sign-in/sso", s.hosts.base(headers, s.secure))
 }
 
@@ -37,7 +37,7 @@ fn limit(rate: &Rate<IpAddr>, v: &Visitor) -> Answer<()> {
     }
 }
 
-pub(crate) async fn offer(State(s): State<Shared>) -> Answer {
+pub(crate) async fn offer(State(s): State<ApiState>) -> Answer {
     let settings = sso_settings::get(&s.app).await?;
     let required = settings.as_ref().is_some_and(|settings| settings.required);
     Ok(Json(dto::SsoOffer { name: settings.map(|settings| settings.name), required })
@@ -45,7 +45,7 @@ pub(crate) async fn offer(State(s): State<Shared>) -> Answer {
 }
 
 pub(crate) async fn start(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(v): Extension<Visitor>,
     headers: HeaderMap,
     Body(b): Body<dto::StartSso>,
@@ -58,13 +58,16 @@ pub(crate) async fn start(
     send_to_provider(&s, &headers, b.next.as_deref().unwrap_or("/"), purpose).await
 }
 
-pub(crate) async fn show_link(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> Answer {
+pub(crate) async fn show_link(
+    State(s): State<ApiState>,
+    Extension(v): Extension<Visitor>,
+) -> Answer {
     let linked = sso_accounts::is_linked(&s.app, v.person()?.user_id()).await?;
     Ok(Json(dto::SsoLink { linked }).into_response())
 }
 
 pub(crate) async fn link(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(v): Extension<Visitor>,
     headers: HeaderMap,
     Body(b): Body<dto::LinkSso>,
@@ -77,7 +80,12 @@ pub(crate) async fn link(
     send_to_provider(&s, &headers, "/sso", purpose).await
 }
 
-async fn send_to_provider(s: &Shared, headers: &HeaderMap, next: &str, purpose: Purpose) -> Answer {
+async fn send_to_provider(
+    s: &ApiState,
+    headers: &HeaderMap,
+    next: &str,
+    purpose: Purpose,
+) -> Answer {
     let (location, pending) =
         sso_sign_in::start(&s.app, &redirect_uri(s, headers), next, purpose).await?;
     let cookie = cookies::set_pending_sso(pending.reveal(), PENDING_SECONDS, s.secure);
@@ -85,7 +93,7 @@ async fn send_to_provider(s: &Shared, headers: &HeaderMap, next: &str, purpose: 
 }
 
 pub(crate) async fn finish(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(v): Extension<Visitor>,
     headers: HeaderMap,
     Body(b): Body<dto::FinishSso>,

@@ -5,10 +5,10 @@ use crate::{
     body::{Json as Body, Query},
     problem::Answer,
     routes::{
-        answers::{Would, accepted},
+        answers::{DryRunPlan, accepted},
         on_cluster::find,
     },
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -20,11 +20,11 @@ use mainstay_api_types as dto;
 use mainstay_control::{
     ops::backups::back_up::BackUp,
     requests::{clusters, storages::retire},
-    state::storages,
+    services::storages,
 };
 
 pub(crate) async fn add(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -33,19 +33,19 @@ pub(crate) async fn add(
     let cluster = find(&s, &c, &id).await?;
     let storage = clusters::storages::resolve(&s.app, &cluster, &b.storage).await?;
     if q.is_true("dry_run") {
-        let what = if cluster.log.is_some() { "backups and the WAL archive" } else { "backups" };
+        let what = if cluster.pitr.is_some() { "backups and the WAL archive" } else { "backups" };
         let summary = format!(
             "the {what} of cluster {} will also go to storage {}, beginning now",
             cluster.name, storage.name
         );
-        return Would::of::<BackUp>(summary).planned(&s).await;
+        return DryRunPlan::of::<BackUp>(summary).planned(&s).await;
     }
     let (backup, operation) = clusters::storages::add(&s.app, &c.actor, &cluster, &storage).await?;
     accepted(&s, &operation, Some(("backup", backup.as_str()))).await
 }
 
 pub(crate) async fn retire(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,

@@ -4,8 +4,8 @@ use crate::{
     auth::Caller,
     body::{Json as Body, Query},
     problem::Answer,
-    routes::answers::{Would, accepted, etag, part, still, with_etag},
-    shared::Shared,
+    routes::answers::{DryRunPlan, accepted, etag, part, still, with_etag},
+    shared::ApiState,
     views,
 };
 use axum::{
@@ -20,30 +20,32 @@ use mainstay_control::{
         rekey_storage::RekeyStorage, repair_storage::RepairStorage,
         undelete_storage::UndeleteStorage,
     },
-    plan::storages::{place::is_remote, read_budget::Reader},
+    plan::storages::{location::is_remote, read_budget::Reader},
     requests::{
         self,
         storages::{Login, NewStorage, deleted, health, reads},
     },
-    state,
+    services,
 };
-use mainstay_drivers::storage::{BorgPlace, PASSWORD, PathStyle, Place, S3Place, SftpPlace};
+use mainstay_drivers::storage::{
+    BorgLocation, PASSWORD_PREFIX, PathStyle, S3Location, SftpLocation, StorageLocation,
+};
 use mainstay_model::{
     Error, Result, Secret,
     backup::Check,
-    error::shown,
-    host,
-    limits::{self, Limits},
+    error::sanitize,
+    host_name,
+    storage_limits::{self, StorageLimits},
 };
 use mainstay_store::storages::StorageRow;
 
 pub(crate) async fn list(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
 ) -> Answer {
-    let rows =
-        health::with_uploads(&s.app, state::storages::list(&s.app, &c.project.id).await?).await?;
+    let rows = health::with_uploads(&s.app, services::storages::list(&s.app, &c.project.id).await?)
+        .await?;
     Ok(part(&q, rows.iter().map(views::storage).collect(), |r: &dto::Storage| &r.id)?
         .into_response())
 }
@@ -75,7 +77,7 @@ pub fn new_storage(b: dto::AddStorage) -> Result<NewStorage> {
                 "kind",
                 format!(
                     "\"{}\" is not a kind of storage; use local, s3, sftp, borg or snapshot",
-                    shown(other)
+                    sanitize(other)
                 ),
             ));
         }
@@ -96,9 +98,9 @@ pub fn new_storage(b: dto::AddStorage) -> Result<NewStorage> {
     )?;
     let place = place(&b)?;
     let read_budget = b.read_budget.unwrap_or_else(|| {
-        limits::default_read_budget(b.offsite.unwrap_or_else(|| is_remote(&place)))
+        storage_limits::default_read_budget(b.offsite.unwrap_or_else(|| is_remote(&place)))
     });
-    let limits = Limits { bandwidth: b.bandwidth, parallel: b.parallel, read_budget };
+    let limits = StorageLimits { bandwidth: b.bandwidth, parallel: b.parallel, read_budget };
     Ok(NewStorage { place, name: b.name, region, secret, limits, offsite: b.offsite })
 }
 
@@ -110,7 +112,7 @@ fn s3_secret(key: Option<&Secret>, token: Option<&Secret>) -> Result<Option<Secr
         Some(key) if key.reveal().contains('\n') => {
             Err(Error::invalid("secret_key", "the secret key must be one line"))
         }
-        key => Ok(key.map(|key| S3Place::join_secret(key, token))),
+        key => Ok(key.map(|key| S3Location::join_secret(key, token))),
     }
 }
 
@@ -131,19 +133,21 @@ fn secret(
         (Some(_), _, Some(_)) => {
             Err(Error::invalid("password", "secret_key and password cannot be combined"))
         }
-        (_, _, Some(password)) => Ok(Some(Secret::new(format!("{PASSWORD}{}", password.reveal())))),
+        (_, _, Some(password)) => {
+            Ok(Some(Secret::new(format!("{PASSWORD_PREFIX}{}", password.reveal()))))
+        }
         (secret_key, ssh_key, None) => Ok(secret_key.or(ssh_key)),
     }
 }
 
-fn place(b: &dto::AddStorage) -> Result<Place> {
+fn place(b: &dto::AddStorage) -> Result<StorageLocation> {
     let need = |field: &str, value: &Option<String>, what: &str| {
         value.clone().ok_or_else(|| {
             Error::invalid(field, format!("a storage of kind {} requires {what}", b.kind))
         })
     };
     Ok(match b.kind.as_str() {
-        "s3" => Place::S3(S3Place {
+        "s3" => StorageLocation::S3(S3Location {
             endpoint: need("endpoint", &b.endpoint, "the URL of the server")?
                 .trim_end_matches('/')
                 .into(),
@@ -155,8 +159,8 @@ fn place(b: &dto::AddStorage) -> Result<Place> {
             ca: b.ca.clone(),
             as_of: None,
         }),
-        "sftp" => Place::Sftp(SftpPlace {
-            host: host::parse("host", need("host", &b.host, "a host")?.trim())?,
+        "sftp" => StorageLocation::Sftp(SftpLocation {
+            host: host_name::parse("host", need("host", &b.host, "a host")?.trim())?,
             port: b.port.unwrap_or(22),
             user: need("user", &b.user, "a user")?,
             path: requests::storages::sftp_path(&need(
@@ -170,13 +174,15 @@ fn place(b: &dto::AddStorage) -> Result<Place> {
                 "the public key of the server",
             )?)?,
         }),
-        "borg" => Place::Borg(BorgPlace {
+        "borg" => StorageLocation::Borg(BorgLocation {
             repository: need("repository", &b.repository, "a repository")?,
             host_key: b.host_key.as_deref().map(requests::storages::plain_host_key).transpose()?,
         }),
         // The default is a directory in the data directory.
-        "snapshot" => Place::Snapshot { path: b.path.clone().unwrap_or_default().into() },
-        _ => Place::Local { path: need("path", &b.path, "an absolute directory")?.into() },
+        "snapshot" => StorageLocation::Reflink { path: b.path.clone().unwrap_or_default().into() },
+        _ => {
+            StorageLocation::Local { path: need("path", &b.path, "an absolute directory")?.into() }
+        }
     })
 }
 
@@ -187,7 +193,7 @@ fn path_style(text: Option<&str>) -> Result<PathStyle> {
         Some("off") => Ok(PathStyle::Off),
         Some(other) => Err(Error::invalid(
             "path_style",
-            format!("\"{}\" is not allowed; use auto, on or off", shown(other)),
+            format!("\"{}\" is not allowed; use auto, on or off", sanitize(other)),
         )),
     }
 }
@@ -210,14 +216,14 @@ fn region(region: Option<String>) -> Result<Option<String>> {
 }
 
 /// Checks that the caller is allowed to add the storage.
-pub(crate) async fn chosen(s: &Shared, c: &Caller, b: dto::AddStorage) -> Result<NewStorage> {
+pub(crate) async fn chosen(s: &ApiState, c: &Caller, b: dto::AddStorage) -> Result<NewStorage> {
     let new = new_storage(b)?;
     requests::storages::admit(&s.app, &c.actor, &c.project.id, &new.place).await?;
     Ok(new)
 }
 
 pub(crate) async fn add(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Body(b): Body<dto::AddStorage>,
 ) -> Answer {
@@ -226,21 +232,21 @@ pub(crate) async fn add(
     Ok((StatusCode::CREATED, with_etag(&tag(&row), Json(views::storage(&row)))).into_response())
 }
 
-async fn get(s: &Shared, c: &Caller, id: &str) -> Result<StorageRow> {
-    let row = state::storages::resolve(&s.app, &c.project.id, id).await?;
+async fn get(s: &ApiState, c: &Caller, id: &str) -> Result<StorageRow> {
+    let row = services::storages::resolve(&s.app, &c.project.id, id).await?;
     c.on("storage", row.id.as_str(), row.name.as_str());
     Ok(row)
 }
 
 pub(crate) async fn show(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
     let row = health::one_with_uploads(&s.app, get(&s, &c, &id).await?).await?;
     let requests = |count| (row.kind == "s3").then_some(count);
-    let day = state::storages::traffic::last_day(&s.app, &row.id).await?;
-    let month = state::storages::traffic::last_month(&s.app, &row.id).await?;
+    let day = services::storages::traffic::last_day(&s.app, &row.id).await?;
+    let month = services::storages::traffic::last_month(&s.app, &row.id).await?;
     let traffic = day.map(|(since, sum)| dto::StorageTraffic {
         since,
         sent_bytes: sum.sent,
@@ -278,7 +284,7 @@ fn storage_reads(report: &reads::ReadReport) -> dto::StorageReads {
 }
 
 pub(crate) async fn set(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     headers: HeaderMap,
@@ -321,7 +327,7 @@ pub(crate) async fn set(
     if let Some(region) = to_region {
         row = requests::storages::set_region(&s.app, &row, region).await?;
     }
-    let change = |now: Limits| Limits {
+    let change = |now: StorageLimits| StorageLimits {
         bandwidth: b.bandwidth.unwrap_or(now.bandwidth),
         parallel: b.parallel.unwrap_or(now.parallel),
         read_budget: b.read_budget.unwrap_or(now.read_budget),
@@ -332,7 +338,7 @@ pub(crate) async fn set(
 }
 
 pub(crate) async fn rekey(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -342,7 +348,7 @@ pub(crate) async fn rekey(
     still(&headers, &[&tag(&row)])?;
     if q.is_true("dry_run") {
         let plan = requests::storages::rekey_plan(&s.app, &row).await?;
-        return Would::of::<RekeyStorage>(plan.does)
+        return DryRunPlan::of::<RekeyStorage>(plan.does)
             .warning(plan.warnings)
             .locking(row.id.as_str())
             .planned(&s)
@@ -352,7 +358,7 @@ pub(crate) async fn rekey(
 }
 
 pub(crate) async fn repair(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -365,7 +371,7 @@ pub(crate) async fn repair(
         );
         let cost = "all data in the storage will be downloaded, which the provider may charge for"
             .to_string();
-        return Would::of::<RepairStorage>(does)
+        return DryRunPlan::of::<RepairStorage>(does)
             .warning(Vec::from_iter((row.kind == "s3").then_some(cost)))
             .locking(row.id.as_str())
             .planned(&s)
@@ -375,7 +381,7 @@ pub(crate) async fn repair(
 }
 
 pub(crate) async fn undelete(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -390,7 +396,7 @@ pub(crate) async fn undelete(
         );
         let warning =
             "recovery keys that were removed since then will open the backups again".to_string();
-        return Would::of::<UndeleteStorage>(does)
+        return DryRunPlan::of::<UndeleteStorage>(does)
             .warning(vec![warning])
             .locking(row.id.as_str())
             .planned(&s)
@@ -400,7 +406,7 @@ pub(crate) async fn undelete(
 }
 
 pub(crate) async fn remove(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     headers: HeaderMap,
@@ -412,7 +418,7 @@ pub(crate) async fn remove(
 }
 
 pub(crate) async fn check(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {

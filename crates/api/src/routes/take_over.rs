@@ -1,12 +1,12 @@
 //! Makes a replaced control plane lead again.
 
-use crate::{auth::Caller, body::Json as Body, problem::Answer, shared::Shared};
+use crate::{auth::Caller, body::Json as Body, problem::Answer, shared::ApiState};
 use axum::{Extension, extract::State, http::StatusCode, response::IntoResponse};
 use mainstay_api_types as dto;
-use mainstay_control::{requests::hosts::claims, state::hosts};
+use mainstay_control::{requests::hosts::claims, services::hosts};
 
 pub(crate) async fn run(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Body(b): Body<dto::Confirm>,
 ) -> Answer {

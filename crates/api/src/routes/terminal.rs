@@ -5,8 +5,8 @@ use crate::{
     body::Query,
     problem::Answer,
     routes::{nodes::topology, on_cluster::find},
-    shared::Shared,
-    terminal::{self, Held, PROTOCOL},
+    shared::ApiState,
+    terminal::{self, PROTOCOL, TerminalSession},
 };
 use axum::{
     Extension,
@@ -17,15 +17,15 @@ use axum::{
     response::Response,
 };
 use mainstay_control::requests::{clusters::terminals, nodes};
-use mainstay_model::{Error, ErrorCode, console::STATEMENT_BYTES};
+use mainstay_model::{Error, ErrorCode, console::MAX_STATEMENT_BYTES};
 
 /// Maximum size of a message. Larger ones close the connection.
-const MESSAGE: usize = 4 * STATEMENT_BYTES;
+const MESSAGE: usize = 4 * MAX_STATEMENT_BYTES;
 
 type Upgrade = Result<WebSocketUpgrade, WebSocketUpgradeRejection>;
 
 pub(crate) async fn open(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Extension(v): Extension<Visitor>,
     Path((id, node)): Path<(String, String)>,
@@ -45,10 +45,10 @@ pub(crate) async fn open(
     if let Some(wait) = s.openings.note(c.actor.name.clone()) {
         return Err(too_many_openings(wait).into());
     }
-    let wanted = terminals::Use { asks: q.is_true("confirm"), full: q.is_true("full") };
+    let wanted = terminals::TerminalOptions { asks: q.is_true("confirm"), full: q.is_true("full") };
     let terminal =
         terminals::open(&s.app, &c.actor, &cluster, &node, q.get("database"), wanted).await?;
-    let held = Held {
+    let held = TerminalSession {
         app: s.app.clone(),
         shutdown: s.shutdown.clone(),
         caller: c,
@@ -57,7 +57,7 @@ pub(crate) async fn open(
         full: wanted.full,
         terminal,
     };
-    let tracker = s.app.terminals.held.clone();
+    let tracker = s.app.terminals.connections.clone();
     let upgrade = upgrade.protocols([PROTOCOL]).max_message_size(MESSAGE).max_frame_size(MESSAGE);
     Ok(upgrade.on_upgrade(move |socket| tracker.track_future(terminal::hold(held, socket))))
 }

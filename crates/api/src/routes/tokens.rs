@@ -5,7 +5,7 @@ use crate::{
     body::{Json as Body, Query},
     problem::Answer,
     routes::answers::part,
-    shared::Shared,
+    shared::ApiState,
     views,
 };
 use axum::{
@@ -26,9 +26,9 @@ use mainstay_control::{
             tokens::{self, NewToken},
         },
     },
-    state::people::sso,
+    services::people::sso,
 };
-use mainstay_model::{Error, ErrorCode, Kind, Role, TokenId};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Role, TokenId};
 use mainstay_store::tokens::TokenRow;
 
 /// An owner sees and revokes the tokens of the own project, an administrator all tokens.
@@ -37,7 +37,7 @@ fn sees(c: &Caller, row: &TokenRow) -> bool {
 }
 
 pub(crate) async fn list(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     q: Query,
 ) -> Answer {
@@ -49,7 +49,7 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn create(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Body(b): Body<dto::CreateToken>,
 ) -> Answer {
@@ -116,14 +116,14 @@ pub(crate) async fn create(
 }
 
 pub(crate) async fn revoke(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
     // The text is not repeated: it may be a token instead of an ID.
     let missing = || {
         Error::new(
-            Kind::NotFound,
+            ErrorKind::NotFound,
             ErrorCode::NotFound,
             "there is no API token with this ID; `token list` shows all tokens",
         )

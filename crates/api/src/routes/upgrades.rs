@@ -5,11 +5,11 @@ use crate::{
     body::{Json as Body, Query},
     problem::Answer,
     routes::{
-        answers::{Would, accepted, still},
+        answers::{DryRunPlan, accepted, still},
         backups::confirmed,
         on_cluster::{find, tag},
     },
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension,
@@ -25,14 +25,14 @@ use mainstay_control::{
     plan::backups::schedule,
     requests::{
         backups::schedules,
-        clusters::upgrades::{self, How, Planned},
+        clusters::upgrades::{self, CheckedUpgrade, UpgradeMethod},
     },
-    state::clusters::slots,
+    services::clusters::slots,
 };
-use mainstay_model::{Result, cluster::Cluster, schedule::Window};
+use mainstay_model::{Result, cluster::Cluster, schedule::RecurringWindow};
 
 pub(crate) async fn upgrade(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -50,7 +50,7 @@ pub(crate) async fn upgrade(
     if q.is_true("dry_run") {
         return would_upgrade(&s, &cluster, planned, b.rehearse_only, window).await;
     }
-    if !b.rehearse_only && matches!(planned.how, How::Copy { .. }) {
+    if !b.rehearse_only && matches!(planned.how, UpgradeMethod::Copy { .. }) {
         confirmed(b.confirm.as_deref(), "name", cluster.name.as_str())?;
     }
     let operation = match b.rehearse_only || window.is_some() {
@@ -69,38 +69,38 @@ pub(crate) async fn upgrade(
     accepted(&s, &operation, None).await
 }
 
-pub(crate) fn read_window(window: &str, time_zone: Option<&str>) -> Result<Window> {
+pub(crate) fn read_window(window: &str, time_zone: Option<&str>) -> Result<RecurringWindow> {
     let zone = time_zone.map_or_else(|| schedules::default_timing().time_zone, Into::into);
     schedule::zone(&zone)?;
-    Window::parse(window, &zone)
+    RecurringWindow::parse(window, &zone)
 }
 
 async fn would_upgrade(
-    s: &Shared,
+    s: &ApiState,
     cluster: &Cluster,
-    planned: Planned,
+    planned: CheckedUpgrade,
     rehearse_only: bool,
-    window: Option<Window>,
+    window: Option<RecurringWindow>,
 ) -> Answer {
     let name = &cluster.name;
     let from = &cluster.version;
     let to = &planned.to.version;
     // After a rehearsal, the upgrade waits until the cluster is free.
-    let is_refused = matches!(planned.how, How::Restart);
+    let is_refused = matches!(planned.how, UpgradeMethod::Restart);
     let summary = format!("cluster {name} will be upgraded from {from} to {to}");
     let would = match planned.how {
-        How::Restart if rehearse_only || window.is_some() => return Err(upgrades::nothing_to_rehearse(&planned.to).into()),
-        How::Restart => Would::of::<UpdateCluster>(summary).also("the nodes will restart one by one"),
-        How::Copy { backup, .. } if rehearse_only => Would::of::<RehearseUpgrade>(format!(
+        UpgradeMethod::Restart if rehearse_only || window.is_some() => return Err(upgrades::nothing_to_rehearse(&planned.to).into()),
+        UpgradeMethod::Restart => DryRunPlan::of::<UpdateCluster>(summary).also("the nodes will restart one by one"),
+        UpgradeMethod::Copy { backup, .. } if rehearse_only => DryRunPlan::of::<RehearseUpgrade>(format!(
             "a temporary copy of backup {} of {name} will be upgraded to version {to} and deleted again",
             backup.id
         )),
-        How::Copy { backup, .. } => Would::of::<UpgradeCluster>(summary)
+        UpgradeMethod::Copy { backup, .. } => DryRunPlan::of::<UpgradeCluster>(summary)
             .also(format!("the upgrade will be rehearsed with backup {} first; if that fails, nothing is changed", backup.id))
             .also("clients will wait while a copy of the data is upgraded; the rehearsal measures how long")
             .also(format!(
                 "the old data will be kept for {} days; return to it with `cluster upgrade --undo`",
-                s.app.options.previous_days
+                s.app.options.replaced_data_days
             )),
     };
     let would = match window.filter(|_| !rehearse_only) {
@@ -115,7 +115,7 @@ async fn would_upgrade(
 }
 
 pub(crate) async fn cancel(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -124,7 +124,7 @@ pub(crate) async fn cancel(
 }
 
 pub(crate) async fn undo(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -142,10 +142,10 @@ pub(crate) async fn undo(
         );
         let lost = format!(
             "the cluster will lose all data written since {since}; that data will be kept for {} days, and another undo returns to it",
-            s.app.options.previous_days
+            s.app.options.replaced_data_days
         );
         let lost_slots = slots::lost_with_data(&s.app, &cluster.id).await?;
-        return Would::of::<UndoUpgrade>(summary)
+        return DryRunPlan::of::<UndoUpgrade>(summary)
             .warning([lost].into_iter().chain(lost_slots).collect())
             .locking(cluster.id.as_str())
             .planned(&s)

@@ -5,7 +5,7 @@ use crate::{
     body::{Json as Body, Query},
     problem::{Answer, Fault},
     routes::answers::part,
-    shared::Shared,
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -14,10 +14,10 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::requests::people::{self, Change, second_factors, sso_accounts};
+use mainstay_control::requests::people::{self, UserChange, second_factors, sso_accounts};
 use mainstay_model::{Error, ErrorCode, Result, Secret, Time, user::User};
 
-async fn view(s: &Shared, user: User) -> Result<dto::User> {
+async fn view(s: &ApiState, user: User) -> Result<dto::User> {
     let (administrator, roles) = sso_accounts::all_rights(&s.app, &user).await?;
     let second_factor = second_factors::status(&s.app, &user.id).await?.enabled;
     let role = |(project, role): (mainstay_model::Project, _)| dto::ProjectRole {
@@ -38,7 +38,7 @@ async fn view(s: &Shared, user: User) -> Result<dto::User> {
     })
 }
 
-pub(crate) async fn list(State(s): State<Shared>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<ApiState>, q: Query) -> Answer {
     let mut items = Vec::new();
     for user in people::list(&s.app).await? {
         items.push(view(&s, user).await?);
@@ -46,14 +46,14 @@ pub(crate) async fn list(State(s): State<Shared>, q: Query) -> Answer {
     Ok(part(&q, items, |u: &dto::User| &u.id)?.into_response())
 }
 
-pub(super) async fn found(s: &Shared, c: &Caller, id: &str) -> Result<User> {
+pub(super) async fn found(s: &ApiState, c: &Caller, id: &str) -> Result<User> {
     let user = people::find(&s.app, id).await?;
     c.on("user", user.id.as_str(), &user.name);
     Ok(user)
 }
 
 pub(crate) async fn show(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -62,19 +62,19 @@ pub(crate) async fn show(
 }
 
 pub(crate) async fn patch(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     Body(b): Body<dto::PatchUser>,
 ) -> Answer {
     let user = found(&s, &c, &id).await?;
-    let change = Change { administrator: b.administrator, disabled: b.disabled };
+    let change = UserChange { administrator: b.administrator, disabled: b.disabled };
     let user = people::change(&s.app, &user.id, change).await?;
     Ok(Json(view(&s, user).await?).into_response())
 }
 
 pub(crate) async fn delete(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     Body(b): Body<dto::Confirm>,
@@ -92,7 +92,7 @@ pub(crate) async fn delete(
 
 /// The secret is in the fragment, which browsers do not send and proxies do not log.
 pub(crate) fn made(
-    s: &Shared,
+    s: &ApiState,
     headers: &HeaderMap,
     id: Option<&str>,
     secret: &Secret,
@@ -104,7 +104,7 @@ pub(crate) fn made(
 }
 
 pub(crate) async fn password_link(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     headers: HeaderMap,
     Path(id): Path<String>,
@@ -118,7 +118,7 @@ pub(crate) async fn password_link(
         .into_response())
 }
 
-pub(crate) async fn first_link(State(s): State<Shared>, headers: HeaderMap) -> Answer {
+pub(crate) async fn first_link(State(s): State<ApiState>, headers: HeaderMap) -> Answer {
     let taken = || {
         Error::conflict(
             ErrorCode::UsersExist,

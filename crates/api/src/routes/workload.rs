@@ -1,6 +1,8 @@
 //! Sessions, top queries, sizes and pages of live data.
 
-use crate::{auth::Caller, body::Query, problem::Answer, routes::on_cluster::find, shared::Shared};
+use crate::{
+    auth::Caller, body::Query, problem::Answer, routes::on_cluster::find, shared::ApiState,
+};
 use axum::{
     Extension, Json,
     extract::{Path, State},
@@ -12,7 +14,7 @@ use mainstay_control::requests::monitoring::inspect;
 use mainstay_model::{Error, browse::PageRequest, row_selection::RowSelection};
 
 pub(crate) async fn sessions(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -31,7 +33,7 @@ pub(crate) async fn sessions(
 type Session = Path<(String, String, String)>;
 
 pub(crate) async fn cancel(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     path: Session,
 ) -> Answer {
@@ -39,7 +41,7 @@ pub(crate) async fn cancel(
 }
 
 pub(crate) async fn terminate(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     path: Session,
 ) -> Answer {
@@ -47,7 +49,7 @@ pub(crate) async fn terminate(
 }
 
 async fn end(
-    s: &Shared,
+    s: &ApiState,
     c: &Caller,
     Path((id, node, session)): Session,
     terminates: bool,
@@ -66,7 +68,7 @@ async fn end(
 }
 
 pub(crate) async fn top_queries(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -89,7 +91,7 @@ pub(crate) async fn top_queries(
 }
 
 pub(crate) async fn largest(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
@@ -107,7 +109,7 @@ fn page(q: &Query, name: &str) -> PageRequest {
 }
 
 pub(crate) async fn items(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,
@@ -124,7 +126,7 @@ pub(crate) async fn items(
 }
 
 pub(crate) async fn rows(
-    State(s): State<Shared>,
+    State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
     q: Query,

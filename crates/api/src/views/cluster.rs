@@ -18,8 +18,8 @@ use mainstay_control::{
 };
 use mainstay_model::{
     NodeId,
-    build::{plain, split},
-    cluster::{CopyOf, PreviousVersion, SocketAddress},
+    build::{plain_version, split_version},
+    cluster::{CopyConfig, PreviousVersion, SocketAddress},
     fleet::Host,
     node::NodeRole,
     shard::Shard,
@@ -55,8 +55,8 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         name: v.cluster.name.to_string(),
         project: v.project,
         engine: v.cluster.engine.clone(),
-        version: plain(&v.cluster.version).into(),
-        build: split(&v.cluster.version).1.map(Into::into),
+        version: plain_version(&v.cluster.version).into(),
+        build: split_version(&v.cluster.version).1.map(Into::into),
         mode: v.cluster.mode,
         mode_label: v.cluster.mode.label(v.votes).into(),
         shards,
@@ -81,13 +81,13 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         host_failover: v.host_failover.map(host_failover),
         pooling,
         endpoints: dto::Endpoints {
-            read_write: endpoint(&v.shared_address.of(&v.cluster.read_write)),
+            read_write: endpoint(&v.shared_address.apply_to(&v.cluster.read_write)),
             read_only: v
                 .cluster
                 .read_only
                 .as_ref()
                 .filter(|_| has_replica)
-                .map(|a| endpoint(&v.shared_address.of(a))),
+                .map(|a| endpoint(&v.shared_address.apply_to(a))),
             nodes: v
                 .nodes
                 .iter()
@@ -120,7 +120,7 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
     }
 }
 
-fn cluster_copy(copy: CopyOf) -> dto::ClusterCopy {
+fn cluster_copy(copy: CopyConfig) -> dto::ClusterCopy {
     dto::ClusterCopy {
         masked: copy.script.is_some(),
         latest: copy.latest,
@@ -136,7 +136,7 @@ fn pooling(
     endpoint: impl Fn(&SocketAddress) -> dto::Endpoint,
 ) -> Option<dto::Pooling> {
     let p = v.cluster.setup.pooling.as_ref().filter(|_| v.cluster.deleted_at.is_none())?;
-    let endpoint = endpoint(&v.shared_address.of(&p.route.listen));
+    let endpoint = endpoint(&v.shared_address.apply_to(&p.route.listen));
     Some(dto::Pooling { mode: p.mode, size: p.size, endpoint, problem: v.pooler_problem.clone() })
 }
 
@@ -182,7 +182,9 @@ fn recoverability(
     }
 }
 
-fn host_failover(outlook: mainstay_control::plan::nodes::leader::Outlook) -> dto::HostFailover {
+fn host_failover(
+    outlook: mainstay_control::plan::nodes::leader::FailoverForecast,
+) -> dto::HostFailover {
     let nodes = outlook
         .nodes
         .into_iter()
@@ -214,7 +216,7 @@ fn timeline(t: mainstay_control::plan::nodes::leader::Takeover) -> dto::Failover
 
 fn previous_version(old: PreviousVersion) -> dto::PreviousVersion {
     dto::PreviousVersion {
-        version: plain(&old.release.version).into(),
+        version: plain_version(&old.release.version).into(),
         data_as_of: old.since,
         kept_until: old.until,
     }
@@ -279,7 +281,8 @@ fn own_warnings(v: &ClusterView) -> Vec<String> {
     if v.cluster.deleted_at.is_some() {
         return out;
     }
-    let waiting = v.nodes.iter().find(|n| n.role == NodeRole::Primary).map(|n| &n.observed.waiting);
+    let waiting =
+        v.nodes.iter().find(|n| n.role == NodeRole::Primary).map(|n| &n.observed.pending_settings);
     out.extend(settings::notes(&v.cluster, waiting.map_or(&[][..], |w| &w[..])));
     out.extend(v.notes.iter().cloned());
     out
@@ -305,7 +308,7 @@ fn warnings(v: &ClusterView, hosts: &[Host]) -> Vec<String> {
 }
 
 pub(crate) fn host_name<'a>(node: &mainstay_model::node::Node, hosts: &'a [Host]) -> &'a str {
-    hosts.iter().find(|host| host.key() == node.host).map_or(UNKNOWN, |host| &host.name)
+    hosts.iter().find(|host| host.id_unless_first() == node.host).map_or(UNKNOWN, |host| &host.name)
 }
 
 pub fn node(v: NodeView, hosts: &[Host]) -> dto::Node {
@@ -322,7 +325,7 @@ pub fn node(v: NodeView, hosts: &[Host]) -> dto::Node {
         address: v.node.address.host,
         port: v.node.address.port,
         lag_bytes: v.observed.lag_bytes,
-        lag: v.observed.lag_bytes.map(|bytes| v.observed.lag_unit().count(bytes)),
+        lag: v.observed.lag_bytes.map(|bytes| v.observed.lag_unit().convert_bytes(bytes)),
         lag_unit: v.observed.lag_unit(),
         lag_seconds: v.observed.lag_seconds,
         position: v.observed.position.map(|p| p.text),

@@ -2,7 +2,7 @@
 use crate::support::{Served, serve};
 use mainstay_control::requests::people::{projects, tokens};
 
-use mainstay_api::{Endpoint, Need};
+use mainstay_api::{Endpoint, RouteAccess};
 use mainstay_model::{TokenId, role::Role};
 use mainstay_store::tokens::TokenRow;
 use serde_json::json;
@@ -84,15 +84,15 @@ async fn every_route_by_every_role() {
     let mut rows = 0;
     for endpoint in mainstay_api::endpoints() {
         let nobody = status(&s, &endpoint, None).await;
-        if endpoint.need == Need::Open {
+        if endpoint.need == RouteAccess::Open {
             assert_eq!(nobody, 403, "{} without the header that pages of ours send", endpoint.id);
             continue;
         }
         assert_eq!(nobody, 401, "{} without a token", endpoint.id);
         for (role, token) in &tokens {
             let may = match endpoint.need {
-                Need::Role(needed) => role.covers(needed),
-                need => need == Need::Known,
+                RouteAccess::Role(needed) => role.covers(needed),
+                need => need == RouteAccess::Known,
             };
             let got = status(&s, &endpoint, Some(token)).await;
             assert_eq!(got != 403, may, "{} as {}: {got}", endpoint.id, role.as_str());
@@ -110,83 +110,88 @@ async fn every_route_by_every_role() {
 
 /// What each role may not, said once more by hand: a slip in the table must not pass for its test.
 #[test]
-#[expect(clippy::too_many_lines, reason = "it is a table")]
 fn the_table_says_what_was_agreed() {
     let endpoints = mainstay_api::endpoints();
     let agreed = [
         (
-            Need::Role(Role::Viewer),
+            RouteAccess::Role(Role::Viewer),
             "listEngineBuilds listClusters showCluster showRepair showActivity listBackups showBackup listSchedules showSchedule previewSchedule planRestore listOperations watchOperation \
              followChanges listPlans listStorages listNotifiers showNotifier listAlerts showAlert showThresholds listDisks listDrills listAssertions \
              showRestoreSteps listHosts showHost showCoordination listGroups showGroup listGroupBackups showGroupBackup listGroupSchedules previewGroupSchedule",
         ),
         (
-            Need::Role(Role::Operator),
+            RouteAccess::Role(Role::Operator),
             "createBackup copyBackup verifyBackup drillBackup pinBackup undeleteBackup testNotifier acknowledgeAlert releaseReserve \
              backUpGroup restoreGroup pinGroupBackup unpinGroupBackup \
              runRestore repairCluster rebootNode startCluster restartCluster",
         ),
         (
-            Need::Role(Role::Admin),
+            RouteAccess::Role(Role::Admin),
             "installEngine updateEngines verifyEngine createCluster reindexCluster createExtension removeExtension upgradeCluster cancelUpgrade undoUpgrade copyCluster refreshCopy stopCluster moveEndpoint rotateCredentials showCredentials setAllowList setPooling patchSettings patchThresholds addNode removeNode promoteNode \
              moveNode resyncCluster forceCancelOperation createGroup setGroup deleteGroup setGroupSchedule setSchedule pauseSchedule resumeSchedule removeSchedule downloadBackup deleteBackup setBackupPolicy applyBackupPolicy undoRestore extractTable openBackup showBackupContents queryBackup exportTable setAssertions tryAssertions openTerminal \
              listAudit exportAudit",
         ),
         (
-            Need::Role(Role::Owner),
+            RouteAccess::Role(Role::Owner),
             "deleteCluster undeleteCluster exportRecoveryKey exportRecoveryKit addRecoveryKey rotateRecoveryKey removeRecoveryKey inviteMember listInvitations withdrawInvitation setMemberRole removeMember lookForBackups lookForDeletions undeleteStorage recoverCluster checkMigration startMigration cutOverMigration uploadDump addStorage removeStorage addNotifier setNotifier removeNotifier listTokens createToken revokeToken",
         ),
         (
-            Need::Administrator,
+            RouteAccess::Administrator,
             "createHostToken changeHost drainHost replaceHost removeHost changeCoordination rebuildCoordination attachCluster \
              replaceGateway takeOver removeEngine uploadEngine importEngine",
         ),
         (
-            Need::Known,
+            RouteAccess::Known,
             "showMe patchMe changePassword listSessions endSession endOtherSessions signOut listProjects showCaCertificate",
         ),
         (
-            Need::Role(Role::Viewer),
+            RouteAccess::Role(Role::Viewer),
             "listDbUsers listDatabases listSlots listDbSessions showTopQueries showLargest showLogs downloadLogs",
         ),
-        (Need::Role(Role::Viewer), "showTls showConnectionLog"),
-        (Need::Role(Role::Admin), "setTls"),
+        (RouteAccess::Role(Role::Viewer), "showTls showConnectionLog"),
+        (RouteAccess::Role(Role::Admin), "setTls"),
         (
-            Need::Role(Role::Operator),
+            RouteAccess::Role(Role::Operator),
             "cancelQuery terminateSession planMaintenance cancelMaintenance",
         ),
         (
-            Need::Role(Role::Admin),
+            RouteAccess::Role(Role::Admin),
             "createDbUser showDbUserCredentials rotateDbUser disableDbUser enableDbUser deleteDbUser createDatabase deleteDatabase \
              deleteSlot freeDiskSpace browseData browseRows resizeCluster setMaintenanceWindow setShards",
         ),
-        (Need::Open, "showSsoOffer startSsoSignIn signInWithSso"),
-        (Need::Known, "showSsoLink startSsoLink"),
+        (RouteAccess::Open, "showSsoOffer startSsoSignIn signInWithSso"),
+        (RouteAccess::Known, "showSsoLink startSsoLink"),
         (
-            Need::Administrator,
+            RouteAccess::Administrator,
             "showSso setSso removeSso requireSso mapSsoGroup unmapSsoGroup listSsoAccounts",
         ),
-        (Need::Role(Role::Admin), "setDbUser endDbUserOverlap acceptFinding reopenFinding"),
-        (Need::Open, "signIn lookAtLink acceptLink"),
-        (Need::Open, "setUpRequiredSecondFactor startCliLogin pollCliLogin"),
+        (RouteAccess::Role(Role::Admin), "setDbUser endDbUserOverlap acceptFinding reopenFinding"),
+        (RouteAccess::Open, "signIn lookAtLink acceptLink"),
+        (RouteAccess::Open, "setUpRequiredSecondFactor startCliLogin pollCliLogin"),
         (
-            Need::Known,
+            RouteAccess::Known,
             "showSecondFactor setUpSecondFactor confirmSecondFactor disableSecondFactor showCliLogin approveCliLogin denyCliLogin",
         ),
-        (Need::Administrator, "resetSecondFactor showSecondFactorPolicy setSecondFactorPolicy"),
         (
-            Need::Administrator,
+            RouteAccess::Administrator,
+            "resetSecondFactor showSecondFactorPolicy setSecondFactorPolicy",
+        ),
+        (
+            RouteAccess::Administrator,
             "listUsers showUser patchUser deleteUser createPasswordLink createFirstLink createProject addMember",
         ),
-        (Need::Role(Role::Viewer), "showAcme runDoctor"),
-        (Need::Administrator, "verifyAudit listControlPlaneBackups backUpControlPlane"),
-        (Need::Administrator, "exportControlPlaneKit confirmControlPlaneKit rotateControlPlaneKey"),
+        (RouteAccess::Role(Role::Viewer), "showAcme runDoctor"),
+        (RouteAccess::Administrator, "verifyAudit listControlPlaneBackups backUpControlPlane"),
         (
-            Need::Administrator,
+            RouteAccess::Administrator,
+            "exportControlPlaneKit confirmControlPlaneKit rotateControlPlaneKey",
+        ),
+        (
+            RouteAccess::Administrator,
             "deleteEarlierControlPlaneBackups listRehearsals startRehearsal showRehearsalReport scheduleRehearsals",
         ),
-        (Need::Role(Role::Admin), "useStorage startClusterEmpty"),
-        (Need::Role(Role::Owner), "retireStorage"),
+        (RouteAccess::Role(Role::Admin), "useStorage startClusterEmpty"),
+        (RouteAccess::Role(Role::Owner), "retireStorage"),
     ];
     for (expected, ids) in agreed {
         for id in ids.split_whitespace() {

@@ -7,7 +7,7 @@ use crate::{
 use mainstay_api_types::{CliLoginStarted, CliSession, PollCliLogin, StartCliLogin, routes};
 use mainstay_client::Client;
 use mainstay_control::{
-    app::cli_logins::{CliLogin, LIFETIME_SECONDS},
+    app::cli_logins::{LIFETIME_SECONDS, PendingLogin},
     requests::people::tokens,
 };
 use mainstay_model::{ErrorCode, Result, Role};
@@ -83,14 +83,14 @@ async fn a_login_that_is_denied_or_late_gets_no_session() {
     ada.json("POST", "/cli-logins/deny", json!({ "code": denied.code })).await;
     assert_eq!(poll(&s, &denied.secret).await.unwrap_err().code, ErrorCode::LoginDenied);
 
-    let from = IpAddr::V4(Ipv4Addr::LOCALHOST);
+    let client_ip = IpAddr::V4(Ipv4Addr::LOCALHOST);
     let created_at = s.app.now().plus_seconds(-LIFETIME_SECONDS);
-    let old = CliLogin {
+    let old = PendingLogin {
         code: "BCDFGHJK".into(),
-        hash: tokens::hash("old"),
+        secret_hash: tokens::hash("old"),
         client: "ada".into(),
-        from,
-        network: from,
+        client_ip,
+        network: client_ip,
         created_at,
         decision: None,
     };

@@ -4,7 +4,7 @@ use crate::{
     access,
     support::{Served, serve_world},
 };
-use mainstay_api::{Endpoint, Need};
+use mainstay_api::{Endpoint, RouteAccess};
 use mainstay_api_types::OperationStatus;
 use mainstay_control::requests::people::tokens;
 use mainstay_model::{NodeId, role::Role};
@@ -138,7 +138,7 @@ async fn every_route_is_tried_on_every_object() {
             // Mainstay has sent.
             assert!(
                 status != 403
-                    || endpoint.need == Need::Open
+                    || endpoint.need == RouteAccess::Open
                     || answer.contains("its own masked copies"),
                 "{path}: {answer}"
             );

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 /// What "within a second" is, and what a busy machine adds.
 const SOON: Duration = Duration::from_secs(1);
-const PATIENCE: Duration = Duration::from_secs(20);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Heard {
     event: String,
@@ -57,7 +57,7 @@ impl Ear {
                     data,
                 });
             }
-            let bytes = tokio::time::timeout(PATIENCE, self.stream.next())
+            let bytes = tokio::time::timeout(EVENT_TIMEOUT, self.stream.next())
                 .await
                 .expect("something is heard")?
                 .ok()?;
@@ -79,7 +79,7 @@ impl Ear {
                 );
                 return self.heard.remove(i);
             }
-            assert!(since.elapsed() < PATIENCE, "no such {noun} was heard: {:#?}", self.heard);
+            assert!(since.elapsed() < EVENT_TIMEOUT, "no such {noun} was heard: {:#?}", self.heard);
             let heard = self.next().await.expect("the stream goes on");
             if heard.event == "message" {
                 self.heard.push(heard.data);

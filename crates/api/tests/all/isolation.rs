@@ -100,7 +100,10 @@ async fn every_object_of_another_project() {
             tried += 1;
         }
         // What belongs to no project is not another one's.
-        if matches!(endpoint.need, mainstay_api::Need::Open | mainstay_api::Need::Known) {
+        if matches!(
+            endpoint.need,
+            mainstay_api::RouteAccess::Open | mainstay_api::RouteAccess::Known
+        ) {
             continue;
         }
         // Naming the other project does not help either.
@@ -110,7 +113,7 @@ async fn every_object_of_another_project() {
             .replace("{node}", &node)
             .replace("{name}", "memo");
         let (status, _) = send(format!("{path}?project=default"), content).await;
-        let administrators = endpoint.need == mainstay_api::Need::Administrator;
+        let administrators = endpoint.need == mainstay_api::RouteAccess::Administrator;
         assert!(
             status == 404 || (administrators && status == 403),
             "{} {path}: {status}",

@@ -3,7 +3,7 @@
 use crate::support::{Served, serve_world};
 use mainstay_model::{
     BackupId,
-    backup::{Backup, BackupKind, BackupStatus, Proof},
+    backup::{Backup, BackupKind, BackupStatus, Verification},
 };
 use mainstay_store as store;
 use serde_json::{Value, json};
@@ -35,7 +35,7 @@ async fn it_skips_a_safety_backup_and_refuses_a_suspicious_one() {
     assert_eq!(s.admin("POST", "/restores/plan", request.clone()).await.1["backup"], newest);
     assert_eq!(s.get("/clusters/shop/backups/latest").await["id"], newest);
 
-    let suspicious = back_up(&s, |backup| backup.proof = Proof::Suspicious).await;
+    let suspicious = back_up(&s, |backup| backup.verification = Verification::Suspicious).await;
     let (status, _, problem) = s.problem("POST", "/restores/plan", request).await;
     assert_eq!(status, 409);
     assert!(

@@ -1,9 +1,9 @@
 //! Notification channels and alerts: input validation, and that secrets are never returned.
 
 use crate::support::{Served, serve};
-use mainstay_control::{requests::monitoring::notifiers, state::monitoring::alerts};
+use mainstay_control::{requests::monitoring::notifiers, services::monitoring::alerts};
 use mainstay_model::{
-    alert::{AlertKind, Condition},
+    alert::{AlertCondition, AlertKind},
     role::Role,
 };
 use mainstay_store as store;
@@ -143,7 +143,7 @@ async fn a_change_decided_by_what_is_no_longer_so_is_stale() {
 
 /// An alert of the project `default`.
 pub async fn raised(s: &Served) -> String {
-    let condition = Condition {
+    let condition = AlertCondition {
         project: s.project.id.clone(),
         kind: AlertKind::StorageUnwell,
         object_kind: "storage".into(),

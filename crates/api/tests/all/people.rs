@@ -310,7 +310,7 @@ async fn a_session_ends_when_it_is_idle_or_old() {
     assert_eq!(ada.status("GET", "/me", Value::Null).await, 200);
     touch(s.app.now().plus_seconds(-people::IDLE_SECONDS - 1)).await;
     assert_eq!(ada.status("GET", "/me", Value::Null).await, 401);
-    people::forget(&s.app).await.unwrap();
+    people::prune_sessions(&s.app).await.unwrap();
     assert!(
         mainstay_store::sessions::get(&mut s.app.store.read().await.unwrap(), &session.id)
             .await

@@ -124,6 +124,7 @@ async fn bad_bodies() {
 }
 
 #[tokio::test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 async fn bad_bodies_of_verbs() {
     let s = serve().await;
     let many: Vec<Value> =

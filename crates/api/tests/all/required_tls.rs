@@ -1,7 +1,7 @@
 //! Required TLS, and the log of connections.
 
 use crate::support::serve_world;
-use mainstay_drivers::endpoint::Endpoint;
+use mainstay_drivers::endpoint::GatewayControl;
 use mainstay_model::route::ClusterRoute;
 use serde_json::{Value, json};
 
@@ -21,7 +21,7 @@ async fn a_gateway_that_ignores_the_setting_is_not_shown_as_enforcing() {
 
     let gateway = &s.world.as_ref().unwrap().endpoint;
     let route = gateway.routes().into_values().next().unwrap();
-    gateway.set(&ClusterRoute { require_tls: false, ..route }).await.unwrap();
+    gateway.set_route(&ClusterRoute { require_tls: false, ..route }).await.unwrap();
     assert_eq!(state().await, (true, false, true));
     s.does("PUT", "/clusters/shop/tls", json!({ "require_tls": true })).await;
     assert_eq!(state().await, (true, true, false));

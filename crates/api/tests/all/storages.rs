@@ -1,7 +1,7 @@
 //! Backup storages of every kind: input validation, and that credentials are never returned.
 
 use crate::support::{serve, serve_world};
-use mainstay_control::{state::storages, tasks::storages::check_storages};
+use mainstay_control::{services::storages, tasks::storages::check_storages};
 use mainstay_model::{Error, Role};
 use mainstay_store as store;
 use serde_json::{Value, json};

@@ -4,26 +4,26 @@ use async_trait::async_trait;
 use mainstay_api_types::{Operation, OperationStatus};
 use mainstay_client::Client;
 use mainstay_control::{
-    App, Options as ControlOptions, Parts, requests::people::tokens, state::people::projects,
+    App, AppDependencies, ControlOptions, requests::people::tokens, services::people::projects,
 };
 use mainstay_drivers::{
-    engine::Chunking, progress::Progress, runtime::HostFacts, storage::StorageReport,
+    engine::Chunking, progress::Progress, runtime::HostResources, storage::StorageReport,
 };
 use mainstay_model::{
     Error, ErrorCode, Result,
-    cluster::Mode,
+    cluster::ClusterMode,
     engine::{EngineCategory, EngineEntry},
     project::Project,
     role::Role,
 };
 use mainstay_operations::{RunnerOptions, SystemClock};
 use mainstay_rpc::{
-    Call, Out, Performer, Verb,
+    CallStreams, IncomingCall, Verb, VerbHandler,
     verbs::{
-        AccountNames, AdmitDirectory, CheckSettings, CheckStorage, Describe, Description, Disks,
-        EngineFacts, GiveReserve, Given, ImportUpload, ListBuilds, ListExtensions, NameAccounts,
-        PollRoutes, Polled, Probe, RecommendSettings, ReplaceGateway, RouteStatuses, ShareBuilds,
-        ShowSettings, StoreUpload,
+        AccountNames, AgentDescription, CheckSettings, CheckStorage, CheckStorageDirectory,
+        DescribeAgent, EngineProperties, ImportUpload, ListBuilds, ListDisks, ListExtensions,
+        ListRouteStatuses, NameAccounts, PollRoutes, Polled, ProbeNodes, RecommendSettings,
+        ReleaseReserve, ReleasedBytes, ReplaceGateway, ShareBuilds, ShowSettings, StoreUpload,
     },
 };
 use mainstay_store::{Sealer, Store};
@@ -41,8 +41,8 @@ pub fn http() -> reqwest::Client {
 /// Knows one engine, has no nodes, and refuses every effect: what is tested here comes before it.
 struct Yes;
 
-fn facts() -> EngineFacts {
-    EngineFacts {
+fn facts() -> EngineProperties {
+    EngineProperties {
         users_in_data: true,
         replication_settings: Default::default(),
         shared_settings: vec![],
@@ -57,11 +57,11 @@ fn facts() -> EngineFacts {
         multi_host_options: None,
         position_unit: Default::default(),
         download_extension: "tar.zst".into(),
-        consistent: true,
-        votes: false,
-        questions: Some("a word".into()),
+        has_write_barrier: true,
+        needs_quorum: false,
+        assertion_syntax: Some("a word".into()),
         clients: Default::default(),
-        pinned: false,
+        needs_exact_version: false,
         oldest_version: None,
         volatile_tables: None,
         logs_whole_seconds: false,
@@ -69,13 +69,13 @@ fn facts() -> EngineFacts {
         patch_numbers: Some(1),
         end_of_life: Default::default(),
         reads_backups_of: vec![],
-        keeps: None,
+        retention_count: None,
         has_peer_ports: false,
         partitions_data: false,
     }
 }
 
-fn description() -> Description {
+fn description() -> AgentDescription {
     let entry = EngineEntry {
         client_family: None,
         fixed_user: None,
@@ -91,19 +91,19 @@ fn description() -> Description {
         install_hint: String::new(),
         install_command: String::new(),
         builds: vec![],
-        modes: Mode::ALL.to_vec(),
+        modes: ClusterMode::ALL.to_vec(),
         multi_primary_notes: vec![],
         backup_note: None,
         capabilities: vec![],
         default_port: 7000,
         parameters: vec![],
     };
-    Description {
+    AgentDescription {
         version: "0".into(),
-        protocol: mainstay_rpc::PROTOCOL,
+        protocol: mainstay_rpc::PROTOCOL_VERSION,
         old_gateway: None,
         host_name: "here".into(),
-        host: HostFacts {
+        host: HostResources {
             cpus: 1,
             memory_bytes: 1,
             disk_total_bytes: 1,
@@ -122,26 +122,26 @@ fn description() -> Description {
 }
 
 #[async_trait]
-impl Performer for Yes {
-    async fn perform(&self, call: Call, _: Progress, _: Out) -> Result<String> {
+impl VerbHandler for Yes {
+    async fn perform(&self, call: IncomingCall, _: Progress, _: CallStreams) -> Result<String> {
         let reply = match call.verb.as_str() {
-            Describe::NAME => serde_json::to_string(&description()),
+            DescribeAgent::NAME => serde_json::to_string(&description()),
             NameAccounts::NAME => {
                 serde_json::to_string(&AccountNames { user: "u".into(), database: None })
             }
-            AdmitDirectory::NAME
-            | Probe::NAME
-            | RouteStatuses::NAME
+            CheckStorageDirectory::NAME
+            | ProbeNodes::NAME
+            | ListRouteStatuses::NAME
             | CheckSettings::NAME
             | ShowSettings::NAME => Ok("{}".into()),
-            RecommendSettings::NAME | ListBuilds::NAME | ListExtensions::NAME | Disks::NAME => {
+            RecommendSettings::NAME | ListBuilds::NAME | ListExtensions::NAME | ListDisks::NAME => {
                 Ok("[]".into())
             }
-            PollRoutes::NAME => serde_json::to_string(&Polled::routes(BTreeMap::new())),
+            PollRoutes::NAME => serde_json::to_string(&Polled::from_routes(BTreeMap::new())),
             ReplaceGateway::NAME => Ok("{}".into()),
             StoreUpload::NAME => Ok("{}".into()),
             ImportUpload::NAME | ShareBuilds::NAME => Ok("[]".into()),
-            GiveReserve::NAME => serde_json::to_string(&Given { bytes: 0 }),
+            ReleaseReserve::NAME => serde_json::to_string(&ReleasedBytes { bytes: 0 }),
             CheckStorage::NAME => serde_json::to_string(&StorageReport {
                 rows: vec![],
                 free_bytes: None,
@@ -179,7 +179,7 @@ pub async fn serve() -> Served {
 /// With a real agent in a fake world, and operations that run.
 pub async fn serve_world() -> Served {
     let world = FakeWorld::new();
-    let parts = mainstay_agent::Parts {
+    let parts = mainstay_agent::AgentConfig {
         data_dir: world.data_dir(),
         engines: world.engines(),
         runtime: world.runtime.clone(),
@@ -192,7 +192,7 @@ pub async fn serve_world() -> Served {
         engine_user: None,
         clock: mainstay_testkit::now,
         version: "0.0.0".into(),
-        stall: mainstay_agent::Parts::STALL,
+        stall: mainstay_agent::AgentConfig::STALL,
     };
     let agent = mainstay_agent::Agent::open(parts).await.unwrap();
     let served = over(agent, Some(world)).await;
@@ -200,7 +200,7 @@ pub async fn serve_world() -> Served {
     served
 }
 
-async fn over(performer: Arc<dyn Performer>, world: Option<FakeWorld>) -> Served {
+async fn over(performer: Arc<dyn VerbHandler>, world: Option<FakeWorld>) -> Served {
     let dir = tempfile::tempdir().unwrap();
     let stop = CancellationToken::new();
     let socket = dir.path().join("agent.sock");
@@ -211,14 +211,14 @@ async fn over(performer: Arc<dyn Performer>, world: Option<FakeWorld>) -> Served
     );
     let url = mainstay_store::sqlite_url(&dir.path().join("db")).unwrap();
     let store = Store::open(&url, Sealer::generate().unwrap()).await.unwrap();
-    let agent = mainstay_rpc::Agent::on_socket(socket).unwrap();
+    let agent = mainstay_rpc::AgentClient::local(socket).unwrap();
     let options = ControlOptions {
         default_storage: dir.path().join("storage"),
         plans_file: Some(dir.path().join("plans.toml")),
         ca_certificate: Some("-----BEGIN CERTIFICATE-----".into()),
         ..ControlOptions::default()
     };
-    let parts = Parts {
+    let parts = AppDependencies {
         store,
         agent,
         clock: Arc::new(SystemClock),

@@ -7,10 +7,10 @@ use crate::{
 };
 use futures::{SinkExt, StreamExt};
 use mainstay_api_types::{
-    ConsoleAsked, ConsoleEnded, ConsoleError, ConsoleSaid, routes::open_terminal,
+    ConsoleEnded, ConsoleError, ConsoleInput, ConsoleOutput, routes::open_terminal,
 };
 use mainstay_client::{Client, Terminal};
-use mainstay_model::{Kind, NodeId, console::SHOWN_ROWS, role::Role};
+use mainstay_model::{ErrorKind, NodeId, console::MAX_SHOWN_ROWS, role::Role};
 use reqwest::{Method, Upgraded};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -33,30 +33,31 @@ fn client(s: &Served, token: &str) -> Client {
 
 async fn open(s: &Served, token: &str) -> mainstay_model::Result<Terminal> {
     let mut terminal = client(s, token).terminal(&open_terminal("shop", "shop-1")).await?;
-    assert!(matches!(terminal.next().await.unwrap(), Some(ConsoleSaid::Opened(_))));
-    assert!(matches!(terminal.next().await.unwrap(), Some(ConsoleSaid::Prompt(_))));
+    assert!(matches!(terminal.next().await.unwrap(), Some(ConsoleOutput::Opened(_))));
+    assert!(matches!(terminal.next().await.unwrap(), Some(ConsoleOutput::Prompt(_))));
     Ok(terminal)
 }
 
-fn line(text: &str) -> ConsoleAsked {
-    ConsoleAsked::Line { text: text.into() }
+fn line(text: &str) -> ConsoleInput {
+    ConsoleInput::Line { text: text.into() }
 }
 
 /// All that comes of one line, without its prompt.
-async fn ask(terminal: &mut Terminal, text: &str) -> Vec<ConsoleSaid> {
+async fn ask(terminal: &mut Terminal, text: &str) -> Vec<ConsoleOutput> {
     terminal.tell(&line(text)).await.unwrap();
     let mut all = Vec::new();
     loop {
         match terminal.next().await.unwrap().unwrap_or_else(|| panic!("it ended: {all:?}")) {
-            ConsoleSaid::Prompt(_) => return all,
+            ConsoleOutput::Prompt(_) => return all,
             said => all.push(said),
         }
     }
 }
 
-fn values(said: &[ConsoleSaid]) -> Vec<String> {
-    let of =
-        |s: &ConsoleSaid| if let ConsoleSaid::Rows { rows } = s { rows.clone() } else { vec![] };
+fn values(said: &[ConsoleOutput]) -> Vec<String> {
+    let of = |s: &ConsoleOutput| {
+        if let ConsoleOutput::Rows { rows } = s { rows.clone() } else { vec![] }
+    };
     said.iter().flat_map(of).flatten().flatten().collect()
 }
 
@@ -64,7 +65,7 @@ async fn ended(terminal: &mut Terminal) -> ConsoleEnded {
     let end = async {
         loop {
             match terminal.next().await.unwrap() {
-                Some(ConsoleSaid::Ended(ended)) => return ended,
+                Some(ConsoleOutput::Ended(ended)) => return ended,
                 Some(_) => {}
                 None => panic!("it ended without a word"),
             }
@@ -131,24 +132,24 @@ async fn statements_go_through_and_are_counted_and_not_kept() {
     let mut terminal = open(&s, &token).await.unwrap();
     let done = ask(&mut terminal, "write secret-one;").await;
     assert!(
-        matches!(&done[..], [ConsoleSaid::Done(d)] if d.tag.as_deref() == Some("WRITE 1")),
+        matches!(&done[..], [ConsoleOutput::Done(d)] if d.tag.as_deref() == Some("WRITE 1")),
         "{done:?}"
     );
     assert_eq!(ask(&mut terminal, "rows").await, [], "it is unfinished");
     assert_eq!(values(&ask(&mut terminal, ";").await), ["secret-one"]);
     let failed = ask(&mut terminal, "fail now;").await;
     assert!(
-        matches!(&failed[..], [ConsoleSaid::Error(ConsoleError { place: Some(p), .. })] if p.text == "fail now"),
+        matches!(&failed[..], [ConsoleOutput::Error(ConsoleError { place: Some(p), .. })] if p.text == "fail now"),
         "{failed:?}"
     );
     let several = ask(&mut terminal, "rows; fail; rows; rows;").await;
     assert!(
-        matches!(several.last(), Some(ConsoleSaid::Notice { text }) if text == "2 more of this line were not run"),
+        matches!(several.last(), Some(ConsoleOutput::Notice { text }) if text == "2 more of this line were not run"),
         "{several:?}"
     );
     let many = ask(&mut terminal, "many 5000;").await;
-    let Some(ConsoleSaid::Done(done)) = many.last() else { panic!("{many:?}") };
-    assert!(values(&many).len() == SHOWN_ROWS, "{done:?}");
+    let Some(ConsoleOutput::Done(done)) = many.last() else { panic!("{many:?}") };
+    assert!(values(&many).len() == MAX_SHOWN_ROWS, "{done:?}");
     assert!(done.rows == Some(5000), "{done:?}");
     assert!(done.cut.is_some(), "{done:?}");
     let mut script = client(&s, &token)
@@ -159,7 +160,7 @@ async fn statements_go_through_and_are_counted_and_not_kept() {
     script.next().await.unwrap();
     let all = ask(&mut script, "many 5000;").await;
     assert!(values(&all).len() == 5000, "in full");
-    assert!(matches!(all.last(), Some(ConsoleSaid::Done(done)) if done.cut.is_none()), "in full");
+    assert!(matches!(all.last(), Some(ConsoleOutput::Done(done)) if done.cut.is_none()), "in full");
     script.tell(&line("quit;")).await.unwrap();
     assert_eq!(ended(&mut script).await.code, "closed");
     // A transaction that is open ends with the terminal.
@@ -198,18 +199,18 @@ async fn only_those_who_may_get_one() {
     let s = shop().await;
     let other = s.other_project().await;
     for (role, project, kind) in [
-        (Role::Viewer, &s.project, Kind::Forbidden),
-        (Role::Operator, &s.project, Kind::Forbidden),
-        (Role::Owner, &other, Kind::NotFound),
+        (Role::Viewer, &s.project, ErrorKind::Forbidden),
+        (Role::Operator, &s.project, ErrorKind::Forbidden),
+        (Role::Owner, &other, ErrorKind::NotFound),
     ] {
         let token = s.token(&format!("{}-{}", role.as_str(), project.name), role, project).await;
         assert_eq!(open(&s, &token).await.err().expect("refused").kind, kind, "{}", role.as_str());
     }
-    assert_eq!(open(&s, "mst_nobody").await.err().unwrap().kind, Kind::Unauthenticated);
+    assert_eq!(open(&s, "mst_nobody").await.err().unwrap().kind, ErrorKind::Unauthenticated);
     let admin = s.token("adm", Role::Admin, &s.project).await;
     for (cluster, node) in [("nobody", "shop-1"), ("shop", "shop-9")] {
         let e = client(&s, &admin).terminal(&open_terminal(cluster, node)).await.err().unwrap();
-        assert_eq!(e.kind, Kind::NotFound, "{cluster} {node}");
+        assert_eq!(e.kind, ErrorKind::NotFound, "{cluster} {node}");
     }
     assert_eq!(s.problem("GET", PATH, Value::Null).await.1, "not_a_websocket");
     assert_eq!(s.problem("GET", &format!("{PATH}?shell=true"), Value::Null).await.0, 422);
@@ -218,7 +219,7 @@ async fn only_those_who_may_get_one() {
     assert!(open(&s, &admin).await.is_ok());
     s.does("POST", "/clusters/shop/stop", json!({})).await;
     let stopped = open(&s, &admin).await.err().unwrap();
-    assert!(stopped.kind == Kind::Conflict, "{stopped}");
+    assert!(stopped.kind == ErrorKind::Conflict, "{stopped}");
     assert!(stopped.message.contains("start it first"), "{stopped}");
 }
 
@@ -327,7 +328,7 @@ async fn it_ends_with_its_node_and_with_the_server() {
         .expect("the server ends")
         .unwrap()
         .unwrap();
-    let rows = s.app.terminals.open();
+    let rows = s.app.terminals.count();
     assert_eq!(rows, 0);
 }
 
@@ -340,7 +341,7 @@ async fn there_are_so_many_and_no_more() {
         mine.push(open(&s, &token).await.unwrap());
     }
     let e = open(&s, &token).await.err().expect("one too many");
-    assert!(e.kind == Kind::TooMany, "{e}");
+    assert!(e.kind == ErrorKind::TooMany, "{e}");
     assert!(e.message.contains("5 terminals"), "{e}");
     let other = s.token("two", Role::Admin, &s.project).await;
     for _ in 0..5 {
@@ -348,7 +349,7 @@ async fn there_are_so_many_and_no_more() {
     }
     let third = s.token("three", Role::Admin, &s.project).await;
     let e = open(&s, &third).await.err().expect("the node is full");
-    assert!(e.kind == Kind::TooMany, "{e}");
+    assert!(e.kind == ErrorKind::TooMany, "{e}");
     assert!(e.message.contains("shop-1"), "{e}");
     // What ends makes room.
     mine.clear();
@@ -361,7 +362,7 @@ async fn opening_again_and_again_is_slowed_down() {
     let token = s.token("fast", Role::Admin, &s.project).await;
     for _ in 0..40 {
         if let Err(e) = open(&s, &token).await {
-            assert_eq!(e.kind, Kind::TooMany);
+            assert_eq!(e.kind, ErrorKind::TooMany);
             if e.message.contains("too many consoles opened") {
                 return;
             }
@@ -376,25 +377,25 @@ async fn a_statement_that_runs_is_interrupted() {
     let mut terminal = open(&s, &s.admin).await.unwrap();
     terminal.tell(&line("sleep; write no;")).await.unwrap();
     let said = loop {
-        terminal.tell(&ConsoleAsked::Cancel).await.unwrap();
+        terminal.tell(&ConsoleInput::Cancel).await.unwrap();
         match tokio::time::timeout(Duration::from_millis(200), terminal.next()).await {
             Ok(said)
                 if matches!(
                     &said,
-                    Ok(Some(ConsoleSaid::Prompt(_) | ConsoleSaid::Notice { .. }))
+                    Ok(Some(ConsoleOutput::Prompt(_) | ConsoleOutput::Notice { .. }))
                 ) => {}
             Ok(said) => break said.unwrap().unwrap(),
             Err(_) => {}
         }
     };
     assert!(
-        matches!(&said, ConsoleSaid::Error(e) if e.message == "it was interrupted"),
+        matches!(&said, ConsoleOutput::Error(e) if e.message == "it was interrupted"),
         "{said:?}"
     );
     // Prompts of interrupts that found nothing may still come; the answer is told by what it is.
     let rows = loop {
         let said = ask(&mut terminal, "rows;").await;
-        if said.iter().any(|s| matches!(s, ConsoleSaid::Columns { .. })) {
+        if said.iter().any(|s| matches!(s, ConsoleOutput::Columns { .. })) {
             break said;
         }
     };
@@ -439,7 +440,7 @@ async fn a_replica_says_that_it_is_one() {
     let s = shop().await;
     let mut terminal =
         client(&s, &s.admin).terminal(&open_terminal("shop", "shop-2")).await.unwrap();
-    let Some(ConsoleSaid::Opened(opened)) = terminal.next().await.unwrap() else {
+    let Some(ConsoleOutput::Opened(opened)) = terminal.next().await.unwrap() else {
         panic!("not opened")
     };
     assert!(!opened.writable, "{opened:?}");
@@ -448,7 +449,7 @@ async fn a_replica_says_that_it_is_one() {
     terminal.next().await.unwrap();
     let refused = ask(&mut terminal, "write x;").await;
     assert!(
-        matches!(&refused[..], [ConsoleSaid::Error(e)] if e.message.contains("takes no writes")),
+        matches!(&refused[..], [ConsoleOutput::Error(e)] if e.message.contains("takes no writes")),
         "{refused:?}"
     );
     // What a client of the node sees is what a terminal sees.

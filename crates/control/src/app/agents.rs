@@ -5,20 +5,20 @@
 use super::leadership::Leadership;
 use futures::future::BoxFuture;
 use mainstay_drivers::{
-    progress::Snapshot,
-    runtime::HostFacts,
+    progress::ProgressSample,
+    runtime::HostResources,
     storage::{RepositoryKeys, RepositoryRef},
 };
 use mainstay_model::{
     Error, ErrorCode, HostId, NodeId, OptionalExtension, Result, Secret, Time,
-    fleet::{Host, Tunnels},
+    fleet::{Host, TunnelConfig},
 };
 use mainstay_operations::Clock;
 use mainstay_rpc::{
-    Agent, Chunks, Verb,
+    AgentClient, ChunkStream, Verb,
     verbs::{
-        Description, HostedNode, Watch,
-        peers::{Rights, Ticket},
+        AgentDescription, FirstHostWatch, HostedNode,
+        peers::{RepositoryRights, RepositoryTicket},
     },
 };
 use mainstay_store as store;
@@ -33,12 +33,12 @@ use std::{
 const TICKET_DAYS: i64 = 7;
 
 /// Connects to other hosts, and signs certificates with the installation's CA.
-pub trait Network: Send + Sync {
-    fn agent(&self, host: &Host) -> Agent;
+pub trait HostNetwork: Send + Sync {
+    fn agent_client(&self, host: &Host) -> AgentClient;
     /// The fingerprint of the CA certificate.
-    fn fingerprint(&self) -> Result<String>;
+    fn ca_fingerprint(&self) -> Result<String>;
     /// Signs a host's certificate. Returns the chain, including the CA, and its expiry.
-    fn sign(&self, host: &Host, public_key: &str) -> Result<(String, Time)>;
+    fn sign_host(&self, host: &Host, public_key: &str) -> Result<(String, Time)>;
     /// Issues a node's certificate for these names. Returns the chain with the private key, and its
     /// expiry.
     fn sign_node(&self, names: &[String]) -> Result<(Secret, Time)>;
@@ -46,37 +46,37 @@ pub trait Network: Send + Sync {
 
 /// A host that has joined, with its agent's client and its last known state.
 #[derive(Clone)]
-pub struct Known {
+pub struct HostEntry {
     pub host: Host,
-    pub(crate) agent: Agent,
-    pub seen: Seen,
+    pub(crate) agent: AgentClient,
+    pub last_seen: HostObservation,
 }
 
 /// The last known state of a host. It is kept only in memory.
 #[derive(Debug, Clone, Default)]
-pub struct Seen {
+pub struct HostObservation {
     pub answered_at: Option<Time>,
     /// When the host first answered, or last answered again after being unreachable.
-    pub back_at: Option<Time>,
+    pub reachable_since: Option<Time>,
     /// The error of the last health check, if the host did not answer.
-    pub silent: Option<String>,
+    pub health_error: Option<String>,
     /// The error of the last update of the host's tunnels. Its nodes may be unable to reach those
     /// of other hosts.
-    pub trouble: Option<String>,
+    pub tunnel_error: Option<String>,
     /// The problem with one of the host's endpoints, if any.
-    pub endpoint_trouble: Option<String>,
+    pub endpoint_error: Option<String>,
     /// Whether the host was last told to be a standby. `None` before it was told.
     pub standby: Option<bool>,
     /// The last instruction sent to the host about monitoring the first host. `Some(None)` is not
     /// to monitor it.
-    pub watch: Option<Option<Watch>>,
+    pub watch: Option<Option<FirstHostWatch>>,
     /// Whether the host's certificate is known to include the names of the shared address.
-    pub has_names: bool,
-    pub facts: Option<HostFacts>,
-    pub description: Option<Description>,
+    pub has_shared_names: bool,
+    pub facts: Option<HostResources>,
+    pub description: Option<AgentDescription>,
 }
 
-impl Seen {
+impl HostObservation {
     /// `None` before the host has answered.
     pub fn protocol(&self) -> Option<u32> {
         self.description.as_ref().map(|description| description.protocol)
@@ -84,147 +84,157 @@ impl Seen {
 }
 
 /// Routes calls to the agent of the right host, and tracks which hosts answer.
-pub struct Agents {
-    first: Agent,
+pub struct AgentRouter {
+    first: AgentClient,
     store: Store,
     clock: Arc<dyn Clock>,
     leadership: Arc<Leadership>,
-    network: OnceLock<Arc<dyn Network>>,
-    known: Mutex<BTreeMap<HostId, Known>>,
+    network: OnceLock<Arc<dyn HostNetwork>>,
+    hosts: Mutex<BTreeMap<HostId, HostEntry>>,
     /// The tunnel table that each host's gateway has confirmed. Locked during an update, so that an
     /// older table never overwrites a newer one.
-    pub(crate) tunnels: tokio::sync::Mutex<HashMap<Option<HostId>, Tunnels>>,
+    pub(crate) tunnels: tokio::sync::Mutex<HashMap<Option<HostId>, TunnelConfig>>,
     /// The census's `nodes_version` and the hosts from which the tunnel tables were last computed.
-    pub(crate) tunnels_of: Mutex<(u64, Vec<Host>)>,
+    pub(crate) tunnel_inputs: Mutex<(u64, Vec<Host>)>,
     /// The nodes that each host has reported and that have no row in the store.
     pub(crate) unknown_nodes: Mutex<BTreeMap<Option<HostId>, Vec<HostedNode>>>,
 }
 
 /// The agent of one host.
 #[derive(Clone, Copy)]
-pub struct On<'a> {
-    agents: &'a Agents,
+pub struct HostAgent<'a> {
+    agents: &'a AgentRouter,
     host: Option<&'a HostId>,
 }
 
-impl Agents {
+impl AgentRouter {
     pub(crate) fn new(
-        first: Agent,
+        first: AgentClient,
         store: Store,
         clock: Arc<dyn Clock>,
         leadership: Arc<Leadership>,
-    ) -> Agents {
-        let (network, known, tunnels, tunnels_of, unknown_nodes) = Default::default();
-        Agents {
+    ) -> AgentRouter {
+        let (network, hosts, tunnels, tunnel_inputs, unknown_nodes) = Default::default();
+        AgentRouter {
             first,
             store,
             clock,
             leadership,
             network,
-            known,
+            hosts,
             tunnels,
-            tunnels_of,
+            tunnel_inputs,
             unknown_nodes,
         }
     }
 
-    pub(crate) fn set_network(&self, network: Arc<dyn Network>) {
+    pub(crate) fn set_network(&self, network: Arc<dyn HostNetwork>) {
         let _ = self.network.set(network);
     }
 
-    pub(crate) fn network(&self) -> Result<&dyn Network> {
+    pub(crate) fn network(&self) -> Result<&dyn HostNetwork> {
         self.network.get().map(|network| &**network).ok_or_else(|| {
             Error::conflict(ErrorCode::NoHosts, "this server does not support other hosts")
         })
     }
 
     /// Updates the cached row of a host. Call it whenever a host's row was stored.
-    pub(crate) fn remember(&self, host: &Host) -> Result<()> {
-        let Some(id) = host.key() else { return Ok(()) };
+    pub(crate) fn cache_host(&self, host: &Host) -> Result<()> {
+        let Some(id) = host.id_unless_first() else { return Ok(()) };
         let network = self.network()?;
-        let mut known = self.known.lock();
+        let mut known = self.hosts.lock();
         match known.get_mut(&id) {
             Some(same) if (same.host.address, &same.host.name) == (host.address, &host.name) => {
                 same.host = host.clone()
             }
             _ => {
-                let agent = network.agent(host).with_claim(&self.leadership.claim);
-                known.insert(id, Known { host: host.clone(), agent, seen: Seen::default() });
+                let agent = network.agent_client(host).with_claim(&self.leadership.claim);
+                known.insert(
+                    id,
+                    HostEntry { host: host.clone(), agent, last_seen: HostObservation::default() },
+                );
             }
         }
         Ok(())
     }
 
-    pub(crate) fn forget(&self, id: &HostId) {
-        self.known.lock().remove(id);
+    pub(crate) fn remove_host(&self, id: &HostId) {
+        self.hosts.lock().remove(id);
     }
 
     /// Updates the last known state of a host.
-    pub(crate) fn note(&self, id: &HostId, change: impl FnOnce(&mut Seen)) {
-        if let Some(known) = self.known.lock().get_mut(id) {
-            change(&mut known.seen);
+    pub(crate) fn update_observation(
+        &self,
+        id: &HostId,
+        change: impl FnOnce(&mut HostObservation),
+    ) {
+        if let Some(known) = self.hosts.lock().get_mut(id) {
+            change(&mut known.last_seen);
         }
     }
 
     /// All hosts except the first one.
-    pub fn others(&self) -> Vec<Known> {
-        self.known.lock().values().cloned().collect()
+    pub fn joined_hosts(&self) -> Vec<HostEntry> {
+        self.hosts.lock().values().cloned().collect()
     }
 
-    pub fn known(&self, id: &HostId) -> Option<Known> {
-        self.known.lock().get(id).cloned()
+    pub fn joined_host(&self, id: &HostId) -> Option<HostEntry> {
+        self.hosts.lock().get(id).cloned()
     }
 
     /// Whether the first host is the only host.
-    pub fn is_alone(&self) -> bool {
-        self.known.lock().is_empty()
+    pub fn is_single_host(&self) -> bool {
+        self.hosts.lock().is_empty()
     }
 
     /// Whether the host is unknown or did not answer its last health check. Always false for the
     /// first host.
-    pub fn is_silent(&self, host: Option<&HostId>) -> bool {
+    pub fn is_unreachable(&self, host: Option<&HostId>) -> bool {
         host.is_some_and(|id| {
-            self.known.lock().get(id).is_none_or(|known| known.seen.silent.is_some())
+            self.hosts.lock().get(id).is_none_or(|known| known.last_seen.health_error.is_some())
         })
     }
 
     /// The first host, and the others that answer.
-    pub fn answering(&self) -> Vec<Option<HostId>> {
+    pub fn reachable_hosts(&self) -> Vec<Option<HostId>> {
         std::iter::once(None)
             .chain(
-                self.known
+                self.hosts
                     .lock()
                     .values()
-                    .filter(|k| k.seen.silent.is_none())
-                    .map(|k| k.host.key()),
+                    .filter(|k| k.last_seen.health_error.is_none())
+                    .map(|k| k.host.id_unless_first()),
             )
             .collect()
     }
 
     /// The client of a host's agent. Fails at once if the host did not answer last time; a task
     /// calls it every few seconds until it does.
-    pub(crate) fn agent(&self, host: Option<&HostId>) -> Result<Agent> {
+    pub(crate) fn client(&self, host: Option<&HostId>) -> Result<AgentClient> {
         let Some(id) = host else { return Ok(self.first.clone()) };
         // Hosts of earlier versions would obey a replaced control plane.
-        self.leadership.require()?;
-        let all = self.known.lock();
+        self.leadership.require_active()?;
+        let all = self.hosts.lock();
         let known = all.get(id).ok_or_else(|| {
             Error::conflict(ErrorCode::HostRemoved, format!("host {id} was removed"))
         })?;
-        match known.seen.silent {
-            Some(_) => Err(Error::unavailable(ErrorCode::AgentUnreachable, silence(&known.host))),
+        match known.last_seen.health_error {
+            Some(_) => Err(Error::unavailable(
+                ErrorCode::AgentUnreachable,
+                unreachable_message(&known.host),
+            )),
             None => Ok(known.agent.clone()),
         }
     }
 
     /// An error if the host is known to speak an older protocol.
-    pub(crate) fn require(&self, host: Option<&HostId>, protocol: u32) -> Result<()> {
-        let all = self.known.lock();
+    pub(crate) fn require_protocol(&self, host: Option<&HostId>, protocol: u32) -> Result<()> {
+        let all = self.hosts.lock();
         match host
             .and_then(|id| all.get(id))
-            .filter(|known| known.seen.protocol().is_some_and(|theirs| theirs < protocol))
+            .filter(|known| known.last_seen.protocol().is_some_and(|theirs| theirs < protocol))
         {
-            Some(Known { host, .. }) => {
+            Some(HostEntry { host, .. }) => {
                 let sentence = format!(
                     "host {} runs an older version of Mainstay, which cannot do this; upgrade it first",
                     host.name
@@ -236,8 +246,8 @@ impl Agents {
     }
 
     /// Addresses calls to this host, regardless of the verb's node.
-    pub fn on<'a>(&'a self, host: Option<&'a HostId>) -> On<'a> {
-        On { agents: self, host }
+    pub fn on<'a>(&'a self, host: Option<&'a HostId>) -> HostAgent<'a> {
+        HostAgent { agents: self, host }
     }
 
     /// The host of a node. Temporary nodes have no row; they are on the first host unless their
@@ -259,39 +269,39 @@ impl Agents {
         operation: &str,
         generation: i64,
         verb: &V,
-        progress: impl FnMut(Snapshot) + Send,
+        progress: impl FnMut(ProgressSample) + Send,
     ) -> Result<V::Reply> {
-        let host = self.host_of(verb.node().filter(|_| !self.is_alone())).await?;
+        let host = self.host_of(verb.node().filter(|_| !self.is_single_host())).await?;
         self.on(host.as_ref()).perform(operation, generation, verb, progress).await
     }
 
     /// Like `perform`, without an operation, generation or progress. Not read-only: the verb may
     /// change or delete data.
-    pub async fn look<V: Verb>(&self, verb: &V) -> Result<V::Reply> {
+    pub async fn call<V: Verb>(&self, verb: &V) -> Result<V::Reply> {
         self.perform("", 0, verb, |_| {}).await
     }
 
     /// Sends a verb whose reply is a stream.
-    pub async fn chunks<V: Verb>(&self, verb: &V) -> Result<Chunks> {
-        self.agent(self.host_of(verb.node()).await?.as_ref())?.chunks(verb).await
+    pub async fn chunks<V: Verb>(&self, verb: &V) -> Result<ChunkStream> {
+        self.client(self.host_of(verb.node()).await?.as_ref())?.call_streaming(verb).await
     }
 
     /// Replaces the credentials and keys of each repository by an encrypted ticket for this host,
     /// which expires.
-    fn lend(
+    fn issue_tickets(
         &self,
         host: &HostId,
-        (repositories, rights): (Vec<&mut RepositoryRef>, Rights),
+        (repositories, rights): (Vec<&mut RepositoryRef>, RepositoryRights),
     ) -> Result<()> {
         for repository in repositories {
-            let ticket = Ticket {
+            let ticket = RepositoryTicket {
                 repository: repository.clone(),
                 rights: rights.clone(),
                 until: self.clock.now().plus_days(TICKET_DAYS),
             };
             let sealed = self.store.sealer().seal(
                 host.as_str(),
-                Ticket::KIND,
+                RepositoryTicket::KIND,
                 &serde_json::to_vec(&ticket).map_err(Error::internal)?,
             )?;
             repository.keys = RepositoryKeys { own: Secret::new(sealed), recovery: vec![] };
@@ -301,7 +311,7 @@ impl Agents {
     }
 }
 
-impl On<'_> {
+impl HostAgent<'_> {
     /// Sends the verb to this host on behalf of an operation. A dry run ends here unless the verb
     /// is read-only.
     pub async fn perform<V: Verb>(
@@ -309,36 +319,36 @@ impl On<'_> {
         operation: &str,
         generation: i64,
         verb: &V,
-        progress: impl FnMut(Snapshot) + Send,
+        progress: impl FnMut(ProgressSample) + Send,
     ) -> Result<V::Reply> {
         if !mainstay_rpc::verbs::READ_ONLY.contains(&V::NAME) {
             mainstay_store::dry_run::before_effect().await;
         }
-        self.agents.require(self.host, mainstay_rpc::verbs::since(V::NAME))?;
+        self.agents.require_protocol(self.host, mainstay_rpc::verbs::min_protocol(V::NAME))?;
         let mut lent = None;
         if let Some(host) = self.host {
-            self.agents.lend(host, lent.insert(verb.clone()).repositories())?;
+            self.agents.issue_tickets(host, lent.insert(verb.clone()).repositories())?;
         }
         self.agents
-            .agent(self.host)?
+            .client(self.host)?
             .perform(operation, generation, lent.as_ref().unwrap_or(verb), progress)
             .await
     }
 
     /// Like `perform`, without an operation, generation or progress. Not read-only: the verb may
     /// change or delete data.
-    pub async fn look<V: Verb>(self, verb: &V) -> Result<V::Reply> {
+    pub async fn call<V: Verb>(self, verb: &V) -> Result<V::Reply> {
         self.perform("", 0, verb, |_| {}).await
     }
 }
 
 /// Whether a call has failed because the host is too old for its verb. A host whose version is not
 /// known yet says so itself.
-pub(crate) fn lacks_verb(e: &Error) -> bool {
+pub(crate) fn is_unsupported_verb(e: &Error) -> bool {
     matches!(e.code, ErrorCode::HostOutdated | ErrorCode::Malformed)
 }
 
 /// The error message for a host whose agent does not answer.
-pub fn silence(host: &Host) -> String {
+pub fn unreachable_message(host: &Host) -> String {
     format!("host {0} does not answer; see `mainstay host show {0}`", host.name)
 }

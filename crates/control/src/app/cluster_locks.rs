@@ -13,7 +13,7 @@ impl ClusterLocks {
         one.lock_owned().await
     }
 
-    pub(crate) fn forget(&self, cluster: &ClusterId) {
+    pub(crate) fn remove(&self, cluster: &ClusterId) {
         self.0.lock().remove(cluster);
     }
 }

@@ -5,17 +5,17 @@ use parking_lot::Mutex;
 use std::collections::BTreeSet;
 
 #[derive(Default)]
-pub struct DirtySet {
+pub struct DirtyClusters {
     clusters: Mutex<BTreeSet<ClusterId>>,
     /// Wakes the retention task.
-    pub(crate) bell: tokio::sync::Notify,
+    pub(crate) wakeup: tokio::sync::Notify,
 }
 
-impl DirtySet {
+impl DirtyClusters {
     /// Marks the cluster as changed and wakes the retention task.
-    pub fn nudge(&self, cluster: &ClusterId) {
+    pub fn mark(&self, cluster: &ClusterId) {
         self.clusters.lock().insert(cluster.clone());
-        self.bell.notify_one();
+        self.wakeup.notify_one();
     }
 
     pub(crate) fn take(&self) -> BTreeSet<ClusterId> {

@@ -1,32 +1,32 @@
 //! The usage history of the disks, kept in memory for forecasts and alerts.
 
-use crate::{app::measures::days_to_full, plan::monitoring::disk_alerts};
+use crate::{app::recent_metrics::days_to_full, plan::monitoring::disk_alerts};
 use mainstay_model::{
     NodeId, Time,
     node_limit::{LimitEffect, LimitName, NodeLimit},
 };
-use mainstay_rpc::verbs::Disk;
+use mainstay_rpc::verbs::DiskStatus;
 use parking_lot::{Mutex, MutexGuard};
 
 /// Time between two points of a disk's history.
 const STEP_SECONDS: f64 = 60.0;
-const KEPT_SECONDS: f64 = 86_400.0;
+const HISTORY_SECONDS: f64 = 86_400.0;
 /// How long a disk that no longer responds is remembered.
-const REMEMBERED_SECONDS: f64 = 600.0;
+const MAX_AGE_SECONDS: f64 = 600.0;
 /// Growth is steady if each of the last three periods of this length had some.
 const PERIOD_SECONDS: f64 = 7200.0;
 
 /// The latest measurement of each disk, with its history.
 #[derive(Default)]
-pub struct Disks(Mutex<Vec<Known>>);
+pub struct DiskHistories(Mutex<Vec<DiskHistory>>);
 
 /// The latest measurement of one disk, with its history.
-pub(crate) struct Known {
+pub(crate) struct DiskHistory {
     /// The disk's `nodes` are sorted.
-    pub(crate) disk: Disk,
+    pub(crate) disk: DiskStatus,
     pub(crate) at: Time,
     /// The history: pairs of Unix time in seconds and percent used.
-    pub(crate) past: Vec<(f64, f64)>,
+    pub(crate) history: Vec<(f64, f64)>,
 }
 
 /// Days until a disk is full at the slowest growth of the last three periods, so that one bulk load
@@ -43,33 +43,33 @@ pub(crate) fn steady_days_to_full(past: &[(f64, f64)]) -> Option<f64> {
     (slowest > 0.0).then(|| (100.0 - last.1) / slowest / 86_400.0)
 }
 
-impl Disks {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Vec<Known>> {
+impl DiskHistories {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Vec<DiskHistory>> {
         self.0.lock()
     }
 
-    /// Records new measurements, and forgets disks that were not measured for `REMEMBERED_SECONDS`.
-    pub(crate) fn note(&self, mut found: Vec<Disk>, now: Time) {
+    /// Records new measurements, and forgets disks that were not measured for `MAX_AGE_SECONDS`.
+    pub(crate) fn record(&self, mut found: Vec<DiskStatus>, now: Time) {
         found.iter_mut().for_each(|disk| disk.nodes.sort());
         let mut all = self.lock();
         let seconds = now.micros() as f64 / 1e6;
         for disk in found {
             let before =
                 all.iter().position(|k| k.disk.path == disk.path).map(|at| all.swap_remove(at));
-            let mut past = before.map(|k| k.past).unwrap_or_default();
+            let mut history = before.map(|k| k.history).unwrap_or_default();
             // After the clock was set back, points in the future are removed.
-            past.retain(|(at, _)| (0.0..=KEPT_SECONDS).contains(&(seconds - at)));
-            if past.last().is_none_or(|(last, _)| seconds - last >= STEP_SECONDS) {
-                past.push((seconds, disk_alerts::percent(&disk)));
+            history.retain(|(at, _)| (0.0..=HISTORY_SECONDS).contains(&(seconds - at)));
+            if history.last().is_none_or(|(last, _)| seconds - last >= STEP_SECONDS) {
+                history.push((seconds, disk_alerts::percent(&disk)));
             }
-            all.push(Known { disk, at: now, past });
+            all.push(DiskHistory { disk, at: now, history });
         }
-        all.retain(|k| (0.0..=REMEMBERED_SECONDS).contains(&now.seconds_since(k.at)));
+        all.retain(|k| (0.0..=MAX_AGE_SECONDS).contains(&now.seconds_since(k.at)));
         all.sort_by(|a, b| a.disk.path.cmp(&b.disk.path));
     }
 
     /// The usage and capacity of a node's disk at the latest measurement.
-    pub(crate) fn limit_of(&self, node: &NodeId) -> Option<NodeLimit> {
+    pub(crate) fn node_limit(&self, node: &NodeId) -> Option<NodeLimit> {
         let all = self.lock();
         let known = all.iter().find(|known| {
             known.disk.nodes.binary_search(node).is_ok() && known.disk.total_bytes > 0
@@ -85,13 +85,13 @@ impl Disks {
             NodeLimit::new(LimitName::Disk, used, max, LimitEffect::RefusesWrites, advice.into());
         Some(NodeLimit {
             object: Some(known.disk.path.display().to_string()),
-            days_to_full: days_to_full(&known.past),
+            days_to_full: days_to_full(&known.history),
             ..limit
         })
     }
 
     /// Why these nodes cannot write, if their disk was full at the latest measurement.
-    pub(crate) fn trouble_of<'a>(
+    pub(crate) fn full_disk_message<'a>(
         &self,
         mut nodes: impl Iterator<Item = &'a NodeId>,
     ) -> Option<String> {

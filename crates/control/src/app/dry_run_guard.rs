@@ -4,10 +4,13 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     progress::Progress,
     provider::{
-        AcceptedOrder, FirewallRule, FoundMachine, NewMachine, Provider, ProviderSpec, Providers,
-        Spread,
+        AcceptedOrder, FirewallRule, FoundMachine, NewMachine, Provider, ProviderFactory,
+        ProviderSpec, SpreadStrategy,
     },
-    ssh::{Joining, MachineEtcd, MachineFacts, PublicKey, Remote, SignIn, Ssh},
+    ssh::{
+        JoinArguments, MachineEtcd, MachineInspection, RemoteMachine, SshClient, SshCredential,
+        SshPublicKey,
+    },
 };
 use mainstay_model::{
     HostId, Result, Secret,
@@ -21,7 +24,7 @@ use std::{
 };
 
 /// Wraps a provider or SSH client. A dry run ends before each method that changes something.
-pub(super) struct Guarded<T>(pub T);
+pub(super) struct DryRunGuard<T>(pub T);
 
 /// Implements a trait by delegating each call. A method that is missing from the invocation is a
 /// compile error.
@@ -33,7 +36,7 @@ macro_rules! forward {
         $($other:tt)*
     ) => {
         #[async_trait]
-        impl $contract for Guarded<$inner> {
+        impl $contract for DryRunGuard<$inner> {
             $(async fn $read(&self, $($read_arg: $read_type),*) -> Result<$found> {
                 self.0.$read($($read_arg),*).await
             })*
@@ -46,9 +49,9 @@ macro_rules! forward {
     };
 }
 
-impl Providers for Guarded<Arc<dyn Providers>> {
+impl ProviderFactory for DryRunGuard<Arc<dyn ProviderFactory>> {
     fn open(&self, spec: &ProviderSpec) -> Result<Arc<dyn Provider>> {
-        Ok(Arc::new(Guarded(self.0.open(spec)?)))
+        Ok(Arc::new(DryRunGuard(self.0.open(spec)?)))
     }
 }
 
@@ -58,11 +61,11 @@ forward! {
         fn regions() -> Vec<ProviderRegion>;
         fn plans(region: &str) -> Vec<MachinePlan>;
         fn image(region: &str, architecture: &str) -> String;
-        fn find(region: Option<&str>) -> Vec<FoundMachine>;
-        fn get(region: &str, remote_id: &str) -> Option<FoundMachine>;
-        fn leftovers() -> Vec<String>;
+        fn list_machines(region: Option<&str>) -> Vec<FoundMachine>;
+        fn get_machine(region: &str, remote_id: &str) -> Option<FoundMachine>;
+        fn orphaned_resources() -> Vec<String>;
         fn has_firewall(region: &str) -> bool;
-        fn spread(region: &str, plan: &str) -> Spread;
+        fn spread_strategy(region: &str, plan: &str) -> SpreadStrategy;
         fn check_order(rules: &[FirewallRule], machines: usize) -> Vec<String>;
         fn has_started(actions: &[String]) -> bool;
     }
@@ -75,40 +78,41 @@ forward! {
 }
 
 #[async_trait]
-impl Ssh for Guarded<Arc<dyn Ssh>> {
-    fn new_key(&self) -> Result<Secret> {
-        self.0.new_key()
+impl SshClient for DryRunGuard<Arc<dyn SshClient>> {
+    fn generate_key(&self) -> Result<Secret> {
+        self.0.generate_key()
     }
 
-    fn public_key(&self, private: &Secret) -> Result<PublicKey> {
+    fn public_key(&self, private: &Secret) -> Result<SshPublicKey> {
         self.0.public_key(private)
     }
 
     async fn connect(
         &self,
         to: &SshLogin,
-        with: &SignIn,
+        with: &SshCredential,
         own: Vec<SocketAddr>,
-    ) -> Result<Box<dyn Remote>> {
-        let remote: Box<dyn Remote> = Box::new(Guarded(self.0.connect(to, with, own).await?));
+    ) -> Result<Box<dyn RemoteMachine>> {
+        let remote: Box<dyn RemoteMachine> =
+            Box::new(DryRunGuard(self.0.connect(to, with, own).await?));
         Ok(remote)
     }
 }
 
 forward! {
-    impl Remote for Box<dyn Remote>;
+    impl RemoteMachine for Box<dyn RemoteMachine>;
     reads {
-        fn facts() -> MachineFacts;
-        fn etcd() -> MachineEtcd;
-        fn log() -> String;
+        fn inspect() -> MachineInspection;
+        fn inspect_etcd() -> MachineEtcd;
+        fn last_log_message() -> String;
     }
     changes {
-        fn authorize(key: &PublicKey) -> ();
-        fn revoke(key: &PublicKey) -> ();
+        fn authorize(key: &SshPublicKey) -> ();
+        fn revoke(key: &SshPublicKey) -> ();
         fn replace_host_key(private: &Secret) -> ();
         fn install(progress: &Progress) -> ();
         fn roll_back() -> ();
-        fn join(joining: &Joining) -> ();
+        fn join(joining: &JoinArguments) -> ();
         fn restart() -> ();
         fn leave(host: &HostId) -> ();
     }

@@ -2,7 +2,7 @@
 //! has detected.
 
 use mainstay_drivers::claims::StorageClaims;
-use mainstay_model::{HostId, Result, Time, claim::Replaced};
+use mainstay_model::{HostId, Result, Time, claim::ReplacementCause};
 use mainstay_rpc::SharedClaim;
 use parking_lot::Mutex;
 use std::{
@@ -20,8 +20,8 @@ pub struct Leadership {
     /// Cancelled when the process has to start again, because it was replaced or takes over.
     pub restart: CancellationToken,
     /// The check of the claims in the backup storages.
-    pub(crate) storages: OnceLock<Arc<dyn StorageClaims>>,
-    replaced: Mutex<Option<Replaced>>,
+    pub(crate) storage_claims: OnceLock<Arc<dyn StorageClaims>>,
+    replaced: Mutex<Option<ReplacementCause>>,
     /// The address of each host's clone, and when it was last heard of.
     pub(crate) clones: Mutex<BTreeMap<HostId, (IpAddr, Time)>>,
 }
@@ -29,20 +29,20 @@ pub struct Leadership {
 impl Leadership {
     /// Set if another control plane has replaced this one. It then stays set for as long as the
     /// process runs.
-    pub fn replaced(&self) -> Option<Replaced> {
+    pub fn replaced(&self) -> Option<ReplacementCause> {
         let known = self.replaced.lock().clone();
-        known.or_else(|| self.storages.get()?.replaced())
+        known.or_else(|| self.storage_claims.get()?.replaced())
     }
 
     /// An error if this control plane was replaced.
-    pub fn require(&self) -> Result<()> {
-        self.replaced().map_or(Ok(()), |replaced| Err(replaced.refusal()))
+    pub fn require_active(&self) -> Result<()> {
+        self.replaced().map_or(Ok(()), |replaced| Err(replaced.to_error()))
     }
 
     /// Marks this control plane as replaced. From now on no other host is called and no storage is
     /// used.
-    pub fn step_down(&self, replaced: Replaced) {
-        self.storages.get().inspect(|storages| storages.refuse_all(replaced.clone()));
+    pub fn step_down(&self, replaced: ReplacementCause) {
+        self.storage_claims.get().inspect(|storages| storages.refuse_all(replaced.clone()));
         self.replaced.lock().get_or_insert(replaced);
     }
 }

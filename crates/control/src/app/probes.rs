@@ -1,16 +1,16 @@
 //! The result of the latest probe of each node.
 
 use crate::plan::nodes::candidate::LastKnown;
-use mainstay_model::{NodeId, Time, node::Observed};
+use mainstay_model::{NodeId, Time, node::NodeObservation};
 use parking_lot::Mutex;
 use std::{collections::HashMap, time::Instant};
 
 #[derive(Default)]
-pub struct Probes(Mutex<HashMap<NodeId, LastProbe>>);
+pub struct ProbeResults(Mutex<HashMap<NodeId, LastProbe>>);
 
 struct LastProbe {
-    observed: Observed,
-    began: Instant,
+    observed: NodeObservation,
+    started_at: Instant,
     /// The last position before the node stopped reporting one.
     earlier_position: Option<LastKnown>,
     /// When the node was last seen connected to its primary.
@@ -21,52 +21,52 @@ struct LastProbe {
 }
 
 impl LastProbe {
-    fn note_times(&mut self) {
+    fn update_times(&mut self) {
         let seen = &self.observed;
-        if seen.serves() && seen.link_up == Some(true) {
+        if seen.is_serving() && seen.link_up == Some(true) {
             self.connected_at = Some(seen.at);
         }
-        let is_well = seen.serves() && seen.link_up != Some(false);
+        let is_well = seen.is_serving() && seen.link_up != Some(false);
         self.unhealthy_since = self.unhealthy_since.or(Some(seen.at)).filter(|_| !is_well);
     }
 }
 
-impl Probes {
+impl ProbeResults {
     pub(super) fn with_latest<T>(
         &self,
         node: &NodeId,
-        read: impl FnOnce(&Observed) -> T,
+        read: impl FnOnce(&NodeObservation) -> T,
     ) -> Option<T> {
         self.0.lock().get(node).map(|probe| read(&probe.observed))
     }
 
     /// Stores the result of a probe, unless there is one that began later. Returns whether anything
     /// but its time changed.
-    pub fn note(&self, node: NodeId, observed: Observed, began: Instant) -> bool {
+    pub fn record(&self, node: NodeId, observed: NodeObservation, started_at: Instant) -> bool {
         let mut all = self.0.lock();
         let Some(probe) = all.get_mut(&node) else {
             all.entry(node)
                 .or_insert(LastProbe {
                     observed,
-                    began,
+                    started_at,
                     earlier_position: None,
                     connected_at: None,
                     unhealthy_since: None,
                 })
-                .note_times();
+                .update_times();
             return true;
         };
-        if probe.began > began {
+        if probe.started_at > started_at {
             return false;
         }
-        probe.began = began;
+        probe.started_at = started_at;
         let mut before = std::mem::replace(&mut probe.observed, observed);
         let before_at = std::mem::replace(&mut before.at, probe.observed.at);
         let has_changed = before != probe.observed;
         if let Some(position) = before.position.filter(|_| probe.observed.position.is_none()) {
             probe.earlier_position = Some((position, before_at));
         }
-        probe.note_times();
+        probe.update_times();
         has_changed
     }
 
@@ -95,7 +95,7 @@ impl Probes {
         self.0.lock().len()
     }
 
-    pub(crate) fn keep_only(&self, keep: impl Fn(&NodeId) -> bool) {
+    pub(crate) fn retain(&self, keep: impl Fn(&NodeId) -> bool) {
         self.0.lock().retain(|node, _| keep(node));
     }
 }

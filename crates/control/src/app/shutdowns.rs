@@ -7,16 +7,16 @@ use std::collections::HashMap;
 
 /// The announced shutdown of each host. `None` is the first host.
 #[derive(Default)]
-pub(crate) struct Shutdowns(pub(crate) Mutex<HashMap<Option<HostId>, Shutdown>>);
+pub(crate) struct HostShutdowns(pub(crate) Mutex<HashMap<Option<HostId>, AnnouncedShutdown>>);
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Shutdown {
+pub(crate) struct AnnouncedShutdown {
     pub since: Time,
     /// A host that still answers after this time has not gone down.
     pub until: Time,
 }
 
-impl Shutdown {
+impl AnnouncedShutdown {
     /// Whether the host is back, or never went down. `back_at` is when it last began to answer.
     pub(crate) fn is_over(self, is_silent: bool, back_at: Option<Time>, now: Time) -> bool {
         let is_back = back_at.is_some_and(|at| at > self.since);
@@ -30,7 +30,7 @@ mod tests {
 
     #[test]
     fn a_shutdown_ends_when_the_host_is_back_or_has_not_gone_down() {
-        let shutdown = Shutdown { since: Time(10), until: Time(40) };
+        let shutdown = AnnouncedShutdown { since: Time(10), until: Time(40) };
         for (is_silent, back_at, now, is_over) in [
             (false, None, 20, false),
             (false, Some(5), 20, false),

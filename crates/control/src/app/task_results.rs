@@ -20,11 +20,11 @@ impl TaskResults {
         self.0.lock().clone()
     }
 
-    pub(crate) fn note_run(&self, task: &'static str, now: Time, succeeded: bool) {
+    pub(crate) fn record_run(&self, task: &'static str, now: Time, succeeded: bool) {
         self.0.lock().entry(task).or_default().last_run = Some((now, succeeded));
     }
 
-    pub(crate) fn note_panic(&self, task: &'static str, now: Time) {
+    pub(crate) fn record_panic(&self, task: &'static str, now: Time) {
         let mut all = self.0.lock();
         let result = all.entry(task).or_default();
         (result.panics, result.last_panic) = (result.panics + 1, Some(now));

@@ -1,67 +1,67 @@
 //! The open terminals, with limits for each user and each node.
 
-use mainstay_model::{Error, ErrorCode, Kind, NodeId, Result, node::Node};
+use mainstay_model::{Error, ErrorCode, ErrorKind, NodeId, Result, node::Node};
 use parking_lot::Mutex;
 use std::{collections::HashMap, sync::Arc};
 use tokio_util::task::TaskTracker;
 
 /// User and node of each terminal, by its ID.
-type All = HashMap<String, (String, NodeId)>;
+type TerminalMap = HashMap<String, (String, NodeId)>;
 
 /// Limits for one user or token, for one node, and in total.
-pub const MOST_OF_ONE: usize = 5;
-pub const MOST_OF_NODE: usize = 10;
-pub const MOST: usize = 100;
+pub const MAX_PER_USER: usize = 5;
+pub const MAX_PER_NODE: usize = 10;
+pub const MAX_TERMINALS: usize = 100;
 
 #[derive(Default)]
-pub struct Terminals {
-    all: Arc<Mutex<All>>,
+pub struct OpenTerminals {
+    all: Arc<Mutex<TerminalMap>>,
     /// Tracks the connections, so that a server that stops can tell the clients why.
-    pub held: TaskTracker,
+    pub connections: TaskTracker,
 }
 
 /// An entry in the list of open terminals. Dropping it removes the entry.
-pub(crate) struct Seat {
-    all: Arc<Mutex<All>>,
+pub(crate) struct TerminalSlot {
+    all: Arc<Mutex<TerminalMap>>,
     pub(crate) id: String,
 }
 
-impl Drop for Seat {
+impl Drop for TerminalSlot {
     fn drop(&mut self) {
         self.all.lock().remove(&self.id);
     }
 }
 
-impl Terminals {
+impl OpenTerminals {
     /// Registers a terminal of the user or token `who` on the node. An error if a limit is reached.
-    pub(crate) fn take(&self, who: &str, node: &Node) -> Result<Seat> {
+    pub(crate) fn register(&self, who: &str, node: &Node) -> Result<TerminalSlot> {
         let mut all = self.all.lock();
         let of_one = all.values().filter(|(w, _)| w == who).count();
         let of_node = all.values().filter(|(_, n)| n == &node.id).count();
         let why = match () {
-            () if of_one >= MOST_OF_ONE => {
+            () if of_one >= MAX_PER_USER => {
                 format!("you have {of_one} terminals open, the maximum per user; close one first")
             }
-            () if of_node >= MOST_OF_NODE => {
+            () if of_node >= MAX_PER_NODE => {
                 format!(
                     "{of_node} terminals are open on {}, the maximum per node; close one first",
                     node.name
                 )
             }
-            () if all.len() >= MOST => {
-                format!("{MOST} terminals are open, the maximum; close one first")
+            () if all.len() >= MAX_TERMINALS => {
+                format!("{MAX_TERMINALS} terminals are open, the maximum; close one first")
             }
             () => {
                 let id = format!("{:032x}", rand::random::<u128>());
                 all.insert(id.clone(), (who.into(), node.id.clone()));
-                return Ok(Seat { all: self.all.clone(), id });
+                return Ok(TerminalSlot { all: self.all.clone(), id });
             }
         };
-        Err(Error::new(Kind::TooMany, ErrorCode::TooManyTerminals, why).with_retry_after(30))
+        Err(Error::new(ErrorKind::TooMany, ErrorCode::TooManyTerminals, why).with_retry_after(30))
     }
 
     /// The number of open terminals.
-    pub fn open(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.all.lock().len()
     }
 }

@@ -1,10 +1,10 @@
 //! The storage write queue: which operations are writing to each storage, and which are waiting.
 
 use crate::plan::storages::{
-    place,
-    write_queue::{self, Order, Ticket},
+    location,
+    write_queue::{self, QueueOrder, QueueTicket},
 };
-use mainstay_drivers::storage::Place;
+use mainstay_drivers::storage::StorageLocation;
 use mainstay_model::StorageId;
 use mainstay_store::storages::StorageRow;
 use parking_lot::{Mutex, MutexGuard};
@@ -13,20 +13,20 @@ use tokio::sync::Notify;
 
 #[derive(Default)]
 pub struct WriteQueue {
-    state: Mutex<State>,
+    state: Mutex<WriteQueueState>,
     /// Notified when an operation leaves the queue or a limit changes.
     pub(crate) changed: Notify,
 }
 
 #[derive(Default)]
-pub(crate) struct State {
+pub(crate) struct WriteQueueState {
     /// Each ticket with the number of operations that share it. The members of a group share one.
-    tickets: BTreeMap<Order, (Ticket, usize)>,
+    tickets: BTreeMap<QueueOrder, (QueueTicket, usize)>,
     limits: HashMap<StorageId, (String, Option<u32>)>,
 }
 
-impl State {
-    fn listed(&self) -> Vec<Ticket> {
+impl WriteQueueState {
+    fn listed(&self) -> Vec<QueueTicket> {
         self.tickets.values().map(|(ticket, _)| ticket.clone()).collect()
     }
 
@@ -42,7 +42,7 @@ impl State {
     }
 
     /// The progress message for a waiting operation. `None` once it may write.
-    pub(crate) fn sentence(&self, order: &Order) -> Option<String> {
+    pub(crate) fn waiting_message(&self, order: &QueueOrder) -> Option<String> {
         let at = self.tickets.keys().position(|o| o == order)?;
         let listed = self.listed();
         if listed[at].taken {
@@ -64,36 +64,36 @@ impl State {
 
 /// How many operations may write to the storage at once. Borg's bandwidth limit applies to each
 /// process, so with that limit the default is one.
-fn most(row: &StorageRow) -> Option<u32> {
-    let alone =
-        row.limits.bandwidth.is_some() && matches!(place::place_of(row), Ok(Place::Borg(_)));
+fn max_writers(row: &StorageRow) -> Option<u32> {
+    let alone = row.limits.bandwidth.is_some()
+        && matches!(location::place_of(row), Ok(StorageLocation::Borg(_)));
     row.limits.parallel.or(alone.then_some(1))
 }
 
 impl WriteQueue {
-    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, WriteQueueState> {
         self.state.lock()
     }
 
     /// Updates the storage's limits.
-    pub fn limit(&self, row: &StorageRow) {
+    pub fn set_limit(&self, row: &StorageRow) {
         let mut state = self.state();
-        state.limits.insert(row.id.clone(), (row.name.to_string(), most(row)));
+        state.limits.insert(row.id.clone(), (row.name.to_string(), max_writers(row)));
         state.advance();
         drop(state);
         self.changed.notify_waiters();
     }
 
     /// Queues an operation for these storages, without waiting. Pair each call with `leave`.
-    pub(crate) fn enter(&self, order: &Order, storages: &[StorageId]) {
+    pub(crate) fn enter(&self, order: &QueueOrder, storages: &[StorageId]) {
         let mut state = self.state();
-        let new = || (Ticket { storages: storages.to_vec(), taken: false }, 0);
+        let new = || (QueueTicket { storages: storages.to_vec(), taken: false }, 0);
         state.tickets.entry(order.clone()).or_insert_with(new).1 += 1;
         state.advance();
     }
 
     /// Removes an operation from the queue, which may admit others.
-    pub(crate) fn leave(&self, order: &Order) {
+    pub(crate) fn leave(&self, order: &QueueOrder) {
         let mut state = self.state();
         if let Some((_, inside)) = state.tickets.get_mut(order) {
             *inside -= 1;

@@ -24,11 +24,10 @@ use crate::{
         nodes::promote::forced,
     },
 };
-use mainstay_operations::Registry;
+use mainstay_operations::OperationRegistry;
 
-#[expect(clippy::too_many_lines, reason = "one line for each operation")]
-pub fn registry() -> Registry<App> {
-    Registry::default()
+pub fn registry() -> OperationRegistry<App> {
+    OperationRegistry::default()
         .with(hosts::add_host::AddHost)
         .with(nodes::add_node::AddNode)
         .with(clusters::attach::AttachCluster)
@@ -69,8 +68,8 @@ pub fn registry() -> Registry<App> {
         .with(restores::restore_in_place::RestoreInPlace)
         .with(restores::restore_delta::DeltaRestore)
         .with(restores::restore_new::RestoreNew)
-        .with(restores::latest::Latest(restores::restore_in_place::RestoreInPlace))
-        .with(restores::latest::Latest(restores::restore_new::RestoreNew))
+        .with(restores::fresh_backup::WithFreshBackup(restores::restore_in_place::RestoreInPlace))
+        .with(restores::fresh_backup::WithFreshBackup(restores::restore_new::RestoreNew))
         .with(nodes::resync::Resync)
         .with(nodes::resync_node::ResyncNode)
         .with(clusters::reindex::Reindex)
@@ -81,7 +80,7 @@ pub fn registry() -> Registry<App> {
         .with(clusters::set_pooling::SetPooling)
         .with(clusters::set_tls::SetTls)
         .with(clusters::set_extension::SetExtension)
-        .with(backups::set_pitr::SetLog)
+        .with(backups::set_pitr::SetPitr)
         .with(restores::set_recovery_keys::SetRecoveryKeys)
         .with(nodes::shards::convert::ConvertToShards)
         .with(nodes::shards::promote::PromoteInShard)

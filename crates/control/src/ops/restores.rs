@@ -2,8 +2,8 @@
 
 pub(crate) mod delta;
 pub mod extract;
+pub mod fresh_backup;
 pub mod group_barrier;
-pub mod latest;
 pub mod open_backup;
 mod partial;
 pub mod recover_cluster;

@@ -2,36 +2,36 @@
 
 use crate::App;
 use mainstay_model::{ProjectId, Result, cluster::Cluster};
-use mainstay_operations::{Lock, Operation, Subject, Submit};
+use mainstay_operations::{LockMode, Operation, OperationSubject, Submission};
 
 /// What a cluster's operation locks, and the name to show.
-pub fn subject(cluster: &Cluster) -> Subject {
+pub fn subject(cluster: &Cluster) -> OperationSubject {
     subject_of(&cluster.project, cluster.name.as_str(), cluster.id.as_str())
 }
 
-pub fn subject_of(project: &ProjectId, name: &str, key: &str) -> Subject {
-    Subject { project: project.as_str().into(), cluster: name.into(), key: key.into() }
+pub fn subject_of(project: &ProjectId, name: &str, key: &str) -> OperationSubject {
+    OperationSubject { project: project.as_str().into(), cluster: name.into(), key: key.into() }
 }
 
 /// Submits `O` with its own state type, so that no caller builds JSON.
 pub fn submission<O: Operation>(
     state: &O::State,
-    subject: Option<Subject>,
-    lock: Lock,
+    subject: Option<OperationSubject>,
+    lock: LockMode,
     by: &str,
-) -> Result<Submit> {
+) -> Result<Submission> {
     let state = serde_json::to_value(state).map_err(mainstay_model::Error::internal)?;
-    Ok(Submit { kind: O::KIND, state, subject, lock, requested_by: by.into() })
+    Ok(Submission { kind: O::KIND, state, subject, lock, requested_by: by.into() })
 }
 
 /// Runs `O` as a child of another operation.
 pub(crate) async fn child<O: Operation>(
-    cx: &mainstay_operations::Cx<App>,
+    cx: &mainstay_operations::StepContext<App>,
     key: &str,
     state: &O::State,
 ) -> Result<serde_json::Value> {
     let state = serde_json::to_value(state).map_err(mainstay_model::Error::internal)?;
-    cx.child(key, O::KIND, state).await
+    cx.run_child(key, O::KIND, state).await
 }
 
 /// The name of a directory next to a node's data. It contains the operation's ID, so that a

@@ -14,7 +14,7 @@ use crate::{
         backups::{back_up, child_backup, delete_backup, restore_test, verify},
         submit,
     },
-    state::{
+    services::{
         backups::{
             self, DEFAULT_RETENTION_DAYS,
             new_backup::{self, NewBackup},
@@ -27,14 +27,14 @@ use crate::{
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, NodeId, OperationId, OptionalExtension, ProjectId,
     Result, StorageId, Time,
-    backup::{Backup, BackupKind, BackupStatus, Copy, RestoreStep},
+    backup::{Backup, BackupKind, BackupStatus, RestoreStep, StoredCopy},
     cluster::Cluster,
     schedule::Schedule,
 };
-use mainstay_operations::{Lock, Tx};
+use mainstay_operations::{LockMode, Tx};
 use mainstay_rpc::{
-    Chunks,
-    verbs::{DownloadSnapshot, ManualCommands, RestoreSteps},
+    ChunkStream,
+    verbs::{DownloadSnapshot, GetManualCommands, GetRestoreSteps},
 };
 use mainstay_store as store;
 use mainstay_store::{Page, Paging, backups::BackupFilter};
@@ -213,7 +213,8 @@ async fn submit_verify(
 ) -> Result<OperationId> {
     let subject =
         submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
-    let submit = submit::submission::<verify::Verify>(state, Some(subject), Lock::Exclusive, by)?;
+    let submit =
+        submit::submission::<verify::Verify>(state, Some(subject), LockMode::Exclusive, by)?;
     super::submit::on_backup(app, submit).await
 }
 
@@ -232,8 +233,8 @@ pub(crate) async fn drill_to(
     engines::refuse_attached(app, backup).await?;
     // A backup that failed its restore test may be tested again: the cause may have been an
     // assertion.
-    let condemned =
-        backup.drill.as_ref().is_some_and(|d| !d.ok) && backup.status == BackupStatus::Failed;
+    let condemned = backup.restore_test.as_ref().is_some_and(|d| !d.ok)
+        && backup.status == BackupStatus::Failed;
     if !backup.is_restorable() && !condemned {
         return Err(backups::not_restorable(backup));
     }
@@ -250,7 +251,7 @@ pub(crate) async fn drill_to(
     let submit = submit::submission::<restore_test::Drill>(
         &state,
         Some(subject),
-        Lock::Exclusive,
+        LockMode::Exclusive,
         &by.name,
     )?;
     super::submit::on_backup(app, submit).await
@@ -293,7 +294,7 @@ pub async fn delete(app: &App, by: &Actor, backup: &Backup) -> Result<OperationI
     let submit = submit::submission::<delete_backup::DeleteBackup>(
         &state,
         Some(subject),
-        Lock::Exclusive,
+        LockMode::Exclusive,
         &by.name,
     )?;
     super::submit::on_backup(app, submit).await
@@ -313,40 +314,40 @@ pub fn last_good_warning(backup: &Backup) -> String {
 }
 
 /// Streams the backup as one file.
-pub async fn download(app: &App, backup: &Backup) -> Result<Chunks> {
+pub async fn download(app: &App, backup: &Backup) -> Result<ChunkStream> {
     let (repository, snapshot) = backups::good_copy(app, backup, None).await?;
     app.agent
         .chunks(&DownloadSnapshot {
             engine: backup.engine.clone(),
             repository,
             snapshot,
-            is_sharded: backup.shards().is_some(),
+            is_sharded: backup.shard_count().is_some(),
         })
         .await
 }
 
 /// The name of the downloaded file.
 pub async fn file_name(app: &App, backup: &Backup) -> Result<String> {
-    let facts = app.description().await?.facts;
+    let facts = app.first_host_description().await?.facts;
     let extension = facts
         .get(&backup.engine)
-        .filter(|_| backup.shards().is_none())
+        .filter(|_| backup.shard_count().is_none())
         .map_or("tar.zst", |f| f.download_extension.as_str());
     Ok(format!("{}-{}.{extension}", backup.cluster_name, backup.id))
 }
 
 /// The commands to restore one copy without Mainstay, or why they are unknown.
-pub struct ByHand {
+pub struct ManualRestore {
     pub storage: String,
     pub commands: Result<Vec<String>>,
 }
 
 /// For each good copy. A storage that does not respond does not affect the others.
-pub async fn commands(app: &App, backup: &Backup) -> Result<Vec<ByHand>> {
+pub async fn commands(app: &App, backup: &Backup) -> Result<Vec<ManualRestore>> {
     let mut all = Vec::new();
     for copy in backup.copies.iter().filter(|c| c.is_good()) {
         let commands = commands_for(app, backup, copy).await;
-        all.push(ByHand { storage: copy.storage_name.clone(), commands });
+        all.push(ManualRestore { storage: copy.storage_name.clone(), commands });
     }
     if all.is_empty() { Err(backups::not_restorable(backup)) } else { Ok(all) }
 }
@@ -354,7 +355,7 @@ pub async fn commands(app: &App, backup: &Backup) -> Result<Vec<ByHand>> {
 /// How a person restores the backup of an attached cluster.
 pub async fn restore_steps(app: &App, backup: &Backup) -> Result<Vec<RestoreStep>> {
     let facts = backup
-        .facts
+        .metadata
         .clone()
         .filter(|_| backup.is_restorable())
         .ok_or_else(|| backups::not_restorable(backup))?;
@@ -368,17 +369,17 @@ pub async fn restore_steps(app: &App, backup: &Backup) -> Result<Vec<RestoreStep
         "Later commands use $DIR, so run them in the same shell.",
         commands,
     );
-    Ok([unpack].into_iter().chain(app.agent.look(&RestoreSteps { facts }).await?).collect())
+    Ok([unpack].into_iter().chain(app.agent.call(&GetRestoreSteps { facts }).await?).collect())
 }
 
-async fn commands_for(app: &App, backup: &Backup, copy: &Copy) -> Result<Vec<String>> {
+async fn commands_for(app: &App, backup: &Backup, copy: &StoredCopy) -> Result<Vec<String>> {
     let (repository, snapshot) = backups::good_copy(app, backup, Some(&copy.storage)).await?;
-    let verb = ManualCommands {
+    let verb = GetManualCommands {
         engine: backup.engine.clone(),
         version: backup.engine_version.clone(),
         repository,
         snapshot,
-        is_sharded: backup.shards().is_some(),
+        is_sharded: backup.shard_count().is_some(),
     };
-    app.agent.look(&verb).await
+    app.agent.call(&verb).await
 }

@@ -36,7 +36,7 @@ use crate::{
     plan::{
         backups::{
             offsite::Offsite,
-            recoverability::{self, Drills, Kept, RECENT_DAYS, Recoverability},
+            recoverability::{self, CopyLocation, Drills, RECENT_DAYS, Recoverability},
         },
         clusters::{
             status, updates,
@@ -44,12 +44,12 @@ use crate::{
             version_notes, windows,
         },
         monitoring::node_limits,
-        nodes::leader::Outlook,
-        storages::place,
+        nodes::leader::FailoverForecast,
+        storages::location,
     },
     requests::{backups::pitr, submit::submit},
-    state::{
-        backups::{cluster_storages, offsite::Reach},
+    services::{
+        backups::{cluster_storages, offsite::RecoveryScope},
         clusters::{self, topology},
         monitoring::probe,
         nodes::{leaders, shards},
@@ -57,19 +57,19 @@ use crate::{
 };
 use futures::{StreamExt, TryStreamExt};
 use mainstay_model::{
-    AllowEntry, ClusterId, Error, Kind, OperationId, ProjectId, Result,
+    AllowEntry, ClusterId, Error, ErrorKind, OperationId, ProjectId, Result,
     alert::Alert,
     allow_list,
-    cluster::{Cluster, ClusterStatus, Wanted},
-    error::nearest,
+    cluster::{Cluster, ClusterStatus, DesiredState},
+    error::closest_name,
     maintenance::PendingUpdate,
-    node::{Node, NodeRole, NodeStatus, Observed},
+    node::{Node, NodeObservation, NodeRole, NodeStatus},
     node_limit::NodeLimit,
 };
-use mainstay_operations::Status;
-use mainstay_rpc::verbs::Description;
+use mainstay_operations::ExecutionStatus;
+use mainstay_rpc::verbs::AgentDescription;
 use mainstay_store::{self as store, Page, Paging, overviews::Overview, storages::StorageRow};
-use settings::Change;
+use settings::SettingsChange;
 use std::{collections::BTreeMap, net::IpAddr};
 
 /// A cluster as it looks now.
@@ -95,7 +95,7 @@ pub struct ClusterView {
     /// What the owner should know about its version and the data of a copy.
     pub notes: Vec<String>,
     /// `None` on one machine.
-    pub host_failover: Option<Outlook>,
+    pub host_failover: Option<FailoverForecast>,
     /// Whether the nodes of its engine vote.
     pub votes: bool,
     /// Counts only if it has pooling.
@@ -117,7 +117,7 @@ pub struct NodeView {
     pub status_reason: Option<String>,
     /// Whether the endpoint leads to it.
     pub receives_clients: bool,
-    pub observed: Observed,
+    pub observed: NodeObservation,
     /// Those that its driver reported lately, and its disk.
     pub limits: Vec<NodeLimit>,
     /// The name of its plan, unless it shares the machine.
@@ -135,12 +135,12 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
     };
     match cluster {
         Ok(c) if &c.project == project => Ok(c),
-        Err(e) if e.kind != Kind::NotFound => Err(e),
+        Err(e) if e.kind != ErrorKind::NotFound => Err(e),
         _ => {
             let all = store::clusters::all_alive(&mut conn).await?;
             let names = all.iter().filter(|c| &c.project == project).map(|c| c.name.as_str());
             let none = Error::not_found("cluster", id_or_name);
-            Err(match nearest(id_or_name, names) {
+            Err(match closest_name(id_or_name, names) {
                 Some(near) => none.with_hint(format!("did you mean {near}?")),
                 None => none,
             })
@@ -154,9 +154,9 @@ pub async fn get(app: &App, id: &ClusterId) -> Result<Cluster> {
 
 /// Looks at the nodes now.
 pub async fn show(app: &App, cluster: &Cluster) -> Result<ClusterView> {
-    if cluster.deleted_at.is_none() && cluster.wanted != Wanted::Deleted {
+    if cluster.deleted_at.is_none() && cluster.desired_state != DesiredState::Deleted {
         let topology = topology::load(app, &cluster.id).await?;
-        probe::look(app, &topology).await?;
+        probe::probe_cluster(app, &topology).await?;
     }
     let mut shown = view(app, cluster.clone()).await?;
     shown.notes.extend(clusters::gateways::tls_gaps(app, cluster).await?);
@@ -171,7 +171,7 @@ pub async fn list(
 ) -> Result<Page<ClusterView>> {
     let page =
         store::clusters::list(&mut *app.store.read().await?, project, deleted, paging).await?;
-    let shared = Shared::of(app, project).await?;
+    let shared = ProjectContext::of(app, project).await?;
     let ids: Vec<&ClusterId> = page.items.iter().map(|cluster| &cluster.id).collect();
     let overviews =
         store::overviews::read(&mut *app.store.read().await?, &ids, RECENT_DAYS).await?;
@@ -186,38 +186,38 @@ pub async fn list(
 }
 
 /// What all clusters of a project have in common, read once for all of a list.
-struct Shared {
+struct ProjectContext {
     project: String,
-    kept: Vec<Kept>,
+    kept: Vec<CopyLocation>,
     storages: Vec<StorageRow>,
-    reach: Reach,
+    reach: RecoveryScope,
     /// `None` if the first host does not answer.
-    description: Option<Description>,
-    leaders: std::sync::Arc<leaders::Stored>,
+    description: Option<AgentDescription>,
+    leaders: std::sync::Arc<leaders::StoredFailover>,
     has_machines: bool,
 }
 
-impl Shared {
-    async fn of(app: &App, project: &ProjectId) -> Result<Shared> {
+impl ProjectContext {
+    async fn of(app: &App, project: &ProjectId) -> Result<ProjectContext> {
         let leaders = leaders::stored(app).await?;
-        let reach = Reach::load(app, project).await?;
+        let reach = RecoveryScope::load(app, project).await?;
         let mut conn = app.store.read().await?;
         let storages = store::storages::list(&mut conn, project).await?;
-        Ok(Shared {
+        Ok(ProjectContext {
             project: store::projects::get(&mut conn, project).await?.name.to_string(),
             kept: storages.iter().cloned().map(kept).collect(),
             storages,
             reach,
-            description: app.description().await.ok(),
+            description: app.first_host_description().await.ok(),
             leaders,
             has_machines: !store::machines::all(&mut conn).await?.is_empty(),
         })
     }
 }
 
-fn kept(row: StorageRow) -> Kept {
-    let is_here = !place::is_offsite(&row);
-    Kept { storage: row.id, kind: row.kind, is_here, region: row.region }
+fn kept(row: StorageRow) -> CopyLocation {
+    let is_here = !location::is_offsite(&row);
+    CopyLocation { storage: row.id, kind: row.kind, is_here, region: row.region }
 }
 
 /// Without a new look at the nodes.
@@ -227,7 +227,7 @@ pub async fn as_last_seen(app: &App, cluster: Cluster) -> Result<ClusterView> {
 
 /// From the latest looks.
 async fn view(app: &App, cluster: Cluster) -> Result<ClusterView> {
-    let shared = Shared::of(app, &cluster.project).await?;
+    let shared = ProjectContext::of(app, &cluster.project).await?;
     let mut overviews =
         store::overviews::read(&mut *app.store.read().await?, &[&cluster.id], RECENT_DAYS).await?;
     view_with(app, cluster, overviews.pop().unwrap_or_default(), &shared).await
@@ -238,7 +238,7 @@ async fn view_with(
     app: &App,
     cluster: Cluster,
     mut overview: Overview,
-    shared: &Shared,
+    shared: &ProjectContext,
 ) -> Result<ClusterView> {
     let offsite = shared.reach.restore_point(app, &cluster, overview.last_good.as_ref()).await?;
     if let Some(source) =
@@ -254,7 +254,7 @@ async fn view_with(
     let (status, status_reason) = status_of(app, &cluster, &nodes).await?;
     let facts =
         shared.description.as_ref().and_then(|description| description.facts.get(&cluster.engine));
-    let log = if overview.has_archive || cluster.log.is_some() {
+    let log = if overview.has_archive || cluster.pitr.is_some() {
         pitr::view(app, &cluster).await?
     } else {
         pitr::View::default()
@@ -288,7 +288,7 @@ async fn view_with(
         } else {
             app.options.shared_address.clone()
         },
-        pooler_problem: crate::state::clusters::pooling::problem(app, &cluster.id),
+        pooler_problem: crate::services::clusters::pooling::problem(app, &cluster.id),
         host_failover: leaders::outlook(
             app,
             &shared.leaders,
@@ -301,7 +301,7 @@ async fn view_with(
         status,
         status_reason,
         nodes,
-        votes: facts.is_some_and(|facts| facts.votes),
+        votes: facts.is_some_and(|facts| facts.needs_quorum),
         recoverability,
         log,
         retention_warnings: overview.retention.warnings,
@@ -314,7 +314,7 @@ fn notes(
     app: &App,
     cluster: &Cluster,
     nodes: &[NodeView],
-    shared: &Shared,
+    shared: &ProjectContext,
     is_scheduled: bool,
 ) -> Vec<String> {
     let engine = shared
@@ -341,9 +341,9 @@ async fn status_of(
         .iter()
         .map(|n| (n.node.name.clone(), n.role, n.status, n.status_reason.clone()))
         .collect();
-    let full_disk = app.disks.trouble_of(nodes.iter().map(|n| &n.node.id));
+    let full_disk = app.disks.full_disk_message(nodes.iter().map(|n| &n.node.id));
     let blocked = nodes.iter().find_map(|n| node_limits::refusal(&n.node.name, &n.observed));
-    let trouble = nodes.iter().find_map(|n| n.observed.trouble.clone());
+    let trouble = nodes.iter().find_map(|n| n.observed.post_start_problem.clone());
     let sorting = crate::plan::clusters::collations::changed(
         cluster,
         &nodes.iter().map(|n| (&n.node, &n.observed)).collect::<Vec<_>>(),
@@ -358,7 +358,7 @@ async fn status_of(
         .iter()
         .find(|better| nodes.iter().any(|n| n.observed.held_back_for.contains(&better.node.id)))
     {
-        let hint = mainstay_model::remedy::hint(cluster.name.as_str());
+        let hint = mainstay_model::remedy::repair_hint(cluster.name.as_str());
         let reason = format!(
             "the primary is held back, as the replica {} has writes that its files lack; {hint}",
             better.node.name
@@ -368,9 +368,9 @@ async fn status_of(
     if cluster.is_sharded() {
         let is_worked_on = app
             .runner
-            .holder(cluster.id.as_str())
+            .lock_holder(cluster.id.as_str())
             .await?
-            .is_some_and(|holder| holder.status != Status::Stuck);
+            .is_some_and(|holder| holder.status != ExecutionStatus::Stuck);
         let looks: Vec<_> = nodes.iter().map(|n| (&n.node, n.observed.clone())).collect();
         status = crate::plan::nodes::shards::status(cluster, &looks, is_worked_on, status);
     }
@@ -381,8 +381,8 @@ pub(crate) fn node_view(app: &App, cluster: &Cluster, node: Node) -> NodeView {
     let role = cluster.role_of(&node.id);
     let observed = app.observed(&node.id);
     let (status, status_reason) =
-        status::node_status(&node, role, cluster.wanted, &observed, app.now());
-    let size = cluster.setup.size_of(&node.id).cloned();
+        status::node_status(&node, role, cluster.desired_state, &observed, app.now());
+    let size = cluster.setup.plan_for_node(&node.id).cloned();
     let shard = cluster.shard_of(&node.id).map(|shard| shard.number);
     let receives_clients = cluster.primary_of(&node.id) == Some(&node.id);
     let is_recent = app.now().seconds_since(observed.at) <= status::STALE_SECONDS;
@@ -391,7 +391,7 @@ pub(crate) fn node_view(app: &App, cluster: &Cluster, node: Node) -> NodeView {
         .all_limits()
         .filter(|_| is_recent)
         .cloned()
-        .chain(app.disks.limit_of(&node.id))
+        .chain(app.disks.node_limit(&node.id))
         .collect();
     NodeView { size, shard, receives_clients, node, role, status, status_reason, observed, limits }
 }
@@ -421,7 +421,7 @@ pub async fn restart(app: &App, by: &Actor, cluster: &Cluster) -> Result<Operati
 }
 
 pub async fn reindex(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
-    crate::state::clusters::running(cluster)?;
+    crate::services::clusters::running(cluster)?;
     submit::<reindex::Reindex>(
         app,
         by,
@@ -449,7 +449,8 @@ pub async fn configure(
     cluster: &Cluster,
     changes: BTreeMap<String, Option<String>>,
 ) -> Result<OperationId> {
-    settings::change(app, by, cluster, &Change { settings: changes, recommended: false }).await
+    settings::change(app, by, cluster, &SettingsChange { settings: changes, recommended: false })
+        .await
 }
 
 /// Whether `caller`, an address a client of the endpoint comes from, would be locked out.

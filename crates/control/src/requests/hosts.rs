@@ -1,6 +1,7 @@
 //! Hosts: list, change, drain and remove them.
 
 pub mod add;
+pub mod become_first;
 pub mod build_updates;
 pub mod builds;
 pub mod claims;
@@ -9,7 +10,6 @@ pub mod coordination;
 pub mod destruction;
 pub mod disk_use;
 pub mod disks;
-pub mod first;
 pub mod join;
 pub mod machines;
 pub mod provider_accounts;
@@ -19,9 +19,9 @@ pub mod upgrade;
 
 use crate::{
     Actor, App,
-    app::agents::{Network, Seen},
+    app::agents::{HostNetwork, HostObservation},
     requests::nodes,
-    state::{
+    services::{
         clusters::topology::nodes_on,
         hosts::{self, gateways, providers},
     },
@@ -35,7 +35,7 @@ use mainstay_model::{
     node::Node,
     provider::Machine,
 };
-use mainstay_rpc::verbs::{Describe, Description, Measure, ReplaceGateway};
+use mainstay_rpc::verbs::{AgentDescription, DescribeAgent, MeasureNodes, ReplaceGateway};
 use mainstay_store as store;
 use std::{cmp::Ordering, collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -45,7 +45,7 @@ pub struct HostView {
     pub host: Host,
     pub status: HostStatus,
     pub status_reason: Option<String>,
-    pub seen: Seen,
+    pub seen: HostObservation,
     pub nodes: Vec<(Cluster, Node)>,
     /// The rented one, and the name of its provider.
     pub machine: Option<(Machine, String)>,
@@ -59,7 +59,7 @@ pub struct HostView {
 /// `address` from now on.
 pub async fn open(
     app: &App,
-    network: Arc<dyn Network>,
+    network: Arc<dyn HostNetwork>,
     address: Option<IpAddr>,
     listen_address: Option<IpAddr>,
 ) -> Result<()> {
@@ -69,7 +69,7 @@ pub async fn open(
         // With a standby, a lease in the shared database tells copies of a host apart.
         if let Some(former) = first
             .address
-            .filter(|former| Some(*former) != address && app.options.for_standbys.is_none())
+            .filter(|former| Some(*former) != address && app.options.standby_secret.is_none())
         {
             claims::note_move(app, former).await?;
         }
@@ -78,7 +78,7 @@ pub async fn open(
         })
         .await?;
     }
-    hosts::all(app).await?.iter().try_for_each(|host| app.agent.remember(host))
+    hosts::all(app).await?.iter().try_for_each(|host| app.agent.cache_host(host))
 }
 
 pub async fn resolve(app: &App, id_or_name: &str) -> Result<Host> {
@@ -110,38 +110,40 @@ pub async fn list(app: &App) -> Result<Vec<HostView>> {
 
 /// Calls the host now.
 pub async fn show(app: &App, host: Host) -> Result<HostView> {
-    if let Some(mut known) = app.agent.known(&host.id) {
-        known.seen.description = None;
-        hosts::look(app, &known).await;
+    if let Some(mut known) = app.agent.joined_host(&host.id) {
+        known.last_seen.description = None;
+        hosts::check_health(app, &known).await;
     }
     view(app, host).await
 }
 
 async fn view(app: &App, host: Host) -> Result<HostView> {
-    let seen = match app.agent.known(&host.id) {
-        Some(known) => known.seen,
-        None => match app.agent.look(&Measure { nodes: vec![], with_traffic: false }).await {
-            Ok(now) => Seen {
+    let seen = match app.agent.joined_host(&host.id) {
+        Some(known) => known.last_seen,
+        None => match app.agent.call(&MeasureNodes { nodes: vec![], with_traffic: false }).await {
+            Ok(now) => HostObservation {
                 answered_at: Some(app.now()),
                 facts: now.host,
-                description: app.agent.look(&Describe {}).await.ok(),
-                ..Seen::default()
+                description: app.agent.call(&DescribeAgent {}).await.ok(),
+                ..HostObservation::default()
             },
-            Err(e) => Seen { silent: Some(e.message), ..Seen::default() },
+            Err(e) => {
+                HostObservation { health_error: Some(e.message), ..HostObservation::default() }
+            }
         },
     };
-    let (status, status_reason) = match (&seen.silent, seen.answered_at) {
+    let (status, status_reason) = match (&seen.health_error, seen.answered_at) {
         _ if let Some(replaced) = app.leadership.replaced() => {
-            (HostStatus::Unknown, Some(replaced.cause()))
+            (HostStatus::Unknown, Some(replaced.describe()))
         }
         (Some(why), _) => (HostStatus::Unreachable, Some(unreachable(&host, why))),
         (None, None) => (HostStatus::Unknown, Some("not checked yet".into())),
         (None, Some(_)) => (
             if host.drained { HostStatus::Drained } else { HostStatus::Ready },
-            seen.trouble.clone().or(seen.endpoint_trouble.clone()),
+            seen.tunnel_error.clone().or(seen.endpoint_error.clone()),
         ),
     };
-    let is_standby = host.standby && host.member.is_some() && app.options.for_standbys.is_some();
+    let is_standby = host.standby && host.member.is_some() && app.options.standby_secret.is_some();
     let is_blind =
         is_standby && !store::lease::is_watched_by(&mut *app.store.read().await?, &host.id).await?;
     let blind = "it cannot take over as a standby until it reaches Mainstay's database; if this lasts, its log says why";
@@ -149,7 +151,7 @@ async fn view(app: &App, host: Host) -> Result<HostView> {
         .or(is_blind.then(|| blind.into()))
         .or_else(|| other_version(seen.description.as_ref()?));
     let gateway =
-        if seen.silent.is_none() { gateways::describe(app, &host).await.ok() } else { None };
+        if seen.health_error.is_none() { gateways::describe(app, &host).await.ok() } else { None };
     let status_reason = status_reason.or_else(|| gateway.as_ref()?.advice(&host.name));
     let machine = match providers::machine_of(app, &host.id).await? {
         Some(machine) => {
@@ -171,8 +173,8 @@ async fn view(app: &App, host: Host) -> Result<HostView> {
     })
 }
 
-fn other_version(description: &Description) -> Option<String> {
-    match description.protocol.cmp(&mainstay_rpc::PROTOCOL) {
+fn other_version(description: &AgentDescription) -> Option<String> {
+    match description.protocol.cmp(&mainstay_rpc::PROTOCOL_VERSION) {
         Ordering::Less => Some("it runs an older version of Mainstay than the first host; see `mainstay host upgrade --help`".into()),
         Ordering::Greater => Some("it runs a newer version of Mainstay than the first host; upgrade the first host".into()),
         Ordering::Equal => None,
@@ -191,7 +193,7 @@ fn unreachable(host: &Host, why: &str) -> String {
 
 /// What is `None` stays.
 #[derive(Debug, Clone, Default)]
-pub struct Change {
+pub struct HostChange {
     pub name: Option<String>,
     /// Empty removes it.
     pub region: Option<String>,
@@ -200,21 +202,21 @@ pub struct Change {
     pub standby: Option<bool>,
 }
 
-pub async fn change(app: &App, host: &Host, change: Change) -> Result<Host> {
-    let name = change.name.map(|name| fleet::word("name", &name)).transpose()?;
+pub async fn change(app: &App, host: &Host, change: HostChange) -> Result<Host> {
+    let name = change.name.map(|name| fleet::parse_name("name", &name)).transpose()?;
     if let Some(name) = &name {
         join::refuse_taken(&hosts::all(app).await?, name, Some(&host.id))?;
     }
     let region = change.region.as_deref().map(join::region).transpose()?;
-    let labels = change.labels.map(fleet::labels).transpose()?;
-    if change.drained == Some(true) && app.agent.is_alone() {
+    let labels = change.labels.map(fleet::normalize_labels).transpose()?;
+    if change.drained == Some(true) && app.agent.is_single_host() {
         return Err(Error::conflict(
             ErrorCode::OnlyHost,
             format!("{} is the only host; add another with `mainstay host add`", host.name),
         ));
     }
     match change.standby {
-        Some(true) if app.options.for_standbys.is_none() => {
+        Some(true) if app.options.standby_secret.is_none() => {
             let why = "a standby needs Mainstay's own database in PostgreSQL; see --store-file in `mainstay up --help`";
             return Err(Error::conflict(ErrorCode::StoreNotShared, why));
         }
@@ -246,8 +248,8 @@ pub async fn change(app: &App, host: &Host, change: Change) -> Result<Host> {
 /// Closes the connections that gateways of other versions hold on the host, and leaves one gateway
 /// of the host's version.
 pub async fn replace_gateway(app: &App, host: &Host) -> Result<()> {
-    let key = host.key();
-    let replaced = app.agent.on(key.as_ref()).look(&ReplaceGateway {}).await;
+    let key = host.id_unless_first();
+    let replaced = app.agent.on(key.as_ref()).call(&ReplaceGateway {}).await;
     replaced
         .map(drop)
         .map_err(|e| e.context(format!("the gateway on host {} was not replaced", host.name)))
@@ -269,7 +271,7 @@ async fn drain_to(
     host: &Host,
     to: Option<&str>,
 ) -> Result<Vec<(Cluster, Result<OperationId>)>> {
-    change(app, host, Change { drained: Some(true), ..Change::default() }).await?;
+    change(app, host, HostChange { drained: Some(true), ..HostChange::default() }).await?;
     let mut begun = vec![];
     for there in nodes_on(app, host).await?.chunk_by(|a, b| a.0.id == b.0.id) {
         let cluster = &there[0].0;

@@ -19,7 +19,7 @@ use crate::{
     },
     plan::{
         hosts::placement::Placement,
-        nodes::candidate::{self, Loss},
+        nodes::candidate::{self, DataLoss},
     },
     requests::{
         self,
@@ -27,7 +27,7 @@ use crate::{
         hosts::machines,
         submit::{submit, submit_to},
     },
-    state::{
+    services::{
         self,
         clusters::topology::{self, Topology},
         hosts::{engines, placement},
@@ -38,11 +38,11 @@ use crate::{
 use mainstay_model::{
     Error, ErrorCode, HostId, NodeId, OperationId, Result, build,
     cluster::{Cluster, NodeSize},
-    error::shown,
+    error::sanitize,
     node::Node,
     shard::Shard,
 };
-use mainstay_rpc::verbs::{NodeUsage, NodeUsageReply};
+use mainstay_rpc::verbs::{GetNodeUsage, NodeUsageReply};
 
 /// `nodes` are IDs or names; empty means all replicas.
 pub async fn resync(
@@ -76,8 +76,8 @@ pub async fn rebuild(
     confirm: Option<&str>,
     rewinds: bool,
 ) -> Result<OperationId> {
-    state::clusters::running(cluster)?;
-    app::confirmed(confirm, cluster.name.as_str())?;
+    services::clusters::running(cluster)?;
+    app::require_confirmation(confirm, cluster.name.as_str())?;
     let (state, copied) = plan_rebuild(app, cluster, nodes, rewinds).await?;
     submit_to::<resync::Resync>(app, by, cluster, &state, copied.as_ref()).await
 }
@@ -111,14 +111,14 @@ pub async fn plan_rebuild(
     if chosen.is_empty() {
         chosen = rebuilt_by_default(&topology, rewinds);
     }
-    state::monitoring::probe::look(app, &topology).await?;
+    services::monitoring::probe::probe_cluster(app, &topology).await?;
     for node in topology.nodes.iter().filter(|node| chosen.contains(&node.id)) {
         let coverage = destroy::coverage_as_seen(app, &topology, node).await?;
         resync_node::allow_rebuild(&topology.cluster, node, &app.observed(&node.id), &coverage)?;
     }
     // The others may need them for their majority.
     chosen.sort_by_key(|node| {
-        app.with_observed(node, |seen| seen.serves() && seen.link_up != Some(false))
+        app.with_observed(node, |seen| seen.is_serving() && seen.link_up != Some(false))
     });
     let copied = if cluster.is_multi_primary() {
         Some(multi_primary::copied(app, &topology, &chosen).await?)
@@ -141,7 +141,7 @@ pub async fn rebuild_warnings(
     for node in topology.nodes.iter().filter(|node| nodes.contains(&node.id)) {
         let risk = destroy::coverage_as_seen(app, &topology, node).await?.risk(&node.name);
         warnings.extend(risk.map(|risk| {
-            format!("{risk}; its old data will be kept for {} days", app.options.previous_days)
+            format!("{risk}; its old data will be kept for {} days", app.options.replaced_data_days)
         }));
     }
     Ok(warnings)
@@ -167,7 +167,7 @@ pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<NodeView>> {
 pub async fn show(app: &App, cluster: &Cluster, id_or_name: &str) -> Result<NodeView> {
     let topology = topology::load(app, &cluster.id).await?;
     let node = find(&topology, id_or_name)?.clone();
-    probe::look(app, &topology).await?;
+    probe::probe_cluster(app, &topology).await?;
     Ok(requests::clusters::node_view(app, &shards::as_seen(app, topology.cluster), node))
 }
 
@@ -177,7 +177,7 @@ pub async fn add(app: &App, by: &Actor, cluster: &Cluster) -> Result<(NodeId, Op
 
 async fn several_nodes(app: &App, cluster: &Cluster) -> Result<()> {
     match app
-        .description()
+        .first_host_description()
         .await?
         .engines
         .iter()
@@ -218,7 +218,7 @@ pub async fn plan_add(
     (host, shard): Where<'_>,
     size: Option<&NodeSize>,
 ) -> Result<Placement> {
-    state::clusters::running(cluster)?;
+    services::clusters::running(cluster)?;
     several_nodes(app, cluster).await?;
     let mut sized = cluster.clone();
     if let Some(size) = size {
@@ -257,9 +257,9 @@ pub async fn plan_on_machine(
     app: &App,
     cluster: &Cluster,
     shard: Option<u32>,
-    order: &machines::Order,
+    order: &machines::RentalRequest,
 ) -> Result<(on_machines::State<add_node::State>, String, Vec<String>)> {
-    state::clusters::running(cluster)?;
+    services::clusters::running(cluster)?;
     several_nodes(app, cluster).await?;
     if !build::is_pinned(&cluster.version) || engines::stays_together(app, cluster).await? {
         let why = format!(
@@ -274,8 +274,8 @@ pub async fn plan_on_machine(
     let copies = nodes
         .into_iter()
         .filter(|node| in_shard.is_none_or(|shard| shard.nodes.contains(&node.id)));
-    let apart = machines::Apart::FromHosts(copies.filter_map(|node| node.host).collect());
-    let machines::Ordered { hosts, plan, sentence, warnings } =
+    let apart = machines::SpreadRule::FromHosts(copies.filter_map(|node| node.host).collect());
+    let machines::PlannedRental { hosts, plan, sentence, warnings } =
         machines::plan(app, order, 1, None, &apart).await?;
     let is_smaller =
         cluster.setup.plan.as_ref().is_some_and(|own| plan.memory_bytes < own.memory_bytes);
@@ -315,14 +315,14 @@ async fn new_node(
     let shard = shard_for(cluster, shard)?;
     let topology = topology::load(app, &cluster.id).await?;
     if shard.map_or(topology.nodes.len(), |shard| shard.nodes.len()) as u32
-        > state::clusters::MAX_REPLICAS
+        > services::clusters::MAX_REPLICAS
     {
         return Err(Error::conflict(
             ErrorCode::TooManyNodes,
             format!(
                 "a {} can have at most {} replicas",
                 if shard.is_some() { "shard" } else { "cluster" },
-                state::clusters::MAX_REPLICAS
+                services::clusters::MAX_REPLICAS
             ),
         ));
     }
@@ -348,7 +348,7 @@ pub async fn plan_move(
     to: Option<&str>,
 ) -> Result<Placement> {
     let cluster = &topology.cluster;
-    state::clusters::running(cluster)?;
+    services::clusters::running(cluster)?;
     several_nodes(app, cluster).await?;
     if engines::stays_together(app, cluster).await? {
         let why = format!(
@@ -405,8 +405,8 @@ pub async fn move_away(
 pub async fn removable<'a>(app: &App, topology: &'a Topology, node: &str) -> Result<&'a Node> {
     let cluster = &topology.cluster;
     match cluster.is_multi_primary() {
-        true => state::clusters::alive(cluster)?,
-        false => state::clusters::running(cluster)?,
+        true => services::clusters::alive(cluster)?,
+        false => services::clusters::running(cluster)?,
     }
     let node = find(topology, node)?;
     if cluster.is_multi_primary() {
@@ -423,7 +423,7 @@ pub async fn removable<'a>(app: &App, topology: &'a Topology, node: &str) -> Res
             format!("{} is the primary; promote another node first", node.name),
         ));
     }
-    state::nodes::replication::allow_without(topology, node)?;
+    services::nodes::replication::allow_without(topology, node)?;
     Ok(node)
 }
 
@@ -456,7 +456,7 @@ pub async fn remove_with(
 ) -> Result<OperationId> {
     let topology = shards::load(app, &cluster.id).await?;
     let node = removable(app, &topology, node).await?;
-    app::confirmed(how.confirm, &node.name)?;
+    app::require_confirmation(how.confirm, &node.name)?;
     let peer = topology.peer(node)?;
     let accepts_loss = how.allow_data_loss;
     let state = remove_node::State {
@@ -479,7 +479,7 @@ pub enum Promotion {
     /// Without data loss; the node is this many bytes behind now.
     Planned(u64),
     /// Without waiting for the primary; the data that only the primary has may be lost.
-    Forced(Loss),
+    Forced(DataLoss),
     /// The node is started with the data that it has, and all others are fenced.
     Reinstated,
 }
@@ -503,7 +503,7 @@ pub async fn promotion(
             _ if topology.is_primary(node) => Err(is_primary(node)),
             Err(e) if allow_data_loss && candidate::is_about_loss(&e) => {
                 in_shard::check(app, topology, &node.id, true)
-                    .map(|_| Promotion::Forced(Loss::default()))
+                    .map(|_| Promotion::Forced(DataLoss::default()))
             }
             planned => planned.map(Promotion::Planned),
         };
@@ -512,7 +512,7 @@ pub async fn promotion(
     if allow_data_loss && forced::may_reinstate(app, topology, node) {
         return Ok(Promotion::Reinstated);
     }
-    state::clusters::preconditions::refuse_interrupted(&topology.cluster)?;
+    services::clusters::preconditions::refuse_interrupted(&topology.cluster)?;
     if topology.is_primary(node) {
         return Err(is_primary(node));
     }
@@ -533,12 +533,12 @@ pub async fn promote(
     allow_data_loss: bool,
     confirm: Option<&str>,
 ) -> Result<OperationId> {
-    state::clusters::running(cluster)?;
+    services::clusters::running(cluster)?;
     multi_primary::refuse_promotion(cluster)?;
     let topology = shards::load(app, &cluster.id).await?;
     let node = find(&topology, node)?;
     let how = promotion(app, &topology, node, allow_data_loss).await?;
-    app::confirmed(confirm, &node.name)?;
+    app::require_confirmation(confirm, &node.name)?;
     if cluster.is_sharded() {
         let state = in_shard::State {
             cluster: cluster.id.clone(),
@@ -580,7 +580,7 @@ fn is_primary(node: &Node) -> Error {
 }
 
 pub async fn reboot(app: &App, by: &Actor, cluster: &Cluster, node: &str) -> Result<OperationId> {
-    state::clusters::running(cluster)?;
+    services::clusters::running(cluster)?;
     let topology = topology::load(app, &cluster.id).await?;
     let node = find(&topology, node)?;
     if node.is_fenced() {
@@ -599,10 +599,13 @@ pub async fn reboot(app: &App, by: &Actor, cluster: &Cluster, node: &str) -> Res
 
 /// A replica stops following a primary that has restarted with a higher limit than its own.
 async fn refuse_before_replicas(app: &App, topology: &Topology) -> Result<()> {
-    state::monitoring::probe::look(app, topology).await?;
+    services::monitoring::probe::probe_cluster(app, topology).await?;
     for replica in topology.replicas() {
-        let Some(limit) =
-            app.observed(&replica.id).waiting.into_iter().find(|setting| setting.replicas_first)
+        let Some(limit) = app
+            .observed(&replica.id)
+            .pending_settings
+            .into_iter()
+            .find(|setting| setting.replicas_first)
         else {
             continue;
         };
@@ -621,6 +624,6 @@ async fn refuse_before_replicas(app: &App, topology: &Topology) -> Result<()> {
 
 pub async fn usage(app: &App, cluster: &Cluster, node: &str) -> Result<NodeUsageReply> {
     let topology = topology::load(app, &cluster.id).await?;
-    let node = find(&topology, node).map_err(|e| e.context(shown(node)))?.id.clone();
-    app.agent.look(&NodeUsage { node }).await
+    let node = find(&topology, node).map_err(|e| e.context(sanitize(node)))?.id.clone();
+    app.agent.call(&GetNodeUsage { node }).await
 }

@@ -23,14 +23,14 @@ pub use links::{
 };
 pub use members::{add, members, remove, set_role};
 pub use sessions::{
-    IDLE_SECONDS, authenticate, end, end_others, forget, known_addresses, sessions, sign_in, stays,
-    touch,
+    IDLE_SECONDS, authenticate, end, end_others, known_addresses, prune_sessions, sessions,
+    sign_in, stays, touch,
 };
-pub use users::{Change, Profile, change, delete, find, list, set_password, set_profile};
+pub use users::{Profile, UserChange, change, delete, find, list, set_password, set_profile};
 
-use mainstay_model::{Error, ErrorCode, Kind};
+use mainstay_model::{Error, ErrorCode, ErrorKind};
 
 /// The same message for a wrong name and a wrong password.
 pub(crate) fn wrong() -> Error {
-    Error::new(Kind::Unauthenticated, ErrorCode::WrongPassword, "wrong user name or password")
+    Error::new(ErrorKind::Unauthenticated, ErrorCode::WrongPassword, "wrong user name or password")
 }

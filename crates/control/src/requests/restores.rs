@@ -17,29 +17,29 @@ pub mod source;
 mod space;
 pub mod stale_database;
 
-pub use planning::{Planned, plan};
+pub use planning::{PlannedRestore, plan};
 pub use source::RestoreRequest;
 
 use crate::{
     Actor, App, app,
     ops::{
         self,
-        restores::{latest, restore_delta, restore_in_place, restore_new, undo_restore},
+        restores::{fresh_backup, restore_delta, restore_in_place, restore_new, undo_restore},
     },
     plan::{backups::damage, nodes::slot_map},
     requests::{self, backups::schedules},
-    state::{self, hosts::engines, people::projects},
+    services::{self, hosts::engines, people::projects},
 };
 use mainstay_model::{
-    BackupId, ClusterName, Error, ErrorCode, Kind, OperationId, OptionalExtension, ProjectId,
+    BackupId, ClusterName, Error, ErrorCode, ErrorKind, OperationId, OptionalExtension, ProjectId,
     RestoreId, Result,
     backup::BackupStatus,
-    cluster::{Cluster, CopyOf, Mode},
+    cluster::{Cluster, ClusterMode, CopyConfig},
     credentials::Accounts,
     node::Node,
     restore::{Restore, RestoreStatus},
 };
-use mainstay_operations::{Lock, Operation, Submit, Tx};
+use mainstay_operations::{LockMode, Operation, Submission, Tx};
 use mainstay_store as store;
 use mainstay_store::{Page, Paging, restores::RestoreFilter};
 
@@ -54,13 +54,13 @@ pub async fn run(
     let planned = plan(app, project, request).await?;
     if planned.hash != hash {
         return Err(Error::new(
-            Kind::Stale,
+            ErrorKind::Stale,
             ErrorCode::Stale,
             "the plan has changed since it was shown; review the new plan and confirm again",
         ));
     }
     if let Some(target) = &planned.target {
-        app::confirmed(request.confirm.as_deref(), target.name.as_str())?;
+        app::require_confirmation(request.confirm.as_deref(), target.name.as_str())?;
     }
     start(app, by, project, planned).await
 }
@@ -69,7 +69,7 @@ pub(crate) async fn start(
     app: &App,
     by: &Actor,
     project: &ProjectId,
-    planned: Planned,
+    planned: PlannedRestore,
 ) -> Result<(Restore, OperationId)> {
     let prepared = prepare(app, by, project, planned, None).await?;
     let row = prepared.row.clone();
@@ -81,9 +81,9 @@ pub(crate) async fn start(
 }
 
 /// A restore that starts when it is written to the store.
-pub(crate) struct Prepared {
+pub(crate) struct PreparedRestore {
     pub row: Restore,
-    submit: Submit,
+    submit: Submission,
     target: Target,
 }
 
@@ -92,9 +92,9 @@ enum Target {
     New { cluster: Box<Cluster>, nodes: Vec<Node>, accounts: Accounts },
 }
 
-impl Prepared {
+impl PreparedRestore {
     /// The new cluster is a copy that can be refreshed.
-    pub fn into_copy(mut self, copy: CopyOf) -> Self {
+    pub fn into_copy(mut self, copy: CopyConfig) -> Self {
         if let Target::New { cluster, .. } = &mut self.target {
             cluster.setup.copy = Some(copy);
         }
@@ -104,12 +104,14 @@ impl Prepared {
     /// The restore first waits for this operation, which makes its backup.
     pub fn after_backup(mut self, backup_operation: OperationId) -> Result<Self> {
         self.submit.kind = match self.target {
-            Target::Existing(_) => latest::RefreshLatest::KIND,
-            Target::New { .. } => latest::CopyLatest::KIND,
+            Target::Existing(_) => fresh_backup::RefreshLatest::KIND,
+            Target::New { .. } => fresh_backup::CopyLatest::KIND,
         };
-        self.submit.state =
-            serde_json::to_value(latest::State { backup_operation, then: &self.submit.state })
-                .map_err(Error::internal)?;
+        self.submit.state = serde_json::to_value(fresh_backup::State {
+            backup_operation,
+            then: &self.submit.state,
+        })
+        .map_err(Error::internal)?;
         Ok(self)
     }
 
@@ -118,12 +120,12 @@ impl Prepared {
         // Its deletion may have begun since the plan was made.
         let backup = store::backups::get(tx, &self.row.backup).await?;
         if backup.status == BackupStatus::Deleting {
-            return Err(state::backups::not_restorable(&backup));
+            return Err(services::backups::not_restorable(&backup));
         }
         match &self.target {
-            Target::Existing(cluster) => state::clusters::unchanged(tx, cluster).await?,
+            Target::Existing(cluster) => services::clusters::unchanged(tx, cluster).await?,
             Target::New { cluster, nodes, accounts } => {
-                state::clusters::insert_rows(app, tx, cluster, nodes, accounts).await?;
+                services::clusters::insert_rows(app, tx, cluster, nodes, accounts).await?;
                 schedules::insert_copies(app, tx, &backup.cluster, cluster).await?;
             }
         }
@@ -137,9 +139,9 @@ pub(crate) async fn prepare(
     app: &App,
     by: &Actor,
     project: &ProjectId,
-    planned: Planned,
+    planned: PlannedRestore,
     group: Option<&str>,
-) -> Result<Prepared> {
+) -> Result<PreparedRestore> {
     match planned.target.clone() {
         Some(target) => prepare_into(app, by, planned, target, group, false),
         None => prepare_new(app, by, project, planned, group).await,
@@ -176,18 +178,18 @@ pub(crate) fn begun(app: &App, backup: &BackupId, target: &Cluster, in_place: bo
 pub(crate) fn prepare_into(
     app: &App,
     by: &Actor,
-    planned: Planned,
+    planned: PlannedRestore,
     target: Cluster,
     group: Option<&str>,
     refresh: bool,
-) -> Result<Prepared> {
+) -> Result<PreparedRestore> {
     let mut row = Restore { until: planned.until, ..begun(app, &planned.backup.id, &target, true) };
     let state = restore_in_place::State {
         returning: vec![],
         delta: None,
         reseeded: Default::default(),
         coverages: Default::default(),
-        shards: slot_map::for_restore(&target, planned.backup.facts.as_ref()),
+        shards: slot_map::for_restore(&target, planned.backup.metadata.as_ref()),
         cluster: target.id.clone(),
         restore: row.id.clone(),
         backup: planned.backup.id.clone(),
@@ -219,49 +221,49 @@ pub(crate) fn prepare_into(
             ops::submit::submission::<restore_delta::DeltaRestore>(
                 &state,
                 subject,
-                Lock::Exclusive,
+                LockMode::Exclusive,
                 &by.name,
             )?
         }
         None => ops::submit::submission::<restore_in_place::RestoreInPlace>(
             &state,
             subject,
-            Lock::Exclusive,
+            LockMode::Exclusive,
             &by.name,
         )?,
     };
-    Ok(Prepared { row, submit, target: Target::Existing(Box::new(target)) })
+    Ok(PreparedRestore { row, submit, target: Target::Existing(Box::new(target)) })
 }
 
 async fn prepare_new(
     app: &App,
     by: &Actor,
     project: &ProjectId,
-    planned: Planned,
+    planned: PlannedRestore,
     group: Option<&str>,
-) -> Result<Prepared> {
+) -> Result<PreparedRestore> {
     let project = projects::resolve(app, project.as_str()).await?;
     let (entry, version) = engines::choose_for_data(
         app,
         &planned.backup.engine,
         &planned.backup.engine_version,
-        Mode::Single,
+        ClusterMode::Single,
         true,
     )
     .await?;
-    let deployment = state::clusters::Deployment {
+    let deployment = services::clusters::Deployment {
         hosts: vec![],
         name: ClusterName::parse(&planned.plan.target)?,
         engine: entry.name,
         version,
-        mode: Mode::Single,
+        mode: ClusterMode::Single,
         replicas: 0,
         shards: planned.shards,
         port: entry.default_port,
         plan: None,
         warnings: vec![],
     };
-    let mut cluster = state::clusters::cluster_row(app, &project, &deployment);
+    let mut cluster = services::clusters::cluster_row(app, &project, &deployment);
     cluster.phase_reason = Some("being restored from a backup".into());
     if let Some(origin) = planned.origin {
         cluster.settings = origin.settings;
@@ -269,13 +271,13 @@ async fn prepare_new(
         cluster.setup = origin.setup.for_new_nodes();
     }
     let host = match &planned.shares_with {
-        Some(node) => state::hosts::placement::name_if_free(app, &cluster, &node.host).await?,
+        Some(node) => services::hosts::placement::name_if_free(app, &cluster, &node.host).await?,
         None => None,
     };
     let nodes =
-        state::clusters::node_rows(app, &mut cluster, deployment.shards, 1, host.as_slice())
+        services::clusters::node_rows(app, &mut cluster, deployment.shards, 1, host.as_slice())
             .await?;
-    let accounts = state::clusters::new_accounts(app, &cluster).await?;
+    let accounts = services::clusters::new_accounts(app, &cluster).await?;
     let row = Restore { until: planned.until, ..begun(app, &planned.backup.id, &cluster, false) };
     let node = nodes[0].id.clone();
     let new = restore_new::State::new(
@@ -295,10 +297,10 @@ async fn prepare_new(
     let submit = ops::submit::submission::<restore_new::RestoreNew>(
         &state,
         Some(ops::submit::subject(&cluster)),
-        Lock::Exclusive,
+        LockMode::Exclusive,
         &by.name,
     )?;
-    Ok(Prepared {
+    Ok(PreparedRestore {
         row,
         submit,
         target: Target::New { cluster: Box::new(cluster), nodes, accounts },
@@ -328,7 +330,7 @@ pub async fn undo(app: &App, by: &Actor, restore: &Restore) -> Result<OperationI
 
 /// The undo of a delta restore is a delta restore of its safety backup. The result is `None` if no
 /// backup is kept for an undo.
-pub async fn plan_undo_by_backup(app: &App, restore: &Restore) -> Result<Option<Planned>> {
+pub async fn plan_undo_by_backup(app: &App, restore: &Restore) -> Result<Option<PlannedRestore>> {
     let is_done = restore.status != RestoreStatus::Running;
     let is_kept = restore.previous_until.is_some_and(|until| until > app.now());
     let Some(backup) = restore.previous_backup.as_ref().filter(|_| is_done && is_kept) else {
@@ -356,8 +358,8 @@ pub async fn emptied_by_undo(app: &App, restore: &Restore) -> Result<Option<Stri
         restore.safety_backup.as_ref()
     };
     let Some(id) = id else { return Ok(None) };
-    let backup = state::backups::get(app, id).await.optional()?;
-    Ok(backup.and_then(|b| damage::emptied_by_restart(&b.facts?)))
+    let backup = services::backups::get(app, id).await.optional()?;
+    Ok(backup.and_then(|b| damage::emptied_by_restart(&b.metadata?)))
 }
 
 /// The cluster and the operation that an undo needs, or why the restore cannot be undone.
@@ -394,7 +396,7 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
         return Err(gone(&format!("the replaced data is no longer kept{backup}")));
     }
     let cluster = store::clusters::get(&mut *app.store.read().await?, &restore.target).await?;
-    state::clusters::running(&cluster)?;
+    services::clusters::running(&cluster)?;
     if cluster.setup.previous_version.as_ref().is_some_and(|old| old.since > restore.started_at) {
         return Err(gone(&format!(
             "the cluster was upgraded since, or an upgrade was undone{backup}"
@@ -410,7 +412,7 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
         ));
     }
     let voters = restore.previous_voters.clone();
-    if cluster.is_sharded() || state::nodes::multi_primary::vote(app, &cluster).await? {
+    if cluster.is_sharded() || services::nodes::multi_primary::vote(app, &cluster).await? {
         let nodes = store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
         if nodes.len() != voters.len() + 1
             || !nodes.iter().all(|n| n.id == node || voters.contains(&n.id))
@@ -422,10 +424,14 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
     }
     let replaced_at = restore
         .previous_until
-        .map_or(restore.started_at, |until| until.plus_days(-app.options.previous_days));
-    let returning =
-        state::restores::db_users::returning_from(app, &cluster.id, &cluster.engine, replaced_at)
-            .await?;
+        .map_or(restore.started_at, |until| until.plus_days(-app.options.replaced_data_days));
+    let returning = services::restores::db_users::returning_from(
+        app,
+        &cluster.id,
+        &cluster.engine,
+        replaced_at,
+    )
+    .await?;
     let coverages = Default::default();
     let state = undo_restore::State {
         cluster: cluster.id.clone(),

@@ -2,35 +2,37 @@
 
 pub mod deleted;
 pub mod health;
-pub mod places;
+pub mod locations;
 pub mod reads;
 pub mod rekey;
 mod repair;
 pub mod retire;
 
-pub use places::{plain_host_key, sftp_path};
-pub use rekey::{Plan as RekeyPlan, plan as rekey_plan, rekey};
+pub use locations::{plain_host_key, sftp_path};
+pub use rekey::{RekeyPlan, plan as rekey_plan, rekey};
 pub use repair::repair;
 
 use crate::{
     Actor, App,
-    plan::storages::place,
-    state::{
+    plan::storages::location,
+    services::{
         backups::{damage, self_backup},
         people::projects,
         storages::{self, DEFAULT, SECRET, undeletable},
     },
 };
-use mainstay_drivers::storage::{BorgPlace, Place, S3Place, SftpPlace, StorageReport, StorageSpec};
+use mainstay_drivers::storage::{
+    BorgLocation, S3Location, SftpLocation, StorageLocation, StorageReport, StorageSpec,
+};
 use mainstay_model::{
-    Error, ErrorCode, Kind, Name, OptionalExtension, ProjectId, Result, Secret, StorageId,
-    backup::{Check, LastCheck},
+    Error, ErrorCode, ErrorKind, Name, OptionalExtension, ProjectId, Result, Secret, StorageId,
+    backup::{Check, LastHealthCheck},
     cluster::Cluster,
-    limits::Limits,
     project::Project,
+    storage_limits::StorageLimits,
 };
 use mainstay_operations::Tx;
-use mainstay_rpc::verbs::{AdmitDirectory, CheckStorage, LimitStorage};
+use mainstay_rpc::verbs::{CheckStorage, CheckStorageDirectory, LimitStorage};
 use mainstay_store as store;
 use mainstay_store::storages::StorageRow;
 
@@ -38,11 +40,11 @@ use mainstay_store::storages::StorageRow;
 #[derive(Debug, Clone)]
 pub struct NewStorage {
     pub name: String,
-    pub place: Place,
+    pub place: StorageLocation,
     pub region: Option<String>,
     /// The password or secret key.
     pub secret: Option<Secret>,
-    pub limits: Limits,
+    pub limits: StorageLimits,
     /// Whether the storage survives the loss of this machine. By default its kind decides.
     pub offsite: Option<bool>,
 }
@@ -50,14 +52,14 @@ pub struct NewStorage {
 pub(crate) async fn ensure_default(app: &App) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     for project in store::projects::list(&mut tx).await? {
-        let place = Place::Local { path: local_path(app, &project) };
+        let place = StorageLocation::Local { path: local_path(app, &project) };
         match store::storages::by_name(&mut tx, &project.id, DEFAULT).await {
             // The data directory may have been moved.
             Ok(old) => {
                 let place = serde_json::to_value(&place).map_err(Error::internal)?;
                 store::storages::update(&mut tx, &StorageRow { place, ..old }).await?;
             }
-            Err(e) if e.kind == mainstay_model::Kind::NotFound => {
+            Err(e) if e.kind == mainstay_model::ErrorKind::NotFound => {
                 store::storages::insert(
                     &mut tx,
                     &storages::row(&project.id, DEFAULT, &place, None, app.now())?,
@@ -82,19 +84,24 @@ fn local_path(app: &App, project: &Project) -> std::path::PathBuf {
 
 /// Creates the storage `local` of a new project.
 pub(crate) async fn put_local(app: &App, tx: &mut Tx, project: &Project) -> Result<()> {
-    let place = Place::Local { path: local_path(app, project) };
+    let place = StorageLocation::Local { path: local_path(app, project) };
     store::storages::insert(tx, &storages::row(&project.id, DEFAULT, &place, None, app.now())?)
         .await
 }
 
 /// An error if the caller may not use this directory. Administrators may use any directory except
 /// Mainstay's own. Existing storages are not affected.
-pub async fn admit(app: &App, by: &Actor, project: &ProjectId, place: &Place) -> Result<()> {
+pub async fn admit(
+    app: &App,
+    by: &Actor,
+    project: &ProjectId,
+    place: &StorageLocation,
+) -> Result<()> {
     // Without a path, the storage gets its own directory.
     let Some(path) = place.directory().filter(|path| !path.as_os_str().is_empty()) else {
         return Ok(());
     };
-    places::admit_directory(places::field(place), path)?;
+    locations::admit_directory(locations::field(place), path)?;
     let mut roots = vec![];
     let mut taken = vec![];
     if !by.administrator {
@@ -106,20 +113,18 @@ pub async fn admit(app: &App, by: &Actor, project: &ProjectId, place: &Place) ->
             .iter()
             .filter(|row| &row.project != project)
         {
-            taken.extend(place::place_of(row)?.directory().map(Into::into));
+            taken.extend(location::place_of(row)?.directory().map(Into::into));
         }
     }
-    let asked = AdmitDirectory { path: path.into(), roots, taken };
-    app.agent
-        .look(&asked)
-        .await
-        .map(drop)
-        .map_err(|e| if e.kind == Kind::Invalid { e.with_field(places::field(place)) } else { e })
+    let asked = CheckStorageDirectory { path: path.into(), roots, taken };
+    app.agent.call(&asked).await.map(drop).map_err(|e| {
+        if e.kind == ErrorKind::Invalid { e.with_field(locations::field(place)) } else { e }
+    })
 }
 
 /// A place to check, without saving it.
 pub fn unlisted(new: &NewStorage) -> Result<StorageSpec> {
-    places::admit(&new.place, new.secret.as_ref())?;
+    locations::admit(&new.place, new.secret.as_ref())?;
     fits(&new.place, &new.limits)?;
     let name = new.name.clone();
     let place = new.place.clone();
@@ -137,7 +142,7 @@ pub fn unlisted(new: &NewStorage) -> Result<StorageSpec> {
 
 /// What a new storage must support.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Wanted {
+enum StoragePurpose {
     NewBackups,
     /// Reading existing backups, for which a full disk is enough.
     OldBackups,
@@ -149,21 +154,21 @@ pub async fn add(
     project: &ProjectId,
     new: NewStorage,
 ) -> Result<(StorageRow, StorageReport)> {
-    add_for(app, project, new, Wanted::NewBackups).await
+    add_for(app, project, new, StoragePurpose::NewBackups).await
 }
 
 async fn add_for(
     app: &App,
     project: &ProjectId,
     new: NewStorage,
-    wanted: Wanted,
+    wanted: StoragePurpose,
 ) -> Result<(StorageRow, StorageReport)> {
     let name = Name::parse(&new.name)?;
     let new = NewStorage { place: placed(app, new.place, &name), ..new };
-    places::admit(&new.place, new.secret.as_ref())?;
+    locations::admit(&new.place, new.secret.as_ref())?;
     fits(&new.place, &new.limits)?;
     may_be_offsite(&new.place, new.offsite)?;
-    places::not_ourselves(&new.place, &app.options.own_addresses).await?;
+    locations::not_ourselves(&new.place, &app.options.own_addresses).await?;
     refuse_twice(app, project, &name, &new.place, wanted).await?;
     let row = storages::row(project, name.as_str(), &new.place, new.region, app.now())?;
     let row = StorageRow { limits: new.limits, offsite: new.offsite, ..row };
@@ -177,7 +182,7 @@ async fn add_for(
         edition: 1,
         holds_backups: false,
     };
-    let report = app.agent.look(&CheckStorage { storage }).await?;
+    let report = app.agent.call(&CheckStorage { storage }).await?;
     refuse_unwell(&new.place, &report, wanted)?;
     let row = StorageRow { last_check: Some(seen(app, &report)), ..row };
     let mut tx = app.store.begin_write().await?;
@@ -194,8 +199,8 @@ async fn refuse_twice(
     app: &App,
     project: &ProjectId,
     name: &Name,
-    place: &Place,
-    wanted: Wanted,
+    place: &StorageLocation,
+    wanted: StoragePurpose,
 ) -> Result<()> {
     for row in store::storages::list(&mut *app.store.read().await?, project).await? {
         // Checked before anything is created there.
@@ -205,15 +210,15 @@ async fn refuse_twice(
                 format!("this project already has a storage \"{name}\""),
             ));
         }
-        if wanted == Wanted::NewBackups
-            && place::place_of(&row).is_ok_and(|known| known.is_same_as(place))
+        if wanted == StoragePurpose::NewBackups
+            && location::place_of(&row).is_ok_and(|known| known.is_same_as(place))
         {
             let why = format!(
                 "storage {} already uses this location, so a second copy there would not add protection; choose another location",
                 row.name
             );
             return Err(
-                Error::conflict(ErrorCode::StorageTwice, why).with_field(places::field(place))
+                Error::conflict(ErrorCode::StorageTwice, why).with_field(locations::field(place))
             );
         }
     }
@@ -221,10 +226,10 @@ async fn refuse_twice(
 }
 
 /// Snapshots share disk blocks with the data and need no bandwidth, so they have no such limits.
-fn fits(place: &Place, limits: &Limits) -> Result<()> {
-    limits.check()?;
+fn fits(place: &StorageLocation, limits: &StorageLimits) -> Result<()> {
+    limits.validate()?;
     match (place, limits.bandwidth) {
-        (Place::Snapshot { .. }, Some(_)) => Err(Error::invalid(
+        (StorageLocation::Reflink { .. }, Some(_)) => Err(Error::invalid(
             "bandwidth",
             "a snapshot storage shares disk blocks and transfers no data, so it has no bandwidth limit",
         )),
@@ -232,8 +237,8 @@ fn fits(place: &Place, limits: &Limits) -> Result<()> {
     }
 }
 
-fn may_be_offsite(place: &Place, offsite: Option<bool>) -> Result<()> {
-    if offsite == Some(true) && matches!(place, Place::Snapshot { .. }) {
+fn may_be_offsite(place: &StorageLocation, offsite: Option<bool>) -> Result<()> {
+    if offsite == Some(true) && matches!(place, StorageLocation::Reflink { .. }) {
         return Err(Error::invalid(
             "offsite",
             "a snapshot storage is on the disk of the databases, so it cannot be off-site",
@@ -253,29 +258,31 @@ pub struct Login {
 }
 
 impl Login {
-    fn into(self, place: Place) -> Result<(Place, Option<Secret>)> {
+    fn into(self, place: StorageLocation) -> Result<(StorageLocation, Option<Secret>)> {
         let odd = |field: &str, kind: &str| {
             Err(Error::invalid(field, format!("a storage of kind {kind} has no setting {field}")))
         };
         let place = match place {
-            Place::S3(_) if self.host_key.is_some() => return odd("host_key", "s3"),
-            Place::S3(_) if self.access_key.is_some() && self.secret.is_none() => {
+            StorageLocation::S3(_) if self.host_key.is_some() => return odd("host_key", "s3"),
+            StorageLocation::S3(_) if self.access_key.is_some() && self.secret.is_none() => {
                 let why = "a new access key needs its secret key";
                 return Err(Error::invalid("secret_key", why).with_code(ErrorCode::SecretRequired));
             }
-            Place::S3(at) => Place::S3(S3Place {
+            StorageLocation::S3(at) => StorageLocation::S3(S3Location {
                 access_key: self.access_key.unwrap_or(at.access_key),
                 ca: self.ca.or(at.ca),
                 ..at
             }),
             other if self.access_key.is_some() => return odd("access_key", other.kind()),
             other if self.ca.is_some() => return odd("ca", other.kind()),
-            Place::Sftp(at) => {
-                Place::Sftp(SftpPlace { host_key: self.host_key.unwrap_or(at.host_key), ..at })
-            }
-            Place::Borg(at) => {
-                Place::Borg(BorgPlace { host_key: self.host_key.or(at.host_key), ..at })
-            }
+            StorageLocation::Sftp(at) => StorageLocation::Sftp(SftpLocation {
+                host_key: self.host_key.unwrap_or(at.host_key),
+                ..at
+            }),
+            StorageLocation::Borg(at) => StorageLocation::Borg(BorgLocation {
+                host_key: self.host_key.or(at.host_key),
+                ..at
+            }),
             other => {
                 return odd(
                     if self.secret.is_some() { "ssh_key" } else { "host_key" },
@@ -292,18 +299,18 @@ pub async fn set_login(app: &App, row: &StorageRow, login: Login) -> Result<Stor
     let old = storages::spec(&app.store, row).await?;
     let (place, secret) = login.into(old.place)?;
     let secret = secret.or(old.secret);
-    places::admit(&place, secret.as_ref())?;
+    locations::admit(&place, secret.as_ref())?;
     // A bucket is the same one for every key, and the key has to be replaced when somebody has
     // emptied it.
-    let holds_backups = old.holds_backups && !matches!(place, Place::S3(_));
+    let holds_backups = old.holds_backups && !matches!(place, StorageLocation::S3(_));
     let storage = StorageSpec {
         place: place.clone(),
         secret: secret.clone(),
         holds_backups,
         ..storages::spec(&app.store, row).await?
     };
-    let mut report = app.agent.look(&CheckStorage { storage }).await?;
-    refuse_unwell(&place, &report, Wanted::OldBackups)?;
+    let mut report = app.agent.call(&CheckStorage { storage }).await?;
+    refuse_unwell(&place, &report, StoragePurpose::OldBackups)?;
     report.rows.extend(deleted::alarm(row));
     let mut tx = app.store.begin_write().await?;
     let row = store::storages::get(&mut tx, &row.id).await?;
@@ -316,7 +323,7 @@ pub async fn set_login(app: &App, row: &StorageRow, login: Login) -> Result<Stor
     if let Some(secret) = &secret {
         store::secrets::put(&mut tx, app.store.sealer(), row.id.as_str(), SECRET, secret).await?;
     }
-    crate::state::restores::kits::note_login_changed(&mut tx, &row.id, app.now()).await?;
+    crate::services::restores::kits::note_login_changed(&mut tx, &row.id, app.now()).await?;
     store::commit(tx).await?;
     // The check above was only about the credentials. This one also knows which backups the storage
     // should have.
@@ -331,11 +338,16 @@ pub(crate) fn is_broken(report: &StorageReport) -> bool {
 
 const SPACE: &str = "space";
 
-fn refuse_unwell(place: &Place, report: &StorageReport, wanted: Wanted) -> Result<()> {
-    let counts = |r: &&Check| r.failed() && (r.name != SPACE || wanted == Wanted::NewBackups);
+fn refuse_unwell(
+    place: &StorageLocation,
+    report: &StorageReport,
+    wanted: StoragePurpose,
+) -> Result<()> {
+    let counts =
+        |r: &&Check| r.failed() && (r.name != SPACE || wanted == StoragePurpose::NewBackups);
     let Some(bad) = report.rows.iter().find(counts) else { return Ok(()) };
     let message = format!("the storage failed the check \"{}\": {}", bad.name, bad.detail);
-    Err(Error::invalid(places::field_of_failure(place, &report.rows), message)
+    Err(Error::invalid(locations::field_of_failure(place, &report.rows), message)
         .with_code(ErrorCode::StorageUnwell))
 }
 
@@ -346,7 +358,7 @@ pub async fn set_region(app: &App, row: &StorageRow, region: Option<String>) -> 
 
 /// Records whether the storage survives the loss of this machine.
 pub async fn set_offsite(app: &App, row: &StorageRow, offsite: bool) -> Result<StorageRow> {
-    may_be_offsite(&place::place_of(row)?, Some(offsite))?;
+    may_be_offsite(&location::place_of(row)?, Some(offsite))?;
     if offsite && row.name.as_str() == DEFAULT {
         let why = "the storage \"local\" is in Mainstay's data directory, so it cannot be off-site; add another storage";
         return Err(Error::invalid("offsite", why));
@@ -370,18 +382,18 @@ async fn change_row(
 pub async fn set_limits(
     app: &App,
     row: &StorageRow,
-    change: impl FnOnce(Limits) -> Limits,
+    change: impl FnOnce(StorageLimits) -> StorageLimits,
 ) -> Result<StorageRow> {
     let mut tx = app.store.begin_write().await?;
     let row = store::storages::get(&mut tx, &row.id).await?;
     let row = StorageRow { limits: change(row.limits), ..row };
-    fits(&place::place_of(&row)?, &row.limits)?;
+    fits(&location::place_of(&row)?, &row.limits)?;
     store::storages::update(&mut tx, &row).await?;
     store::commit(tx).await?;
-    app.write_queue.limit(&row);
+    app.write_queue.set_limit(&row);
     // If this fails, the agent gets the limits with the next request.
     if let Err(e) =
-        app.agent.look(&LimitStorage { storage: storages::spec(&app.store, &row).await? }).await
+        app.agent.call(&LimitStorage { storage: storages::spec(&app.store, &row).await? }).await
     {
         tracing::warn!("running transfers to storage {} keep their previous speed: {e}", row.name);
     }
@@ -395,7 +407,7 @@ pub(crate) async fn add_edition(
     new: NewStorage,
     edition: u32,
 ) -> Result<StorageRow> {
-    let (row, _) = add_for(app, project, new, Wanted::OldBackups).await?;
+    let (row, _) = add_for(app, project, new, StoragePurpose::OldBackups).await?;
     if edition == row.edition {
         Ok(row)
     } else {
@@ -404,17 +416,19 @@ pub(crate) async fn add_edition(
 }
 
 /// Snapshots are next to the storage `local` by default: in the data directory, like the databases.
-fn placed(app: &App, place: Place, name: &Name) -> Place {
+fn placed(app: &App, place: StorageLocation, name: &Name) -> StorageLocation {
     match place {
-        Place::Snapshot { path } if path.as_os_str().is_empty() => {
-            Place::Snapshot { path: app.options.default_storage.with_file_name(name.as_str()) }
+        StorageLocation::Reflink { path } if path.as_os_str().is_empty() => {
+            StorageLocation::Reflink {
+                path: app.options.default_storage.with_file_name(name.as_str()),
+            }
         }
         other => other,
     }
 }
 
-fn seen(app: &App, report: &StorageReport) -> LastCheck {
-    LastCheck {
+fn seen(app: &App, report: &StorageReport) -> LastHealthCheck {
+    LastHealthCheck {
         at: app.now(),
         ok: !report.rows.iter().any(Check::failed),
         rows: report.rows.clone(),
@@ -424,7 +438,7 @@ fn seen(app: &App, report: &StorageReport) -> LastCheck {
 /// Checks the storage now and saves the result, also if the check itself fails.
 pub async fn check(app: &App, row: &StorageRow) -> Result<StorageReport> {
     let looked =
-        app.agent.look(&CheckStorage { storage: storages::spec(&app.store, row).await? }).await;
+        app.agent.call(&CheckStorage { storage: storages::spec(&app.store, row).await? }).await;
     let left = row_left_behind(app, row).await?;
     let damaged = damage::row(&mut *app.store.read().await?, row).await?;
     let is_reached = looked
@@ -458,20 +472,21 @@ pub async fn check(app: &App, row: &StorageRow) -> Result<StorageReport> {
 }
 
 async fn row_left_behind(app: &App, row: &StorageRow) -> Result<Option<Check>> {
-    let left = store::left_behind::of_storage(&mut *app.store.read().await?, &row.id).await?;
+    let left =
+        store::undeletable_objects::of_storage(&mut *app.store.read().await?, &row.id).await?;
     Ok(undeletable::row(&left, self_backup::stays(app, row).await?.as_deref()))
 }
 
 /// An error if the storage has parts of a WAL archive that are still needed.
-async fn keeps_no_log(tx: &mut Tx, row: &StorageRow) -> Result<()> {
+async fn require_no_wal(tx: &mut Tx, row: &StorageRow) -> Result<()> {
     let goes_there =
-        |c: &&Cluster| c.log.as_ref().is_some_and(|keeping| keeping.storages.contains(&row.id));
+        |c: &&Cluster| c.pitr.as_ref().is_some_and(|keeping| keeping.storages.contains(&row.id));
     let why = if let Some(c) = store::clusters::all_alive(tx).await?.iter().find(goes_there) {
         format!(
             "the WAL archive of cluster {} is stored in {}; choose another storage with `cluster pitr {} --storage`",
             c.name, row.name, c.name
         )
-    } else if let Some(id) = store::log::clusters_in(tx, &row.id).await?.first() {
+    } else if let Some(id) = store::wal::clusters_in(tx, &row.id).await?.first() {
         let name = store::clusters::get(tx, id).await?.name;
         format!(
             "storage {} has parts of the WAL archive of cluster {name}; they are deleted together with the backups that need them",
@@ -519,7 +534,7 @@ pub async fn remove(app: &App, row: &StorageRow) -> Result<()> {
         );
         return Err(Error::conflict(ErrorCode::StorageInUse, why));
     }
-    keeps_no_log(&mut tx, row).await?;
+    require_no_wal(&mut tx, row).await?;
     let local = store::storages::by_name(&mut tx, &row.project, DEFAULT).await?;
     storages::retire::redirect(&mut tx, row, &local.id).await?;
     storages::retire::delete(&mut tx, &row.id).await?;

@@ -7,17 +7,17 @@ use crate::{
         clusters::delete::cluster::DeleteCluster,
         submit,
     },
-    state::{clusters, nodes::multi_primary},
+    services::{clusters, nodes::multi_primary},
 };
 use mainstay_model::{Error, NodeId, OperationId, Result, cluster::Cluster};
-use mainstay_operations::{Lock, Operation, Status, Submit};
+use mainstay_operations::{ExecutionStatus, LockMode, Operation, Submission};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// How long a request waits for a backup or a verification that Mainstay started by itself. A new
 /// cluster gets its first backup some seconds after it was created, which is when people add nodes
 /// and change settings.
-const PATIENCE: Duration = Duration::from_secs(15);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(15);
 
 // ---- verbs ----
 
@@ -45,7 +45,7 @@ pub(crate) async fn submit_to<O: Operation>(
 }
 
 /// Submits what locks a backup. What Mainstay starts by itself does not wait: it comes again.
-pub(crate) async fn on_backup(app: &App, submit: Submit) -> Result<OperationId> {
+pub(crate) async fn on_backup(app: &App, submit: Submission) -> Result<OperationId> {
     if submit.requested_by == Actor::mainstay().name {
         return app.runner.submit(submit).await;
     }
@@ -59,11 +59,11 @@ async fn after_own_work<F: Future<Output = Result<OperationId>>>(
     submit: impl Fn() -> F,
 ) -> Result<OperationId> {
     let deadline = Instant::now()
-        + if mainstay_store::dry_run::is_active() { Duration::ZERO } else { PATIENCE };
+        + if mainstay_store::dry_run::is_active() { Duration::ZERO } else { LOCK_TIMEOUT };
     loop {
         match submit().await {
             Err(refused) if Instant::now() < deadline && is_for_own_work(app, &refused).await => {
-                sleep(PATIENCE / 100).await
+                sleep(LOCK_TIMEOUT / 100).await
             }
             done => return done,
         }
@@ -76,7 +76,7 @@ pub(crate) async fn submit_with<O: Operation>(
     by: &Actor,
     cluster: &Cluster,
     state: &O::State,
-    lock: Lock,
+    lock: LockMode,
 ) -> Result<OperationId> {
     write::<O>(app, by, cluster, state, lock, None).await
 }
@@ -86,7 +86,7 @@ async fn write<O: Operation>(
     by: &Actor,
     cluster: &Cluster,
     state: &O::State,
-    lock: Lock,
+    lock: LockMode,
     to: Option<&NodeId>,
 ) -> Result<OperationId> {
     if O::KIND != DeleteCluster::KIND {
@@ -115,5 +115,5 @@ async fn is_for_own_work(app: &App, refused: &Error) -> bool {
         || holder.requested_by.starts_with("schedule ");
     [BackUp::KIND, Verify::KIND].contains(&holder.kind.as_str())
         && nobody
-        && holder.status != Status::Stuck
+        && holder.status != ExecutionStatus::Stuck
 }

@@ -10,13 +10,13 @@ pub mod providers;
 
 use crate::{
     App,
-    app::agents::Known,
-    state::hosts::{self, tunnels},
+    app::agents::HostEntry,
+    services::hosts::{self, tunnels},
 };
 use futures::future::join_all;
 use mainstay_model::{
     ErrorCode, Result,
-    fleet::{Host, Standby},
+    fleet::{Host, StandbyConfig},
 };
 use mainstay_rpc::verbs::{FenceNode, SetCertificate, SetStandby};
 use mainstay_store as store;
@@ -25,7 +25,7 @@ use mainstay_store as store;
 const RENEW_DAYS_LEFT: i64 = 60;
 
 pub async fn all(app: &App) -> Result<()> {
-    let others = app.agent.others();
+    let others = app.agent.joined_hosts();
     join_all(others.iter().map(|known| keep(app, known))).await;
     if others.is_empty() && app.options.shared_address.floating.is_none() {
         Ok(())
@@ -34,20 +34,20 @@ pub async fn all(app: &App) -> Result<()> {
     }
 }
 
-async fn keep(app: &App, known: &Known) {
-    hosts::look(app, known).await;
-    if app.agent.is_silent(Some(&known.host.id)) {
+async fn keep(app: &App, known: &HostEntry) {
+    hosts::check_health(app, known).await;
+    if app.agent.is_unreachable(Some(&known.host.id)) {
         return;
     }
     let kept = async {
         let host = store::hosts::get(&mut *app.store.read().await?, &known.host.id).await?;
         fence(app, &host).await?;
-        renew(app, &host, known.seen.has_names).await?;
-        if known.seen.standby == Some(host.standby) { Ok(()) } else { seat(app, &host).await }
+        renew(app, &host, known.last_seen.has_shared_names).await?;
+        if known.last_seen.standby == Some(host.standby) { Ok(()) } else { seat(app, &host).await }
     };
     if let Err(e) = kept.await {
         tracing::warn!(
-            inside = e.inside,
+            inside = e.internal_detail,
             "host {} could not be brought up to date, retrying: {e}",
             known.host.name
         );
@@ -76,15 +76,15 @@ async fn fence(app: &App, host: &Host) -> Result<()> {
 }
 
 async fn seat(app: &App, host: &Host) -> Result<()> {
-    let shared = app.options.for_standbys.clone().filter(|_| host.standby).zip(host.address);
-    let standby = shared.map(|(shared, address)| Standby {
+    let shared = app.options.standby_secret.clone().filter(|_| host.standby).zip(host.address);
+    let standby = shared.map(|(shared, address)| StandbyConfig {
         host: host.id.clone(),
         name: host.name.clone(),
         address,
         shared,
     });
-    app.agent.on(Some(&host.id)).look(&SetStandby { standby }).await?;
-    app.agent.note(&host.id, |seen| seen.standby = Some(host.standby));
+    app.agent.on(Some(&host.id)).call(&SetStandby { standby }).await?;
+    app.agent.update_observation(&host.id, |seen| seen.standby = Some(host.standby));
     Ok(())
 }
 
@@ -98,9 +98,9 @@ async fn renew(app: &App, host: &Host, has_names: bool) -> Result<()> {
     else {
         return Ok(());
     };
-    let (chain, until) = app.agent.network()?.sign(host, &member.public_key)?;
-    app.agent.on(Some(&host.id)).look(&SetCertificate { chain }).await?;
-    app.agent.note(&host.id, |seen| seen.has_names = true);
+    let (chain, until) = app.agent.network()?.sign_host(host, &member.public_key)?;
+    app.agent.on(Some(&host.id)).call(&SetCertificate { chain }).await?;
+    app.agent.update_observation(&host.id, |seen| seen.has_shared_names = true);
     hosts::change(app, &host.id, |host| {
         host.member.iter_mut().for_each(|member| member.certificate_until = until)
     })

@@ -3,17 +3,17 @@
 use crate::{
     Actor, App,
     ops::{clusters::start_stop::start::StartCluster, nodes::promote::forced::ForcePromote},
-    state::hosts::polling,
+    services::hosts::polling,
 };
-use mainstay_model::{Kind, Result, cluster::Cluster};
-use mainstay_operations::{Lock, Operation, Status};
+use mainstay_model::{ErrorKind, Result, cluster::Cluster};
+use mainstay_operations::{ExecutionStatus, LockMode, Operation};
 
 /// Makes the holder of the cluster's lock stuck, if it would then give way. An operation that has
 /// paused clients has stopped the nodes on purpose, and one of the kind `K` that can still be
 /// rolled back is doing the same as the caller.
 async fn make_way<K: Operation>(app: &App, cluster: &Cluster) -> Result<()> {
-    let holder = app.runner.blocker(cluster.id.as_str(), Lock::Joining).await?;
-    let Some(holder) = holder.filter(|holder| holder.status != Status::Stuck) else {
+    let holder = app.runner.blocker(cluster.id.as_str(), LockMode::ExclusiveWithShared).await?;
+    let Some(holder) = holder.filter(|holder| holder.status != ExecutionStatus::Stuck) else {
         return Ok(());
     };
     let is_same = [K::KIND, ForcePromote::KIND].contains(&holder.kind.as_str())
@@ -23,7 +23,7 @@ async fn make_way<K: Operation>(app: &App, cluster: &Cluster) -> Result<()> {
     let is_failing_to_start = holder.kind == StartCluster::KIND;
     if is_same
         || is_paused && !is_failing_to_start
-        || !app.runner.choices(&holder.id).await?.would_give_way
+        || !app.runner.allowed_actions(&holder.id).await?.is_preemptible
     {
         return Ok(());
     }
@@ -33,7 +33,7 @@ async fn make_way<K: Operation>(app: &App, cluster: &Cluster) -> Result<()> {
         .await
     {
         // It has just ended.
-        Err(e) if e.kind == Kind::Conflict => Ok(()),
+        Err(e) if e.kind == ErrorKind::Conflict => Ok(()),
         interrupted => interrupted.map(drop),
     }
 }

@@ -113,11 +113,13 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
         hosts::claims::check_storages(&app).await
     });
     tasks.every("clones", Duration::from_secs(5), |app| async move {
-        hosts::host_alerts::clones(&app).await
+        hosts::host_alerts::check_clones(&app).await
     });
-    tasks.every("leaders", Duration::from_secs(1), |app| async move { failover(&app).await });
+    tasks.every("leaders", Duration::from_secs(1), |app| async move {
+        sync_etcd_and_leaders(&app).await
+    });
     tasks.with_state("unreachable_hosts", Duration::from_secs(1), |app, pending| {
-        Box::pin(hosts::host_alerts::unreachable(app, pending))
+        Box::pin(hosts::host_alerts::check_unreachable(app, pending))
     });
     tasks.with_state("disk_use", Duration::from_secs(1), |app, rounds| {
         Box::pin(hosts::disk_use::all(app, rounds))
@@ -129,16 +131,16 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
         resume_stuck::all(&app).await
     });
     tasks.every("unknown_nodes", Duration::from_secs(30), |app| async move {
-        hosts::host_alerts::unknown_nodes(&app).await
+        hosts::host_alerts::check_unknown_nodes(&app).await
     });
     tasks.with_state("first_host_backups", Duration::from_secs(30), |app, used| {
         Box::pin(hosts::first_host::check_backups(app, used))
     });
     tasks.every("traffic", Duration::from_secs(60), |app| async move {
-        crate::state::storages::traffic::save(&app).await
+        crate::services::storages::traffic::save(&app).await
     });
     tasks.every("found_builds", Duration::from_secs(60), |app| async move {
-        crate::state::hosts::found_builds::share(&app).await
+        crate::services::hosts::found_builds::share(&app).await
     });
     tasks.every("heartbeat", Duration::from_secs(60), |app| async move {
         monitoring::heartbeat::all(&app).await
@@ -147,7 +149,7 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
         nodes::rejoin::all(&app).await
     });
     tasks.every("kept_aside", Duration::from_secs(5), |app| async move {
-        nodes::kept_aside::all(&app).await
+        nodes::delete_old_data::all(&app).await
     });
     tasks.with_state("shards", Duration::from_secs(2), |app, unspread| {
         Box::pin(nodes::shards::all(app, unspread))
@@ -156,7 +158,7 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
         clusters::pooling::all(&app).await
     });
     tasks.every("firewalls", Duration::from_secs(3), |app| async move {
-        hosts::providers::firewalls(&app).await
+        hosts::providers::sync_firewalls(&app).await
     });
     tasks.every(OBSERVE, Duration::from_secs(3), |app| async move {
         monitoring::observe::all(&app).await
@@ -202,10 +204,10 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
         Box::pin(clusters::maintenance_window::all(app, memory))
     });
     tasks.every("lock_newest", Duration::from_secs(15), |app| async move {
-        backups::object_lock::newest(&app).await
+        backups::object_lock::lock_newest(&app).await
     });
     tasks.every("unused_machines", Duration::from_secs(60), |app| async move {
-        hosts::providers::unused_machines(&app).await
+        hosts::providers::check_unused_machines(&app).await
     });
     tasks.every("task_alerts", Duration::from_secs(60), |app| async move {
         supervisor::settle_alerts(&app).await
@@ -220,28 +222,28 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
         clusters::expire_copies::all(&app).await
     });
     tasks.every("expire_wal", Duration::from_secs(600), |app| async move {
-        backups::archive_wal::expire(&app).await
+        backups::archive_wal::expire_parts(&app).await
     });
     tasks.every("tidy", Duration::from_secs(600), |app| async move {
-        restores::delete_replaced_data::all(&app).await
+        restores::delete_replaced_data::after_restores(&app).await
     });
     tasks.every("disk_use_alerts", Duration::from_secs(600), |app| async move {
         hosts::disk_use::clear_alerts(&app).await
     });
     tasks.every("tidy_upgrades", Duration::from_secs(600), |app| async move {
-        restores::delete_replaced_data::upgrades(&app).await
+        restores::delete_replaced_data::after_upgrades(&app).await
     });
     tasks.with_state("check_storages", Duration::from_secs(15), |app, examined| {
         Box::pin(storages::check_storages::all(app, examined))
     });
     tasks.every("lock", Duration::from_secs(600), |app| async move {
-        backups::object_lock::all(&app).await
+        backups::object_lock::lock_all(&app).await
     });
     tasks.every("recovery_keys", Duration::from_secs(3600), |app| async move {
         restores::recovery_keys::all(&app).await
     });
     tasks.every("unknown_machines", Duration::from_secs(3600), |app| async move {
-        hosts::providers::unknown_machines(&app).await
+        hosts::providers::check_unknown_machines(&app).await
     });
     tasks.every("undeletable", Duration::from_secs(3600), |app| async move {
         storages::undeletable::all(&app).await
@@ -253,10 +255,10 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
         storages::scrub::all(&app).await
     });
     tasks.every("forget_deliveries", Duration::from_secs(3600), |app| async move {
-        monitoring::deliver::forget(&app).await
+        monitoring::deliver::prune_deliveries(&app).await
     });
     tasks.every("forget_people", Duration::from_secs(3600), |app| async move {
-        requests::people::forget(&app).await
+        requests::people::prune_sessions(&app).await
     });
     tasks.every("refresh_sso", Duration::from_secs(300), |app| async move {
         people::refresh_sso::all(&app).await
@@ -345,7 +347,7 @@ impl Tasks<'_> {
 }
 
 /// One after the other, so that nothing that was read in one life of etcd is taken for the next.
-async fn failover(app: &App) -> Result<()> {
+async fn sync_etcd_and_leaders(app: &App) -> Result<()> {
     let etcd = hosts::etcd::all(app).await;
     nodes::leaders::all(app).await.and(etcd)
 }

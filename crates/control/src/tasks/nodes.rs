@@ -1,7 +1,7 @@
 //! Background tasks for nodes: replication, promotion, failover and shards.
 
+pub mod delete_old_data;
 pub mod fail_over;
-pub mod kept_aside;
 pub mod leaders;
 pub mod read_only;
 pub mod rejoin;

@@ -1,9 +1,9 @@
 //! Continues operations that are stuck because a host did not answer, once all hosts of their
 //! cluster do.
 
-use crate::{Actor, App, state::clusters::topology::census};
-use mainstay_model::{ClusterId, ErrorCode, Kind, Result};
-use mainstay_operations::{Filter, Status, View};
+use crate::{Actor, App, services::clusters::topology::cached_clusters};
+use mainstay_model::{ClusterId, ErrorCode, ErrorKind, Result};
+use mainstay_operations::{ExecutionStatus, OperationFilter, OperationView};
 
 const MOST_AT_ONCE: usize = 100;
 
@@ -15,18 +15,22 @@ pub async fn all(app: &App) -> Result<()> {
 pub async fn resume(app: &App, cluster: Option<&ClusterId>) -> Result<bool> {
     let stuck = app
         .runner
-        .list(Filter { status: Some(Status::Stuck), ..Filter::default() }, None, MOST_AT_ONCE)
+        .list(
+            OperationFilter { status: Some(ExecutionStatus::Stuck), ..OperationFilter::default() },
+            None,
+            MOST_AT_ONCE,
+        )
         .await?
         .items;
-    let waits_for_host = |operation: &&View| {
+    let waits_for_host = |operation: &&OperationView| {
         operation.error.as_ref().is_some_and(|error| error.code == ErrorCode::AgentUnreachable)
     };
-    let is_meant = |operation: &&View| {
+    let is_meant = |operation: &&OperationView| {
         cluster.is_none_or(|id| operation.cluster_key.as_deref() == Some(id.as_str()))
     };
     let mut is_resumed = false;
     for operation in stuck.iter().filter(waits_for_host).filter(is_meant) {
-        let census = census(app).await?;
+        let census = cached_clusters(app).await?;
         let topology = operation
             .cluster_key
             .as_deref()
@@ -34,13 +38,20 @@ pub async fn resume(app: &App, cluster: Option<&ClusterId>) -> Result<bool> {
             .and_then(|id| census.get(&id));
         let are_back = match topology {
             Some(topology) => {
-                topology.nodes.iter().all(|node| !app.agent.is_silent(node.host.as_ref()))
+                topology.nodes.iter().all(|node| !app.agent.is_unreachable(node.host.as_ref()))
             }
-            None => app.agent.others().iter().all(|known| known.seen.silent.is_none()),
+            None => {
+                app.agent.joined_hosts().iter().all(|known| known.last_seen.health_error.is_none())
+            }
         };
         // Once for each return of a host, so that an operation that gets stuck again is not retried
         // without end.
-        let last_return = app.agent.others().iter().filter_map(|known| known.seen.back_at).max();
+        let last_return = app
+            .agent
+            .joined_hosts()
+            .iter()
+            .filter_map(|known| known.last_seen.reachable_since)
+            .max();
         if !are_back || app.resumed_at.get(&operation.id).is_some_and(|at| Some(at) >= last_return)
         {
             continue;
@@ -53,10 +64,10 @@ pub async fn resume(app: &App, cluster: Option<&ClusterId>) -> Result<bool> {
         }
         match app.runner.retry(&whole.id, &Actor::mainstay().name).await {
             // It was retried already, with another part or by a user.
-            Err(e) if e.kind == Kind::Conflict => {}
+            Err(e) if e.kind == ErrorKind::Conflict => {}
             Err(e) => {
                 tracing::warn!(
-                    inside = e.inside,
+                    inside = e.internal_detail,
                     "operation {} could not be continued: {e}",
                     whole.id
                 );

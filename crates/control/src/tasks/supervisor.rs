@@ -4,12 +4,12 @@
 use crate::{
     App,
     app::task_results::TaskResult,
-    state::{monitoring::alerts, people::projects},
+    services::{monitoring::alerts, people::projects},
 };
 use futures::{FutureExt, future::BoxFuture};
 use mainstay_model::{
     Error, Result, Time,
-    alert::{AlertKind, Condition},
+    alert::{AlertCondition, AlertKind},
 };
 use std::{panic::AssertUnwindSafe, time::Duration};
 use tokio::{
@@ -33,11 +33,11 @@ pub async fn activate<T>(
     run: impl Future<Output = Result<T>>,
 ) -> Option<T> {
     let result = catch_panic(app, task, run).await;
-    app.tasks.note_run(task, app.now(), result.is_ok());
+    app.task_results.record_run(task, app.now(), result.is_ok());
     result
         .inspect_err(|e| {
             tracing::warn!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "the background task {task} failed and will be retried: {e}"
             )
         })
@@ -76,10 +76,10 @@ pub async fn catch_panic<T>(
     if let Ok(result) = AssertUnwindSafe(work).catch_unwind().await {
         return result;
     }
-    app.tasks.note_panic(task, app.now());
+    app.task_results.record_panic(task, app.now());
     if let Ok(Err(e)) = AssertUnwindSafe(settle_alerts(app)).catch_unwind().await {
         tracing::warn!(
-            inside = e.inside,
+            inside = e.internal_detail,
             "the alert about the background task {task} is raised later: {e}"
         );
     }
@@ -94,9 +94,9 @@ pub async fn settle_alerts(app: &App) -> Result<()> {
             "the background task {task} crashed and was started again; some of its work may not be done. This is a bug in Mainstay: \
              search its log for \"panicked\", and report it"
         );
-        Condition::of_object(&project, AlertKind::TaskCrashed, ("task", task, task), sentence)
+        AlertCondition::for_object(&project, AlertKind::TaskCrashed, ("task", task, task), sentence)
     };
-    let crashed = app.tasks.all().into_iter().filter(|(_, result)| is_alarming(result, now));
+    let crashed = app.task_results.all().into_iter().filter(|(_, result)| is_alarming(result, now));
     alerts::settle(
         app,
         &[AlertKind::TaskCrashed],

@@ -14,13 +14,13 @@ use mainstay_control::{
         submit,
     },
     requests::backups,
-    state::backups::new_backup::NewBackup,
+    services::backups::new_backup::NewBackup,
 };
 use mainstay_model::{
     Error, OperationId, Result,
-    backup::{Backup, BackupStatus, Deleting, Proof},
+    backup::{Backup, BackupStatus, PendingDeletion, Verification},
 };
-use mainstay_operations::{Lock, Operation};
+use mainstay_operations::{LockMode, Operation};
 use mainstay_world::{Desk, World, cluster, project, somebody};
 
 #[derive(Clone)]
@@ -87,7 +87,7 @@ impl Story for Verify {
     }
     async fn check(&self, _: &World, app: &App, _: bool) -> Result<()> {
         let backup = oldest(app).await?;
-        if backup.is_good() && backup.proof == Proof::Verified {
+        if backup.is_good() && backup.verification == Verification::Verified {
             Ok(())
         } else {
             wrong(format!("{backup:?}"))
@@ -111,8 +111,8 @@ impl Story for Drill {
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let backup = oldest(app).await?;
-        let proof = if succeeded { Proof::Drilled } else { Proof::Verified };
-        if backup.is_good() && backup.proof == proof {
+        let proof = if succeeded { Verification::Drilled } else { Verification::Verified };
+        if backup.is_good() && backup.verification == proof {
             Ok(())
         } else {
             wrong(format!("{backup:?}"))
@@ -179,7 +179,7 @@ impl Story for Expire {
             .submit(submit::submission::<ExpireBackups>(
                 &state,
                 Some(key),
-                Lock::Exclusive,
+                LockMode::Exclusive,
                 "test",
             )?)
             .await
@@ -201,10 +201,10 @@ async fn announce(world: &World, count: usize) -> Result<()> {
     let store = world.store();
     let mut tx = store.begin_write().await?;
     for mut backup in world.backups().await?.into_iter().take(count) {
-        backup.deleting = Some(Deleting {
+        backup.deleting = Some(PendingDeletion {
             until: backup.created_at,
             reason: "its time ended".into(),
-            was: backup.status,
+            previous_status: backup.status,
         });
         backup.status = BackupStatus::Deleting;
         mainstay_store::backups::update(&mut tx, &backup).await?;

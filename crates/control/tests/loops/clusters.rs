@@ -14,7 +14,7 @@ use mainstay_control::{
         backups,
         clusters::{self, Deletion, attach, create},
     },
-    state::backups::new_backup::NewBackup,
+    services::backups::new_backup::NewBackup,
 };
 use mainstay_model::{AllowEntry, OperationId, Result, backup::BackupKind};
 use mainstay_operations::Operation;

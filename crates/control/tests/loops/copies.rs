@@ -10,22 +10,22 @@ use mainstay_control::{
         backups::{copy_to_storage, groups},
         storages::{self, NewStorage},
     },
-    state::{self, backups::new_backup::NewBackup},
+    services::{self, backups::new_backup::NewBackup},
     tasks::backups::{object_lock, retry_copies},
 };
-use mainstay_drivers::storage::Place;
+use mainstay_drivers::storage::StorageLocation;
 use mainstay_model::{
     Error, OperationId, Result, Time,
     backup::{Backup, BackupStatus},
     cluster::Cluster,
     group::GroupBackupStatus,
 };
-use mainstay_operations::{Operation, Status, View};
+use mainstay_operations::{ExecutionStatus, Operation, OperationView};
 use mainstay_store as store;
 use mainstay_world::{Desk, World, ended, project, somebody};
 
 pub(crate) async fn add_second(desk: &Desk, region: Option<&str>) -> Result<()> {
-    let place = Place::Local { path: "/srv/second".into() };
+    let place = StorageLocation::Local { path: "/srv/second".into() };
     let new = NewStorage {
         name: "second".into(),
         place,
@@ -41,7 +41,7 @@ pub(crate) async fn into_both(desk: &Desk, cluster: &Cluster) -> Result<Backup> 
     let new = NewBackup { storages: vec!["local".into(), "second".into()], ..NewBackup::default() };
     let (backup, id) = requests::backups::create(&desk.app, &somebody(), cluster, new).await?;
     desk.done(&id).await?;
-    state::backups::get(&desk.app, &backup.id).await
+    services::backups::get(&desk.app, &backup.id).await
 }
 
 /// A good backup in both storages, and a newer one that `second` does not have: it was away.
@@ -121,13 +121,13 @@ impl Stand {
     pub(crate) fn app(&self) -> &App {
         &self.desk.app
     }
-    pub(crate) async fn end(&self, id: &OperationId) -> View {
+    pub(crate) async fn end(&self, id: &OperationId) -> OperationView {
         ended(&self.app().runner, id).await.unwrap()
     }
     pub(crate) async fn look(&self, backup: &Backup) -> Backup {
-        state::backups::get(self.app(), &backup.id).await.unwrap()
+        services::backups::get(self.app(), &backup.id).await.unwrap()
     }
-    pub(crate) async fn copy(&self, backup: &Backup, storage: &str) -> Result<View> {
+    pub(crate) async fn copy(&self, backup: &Backup, storage: &str) -> Result<OperationView> {
         let backup = self.look(backup).await;
         Ok(self.end(&copy_to_storage::add(self.app(), &somebody(), &backup, storage).await?).await)
     }
@@ -146,20 +146,20 @@ async fn a_copy_comes_later_and_a_damaged_one_is_made_good_for() {
     assert_eq!(s.copy(&backup, "second").await.unwrap().error.unwrap().code, "storage_broken");
     assert_eq!(s.look(&backup).await, backup);
     s.world.outside.faults.switch("storage.breaks.second", false);
-    assert_eq!(s.copy(&backup, "second").await.unwrap().status, Status::Succeeded);
+    assert_eq!(s.copy(&backup, "second").await.unwrap().status, ExecutionStatus::Succeeded);
     assert_eq!(s.look(&backup).await.copies.iter().filter(|c| c.is_good()).count(), 2);
     assert_eq!(s.copy(&backup, "second").await.unwrap_err().code, "copy_exists");
     s.is_sound().await;
 
     s.world.outside.storages.damage_in("local", backup.copies[0].snapshot.as_ref().unwrap());
     let id = requests::backups::verify(s.app(), &somebody(), &s.look(&backup).await).await.unwrap();
-    assert_eq!(s.end(&id).await.status, Status::Failed);
+    assert_eq!(s.end(&id).await.status, ExecutionStatus::Failed);
     assert_eq!(s.look(&backup).await.status, BackupStatus::Partial);
-    assert_eq!(s.copy(&backup, "local").await.unwrap().status, Status::Succeeded);
+    assert_eq!(s.copy(&backup, "local").await.unwrap().status, ExecutionStatus::Succeeded);
     let mended = s.look(&backup).await;
     assert_eq!((mended.status, &mended.error), (BackupStatus::Completed, &None));
     let id = requests::backups::verify(s.app(), &somebody(), &mended).await.unwrap();
-    assert_eq!(s.end(&id).await.status, Status::Succeeded);
+    assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
     s.is_sound().await;
 }
 
@@ -181,7 +181,7 @@ async fn what_a_verification_finds_is_kept_where_another_copy_cannot_be_read() {
     let found = s.look(&backup).await;
     assert_eq!(
         (only_away.status, only_away.error.unwrap().code.as_str()),
-        (Status::Failed, "copy_unreadable")
+        (ExecutionStatus::Failed, "copy_unreadable")
     );
     assert_eq!(
         (found.status, found.copies.iter().filter(|c| c.is_good()).count()),
@@ -197,7 +197,7 @@ async fn what_a_verification_finds_is_kept_where_another_copy_cannot_be_read() {
     let found = s.look(&backup).await;
     assert_eq!(
         (both.status, both.error.unwrap().kind),
-        (Status::Failed, mainstay_model::Kind::Integrity)
+        (ExecutionStatus::Failed, mainstay_model::ErrorKind::Integrity)
     );
     let good: Vec<_> =
         found.copies.iter().filter(|c| c.is_good()).map(|c| c.storage_name.as_str()).collect();
@@ -219,7 +219,7 @@ pub(crate) async fn age(s: &Stand, backup: &Backup, minutes: i64) {
 /// good.
 pub(crate) async fn task(s: &Stand, backup: &Backup) -> (u32, bool) {
     retry_copies::all(&s.desk.app).await.unwrap();
-    if let Some(holder) = s.app().runner.holder(backup.id.as_str()).await.unwrap() {
+    if let Some(holder) = s.app().runner.lock_holder(backup.id.as_str()).await.unwrap() {
         s.end(&holder.id).await;
     }
     let row = s.look(backup).await;
@@ -268,7 +268,10 @@ async fn a_storage_without_room_is_not_written_to_and_without_any_the_engine_is_
     let (backup, id) =
         requests::backups::create(s.app(), &somebody(), &cluster, new).await.unwrap();
     let view = s.end(&id).await;
-    assert_eq!((view.status, view.error.unwrap().code.as_str()), (Status::Failed, "no_room"));
+    assert_eq!(
+        (view.status, view.error.unwrap().code.as_str()),
+        (ExecutionStatus::Failed, "no_room")
+    );
     assert_eq!(
         (s.look(&backup).await.status, faults.visits("engine.capture")),
         (BackupStatus::Failed, captures)
@@ -292,9 +295,9 @@ async fn no_backup_is_made_by_a_clock_that_is_behind_the_newest() {
     }
     let Stand { world, desk } = Stand::new().await;
     let (cluster, first) = Shop { engine: "memo", replicas: 0 }.open(&world, &desk).await.unwrap();
-    let finished = state::backups::get(&desk.app, &first.id).await.unwrap().finished_at.unwrap();
+    let finished = services::backups::get(&desk.app, &first.id).await.unwrap().finished_at.unwrap();
     desk.close().await;
-    for (behind, status) in [(200, Status::Succeeded), (400, Status::Failed)] {
+    for (behind, status) in [(200, ExecutionStatus::Succeeded), (400, ExecutionStatus::Failed)] {
         world.set_clock(std::sync::Arc::new(Late(finished.plus_seconds(-behind))));
         let desk = world.desk().await.unwrap();
         let (_, id) =
@@ -330,7 +333,7 @@ async fn dual_region_is_two_labels_or_a_refusal() {
         requests::backups::create(s.app(), &somebody(), &cluster, dual()).await.unwrap_err();
     assert_eq!(refused.code, "one_region");
     for (name, region) in [("eu-one", "eu-1"), ("eu-two", "eu-1"), ("us-one", "us-1")] {
-        let place = Place::Local { path: format!("/srv/{name}").into() };
+        let place = StorageLocation::Local { path: format!("/srv/{name}").into() };
         let new = NewStorage {
             name: name.into(),
             place,
@@ -388,7 +391,7 @@ async fn a_group_backup_is_what_its_parts_are() {
     for (done, (_, part)) in now.parts.iter().enumerate() {
         assert_eq!(
             s.copy(part.as_ref().unwrap(), "second").await.unwrap().status,
-            Status::Succeeded
+            ExecutionStatus::Succeeded
         );
         let wanted =
             if done == 0 { GroupBackupStatus::Partial } else { GroupBackupStatus::Completed };
@@ -407,7 +410,7 @@ async fn a_group_backup_is_what_its_parts_are() {
         s.world.outside.storages.damage_in(&copy.storage_name, copy.snapshot.as_ref().unwrap());
     }
     let id = requests::backups::verify(s.app(), &somebody(), &part).await.unwrap();
-    assert_eq!(s.end(&id).await.status, Status::Failed);
+    assert_eq!(s.end(&id).await.status, ExecutionStatus::Failed);
     let now = look().await;
     assert_eq!(
         (now.whole.status, now.is_restorable()),
@@ -450,15 +453,16 @@ async fn old_backups_are_locked_as_the_newest_are() {
     store::backups::update(&mut tx, &old).await.unwrap();
     let row = store::storages::get(&mut tx, &old.copies[0].storage).await.unwrap();
     let rows = vec![mainstay_model::backup::Check::new("object_lock", true, "yes")];
-    let last_check = Some(mainstay_model::backup::LastCheck { at: s.app().now(), ok: true, rows });
+    let last_check =
+        Some(mainstay_model::backup::LastHealthCheck { at: s.app().now(), ok: true, rows });
     store::storages::update(&mut tx, &store::storages::StorageRow { last_check, ..row })
         .await
         .unwrap();
     store::commit(tx).await.unwrap();
     buried(&s, &old).await;
     let asked = async || s.look(&old).await.copies[0].lock.is_some();
-    object_lock::newest(s.app()).await.unwrap();
+    object_lock::lock_newest(s.app()).await.unwrap();
     assert!(!asked().await);
-    object_lock::all(s.app()).await.unwrap();
+    object_lock::lock_all(s.app()).await.unwrap();
     assert!(asked().await);
 }

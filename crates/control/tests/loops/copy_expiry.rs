@@ -1,6 +1,6 @@
 //! Copies of clusters that expire.
 
-use crate::locks::Later;
+use crate::object_lock::Later;
 use mainstay_control::requests::{
     clusters::{
         self, copy_expiry,
@@ -56,7 +56,8 @@ impl Scene {
         let app = &self.desk.app;
         self.clock.0.fetch_add(seconds, Ordering::SeqCst);
         self.desk.run_task("expire_copies").await.unwrap();
-        let active = mainstay_operations::Filter { active_only: true, ..Default::default() };
+        let active =
+            mainstay_operations::OperationFilter { active_only: true, ..Default::default() };
         for operation in app.runner.list(active, None, 100).await.unwrap().items {
             self.desk.done(&operation.id).await.unwrap();
         }

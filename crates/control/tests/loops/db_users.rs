@@ -16,7 +16,7 @@ use mainstay_model::{
     backup::BackupKind,
     db_user::{DbAccess, DbUser},
 };
-use mainstay_operations::{Operation, Status};
+use mainstay_operations::{ExecutionStatus, Operation};
 use mainstay_world::{Desk, World, cluster, ended, somebody, topology};
 
 const NAME: &str = "reports";
@@ -98,7 +98,11 @@ async fn the_stored_password_works_on_every_node_after_an_abandoned_change() {
             Error::failed("broken".into(), "it is broken"),
         );
         let id = story.submit(&desk.app).await.unwrap();
-        assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, Status::Stuck, "{case}");
+        assert_eq!(
+            ended(&desk.app.runner, &id).await.unwrap().status,
+            ExecutionStatus::Stuck,
+            "{case}"
+        );
         world.outside.faults.clear();
         desk.app.runner.abandon(&id, "somebody").await.unwrap();
         assert!(
@@ -108,7 +112,7 @@ async fn the_stored_password_works_on_every_node_after_an_abandoned_change() {
 
         keep_running::once(&desk.app).await.unwrap();
         let shop = cluster(&desk.app, "shop").await.unwrap();
-        if let Some(start) = desk.app.runner.holder(shop.id.as_str()).await.unwrap() {
+        if let Some(start) = desk.app.runner.lock_holder(shop.id.as_str()).await.unwrap() {
             desk.done(&start.id).await.unwrap();
         }
         story.check(&world, &desk.app, true).await.expect(&case);

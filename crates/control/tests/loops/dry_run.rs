@@ -5,15 +5,17 @@ use mainstay_control::App;
 use mainstay_drivers::{
     progress::Progress,
     provider::{NewMachine, Provider, ProviderSpec},
-    ssh::{Joining, SignIn},
+    ssh::{JoinArguments, SshCredential},
 };
-use mainstay_model::{HostId, MachineId, ProviderId, Secret, fleet::SshLogin, provider::Account};
+use mainstay_model::{
+    HostId, MachineId, ProviderId, Secret, fleet::SshLogin, provider::ProviderAccount,
+};
 use mainstay_store::dry_run::until_effect;
 use mainstay_world::World;
 use std::sync::Arc;
 
 fn provider(app: &App) -> Arc<dyn Provider> {
-    let account = Account {
+    let account = ProviderAccount {
         id: ProviderId::new(),
         name: "cloud".into(),
         kind: "hetzner".into(),
@@ -62,7 +64,7 @@ async fn a_dry_run_reads_from_a_provider_and_changes_nothing() {
     let remote_id = provider.create(&new).await.unwrap().remote_id;
     let before = recorded(&world);
 
-    assert_eq!(until_effect(provider.find(None)).await.unwrap().unwrap().len(), 1);
+    assert_eq!(until_effect(provider.list_machines(None)).await.unwrap().unwrap().len(), 1);
     assert!(until_effect(provider.create(&new)).await.is_none());
     assert!(until_effect(provider.destroy("here", &remote_id)).await.is_none());
     assert!(until_effect(provider.clean_up()).await.is_none());
@@ -88,16 +90,21 @@ async fn a_dry_run_reads_from_a_machine_and_changes_nothing() {
         port: 22,
         fingerprint: Some(machine.host_key),
     };
-    let key = desk.app.ssh.new_key().unwrap();
-    let remote = desk.app.ssh.connect(&login, &SignIn::Key(key.clone()), vec![]).await.unwrap();
+    let key = desk.app.ssh.generate_key().unwrap();
+    let remote =
+        desk.app.ssh.connect(&login, &SshCredential::Key(key.clone()), vec![]).await.unwrap();
     let public_key = desk.app.ssh.public_key(&key).unwrap();
-    let joining =
-        Joining { server: address, token: Secret::new("token"), name: "db2".into(), address: None };
+    let joining = JoinArguments {
+        server: address,
+        token: Secret::new("token"),
+        name: "db2".into(),
+        address: None,
+    };
     let progress = Progress::default();
     let host = HostId::new();
     let before = recorded(&world);
 
-    assert!(until_effect(remote.facts()).await.unwrap().unwrap().has_systemd);
+    assert!(until_effect(remote.inspect()).await.unwrap().unwrap().has_systemd);
     let changes = [
         ("authorize", remote.authorize(&public_key)),
         ("replace_host_key", remote.replace_host_key(&key)),

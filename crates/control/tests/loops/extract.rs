@@ -15,8 +15,8 @@ use mainstay_control::{
         open::{open, opened},
     },
 };
-use mainstay_model::{OperationId, Result, contents::ExportFormat};
-use mainstay_operations::{Operation, Status};
+use mainstay_model::{OperationId, Result, backup_contents::ExportFormat};
+use mainstay_operations::{ExecutionStatus, Operation};
 use mainstay_world::{Desk, World, ended, project, somebody, topology};
 
 const COPY: &str = "copy-of-a";
@@ -134,7 +134,7 @@ async fn an_opened_backup_is_read_until_it_is_closed() {
     assert_eq!(file.concat(), b"a\n");
 
     app.runner.cancel(&id, "somebody").await.unwrap();
-    assert_eq!(ended(&app.runner, &id).await.unwrap().status, Status::Cancelled);
+    assert_eq!(ended(&app.runner, &id).await.unwrap().status, ExecutionStatus::Cancelled);
     assert_eq!(look().await.contents(app).await.unwrap_err().code, "not_open");
     assert!(world.faults(|_| false).await.unwrap().is_empty());
 }
@@ -161,7 +161,7 @@ async fn what_cannot_be_copied_changes_nothing() {
     let (_, id) =
         run(&desk.app, &somebody(), &project, &request(backup.id.as_str(), "b")).await.unwrap();
     let end = ended(&desk.app.runner, &id).await.unwrap();
-    assert!(end.status == Status::Failed, "{end:?}");
+    assert!(end.status == ExecutionStatus::Failed, "{end:?}");
     assert!(end.error.as_ref().is_some_and(|e| e.message.contains("not found")), "{end:?}");
     let rows = world.rows(&topology(&desk.app, "shop").await.unwrap().primary().unwrap().id);
     assert!(rows.starts_with(&["a".into(), "b".into()]), "{rows:?}");

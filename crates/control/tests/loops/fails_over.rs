@@ -1,7 +1,7 @@
 //! Automatic failover when a primary crashes and does not start again: the promotion, its alerts,
 //! and a kill in the middle.
 
-use crate::{comes_up::DiesAt, scene::Shop};
+use crate::{auto_start::DiesAt, scene::Shop};
 use mainstay_control::{
     ops::nodes::promote::forced::ForcePromote,
     requests::{
@@ -49,7 +49,7 @@ impl Stand {
 
     /// Waits until no operation is working on the cluster.
     async fn settled(&self, desk: &Desk) -> Cluster {
-        while let Some(holder) = desk.app.runner.holder(self.shop.id.as_str()).await.unwrap() {
+        while let Some(holder) = desk.app.runner.lock_holder(self.shop.id.as_str()).await.unwrap() {
             desk.done(&holder.id).await.unwrap();
         }
         desk.run_task("fail_over").await.unwrap();
@@ -191,7 +191,7 @@ async fn a_kill_in_the_middle_leaves_one_primary() {
         let desk = s.world.desk_with(dies).await.unwrap();
         let old = s.lose_primary(&desk).await;
         desk.run_task("fail_over").await.unwrap();
-        desk.app.runner.died().await;
+        desk.app.runner.fatal_error().await;
         desk.app.runner.stopped().await;
         s.world.kill_agent().await;
         s.world.start_agent().await.unwrap();

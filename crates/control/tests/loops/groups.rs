@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use mainstay_control::{
     App,
     ops::{backups::back_up_group::BackUpGroup, restores::restore_group::RestoreGroup},
-    requests::backups::groups::{self, Into},
-    state::backups::{group_backups, new_backup::NewBackup},
+    requests::backups::groups::{self, GroupRestoreTarget},
+    services::backups::{group_backups, new_backup::NewBackup},
 };
 use mainstay_model::{OperationId, Result, backup::BackupKind, group::GroupBackupStatus};
 use mainstay_operations::Operation;
@@ -95,7 +95,8 @@ impl Story for Restore {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let from = newest(app).await?;
         let project = project(app).await?.id;
-        let plans = groups::plan_restore(app, &project, &from, &Into::Members).await?;
+        let plans =
+            groups::plan_restore(app, &project, &from, &GroupRestoreTarget::Members).await?;
         groups::restore(app, &somebody(), &from, plans).await
     }
     fn leaves(&self) -> Option<BackupKind> {

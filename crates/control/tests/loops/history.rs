@@ -1,16 +1,16 @@
 //! Pruning old operations and other history from Mainstay's own database.
 
-use crate::calendar::{DAY, Stand, stand};
+use crate::retention_fixture::{DAY, Stand, stand};
 use mainstay_control::{
     requests::{
         backups::{self, groups},
         clusters,
     },
-    state::{self, backups::new_backup::NewBackup},
+    services::{self, backups::new_backup::NewBackup},
     tasks::monitoring::history::{self, KEPT_DAYS, KEPT_OPERATIONS},
 };
 use mainstay_model::{OperationId, OptionalExtension};
-use mainstay_operations::Status;
+use mainstay_operations::ExecutionStatus;
 use mainstay_store as store;
 use mainstay_world::somebody;
 
@@ -82,7 +82,7 @@ async fn a_group_backup_is_listed_as_long_as_it_has_a_part() {
     for part in &whole.parts {
         prune_after(&s, KEPT_DAYS + 1).await;
         assert_eq!(rows(&s, "group_backups").await, 1);
-        let backup = state::backups::get(s.app(), &part.backup).await.unwrap();
+        let backup = services::backups::get(s.app(), &part.backup).await.unwrap();
         s.desk.done(&backups::delete(s.app(), &somebody(), &backup).await.unwrap()).await.unwrap();
     }
     prune_after(&s, 0).await;
@@ -99,7 +99,7 @@ async fn a_group_backup_is_listed_as_long_as_it_has_a_part() {
 #[tokio::test]
 async fn records_of_a_deleted_cluster_changes_and_stored_answers_are_deleted() {
     let s = stand().await;
-    s.drill(&s.desk.back_up(&s.shop).await.unwrap(), Status::Succeeded).await;
+    s.drill(&s.desk.back_up(&s.shop).await.unwrap(), ExecutionStatus::Succeeded).await;
     mainstay_control::tasks::backups::store_test_results::all(s.app()).await.unwrap();
     let mut tx = s.app().store.begin_write().await.unwrap();
     store::idempotency::begin(&mut tx, "key", "ann", "hash", s.app().now()).await.unwrap();

@@ -27,17 +27,17 @@ use mainstay_control::{
         clusters::{self, Deletion, create},
         hosts::{
             self, add, destruction,
-            machines::{self, Apart, Order, Ordered},
+            machines::{self, PlannedRental, RentalRequest, SpreadRule},
             provider_accounts, remove, upgrade,
         },
         nodes,
     },
-    state,
+    services,
 };
 use mainstay_model::{
     AllowEntry, Error, ErrorCode, NodeId, OperationId, Result, Secret, cluster::SocketAddress,
 };
-use mainstay_operations::{Operation, Status};
+use mainstay_operations::{ExecutionStatus, Operation};
 use mainstay_world::{Desk, World, cluster, ended, project, somebody, wish};
 
 pub async fn open(world: &World, app: &App) -> Result<()> {
@@ -47,21 +47,21 @@ pub async fn open(world: &World, app: &App) -> Result<()> {
         "cloud",
         "hetzner",
         None,
-        provider_accounts::Wish { token: Some(Secret::new("t")), ..Default::default() },
+        provider_accounts::ProviderSettings { token: Some(Secret::new("t")), ..Default::default() },
     )
     .await
     .map(drop)
 }
 
-async fn order(app: &App, count: usize) -> Result<Ordered> {
-    let order = Order {
+async fn order(app: &App, count: usize) -> Result<PlannedRental> {
+    let order = RentalRequest {
         provider: "cloud".into(),
         region: "here".into(),
         plan: "small".into(),
         price_per_month: None,
         no_etcd: true,
     };
-    machines::plan(app, &order, count, None, &Apart::InRowsOf(count)).await
+    machines::plan(app, &order, count, None, &SpreadRule::InRowsOf(count)).await
 }
 
 pub async fn add_host(app: &App) -> Result<OperationId> {
@@ -69,7 +69,7 @@ pub async fn add_host(app: &App) -> Result<OperationId> {
 }
 
 async fn destroy(app: &App) -> Result<OperationId> {
-    let machine = state::hosts::providers::machines(app).await?.remove(0);
+    let machine = services::hosts::providers::machines(app).await?.remove(0);
     machines::destroy(app, &somebody(), &project(app).await?.id, &machine, Some(&machine.name))
         .await
 }
@@ -77,8 +77,8 @@ async fn destroy(app: &App) -> Result<OperationId> {
 /// Machines that run, their rows and their hosts. None was created twice.
 async fn has(world: &World, app: &App, allowed: &[usize]) -> Result<()> {
     let running = world.cloud.running().len();
-    let rows = state::hosts::providers::machines(app).await?.len();
-    let hosts = state::hosts::all(app).await?;
+    let rows = services::hosts::providers::machines(app).await?.len();
+    let hosts = services::hosts::all(app).await?;
     let ready = hosts.iter().filter(|host| host.ssh.is_some() && !host.drained).count();
     let created = world.cloud.account.lock().machines.len();
     let is_exact = allowed.contains(&running)
@@ -186,7 +186,7 @@ impl Story for Rented {
             }
             (Rented::Destroy, _)
                 if world.cloud.running().len()
-                    + state::hosts::providers::machines(app).await?.len()
+                    + services::hosts::providers::machines(app).await?.len()
                     > 0 =>
             {
                 wrong("it is left")
@@ -246,7 +246,7 @@ impl Story for Vacated {
                 clusters::delete(app, &administrator(), &shop, planned_deletion(app).await?).await
             }
             Vacated::Node => {
-                let topology = state::clusters::topology::load(app, &shop.id).await?;
+                let topology = services::clusters::topology::load(app, &shop.id).await?;
                 let (machines, _) = destruction::with_node(
                     app,
                     &administrator(),
@@ -305,7 +305,7 @@ async fn a_machine_that_gets_a_duty_after_the_request_stays() {
         ended(&app.runner, &clusters::delete(app, &administrator(), &shop, how).await.unwrap())
             .await
             .unwrap();
-    assert_eq!(view.status, Status::Succeeded, "{:?}", view.error);
+    assert_eq!(view.status, ExecutionStatus::Succeeded, "{:?}", view.error);
     assert!(
         format!("{:?}", view.output).contains("cloud-here-1 stays, because it is a standby"),
         "{:?}",
@@ -319,7 +319,7 @@ async fn a_machine_with_a_backup_storage_is_not_destroyed() {
     let (_world, desk) = opened().await;
     let app = &*desk.app;
     desk.done(&add_host(app).await.unwrap()).await.unwrap();
-    let machine = state::hosts::providers::machines(app).await.unwrap().remove(0);
+    let machine = services::hosts::providers::machines(app).await.unwrap().remove(0);
     machines::check_destroy(app, &machine).await.unwrap();
 
     // No task runs in this world, so nothing connects to the address.
@@ -403,7 +403,10 @@ async fn if_one_machine_is_refused_the_others_are_destroyed() {
     )
     .await
     .unwrap();
-    assert_eq!((view.status, view.error.unwrap().code), (Status::Failed, ErrorCode::ProviderQuota));
+    assert_eq!(
+        (view.status, view.error.unwrap().code),
+        (ExecutionStatus::Failed, ErrorCode::ProviderQuota)
+    );
     has(&world, app, &[0, 2]).await.unwrap();
     assert!(world.cloud.running().is_empty());
     assert!(cluster(app, "shop").await.is_err());
@@ -432,11 +435,11 @@ async fn a_row_stays_unless_the_right_account_says_that_the_machine_is_gone() {
             }
         }
         let view = ended(&app.runner, &destroy(app).await.unwrap()).await.unwrap();
-        assert_eq!((view.status, view.error.unwrap().code), (Status::Stuck, code));
+        assert_eq!((view.status, view.error.unwrap().code), (ExecutionStatus::Stuck, code));
         assert_eq!(
             (
                 world.outside.faults.visits("provider.destroy"),
-                state::hosts::providers::machines(app).await.unwrap().len()
+                services::hosts::providers::machines(app).await.unwrap().len()
             ),
             (0, 1)
         );
@@ -449,8 +452,8 @@ async fn the_firewall_opens_endpoints_only_to_their_allow_lists() {
     let app = &*desk.app;
     let mut shop = desk.deploy("shop", "memo", 0).await.unwrap();
     desk.done(&add_host(app).await.unwrap()).await.unwrap();
-    let hosts = state::hosts::all(app).await.unwrap();
-    let machines = state::hosts::providers::machines(app).await.unwrap();
+    let hosts = services::hosts::all(app).await.unwrap();
+    let machines = services::hosts::providers::machines(app).await.unwrap();
     let rules = |shop: &_| {
         let all = plan::hosts::machines::firewall(&hosts, &machines, [shop].into_iter());
         all.iter()
@@ -473,14 +476,14 @@ async fn a_machine_without_nodes_is_told_after_an_hour_unless_it_is_drained() {
     let app = &*desk.app;
     desk.done(&add_host(app).await.unwrap()).await.unwrap();
     let alerts = async || {
-        mainstay_control::tasks::hosts::providers::unused_machines(app).await.unwrap();
+        mainstay_control::tasks::hosts::providers::check_unused_machines(app).await.unwrap();
         mainstay_store::alerts::all_open(&mut world.store().read().await.unwrap())
             .await
             .unwrap()
             .len()
     };
     assert_eq!(alerts().await, 0);
-    let mut machine = state::hosts::providers::machines(app).await.unwrap().remove(0);
+    let mut machine = services::hosts::providers::machines(app).await.unwrap().remove(0);
     machine.created_at = machine.created_at.plus_days(-1);
     let mut tx = app.store.begin_write().await.unwrap();
     mainstay_store::machines::put(&mut tx, &machine).await.unwrap();

@@ -12,7 +12,7 @@ use mainstay_model::{
     backup::BackupKind,
     migration::{MigrationMethod, SourceTls},
 };
-use mainstay_operations::{Operation, Status};
+use mainstay_operations::{ExecutionStatus, Operation};
 use mainstay_testkit::fake_engine::migration::{MOVED, READ_ONLY};
 use mainstay_world::{Desk, World, cluster, ended, project, somebody};
 use std::path::{Path, PathBuf};
@@ -105,7 +105,7 @@ async fn a_migration_whose_source_is_gone_for_good_can_be_abandoned() {
         world.outside.faults.fail(point, 20, Error::failed("source_gone".into(), "nobody answers"));
     }
     let id = story.submit(&desk.app).await.unwrap();
-    assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, Status::Stuck);
+    assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, ExecutionStatus::Stuck);
     desk.app.runner.abandon(&id, "somebody").await.unwrap();
     let closed = cluster(&desk.app, "shop").await.unwrap();
     assert!(
@@ -166,6 +166,6 @@ async fn a_cutover_that_fails_says_why_and_does_not_come_later() {
     assert!(sentence.starts_with("the cutover at "), "{facts}");
     assert!(!place(app).join(READ_ONLY).exists(), "{sentence}");
     migrations::cut_over(app, &shop).await.unwrap();
-    assert_eq!(ended(&app.runner, &id).await.unwrap().status, Status::Succeeded);
+    assert_eq!(ended(&app.runner, &id).await.unwrap().status, ExecutionStatus::Succeeded);
     desk.close().await;
 }

@@ -18,7 +18,7 @@ use mainstay_control::{
     requests::nodes,
 };
 use mainstay_model::{NodeId, OperationId, Result, backup::BackupKind};
-use mainstay_operations::{Lock, Operation};
+use mainstay_operations::{LockMode, Operation};
 use mainstay_world::{Ack, Desk, World, cluster, somebody, topology};
 
 #[derive(Clone)]
@@ -145,7 +145,7 @@ impl Story for Move {
             .submit(submit::submission::<move_node::MoveNode>(
                 &state,
                 Some(submit::subject(cluster)),
-                Lock::Exclusive,
+                LockMode::Exclusive,
                 "test",
             )?)
             .await
@@ -188,7 +188,7 @@ impl Story for Force {
             .submit(submit::submission::<forced::ForcePromote>(
                 &state,
                 subject,
-                Lock::Exclusive,
+                LockMode::Exclusive,
                 "test",
             )?)
             .await
@@ -251,7 +251,7 @@ impl Story for Rewind {
             .submit(submit::submission::<resync_node::ResyncNode>(
                 &state,
                 subject,
-                Lock::Exclusive,
+                LockMode::Exclusive,
                 "test",
             )?)
             .await
@@ -295,7 +295,7 @@ impl Story for ResyncNode {
             .submit(submit::submission::<resync_node::ResyncNode>(
                 &state,
                 subject,
-                Lock::Exclusive,
+                LockMode::Exclusive,
                 "test",
             )?)
             .await

@@ -1,8 +1,8 @@
 //! Scrubs and automatic restore tests stay within the read budget of a storage.
 
 use crate::{
-    calendar::{DAY, Stand, stand},
     copies::add_second,
+    retention_fixture::{DAY, Stand, stand},
 };
 use mainstay_control::{
     plan::storages::read_budget::Reader,
@@ -10,16 +10,19 @@ use mainstay_control::{
         backups,
         storages::{self, reads},
     },
-    state::{self, backups::new_backup::NewBackup},
+    services::{self, backups::new_backup::NewBackup},
     tasks::{backups::restore_tests, storages::scrub},
 };
-use mainstay_model::{alert::AlertKind, backup::Backup, drill::DrillRecord, limits::Limits};
-use mainstay_operations::Status;
+use mainstay_model::{
+    alert::AlertKind, backup::Backup, restore_test::RestoreTestRecord,
+    storage_limits::StorageLimits,
+};
+use mainstay_operations::ExecutionStatus;
 use mainstay_store::{Paging, storages::StorageRow};
 use mainstay_world::{ended, somebody};
 
 async fn second(s: &Stand) -> StorageRow {
-    state::storages::resolve(s.app(), &s.shop.project, "second").await.unwrap()
+    services::storages::resolve(s.app(), &s.shop.project, "second").await.unwrap()
 }
 
 async fn back_up(s: &Stand, into: &[&str]) -> Backup {
@@ -29,14 +32,14 @@ async fn back_up(s: &Stand, into: &[&str]) -> Backup {
     };
     let (backup, id) = backups::create(s.app(), &somebody(), &s.shop, new).await.unwrap();
     s.desk.done(&id).await.unwrap();
-    state::backups::get(s.app(), &backup.id).await.unwrap()
+    services::backups::get(s.app(), &backup.id).await.unwrap()
 }
 
 /// A cluster with a backup in these storages, of which `second` has the budget.
 async fn with_budget(budget: u32, into: &[&str]) -> (Stand, Backup) {
     let s = stand().await;
     add_second(&s.desk, None).await.unwrap();
-    storages::set_limits(s.app(), &second(&s).await, |now| Limits {
+    storages::set_limits(s.app(), &second(&s).await, |now| StorageLimits {
         read_budget: Some(budget),
         ..now
     })
@@ -61,7 +64,7 @@ async fn readers(s: &Stand) -> Vec<Reader> {
     report(s).await.last_month.iter().map(|read| read.reader).collect()
 }
 
-async fn tests(s: &Stand) -> Vec<DrillRecord> {
+async fn tests(s: &Stand) -> Vec<RestoreTestRecord> {
     backups::restore_tests::list(s.app(), &s.shop, &Paging::default()).await.unwrap().items
 }
 
@@ -106,7 +109,7 @@ async fn the_only_storage_is_tested_and_scrubbed_in_turn_without_an_alert() {
     assert_eq!((tests(&s).await.len(), readers(&s).await), (2, vec![Reader::RestoreTest]));
 
     // What a person asks for is neither refused nor counted.
-    s.drill(&backup, Status::Succeeded).await;
+    s.drill(&backup, ExecutionStatus::Succeeded).await;
     assert_eq!(readers(&s).await.len(), 1);
     s.clock.pass(71 * DAY);
     assert!(

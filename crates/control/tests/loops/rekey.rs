@@ -11,13 +11,13 @@ use mainstay_control::{
         people::projects,
         restores::{
             self, RestoreRequest,
-            recovery::{self, From},
+            recovery::{self, RecoverySource},
         },
     },
-    state::{self, backups::new_backup::NewBackup},
+    services::{self, backups::new_backup::NewBackup},
 };
 use mainstay_model::{
-    Kind, OperationId, Result,
+    ErrorKind, OperationId, Result,
     backup::{Backup, BackupStatus},
     cluster::Cluster,
 };
@@ -26,7 +26,7 @@ use mainstay_store::{self as store, storages::StorageRow};
 use mainstay_world::{Desk, World, cluster, project, somebody};
 
 async fn named(app: &App, name: &str) -> Result<StorageRow> {
-    state::storages::resolve(app, &project(app).await?.id, name).await
+    services::storages::resolve(app, &project(app).await?.id, name).await
 }
 
 #[derive(Clone)]
@@ -46,7 +46,7 @@ impl Story for Rekey {
     /// All or nothing: the old repositories under another name with all they have, the new ones
     /// under the old name with all that goes there.
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
-        let rows = state::storages::list(app, &project(app).await?.id).await?;
+        let rows = services::storages::list(app, &project(app).await?.id).await?;
         let shop = cluster(app, "shop").await?;
         let local = named(app, "local").await?;
         let mut conn = app.store.read().await?;
@@ -105,7 +105,7 @@ impl Stand {
         .unwrap();
         desk.done(&id).await.unwrap();
         let new = desk.back_up(&shop).await.unwrap();
-        let old = state::backups::get(&desk.app, &old.id).await.unwrap();
+        let old = services::backups::get(&desk.app, &old.id).await.unwrap();
         (Stand { world, desk, shop, old }, new)
     }
 
@@ -148,7 +148,7 @@ async fn old_backups_and_new_ones_lie_beside_each_other_and_both_come_back() {
     for backup in [&s.old, &new] {
         let id = requests::backups::verify(s.app(), &somebody(), backup).await.unwrap();
         s.desk.done(&id).await.unwrap();
-        assert!(state::backups::get(s.app(), &backup.id).await.unwrap().is_good());
+        assert!(services::backups::get(s.app(), &backup.id).await.unwrap().is_good());
     }
     assert_eq!(s.restored(&s.old, "before").await, ["a"]);
     assert_eq!(s.restored(&new, "since").await, ["a", "b"]);
@@ -211,7 +211,7 @@ async fn what_is_under_way_ends_where_it_began() {
     desk.done(&id).await.unwrap();
     world.outside.faults.switch("storage.stalls.local", false);
     desk.done(&making).await.unwrap();
-    let made = state::backups::get(&desk.app, &backup.id).await.unwrap();
+    let made = services::backups::get(&desk.app, &backup.id).await.unwrap();
     assert_eq!(
         (made.status, made.copies[0].storage_name.as_str()),
         (BackupStatus::Completed, "local-edition-1")
@@ -226,7 +226,7 @@ async fn who_has_lost_all_else_finds_both() {
     let (s, new) = Stand::rekeyed().await;
     let project = project(s.app()).await.unwrap();
     let key = projects::recovery_key(s.app(), &project.id).await.unwrap();
-    let from = From::Storage(Box::new(named(s.app(), "local").await.unwrap()));
+    let from = RecoverySource::Storage(Box::new(named(s.app(), "local").await.unwrap()));
     let found = recovery::list(s.app(), &from, &key).await.unwrap();
     let of_shop: Vec<_> = found.iter().filter(|r| r.cluster == s.shop.id).collect();
     assert_eq!(
@@ -238,7 +238,7 @@ async fn who_has_lost_all_else_finds_both() {
     };
     assert_eq!(chosen(None).unwrap(), (2, new.id.clone()));
     assert_eq!(chosen(Some(s.old.id.as_str())).unwrap(), (1, s.old.id.clone()));
-    assert_eq!(chosen(Some("bk_none")).unwrap_err().kind, Kind::NotFound);
+    assert_eq!(chosen(Some("bk_none")).unwrap_err().kind, ErrorKind::NotFound);
 }
 
 #[tokio::test]
@@ -246,7 +246,7 @@ async fn a_repository_that_cannot_be_read_is_neither_locked_nor_passed_over() {
     let (s, _) = Stand::rekeyed().await;
     let project = project(s.app()).await.unwrap();
     let key = projects::recovery_key(s.app(), &project.id).await.unwrap();
-    let from = From::Storage(Box::new(named(s.app(), "local").await.unwrap()));
+    let from = RecoverySource::Storage(Box::new(named(s.app(), "local").await.unwrap()));
     let mut found = recovery::list(s.app(), &from, &key).await.unwrap();
     s.world.outside.faults.switch("storage.gone.local", true);
     let unread = recovery::list(s.app(), &from, &key).await.unwrap();

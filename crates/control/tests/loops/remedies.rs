@@ -8,7 +8,7 @@
 mod failures;
 mod operator;
 
-use crate::dice::Dice;
+use crate::seeded_random::Dice;
 use failures::Failure;
 use mainstay_control::{
     App,
@@ -18,12 +18,12 @@ use mainstay_control::{
         nodes,
         restores::{self, RestoreRequest},
     },
-    state::backups::new_backup::NewBackup,
+    services::backups::new_backup::NewBackup,
 };
 use mainstay_model::{
     OperationId, Result,
     backup::Backup,
-    cluster::{Cluster, Mode},
+    cluster::{Cluster, ClusterMode},
 };
 use mainstay_testkit::fake_engine::voters::VOTES;
 use mainstay_world::{Saved, World, cluster, project, somebody, topology, wish};
@@ -110,7 +110,7 @@ async fn prepare(shape: Shape) -> Result<(Arc<World>, Saved, Backup)> {
         desk.done(&crate::machines::add_host(&desk.app).await?).await?;
         hosts.push(format!("cloud-here-{number}"));
     }
-    let mode = shape.is_multi_primary.then_some(Mode::MultiPrimary);
+    let mode = shape.is_multi_primary.then_some(ClusterMode::MultiPrimary);
     let new = create::NewCluster { hosts, mode, ..wish("shop", shape.engine, shape.replicas) };
     desk.done(&create::create(&desk.app, &somebody(), &project(&desk.app).await?, new).await?.1)
         .await?;

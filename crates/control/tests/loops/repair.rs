@@ -9,16 +9,16 @@ use mainstay_control::{
     App,
     ops::storages::repair_storage::RepairStorage,
     requests::{self, storages},
-    state,
+    services,
     tasks::backups::damage,
 };
-use mainstay_model::{Kind, OperationId, Result, backup::BackupStatus};
-use mainstay_operations::{Operation, Status};
+use mainstay_model::{ErrorKind, OperationId, Result, backup::BackupStatus};
+use mainstay_operations::{ExecutionStatus, Operation};
 use mainstay_store::storages::StorageRow;
 use mainstay_world::{Desk, World, project, somebody};
 
 async fn local(app: &App) -> Result<StorageRow> {
-    state::storages::resolve(app, &project(app).await?.id, "local").await
+    services::storages::resolve(app, &project(app).await?.id, "local").await
 }
 
 #[derive(Clone)]
@@ -71,7 +71,7 @@ async fn what_has_no_good_copy_is_listed_and_keeps_the_storage_unhealthy() {
         .await
     };
     storages::check(s.app(), &local(s.app()).await.unwrap()).await.unwrap();
-    assert_eq!((repair().await.status, is_healthy().await), (Status::Succeeded, true));
+    assert_eq!((repair().await.status, is_healthy().await), (ExecutionStatus::Succeeded, true));
 
     for backup in [&alone, &twice] {
         s.world
@@ -80,7 +80,7 @@ async fn what_has_no_good_copy_is_listed_and_keeps_the_storage_unhealthy() {
             .damage_shared_in("local", backup.copies[0].snapshot.as_ref().unwrap());
     }
     let e = repair().await.error.unwrap();
-    assert!(e.kind == Kind::Integrity, "{e}");
+    assert!(e.kind == ErrorKind::Integrity, "{e}");
     assert!(e.message.contains(alone.id.as_str()), "{e}");
     assert!(!e.message.contains(twice.id.as_str()), "{e}");
     assert_eq!(
@@ -104,7 +104,7 @@ async fn what_has_no_good_copy_is_listed_and_keeps_the_storage_unhealthy() {
 async fn copies_that_were_never_stored_are_made() {
     let s = Stand::new().await;
     let backup = partial(&s.world, &s.desk, Shop { engine: "memo", replicas: 0 }).await.unwrap();
-    let second = state::storages::resolve(s.app(), &backup.project, "second").await.unwrap();
+    let second = services::storages::resolve(s.app(), &backup.project, "second").await.unwrap();
     s.desk.done(&storages::repair(s.app(), &somebody(), &second).await.unwrap()).await.unwrap();
     assert_eq!(s.look(&backup).await.status, BackupStatus::Completed);
 }

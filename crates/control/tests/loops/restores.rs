@@ -17,10 +17,10 @@ use mainstay_control::{
         people::projects,
         restores::{self, RestoreRequest, recovery, recycle_bin},
     },
-    state::storages,
+    services::storages,
 };
 use mainstay_model::{
-    NodeId, OperationId, Result, backup::BackupKind, cluster::Wanted, restore::Restore,
+    NodeId, OperationId, Result, backup::BackupKind, cluster::DesiredState, restore::Restore,
 };
 use mainstay_operations::Operation;
 use mainstay_store::{Paging, restores::RestoreFilter};
@@ -82,9 +82,9 @@ impl Story for InPlaceStopped {
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = topology(app, "shop").await?;
-        let wanted = if succeeded { Wanted::Running } else { Wanted::Stopped };
-        if shop.cluster.wanted != wanted {
-            return wrong(format!("wanted {:?}", shop.cluster.wanted));
+        let wanted = if succeeded { DesiredState::Running } else { DesiredState::Stopped };
+        if shop.cluster.desired_state != wanted {
+            return wrong(format!("wanted {:?}", shop.cluster.desired_state));
         }
         let primary = &shop.primary()?.id;
         let rows = world.rows(primary);
@@ -304,7 +304,7 @@ async fn request_recovery(app: &App) -> Result<recovery::Request> {
     let project = project(app).await?;
     let storage = storages::resolve(app, &project.id, storages::DEFAULT).await?;
     let key = projects::recovery_key(app, &project.id).await?;
-    let from = recovery::From::Storage(Box::new(storage));
+    let from = recovery::RecoverySource::Storage(Box::new(storage));
     Ok(recovery::Request {
         from,
         key,

@@ -1,7 +1,7 @@
 //! Adapts a `Story` (setup, request and expected result) to a scenario of the fault-injection
 //! harness. Each run starts from a fresh copy of the same world.
 
-use crate::pauses::Pauses;
+use crate::pause_check::Pauses;
 use async_trait::async_trait;
 use mainstay_control::{App, requests::clusters};
 use mainstay_model::{
@@ -10,8 +10,8 @@ use mainstay_model::{
     cluster::Cluster,
 };
 use mainstay_operations::{
-    Runner, RunnerOptions, Status,
-    harness::{self, Booted, Report, Scenario, Stage},
+    ExecutionStatus, OperationRunner, RunnerOptions,
+    harness::{self, BootedRunner, FaultScenario, FaultTestReport, ScenarioEnv},
 };
 use mainstay_world::{Ack, Desk, Saved, World, somebody};
 use std::{
@@ -106,14 +106,14 @@ struct Set {
 }
 
 #[async_trait(?Send)]
-impl Scenario for Scene {
-    type World = App;
+impl FaultScenario for Scene {
+    type AppUnderTest = App;
 
     fn kind(&self) -> &'static str {
         self.story.kind()
     }
 
-    async fn stage(&self) -> Result<Box<dyn Stage<App>>> {
+    async fn set_up(&self) -> Result<Box<dyn ScenarioEnv<App>>> {
         let Made { world, begin } = self.made.get_or_try_init(|| self.make()).await?;
         world.put_back(begin).await?;
         let backups = world.backups().await?.into_iter().map(|b| b.id).collect();
@@ -163,7 +163,7 @@ impl Set {
     async fn judge(&self) -> Result<()> {
         let Some(id) = self.operation.lock().unwrap().clone() else { return Ok(()) };
         let app = self.app();
-        let succeeded = app.runner.get(&id).await?.status == Status::Succeeded;
+        let succeeded = app.runner.get(&id).await?.status == ExecutionStatus::Succeeded;
         let faults =
             self.world.faults(|ack| succeeded && self.story.gives_up(&self.world, ack)).await?;
         if !faults.is_empty() {
@@ -182,9 +182,9 @@ impl Set {
 }
 
 #[async_trait(?Send)]
-impl Stage<App> for Set {
+impl ScenarioEnv<App> for Set {
     /// Every second time the agent is a new one too.
-    async fn boot(&self, mut options: RunnerOptions) -> Result<Booted<App>> {
+    async fn boot(&self, mut options: RunnerOptions) -> Result<BootedRunner<App>> {
         options.faults = self.pauses.watching(options.faults);
         if self.boots.fetch_add(1, Ordering::Relaxed) % 2 == 1 {
             self.world.kill_agent().await;
@@ -192,10 +192,10 @@ impl Stage<App> for Set {
         }
         let app = self.world.open(options).await?;
         *self.app.lock().unwrap() = Some(app.clone());
-        Ok(Booted { runner: app.runner.clone(), world: app })
+        Ok(BootedRunner { runner: app.runner.clone(), app })
     }
 
-    async fn submit(&self, _: &Runner<App>) -> Result<OperationId> {
+    async fn submit(&self, _: &OperationRunner<App>) -> Result<OperationId> {
         let id = self.story.submit(&self.app()).await?;
         *self.operation.lock().unwrap() = Some(id.clone());
         Ok(id)
@@ -210,10 +210,10 @@ impl Stage<App> for Set {
 /// All loops, and how long they took.
 pub async fn survives(story: Arc<dyn Story>) {
     let begun = Instant::now();
-    let reports = harness::all(&Scene { story, made: Default::default() })
+    let reports = harness::run_all(&Scene { story, made: Default::default() })
         .await
-        .unwrap_or_else(|e| panic!("{}: {}\n{:?}", e.code, e.message, e.inside));
-    let points = |r: &Report| format!("{} {}", r.check, r.points);
+        .unwrap_or_else(|e| panic!("{}: {}\n{:?}", e.code, e.message, e.internal_detail));
+    let points = |r: &FaultTestReport| format!("{} {}", r.check, r.points);
     println!(
         "{}: {} in {:?}",
         reports[0].kind,

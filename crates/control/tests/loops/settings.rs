@@ -14,7 +14,7 @@ use mainstay_control::{
         restores::set_recovery_keys::SetRecoveryKeys,
     },
     requests::{self, clusters, people::projects},
-    state::{self, backups},
+    services::{self, backups},
 };
 use mainstay_drivers::storage::RepositoryKeys;
 use mainstay_model::{AllowEntry, OperationId, Result, Secret};
@@ -259,7 +259,7 @@ pub struct Keys(pub Shop);
 async fn opens(app: &App, key: &Secret) -> Result<bool> {
     let (mut repository, _) = backups::good_copy(app, &oldest(app).await?, None).await?;
     repository.keys = RepositoryKeys { own: key.clone(), recovery: vec![] };
-    match app.agent.look(&CheckKey { repository }).await {
+    match app.agent.call(&CheckKey { repository }).await {
         Ok(_) => Ok(true),
         Err(e) if e.code == "wrong_key" => Ok(false),
         Err(e) => Err(e),
@@ -296,7 +296,7 @@ impl Story for Keys {
             .await?
             .unwrap_or_default();
         let mut all = vec![];
-        for key in state::restores::recovery_keys::all(app, &project).await? {
+        for key in services::restores::recovery_keys::all(app, &project).await? {
             all.push(opens(app, &key).await?);
         }
         let view = requests::restores::recovery_keys::view(app, &project).await?;

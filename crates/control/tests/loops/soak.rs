@@ -4,7 +4,7 @@
 //! `MAINSTAY_SEED` repeats the decisions of a run. `MAINSTAY_SOAK_VERBS` sets the number of
 //! requests: 100, or 5000 with `make soak`.
 
-use crate::dice::Dice;
+use crate::seeded_random::Dice;
 use async_trait::async_trait;
 use mainstay_control::{
     App,
@@ -14,14 +14,17 @@ use mainstay_control::{
         nodes,
         restores::{self, RestoreRequest},
     },
-    state::backups::new_backup::NewBackup,
+    services::backups::new_backup::NewBackup,
 };
 use mainstay_model::{
-    AllowEntry, ClusterId, Error, Kind, OperationId, Result, Time,
+    AllowEntry, ClusterId, Error, ErrorKind, OperationId, Result, Time,
     backup::Backup,
-    cluster::{Cluster, Wanted},
+    cluster::{Cluster, DesiredState},
 };
-use mainstay_operations::{Faults, Filter, Point, Status, Verdict, View, When};
+use mainstay_operations::{
+    ExecutionStatus, FaultAction, FaultInjector, FaultPoint, FaultTiming, OperationFilter,
+    OperationView,
+};
 use mainstay_store::{Paging, restores::RestoreFilter};
 use mainstay_world::{Ack, Desk, World, hasty, project, somebody, topology, wish};
 use std::{
@@ -40,21 +43,21 @@ struct Chaos {
 }
 
 #[async_trait]
-impl Faults for Chaos {
-    async fn at(&self, point: Point) -> Verdict {
+impl FaultInjector for Chaos {
+    async fn fault_at(&self, point: FaultPoint) -> FaultAction {
         if self.calm.load(Ordering::SeqCst) {
-            return Verdict::Go;
+            return FaultAction::Proceed;
         }
         let mut dice = self.dice.lock().unwrap();
         match point.when {
-            _ if dice.one_in(150) => Verdict::Crash,
-            When::BeforeStep if dice.one_in(60) => {
-                Verdict::Fail(Error::failed("chaos".into(), "a step failed"))
+            _ if dice.one_in(150) => FaultAction::Crash,
+            FaultTiming::BeforeStep if dice.one_in(60) => {
+                FaultAction::Fail(Error::failed("chaos".into(), "a step failed"))
             }
-            When::AfterEffectBeforeRecord | When::AfterCommit if dice.one_in(60) => {
-                Verdict::LoseReply
+            FaultTiming::AfterEffectBeforeRecord | FaultTiming::AfterCommit if dice.one_in(60) => {
+                FaultAction::LoseReply
             }
-            _ => Verdict::Go,
+            _ => FaultAction::Proceed,
         }
     }
 }
@@ -123,13 +126,13 @@ impl Soak {
     }
 
     /// Until it has ended, or it or a child of it is stuck, whoever dies meanwhile.
-    async fn drive(&mut self, id: &OperationId) -> Result<View> {
+    async fn drive(&mut self, id: &OperationId) -> Result<OperationView> {
         let begun = Instant::now();
         loop {
             let app = self.desk.app.clone();
             let view = tokio::select! {
                 biased;
-                _ = app.runner.died() => None,
+                _ = app.runner.fatal_error() => None,
                 view = tokio::time::timeout(Duration::from_millis(100), app.runner.wait(id)) => Some(view),
             };
             match view {
@@ -138,17 +141,18 @@ impl Soak {
                     return Err(Error::timed_out(format!("{:?}", app.runner.get(id).await?)));
                 }
                 Some(Err(_)) => {
-                    let all = app.runner.list(Filter::default(), None, 1000).await?.items;
+                    let all = app.runner.list(OperationFilter::default(), None, 1000).await?.items;
                     let key = app.runner.get(id).await?.cluster_key;
-                    if let Some(stuck) =
-                        all.into_iter().find(|v| v.status == Status::Stuck && v.cluster_key == key)
+                    if let Some(stuck) = all
+                        .into_iter()
+                        .find(|v| v.status == ExecutionStatus::Stuck && v.cluster_key == key)
                     {
                         return Ok(stuck);
                     }
                 }
                 Some(Ok(view)) => {
                     let view = view?;
-                    if view.status.is_final() || view.status == Status::Stuck {
+                    if view.status.is_final() || view.status == ExecutionStatus::Stuck {
                         return Ok(view);
                     }
                 }
@@ -174,7 +178,9 @@ impl Soak {
         let id = match submitted {
             Ok(Some(id)) => id,
             Ok(None) => return Ok(()),
-            Err(e) if matches!(e.kind, Kind::Internal | Kind::Integrity) => return Err(e),
+            Err(e) if matches!(e.kind, ErrorKind::Internal | ErrorKind::Integrity) => {
+                return Err(e);
+            }
             // Refused: somebody holds it, it is stopped, there is nothing to do it to.
             Err(_) => return Ok(()),
         };
@@ -193,7 +199,7 @@ impl Soak {
         }
         let view = self.drive(&id).await?;
         self.told.push(format!("    {:?} {}", view.status, view.sentence));
-        if view.status == Status::Stuck && self.dice.one_in(2) {
+        if view.status == ExecutionStatus::Stuck && self.dice.one_in(2) {
             let _ = self.app().runner.retry(&view.id, "soak").await;
         }
         Ok(())
@@ -301,27 +307,28 @@ impl Soak {
     async fn lull(&mut self) -> Result<()> {
         self.chaos.calm.store(true, Ordering::SeqCst);
         self.world.outside.faults.clear();
-        if tokio::time::timeout(Duration::ZERO, self.desk.app.runner.died()).await.is_ok() {
+        if tokio::time::timeout(Duration::ZERO, self.desk.app.runner.fatal_error()).await.is_ok() {
             self.reboot().await?;
         }
         for _ in 0..4 {
-            let all = self.app().runner.list(Filter::default(), None, 1000).await?.items;
+            let all = self.app().runner.list(OperationFilter::default(), None, 1000).await?.items;
             // Parents come after the children they wait for.
-            let mut active: Vec<View> = all.into_iter().filter(|v| v.status.is_active()).collect();
+            let mut active: Vec<OperationView> =
+                all.into_iter().filter(|v| v.status.is_active()).collect();
             active.sort_by_key(|v| v.parent.is_none());
             if active.is_empty() {
                 return Ok(());
             }
             for view in active {
                 let now = self.app().runner.get(&view.id).await?;
-                if now.status == Status::Stuck {
+                if now.status == ExecutionStatus::Stuck {
                     self.app().runner.retry(&view.id, "soak").await?;
                 }
                 let end = self.drive(&view.id).await?;
                 self.told.push(format!("lull: {} {:?} {}", end.kind, end.status, end.sentence));
             }
         }
-        let all = self.app().runner.list(Filter::default(), None, 1000).await?.items;
+        let all = self.app().runner.list(OperationFilter::default(), None, 1000).await?.items;
         let left: Vec<_> = all
             .into_iter()
             .filter(|v| v.status.is_active())
@@ -337,9 +344,9 @@ impl Soak {
     /// Writes up to the end of a restore that worked were given up by it, or stand aside.
     async fn given_up(&self) -> Result<BTreeMap<ClusterId, Time>> {
         let mut until = BTreeMap::new();
-        for view in self.app().runner.list(Filter::default(), None, 1000).await?.items {
+        for view in self.app().runner.list(OperationFilter::default(), None, 1000).await?.items {
             let restores = ["restore_in_place", "undo_restore"].contains(&view.kind.as_str())
-                && view.status == Status::Succeeded;
+                && view.status == ExecutionStatus::Succeeded;
             let cluster = view.cluster_key.as_deref().and_then(ClusterId::parse);
             if let (true, Some(cluster), Some(at)) = (restores, cluster, view.finished_at) {
                 let latest = until.entry(cluster).or_insert(at);
@@ -353,7 +360,9 @@ impl Soak {
     async fn judge(&mut self) -> Result<()> {
         let app = self.desk.app.clone();
         let by = somebody();
-        for cluster in self.clusters().await?.iter().filter(|c| c.wanted == Wanted::Stopped) {
+        for cluster in
+            self.clusters().await?.iter().filter(|c| c.desired_state == DesiredState::Stopped)
+        {
             self.desk.done(&clusters::start(&app, &by, cluster).await?).await?;
         }
         for backup in self.world.backups().await?.iter().filter(|b| b.is_restorable()) {
@@ -424,7 +433,7 @@ async fn whatever_happens_a_lull_mends_it() {
             "MAINSTAY_SEED={seed}: {}: {} {:?}\n{}",
             e.code,
             e.message,
-            e.inside,
+            e.internal_detail,
             soak.told.join("\n")
         );
     }

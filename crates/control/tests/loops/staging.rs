@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use mainstay_control::{
     App,
     ops::restores::{
-        latest::{CopyLatest, RefreshLatest},
+        fresh_backup::{CopyLatest, RefreshLatest},
         restore_in_place::RestoreInPlace,
     },
     plan::clusters::version_notes,

@@ -1,20 +1,20 @@
 //! A storage whose uploads fail is not shown as healthy, and one whose locks fail raises an alert.
 
 use crate::{
-    calendar::{Stand, stand},
     copies::{add_second, into_both},
+    retention_fixture::{Stand, stand},
 };
 use mainstay_control::{
     requests::{
         backups,
         storages::{self, health},
     },
-    state::{self, backups::new_backup::NewBackup},
+    services::{self, backups::new_backup::NewBackup},
     tasks::{backups::object_lock, storages::check_storages},
 };
 use mainstay_model::{
     alert::AlertKind,
-    log::{Archive, Keeping, Place, Trouble},
+    wal::{ArchiveFailure, PitrConfig, StorageArchiveState, WalArchiveState},
 };
 use mainstay_store as store;
 use mainstay_world::{ended, somebody};
@@ -23,7 +23,7 @@ use mainstay_world::{ended, somebody};
 async fn failed_checks(s: &Stand) -> Vec<String> {
     let rows = health::with_uploads(
         s.app(),
-        state::storages::list(s.app(), &s.shop.project).await.unwrap(),
+        services::storages::list(s.app(), &s.shop.project).await.unwrap(),
     )
     .await
     .unwrap();
@@ -74,11 +74,16 @@ async fn a_failed_backup_causes_checks_until_the_storage_is_back() {
 #[tokio::test]
 async fn wal_that_is_not_stored_shows_while_the_cluster_archives_there() {
     let s = with_second().await;
-    let second = state::storages::resolve(s.app(), &s.shop.project, "second").await.unwrap().id;
-    let trouble = Some(Trouble { since: s.app().now(), sentence: "it does not answer".into() });
-    let archive = Archive {
-        places: [(second.clone(), Place { trouble, ..Place::default() })].into(),
-        ..Archive::default()
+    let second = services::storages::resolve(s.app(), &s.shop.project, "second").await.unwrap().id;
+    let last_error =
+        Some(ArchiveFailure { since: s.app().now(), sentence: "it does not answer".into() });
+    let archive = WalArchiveState {
+        storages: [(
+            second.clone(),
+            StorageArchiveState { last_error, ..StorageArchiveState::default() },
+        )]
+        .into(),
+        ..WalArchiveState::default()
     };
     for (storages, seconds, failed) in [
         (vec![second.clone()], 0, vec![]),
@@ -87,9 +92,9 @@ async fn wal_that_is_not_stored_shows_while_the_cluster_archives_there() {
     ] {
         let mut tx = s.app().store.begin_write().await.unwrap();
         let mut shop = store::clusters::get(&mut tx, &s.shop.id).await.unwrap();
-        shop.log = Some(Keeping { storages, keep_days: 7 });
+        shop.pitr = Some(PitrConfig { storages, keep_days: 7 });
         store::clusters::update(&mut tx, &shop).await.unwrap();
-        store::log::put_archive(&mut tx, &shop.id, &archive).await.unwrap();
+        store::wal::put_archive_state(&mut tx, &shop.id, &archive).await.unwrap();
         store::commit(tx).await.unwrap();
         s.clock.pass(seconds);
         assert_eq!(failed_checks(&s).await, failed);
@@ -103,7 +108,7 @@ async fn a_lock_that_fails_raises_an_alert_until_it_is_set() {
     faults.switch("storage.locks.second", true);
     storages::check(
         s.app(),
-        &state::storages::resolve(s.app(), &s.shop.project, "second").await.unwrap(),
+        &services::storages::resolve(s.app(), &s.shop.project, "second").await.unwrap(),
     )
     .await
     .unwrap();
@@ -111,7 +116,7 @@ async fn a_lock_that_fails_raises_an_alert_until_it_is_set() {
     for is_down in [true, false] {
         faults.switch("storage.gone.second", is_down);
         s.clock.pass(600);
-        object_lock::all(s.app()).await.unwrap();
+        object_lock::lock_all(s.app()).await.unwrap();
         assert_eq!(s.alerts().await.contains(&AlertKind::ObjectLockFailed), is_down);
     }
 }

@@ -7,7 +7,7 @@ use mainstay_control::{
     App,
     ops::storages::undelete_storage::UndeleteStorage,
     requests::storages::{self, NewStorage, deleted},
-    state,
+    services,
 };
 use mainstay_model::{OperationId, Result, Secret};
 use mainstay_operations::Operation;
@@ -15,7 +15,7 @@ use mainstay_store::storages::StorageRow;
 use mainstay_world::{Desk, World, project, somebody};
 
 async fn cloud(app: &App) -> Result<StorageRow> {
-    state::storages::resolve(app, &project(app).await?.id, "cloud").await
+    services::storages::resolve(app, &project(app).await?.id, "cloud").await
 }
 
 #[derive(Clone)]
@@ -47,7 +47,7 @@ impl Story for Undelete {
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let row = cloud(app).await?;
-        if state::storages::takes_backups(&row).is_ok() == succeeded {
+        if services::storages::takes_backups(&row).is_ok() == succeeded {
             Ok(())
         } else {
             wrong(format!("{row:?}"))

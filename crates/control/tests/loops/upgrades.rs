@@ -18,7 +18,7 @@ use mainstay_control::{
     requests::clusters::upgrades,
 };
 use mainstay_model::{Error, ErrorCode, OperationId, Result, backup::BackupKind};
-use mainstay_operations::{Operation, Status};
+use mainstay_operations::{ExecutionStatus, Operation};
 use mainstay_store as store;
 use mainstay_world::{Ack, Desk, World, cluster, ended, somebody};
 
@@ -225,7 +225,7 @@ async fn backups_go_on_while_an_upgrade_is_rehearsed() {
     world.outside.faults.reached("engine.convert").await;
     desk.back_up(&shop).await.unwrap();
     assert!(
-        desk.app.runner.holder(shop.id.as_str()).await.unwrap().is_none(),
+        desk.app.runner.lock_holder(shop.id.as_str()).await.unwrap().is_none(),
         "nobody is kept waiting"
     );
     assert_eq!(upgrade(&desk.app, Some(NEW)).await.unwrap_err().code, "operation_in_progress");
@@ -247,7 +247,7 @@ async fn an_upgrade_that_is_abandoned_after_clients_returned_can_be_undone() {
         Error::failed(ErrorCode::NoCopy, "the replica cannot be rebuilt"),
     );
     let id = upgrade(&desk.app, Some(NEW)).await.unwrap();
-    assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, Status::Stuck);
+    assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, ExecutionStatus::Stuck);
     desk.app.runner.abandon(&id, "somebody").await.unwrap();
     let shop = cluster(&desk.app, "shop").await.unwrap();
     assert_eq!((shop.phase, shop.version.as_str()), (None, NEW));

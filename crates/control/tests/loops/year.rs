@@ -4,7 +4,7 @@
 //! intact. `make soak` runs the year; other runs cover the two months in which all four zones
 //! change their clocks.
 
-use crate::calendar::{Dice, HOUR, Hand};
+use crate::retention_fixture::{Dice, HOUR, Hand};
 use mainstay_control::{
     App,
     requests::backups::{
@@ -20,7 +20,7 @@ use mainstay_model::{
     retention::{Gfs, Retention},
     schedule::Timing,
 };
-use mainstay_operations::{Clock, Filter};
+use mainstay_operations::{Clock, OperationFilter};
 use mainstay_store as store;
 use mainstay_world::{Desk, World};
 use std::{
@@ -60,19 +60,19 @@ async fn begin() -> Year {
     for (at, (zone, hour)) in ZONES.iter().enumerate() {
         let cluster = desk.deploy(&format!("shop-{at}"), "memo", 0).await.unwrap();
         let rules = match at {
-            0 => Retention::days(7),
+            0 => Retention::from_days(7),
             1 => Retention { keep_last: Some(3), ..Retention::default() },
             2 => Retention {
                 days: Some(3),
                 gfs: Some(Gfs { weekly: 2, monthly: 2, ..Gfs::default() }),
                 ..Retention::default()
             },
-            _ => Retention::days(1),
+            _ => Retention::from_days(1),
         };
         let timing = Timing::new(Timing::every_day(), [*hour].into(), zone).unwrap();
         let wish = SetSchedule {
             days: Some(timing.days.clone()),
-            times: Some(schedules::Times::All(timing.times())),
+            times: Some(schedules::ScheduleTimes::All(timing.times())),
             time_zone: Some(timing.time_zone.clone()),
             retention: Some(rules),
             ..SetSchedule::default()
@@ -95,7 +95,7 @@ impl Year {
     }
 
     async fn calm(&self) {
-        let active = Filter { active_only: true, ..Filter::default() };
+        let active = OperationFilter { active_only: true, ..OperationFilter::default() };
         mainstay_testkit::eventually("all operations end", async || {
             mainstay_testkit::saw(
                 self.app().runner.list(active.clone(), None, 10).await.unwrap().items,

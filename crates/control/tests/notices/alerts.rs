@@ -3,13 +3,13 @@
 use super::*;
 use mainstay_control::{
     requests::{self, backups::schedules},
-    state,
+    services,
     tasks::{backups::overdue, monitoring::observe},
 };
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::{
     ScheduleId,
-    alert::{Alert, AlertKind, Condition},
+    alert::{Alert, AlertCondition, AlertKind},
     cluster::Cluster,
     schedule::{RunStatus, ScheduleRun, Timing},
 };
@@ -27,8 +27,8 @@ async fn all(app: &App, open: Option<bool>) -> Vec<Alert> {
     .items
 }
 
-fn condition(cluster: &Cluster, sentence: &str) -> Condition {
-    Condition {
+fn condition(cluster: &Cluster, sentence: &str) -> AlertCondition {
+    AlertCondition {
         project: cluster.project.clone(),
         kind: AlertKind::StorageUnwell,
         object_kind: "storage".into(),
@@ -49,14 +49,14 @@ async fn a_condition_is_one_alert_however_often_it_is_seen() {
     let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
     let kinds = [AlertKind::StorageUnwell];
     for sentence in ["it is full", "it is full", "it is away"] {
-        state::monitoring::alerts::settle(&desk.app, &kinds, &[condition(&cluster, sentence)])
+        services::monitoring::alerts::settle(&desk.app, &kinds, &[condition(&cluster, sentence)])
             .await
             .unwrap();
     }
     let open = all(&desk.app, Some(true)).await;
     assert_eq!((open.len(), open[0].condition.sentence.as_str()), (1, "it is away"));
     // Told under its own switch, once.
-    assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::StorageUnwell]);
+    assert_eq!(told(&world, &desk, "ops").await, [NotificationKind::StorageUnwell]);
     let seen =
         requests::monitoring::alerts::acknowledge(&desk.app, &somebody(), &open[0]).await.unwrap();
     assert_eq!(seen.acknowledged_by.as_deref(), Some("token:test"));
@@ -64,25 +64,25 @@ async fn a_condition_is_one_alert_however_often_it_is_seen() {
         requests::monitoring::alerts::acknowledge(&desk.app, &somebody(), &open[0]).await.unwrap(),
         seen
     );
-    state::monitoring::alerts::settle(&desk.app, &kinds, &[condition(&cluster, "it is away")])
+    services::monitoring::alerts::settle(&desk.app, &kinds, &[condition(&cluster, "it is away")])
         .await
         .unwrap();
     assert_eq!(all(&desk.app, Some(true)).await, [seen]);
     // Others' kinds are left alone.
-    state::monitoring::alerts::settle(&desk.app, &[AlertKind::RunMissed], &[]).await.unwrap();
+    services::monitoring::alerts::settle(&desk.app, &[AlertKind::RunMissed], &[]).await.unwrap();
     assert_eq!(all(&desk.app, Some(true)).await.len(), 1);
     for _ in 0..2 {
-        state::monitoring::alerts::settle(&desk.app, &kinds, &[]).await.unwrap();
+        services::monitoring::alerts::settle(&desk.app, &kinds, &[]).await.unwrap();
     }
     assert_eq!(
         told(&world, &desk, "ops").await,
-        [NoticeKind::StorageUnwell, NoticeKind::AlertCleared]
+        [NotificationKind::StorageUnwell, NotificationKind::AlertCleared]
     );
     assert_eq!(
         (all(&desk.app, Some(true)).await.len(), all(&desk.app, Some(false)).await.len()),
         (0, 1)
     );
-    state::monitoring::alerts::settle(&desk.app, &kinds, &[condition(&cluster, "again")])
+    services::monitoring::alerts::settle(&desk.app, &kinds, &[condition(&cluster, "again")])
         .await
         .unwrap();
     assert_eq!(all(&desk.app, None).await.len(), 2);
@@ -94,7 +94,7 @@ async fn hourly(desk: &Desk, cluster: &Cluster) -> ScheduleId {
     let wish = schedules::SetSchedule {
         name: Some("hourly".into()),
         days: Some(Timing::every_day()),
-        times: Some(schedules::Times::Hours(Timing::every_hour())),
+        times: Some(schedules::ScheduleTimes::Hours(Timing::every_hour())),
         time_zone: Some("UTC".into()),
         ..Default::default()
     };
@@ -120,8 +120,8 @@ async fn an_absent_backup_is_missed_and_a_good_one_ends_it() {
     }
     let open = all(&desk.app, Some(true)).await;
     assert_eq!(open.len(), 1);
-    assert!(open[0].condition.is(AlertKind::BackupOverdue, cluster.id.as_str()), "{open:?}");
-    assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::BackupOverdue]);
+    assert!(open[0].condition.is_about(AlertKind::BackupOverdue, cluster.id.as_str()), "{open:?}");
+    assert_eq!(told(&world, &desk, "ops").await, [NotificationKind::BackupOverdue]);
 
     // A missed run is another matter, and its own alert.
     let run = ScheduleRun {
@@ -148,7 +148,7 @@ async fn an_absent_backup_is_missed_and_a_good_one_ends_it() {
     assert_eq!(kinds, [AlertKind::RunMissed]);
     assert_eq!(
         told(&world, &desk, "ops").await,
-        [NoticeKind::BackupOverdue, NoticeKind::AlertCleared]
+        [NotificationKind::BackupOverdue, NotificationKind::AlertCleared]
     );
     desk.close().await;
 }
@@ -167,12 +167,12 @@ async fn a_failover_is_one_message() {
     }
     observe::all(&desk.app).await.unwrap();
     desk.run_task("fail_over").await.unwrap();
-    while let Some(holder) = desk.app.runner.holder(cluster.id.as_str()).await.unwrap() {
+    while let Some(holder) = desk.app.runner.lock_holder(cluster.id.as_str()).await.unwrap() {
         desk.done(&holder.id).await.unwrap();
     }
     for _ in 0..2 {
         desk.run_task("fail_over").await.unwrap();
-        assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::Failover]);
+        assert_eq!(told(&world, &desk, "ops").await, [NotificationKind::Failover]);
     }
     desk.close().await;
 }

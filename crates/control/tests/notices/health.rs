@@ -3,16 +3,16 @@
 use super::*;
 use mainstay_control::{
     requests::{clusters, hosts::disks, monitoring::activity, nodes},
-    state::monitoring::probe,
+    services::monitoring::probe,
 };
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::{
     Error, Time,
-    alert::{AlertKind, Condition},
+    alert::{AlertCondition, AlertKind},
     cluster::ClusterStatus,
-    node::{EngineState, Observed},
+    node::{EngineState, NodeObservation},
 };
-use mainstay_operations::{Clock, Status, SystemClock};
+use mainstay_operations::{Clock, ExecutionStatus, SystemClock};
 use mainstay_store as store;
 use mainstay_world::{World, ended, somebody, topology};
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -27,7 +27,7 @@ impl Clock for Ahead {
     }
 }
 
-async fn conditions(desk: &Desk) -> Vec<Condition> {
+async fn conditions(desk: &Desk) -> Vec<AlertCondition> {
     desk.run_task("health").await.unwrap();
     let open = store::alerts::all_open(&mut desk.app.store.read().await.unwrap()).await.unwrap();
     open.into_iter().map(|a| a.condition).collect()
@@ -53,13 +53,13 @@ async fn a_dead_node_is_told_of_once_and_so_is_its_return() {
             } else {
                 mainstay_model::node::NodeRole::Replica
             };
-            let seen = Observed {
+            let seen = NodeObservation {
                 state,
                 role: Some(role),
                 link_up: Some(true),
-                ..Observed::unknown(desk.app.now(), "exit code 1")
+                ..NodeObservation::unknown(desk.app.now(), "exit code 1")
             };
-            desk.app.probes.note(node.id.clone(), seen, std::time::Instant::now());
+            desk.app.probes.record(node.id.clone(), seen, std::time::Instant::now());
         }
     };
     let mut looks = vec![];
@@ -76,7 +76,7 @@ async fn a_dead_node_is_told_of_once_and_so_is_its_return() {
     assert_eq!(looks, [vec![], vec![AlertKind::NodeDown], vec![AlertKind::NodeDown], vec![]]);
     assert_eq!(
         told(&world, &desk, "ops").await,
-        [NoticeKind::AlertRaised, NoticeKind::AlertCleared]
+        [NotificationKind::AlertRaised, NotificationKind::AlertCleared]
     );
     let mail = &world.notifiers.sent("ops")[0];
     assert!(mail.title == "shop-2: node down", "{mail:?}");
@@ -98,7 +98,7 @@ async fn an_operation_that_needs_a_decision_is_told_of_until_there_is_one() {
         Error::failed("broken".into(), "it does not start"),
     );
     let id = nodes::reboot(&desk.app, &somebody(), &cluster, "shop-1").await.unwrap();
-    assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, Status::Stuck);
+    assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, ExecutionStatus::Stuck);
     let alert = conditions(&desk).await.remove(0);
     assert!(alert.kind == AlertKind::OperationStuck, "{alert:?}");
     assert!(alert.object == id.as_str(), "{alert:?}");
@@ -146,7 +146,7 @@ async fn a_crash_that_was_over_before_anybody_looked_is_an_event_once() {
     let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
     let crashes = async |desk: &Desk| {
         let app = &desk.app;
-        probe::look(app, &topology(app, "shop").await.unwrap()).await.unwrap();
+        probe::probe_cluster(app, &topology(app, "shop").await.unwrap()).await.unwrap();
         desk.run_task("health").await.unwrap();
         let events = activity::latest(app, &cluster).await.unwrap();
         events.into_iter().filter(|e| e.noun == "node").map(|e| e.sentence).collect::<Vec<_>>()

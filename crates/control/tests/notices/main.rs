@@ -10,10 +10,10 @@ use mainstay_control::{
     App,
     requests::monitoring::notifiers::{self, NewNotifier},
 };
-use mainstay_drivers::notifier::{Channel, Webhook};
+use mainstay_drivers::notifier::{NotificationChannel, WebhookChannel};
 use mainstay_model::{
     Secret,
-    notice::{Events, Notice, NoticeKind},
+    notification::{EventFilter, Notification, NotificationKind},
 };
 use mainstay_store::notifiers::NotifierRow;
 use mainstay_world::{Desk, project};
@@ -23,15 +23,20 @@ use std::{sync::Arc, time::Duration};
 async fn notifier(app: &App, name: &str, does: &str, events: &[&str]) -> NotifierRow {
     let new = NewNotifier {
         name: name.into(),
-        channel: Channel::Webhook(Webhook { url: does.into(), ca: None, chat: None }),
+        channel: NotificationChannel::Webhook(WebhookChannel {
+            url: does.into(),
+            ca: None,
+            chat: None,
+        }),
         secret: Some(Secret::new("0123456789abcdef")),
-        events: Events::parse(&events.iter().map(ToString::to_string).collect::<Vec<_>>()).unwrap(),
+        events: EventFilter::parse(&events.iter().map(ToString::to_string).collect::<Vec<_>>())
+            .unwrap(),
     };
     notifiers::add(app, &project(app).await.unwrap().id, new).await.unwrap()
 }
 
 /// What the notifier was told of since, once all that is due was delivered.
-async fn told(world: &mainstay_world::World, desk: &Desk, name: &str) -> Vec<NoticeKind> {
+async fn told(world: &mainstay_world::World, desk: &Desk, name: &str) -> Vec<NotificationKind> {
     desk.deliver().await.unwrap();
     world.notifiers.sent(name).iter().map(|n| n.kind).collect()
 }
@@ -41,6 +46,6 @@ async fn view(app: &Arc<App>, row: &NotifierRow) -> notifiers::NotifierView {
     notifiers::view(app, row).await.unwrap()
 }
 
-fn ids(notices: &[Notice]) -> Vec<&str> {
+fn ids(notices: &[Notification]) -> Vec<&str> {
     notices.iter().map(|n| n.id.as_str()).collect()
 }

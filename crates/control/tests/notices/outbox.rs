@@ -2,11 +2,13 @@
 
 use super::*;
 use mainstay_control::{
-    requests::{self, clusters::test_copies, monitoring::notifiers::Changes, nodes, restores},
-    state::{self, backups::new_backup},
+    requests::{
+        self, clusters::test_copies, monitoring::notifiers::NotifierChange, nodes, restores,
+    },
+    services::{self, backups::new_backup},
     tasks::monitoring::deliver,
 };
-use mainstay_model::{ErrorCode, Kind, backup::BackupStatus};
+use mainstay_model::{ErrorCode, ErrorKind, backup::BackupStatus};
 use mainstay_store as store;
 use mainstay_testkit::{Mood, eventually, saw};
 use mainstay_world::{World, somebody};
@@ -22,7 +24,7 @@ async fn ends_are_told_to_those_who_want_to_hear() {
     let cluster = desk.deploy("shop", "memo", 1).await.unwrap();
     assert_eq!(told(&world, &desk, "all").await, []);
     let backup = desk.back_up(&cluster).await.unwrap();
-    assert_eq!(told(&world, &desk, "all").await, [NoticeKind::BackupSucceeded]);
+    assert_eq!(told(&world, &desk, "all").await, [NotificationKind::BackupSucceeded]);
     let notice = world.notifiers.sent("all").remove(0);
     assert_eq!(
         (notice.object.as_str(), notice.cluster.as_deref(), notice.good),
@@ -36,9 +38,9 @@ async fn ends_are_told_to_those_who_want_to_hear() {
     // The new primary's backup is told of, the other parts of the promotion are not.
     assert_eq!(
         told(&world, &desk, "all").await[1..],
-        [NoticeKind::BackupSucceeded, NoticeKind::PromotionDone]
+        [NotificationKind::BackupSucceeded, NotificationKind::PromotionDone]
     );
-    assert_eq!(told(&world, &desk, "some").await, [NoticeKind::PromotionDone]);
+    assert_eq!(told(&world, &desk, "some").await, [NotificationKind::PromotionDone]);
     assert!(world.notifiers.sent("some")[0].text.contains("promotion of shop-2"));
     desk.close().await;
 }
@@ -64,10 +66,10 @@ async fn a_backup_that_fails_is_told_with_its_reason() {
     .unwrap();
     assert!(desk.done(&id).await.is_err());
     assert_eq!(
-        state::backups::get(&desk.app, &backup.id).await.unwrap().status,
+        services::backups::get(&desk.app, &backup.id).await.unwrap().status,
         BackupStatus::Failed
     );
-    assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::BackupFailed]);
+    assert_eq!(told(&world, &desk, "ops").await, [NotificationKind::BackupFailed]);
     let notice = world.notifiers.sent("ops").remove(0);
     assert!(!notice.good, "{notice:?}");
     assert!(notice.text.contains("the disk is full"), "{notice:?}");
@@ -86,7 +88,10 @@ async fn a_refused_recipient_is_reported_to_the_others_and_holds_nothing_up() {
         notifiers::test(&desk.app, &row).await.unwrap(),
         "taken; gone@example.com: no such user"
     );
-    assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::Test, NoticeKind::AlertRaised]);
+    assert_eq!(
+        told(&world, &desk, "ops").await,
+        [NotificationKind::Test, NotificationKind::AlertRaised]
+    );
     assert!(world.notifiers.sent("ops")[1].text.contains("gone@example.com"));
     assert!(view(&desk.app, &row).await.undelivered.is_empty());
     assert_eq!(open_alerts().await.len(), 1);
@@ -117,7 +122,7 @@ async fn a_restore_is_told_once() {
     let begun =
         restores::run(&desk.app, &somebody(), &project, &wish, &planned.hash).await.unwrap();
     desk.done(&begun.1).await.unwrap();
-    assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::RestoreDone]);
+    assert_eq!(told(&world, &desk, "ops").await, [NotificationKind::RestoreDone]);
     desk.close().await;
 }
 
@@ -136,7 +141,7 @@ async fn a_failed_copy_is_not_called_a_restore() {
     };
     let (_, operation) = test_copies::create(&desk.app, &somebody(), &shop, &new).await.unwrap();
     assert!(desk.done(&operation).await.is_err());
-    assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::RestoreDone]);
+    assert_eq!(told(&world, &desk, "ops").await, [NotificationKind::RestoreDone]);
     assert_eq!(world.notifiers.sent("ops")[0].title, "staging: creating the copy failed");
     desk.close().await;
 }
@@ -214,7 +219,7 @@ async fn a_refused_message_is_given_up_visibly_and_makes_way() {
     desk.back_up(&cluster).await.unwrap();
     for tries in 1..=5u32 {
         // Nothing happens before its time; a change makes it try at once.
-        notifiers::set(&desk.app, &proud, Changes::default()).await.unwrap();
+        notifiers::set(&desk.app, &proud, NotifierChange::default()).await.unwrap();
         desk.deliver().await.unwrap();
         desk.deliver().await.unwrap();
         let v = view(&desk.app, &proud).await;
@@ -228,7 +233,7 @@ async fn a_refused_message_is_given_up_visibly_and_makes_way() {
     assert_eq!((v.counts.pending, v.counts.dead), (0, 1));
     assert_eq!(v.undelivered[0].error.as_deref(), Some("it does not want that"));
     // Others are told that it does not work, once.
-    assert_eq!(told(&world, &desk, "other").await, [NoticeKind::AlertRaised]);
+    assert_eq!(told(&world, &desk, "other").await, [NotificationKind::AlertRaised]);
     assert!(world.notifiers.sent("other")[0].text.contains("proud"));
     desk.back_up(&cluster).await.unwrap();
     desk.deliver().await.unwrap();
@@ -240,7 +245,7 @@ async fn a_refused_message_is_given_up_visibly_and_makes_way() {
     notifiers::remove(&desk.app, &proud).await.unwrap();
     assert_eq!(
         told(&world, &desk, "other").await,
-        [NoticeKind::AlertRaised, NoticeKind::AlertCleared]
+        [NotificationKind::AlertRaised, NotificationKind::AlertCleared]
     );
     assert_eq!(view(&desk.app, &other).await.counts, Default::default());
     desk.close().await;
@@ -280,13 +285,21 @@ async fn a_paused_one_is_given_nothing_new() {
     let desk = world.desk().await.unwrap();
     let ops = notifier(&desk.app, "ops", "ok", &["all"]).await;
     let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
-    notifiers::set(&desk.app, &ops, Changes { enabled: Some(false), ..Changes::default() })
-        .await
-        .unwrap();
+    notifiers::set(
+        &desk.app,
+        &ops,
+        NotifierChange { enabled: Some(false), ..NotifierChange::default() },
+    )
+    .await
+    .unwrap();
     desk.back_up(&cluster).await.unwrap();
-    notifiers::set(&desk.app, &ops, Changes { enabled: Some(true), ..Changes::default() })
-        .await
-        .unwrap();
+    notifiers::set(
+        &desk.app,
+        &ops,
+        NotifierChange { enabled: Some(true), ..NotifierChange::default() },
+    )
+    .await
+    .unwrap();
     assert_eq!(told(&world, &desk, "ops").await, []);
     desk.close().await;
 }
@@ -308,7 +321,7 @@ async fn notices_that_go_wrong_take_nothing_with_them() {
     assert_eq!(backup.status, BackupStatus::Completed);
     assert_eq!(
         notifiers::list(&desk.app, &cluster.project).await.unwrap_err().kind,
-        Kind::Integrity
+        ErrorKind::Integrity
     );
     desk.close().await;
 }

@@ -4,7 +4,7 @@ use super::{health::Ahead, *};
 use mainstay_control::tasks::supervisor::{activate, settle_alerts};
 use mainstay_model::{
     Error, Result,
-    notice::NoticeKind::{AlertCleared, AlertRaised},
+    notification::NotificationKind::{AlertCleared, AlertRaised},
 };
 use mainstay_world::World;
 use std::sync::atomic::Ordering;
@@ -26,7 +26,7 @@ async fn a_panic_is_an_alert_until_the_task_has_worked_again() {
         settle_alerts(app).await.unwrap();
         told(&world, &desk, "ops").await
     };
-    let last_run = || app.tasks.all()["schedule"].last_run.map(|(_, succeeded)| succeeded);
+    let last_run = || app.task_results.all()["schedule"].last_run.map(|(_, succeeded)| succeeded);
 
     assert_eq!(
         activate(app, "schedule", async { Err::<(), _>(Error::timed_out("busy")) }).await,
@@ -38,7 +38,7 @@ async fn a_panic_is_an_alert_until_the_task_has_worked_again() {
         assert_eq!(activate(app, "schedule", panics()).await, None);
     }
     assert_eq!(
-        (told(&world, &desk, "ops").await, app.tasks.all()["schedule"].panics),
+        (told(&world, &desk, "ops").await, app.task_results.all()["schedule"].panics),
         (vec![AlertRaised], 2)
     );
     assert_eq!(after_hours(2).await, [AlertRaised], "it has not worked since");

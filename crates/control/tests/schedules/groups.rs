@@ -8,17 +8,17 @@ use mainstay_control::{
     Actor,
     ops::{clusters::start_stop::start, submit},
     requests::backups::{groups, schedules},
-    state::backups::{group_backups, new_backup::NewBackup},
+    services::backups::{group_backups, new_backup::NewBackup},
 };
 use mainstay_model::{
     GroupId, Name, StorageId,
     alert::AlertKind,
     backup::{BackupKind, BackupStatus},
-    cluster::{Cluster, Wanted},
+    cluster::{Cluster, DesiredState},
     group::{Group, GroupBackupStatus},
-    schedule::{Overlap, RunStatus, Schedule, ScheduleRun},
+    schedule::{OverlapPolicy, RunStatus, Schedule, ScheduleRun},
 };
-use mainstay_operations::Lock;
+use mainstay_operations::LockMode;
 use mainstay_store::{self as store, Paging, storages::StorageRow};
 
 struct Scene {
@@ -76,7 +76,7 @@ impl Scene {
             self.wholes().await.into_iter().filter(|v| v.whole.status == GroupBackupStatus::Running)
         {
             let mut whole = view.whole;
-            (whole.status, whole.met) = (GroupBackupStatus::Completed, true);
+            (whole.status, whole.is_consistent) = (GroupBackupStatus::Completed, true);
             store::groups::update_backup(&mut tx, &whole).await.unwrap();
         }
         store::commit(tx).await.unwrap();
@@ -136,7 +136,7 @@ async fn each_time_is_one_backup_of_all_members() {
 async fn a_groups_time_waits_too_where_it_is_set_to() {
     let s = scene().await;
     let queue = schedules::SetSchedule {
-        overlap: Some(Overlap::Queue),
+        overlap: Some(OverlapPolicy::Queue),
         ..wish("nightly", &timing(&[], &[3], "UTC"))
     };
     schedules::set(&s.world.app, &s.group, queue).await.unwrap();
@@ -170,7 +170,7 @@ async fn a_member_that_is_held_is_waited_for_and_nothing_of_the_others_is_begun(
     let hold = submit::submission::<start::StartCluster>(
         &state,
         Some(submit::subject(held)),
-        Lock::Exclusive,
+        LockMode::Exclusive,
         "test",
     )
     .unwrap();
@@ -197,8 +197,8 @@ async fn a_member_that_is_held_is_waited_for_and_nothing_of_the_others_is_begun(
 async fn a_member_that_is_stopped_or_gone_is_named() {
     let s = scene().await;
     for (day, wanted, said) in [
-        (21, Wanted::Stopped, "member store is stopped"),
-        (22, Wanted::Deleted, "member store is deleted"),
+        (21, DesiredState::Stopped, "member store is stopped"),
+        (22, DesiredState::Deleted, "member store is deleted"),
     ] {
         s.world.want(&s.members[1], wanted).await;
         s.at(&format!("2026-11-{day}T03:00:00Z")).await;
@@ -253,7 +253,7 @@ async fn schedules_go_with_their_group_and_new_members_come_with_the_next_backup
     groups::delete(&s.world.app, &group).await.unwrap();
     let gone =
         schedules::resolve(&s.world.app, &group.project, s.schedule.id.as_str()).await.unwrap_err();
-    assert_eq!(gone.kind, mainstay_model::Kind::NotFound);
+    assert_eq!(gone.kind, mainstay_model::ErrorKind::NotFound);
     s.at("2026-11-22T03:00:00Z").await;
     assert_eq!(s.wholes().await.len(), 1, "and nothing makes more");
 }

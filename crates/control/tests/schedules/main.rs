@@ -1,9 +1,9 @@
 //! Tests of schedules: the planner alone, and the scheduler task with a real store and journal on a
 //! manual clock.
 
-mod drill;
+mod auto_restore_tests;
 mod groups;
-mod life;
+mod lifecycle;
 mod plan;
 mod task;
 mod watchdog;

@@ -1,11 +1,11 @@
 //! The schedule planner: table tests for clock changes in real time zones, and property tests.
 use mainstay_control::plan::backups::schedule::{
-    self, Decision, Rules, afresh, decide, jitter, slots, upcoming,
+    self, Rules, ScheduleDecision, afresh, decide, jitter, slots, upcoming,
 };
 use mainstay_model::{
     ClusterId, ClusterName, Name, ProjectId, ScheduleId, StorageId, Time,
     retention::Retention,
-    schedule::{Owner, Schedule, TimeOfDay, Timing, Weekday},
+    schedule::{Schedule, ScheduleOwner, TimeOfDay, Timing, Weekday},
 };
 use proptest::prelude::*;
 use std::collections::BTreeSet;
@@ -25,14 +25,14 @@ pub fn schedule(timing: Timing, now: Time) -> Schedule {
     let mut schedule = Schedule {
         id: ScheduleId::new(),
         project: ProjectId::new(),
-        owner: Owner::Cluster {
+        owner: ScheduleOwner::Cluster {
             cluster: ClusterId::new(),
             cluster_name: ClusterName::parse("shop").unwrap(),
         },
         name: Name::parse("default").unwrap(),
         enabled: true,
         timing,
-        retention: Retention::days(7),
+        retention: Retention::from_days(7),
         storages: vec![StorageId::new()],
         copy_retention: Default::default(),
         overlap: Default::default(),
@@ -125,9 +125,9 @@ fn a_date_that_was_never_there_is_made_up_for_at_once() {
 
 #[test]
 fn minutes_count_too() {
-    let odd = Timing::at(
+    let odd = Timing::from_times(
         Timing::every_day(),
-        mainstay_model::timing::times("03:30, 2:15 15").unwrap(),
+        mainstay_model::timing::parse_times("03:30, 2:15 15").unwrap(),
         "Europe/Berlin",
     )
     .unwrap();
@@ -168,7 +168,7 @@ fn a_zone_nobody_knows_is_refused() {
 }
 
 fn decided(schedule: &Schedule, now: &str) -> (usize, Option<String>, String) {
-    let d: Decision = decide(at(now), schedule, PROMPT).unwrap();
+    let d: ScheduleDecision = decide(at(now), schedule, PROMPT).unwrap();
     (
         d.missed.len(),
         d.run.map(|t| t.to_string()[5..16].to_string()),
@@ -235,7 +235,7 @@ fn any_timing() -> impl Strategy<Value = Timing> {
         .prop_map(|(h, m)| TimeOfDay::parse(&format!("{h}:{m:02}")).unwrap());
     let times = proptest::collection::btree_set(time, 1..=24);
     (days, times, proptest::sample::select(ZONES.to_vec()))
-        .prop_map(|(d, t, z)| Timing::at(d, t, z).unwrap())
+        .prop_map(|(d, t, z)| Timing::from_times(d, t, z).unwrap())
 }
 
 /// From 2008 to 2037, to the second.
@@ -265,7 +265,7 @@ proptest! {
             let stamp = jiff::Timestamp::from_microsecond(slot.micros()).unwrap();
             let wall = zone.to_datetime(stamp);
             let just_before = zone.to_datetime(stamp - jiff::SignedDuration::from_secs(1));
-            let is_at_its_time = t.times().iter().any(|at| at.on(wall.date()) == wall);
+            let is_at_its_time = t.times().iter().any(|at| at.on_date(wall.date()) == wall);
             let jumped = wall.duration_since(just_before) > jiff::SignedDuration::from_secs(1);
             prop_assert!(is_at_its_time || jumped, "{} {wall}", t.time_zone);
         }

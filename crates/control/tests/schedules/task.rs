@@ -9,7 +9,7 @@ use mainstay_control::{
     App,
     ops::{clusters::start_stop::start, submit},
     requests::{
-        backups::schedules::{self, SetSchedule, Times},
+        backups::schedules::{self, ScheduleTimes, SetSchedule},
         clusters,
     },
     tasks::backups::schedule,
@@ -17,11 +17,11 @@ use mainstay_control::{
 use mainstay_model::{
     Time,
     backup::{BackupKind, BackupStatus},
-    cluster::{Cluster, Wanted},
+    cluster::{Cluster, DesiredState},
     retention::{Gfs, Retention},
-    schedule::{Overlap, RunStatus, Schedule, Timing},
+    schedule::{OverlapPolicy, RunStatus, Schedule, Timing},
 };
-use mainstay_operations::Lock;
+use mainstay_operations::LockMode;
 use mainstay_store as store;
 
 const NOON: &str = "2026-11-20T12:00:00Z";
@@ -86,7 +86,7 @@ async fn a_run_makes_a_backup_that_says_whose_it_is() {
         (1, BackupKind::Scheduled, Some(&nightly.schedule.id))
     );
     assert_eq!((b.retention.as_ref(), b.copies.len()), (Some(&nightly.schedule.retention), 1));
-    let operation = world.app.runner.holder(cluster.id.as_str()).await.unwrap().unwrap();
+    let operation = world.app.runner.lock_holder(cluster.id.as_str()).await.unwrap().unwrap();
     assert_eq!(
         (operation.kind.as_str(), operation.requested_by.as_str()),
         ("back_up", "schedule nightly")
@@ -204,8 +204,10 @@ async fn one_still_being_made_is_not_overtaken() {
 #[tokio::test]
 async fn a_time_that_is_queued_waits_for_the_backup_before() {
     let (mut world, cluster) = world().await;
-    let often =
-        SetSchedule { overlap: Some(Overlap::Queue), ..wish("often", &timing(&[], &[], "UTC")) };
+    let often = SetSchedule {
+        overlap: Some(OverlapPolicy::Queue),
+        ..wish("often", &timing(&[], &[], "UTC"))
+    };
     let schedule = schedules::set(&world.app, &cluster, often).await.unwrap().schedule;
     let waiting = async |world: &World| {
         schedules::resolve(&world.app, &cluster.project, schedule.id.as_str())
@@ -234,7 +236,7 @@ async fn a_time_that_is_queued_waits_for_the_backup_before() {
 
     // One that waited too long is missed, while the backup before goes on.
     let nightly = SetSchedule {
-        overlap: Some(Overlap::Queue),
+        overlap: Some(OverlapPolicy::Queue),
         ..wish("nightly", &timing(&[], &[3, 4], "UTC"))
     };
     let schedule = schedules::set(&world.app, &cluster, nightly).await.unwrap().schedule;
@@ -249,7 +251,7 @@ async fn a_time_that_is_queued_waits_for_the_backup_before() {
     at_tick(&world, "2026-11-22T03:00:00Z").await;
     at_tick(&world, "2026-11-22T04:00:00Z").await;
     let skip = SetSchedule {
-        overlap: Some(Overlap::Skip),
+        overlap: Some(OverlapPolicy::Skip),
         ..wish("nightly", &timing(&[], &[3, 4], "UTC"))
     };
     schedules::set(&world.app, &cluster, skip).await.unwrap();
@@ -268,7 +270,7 @@ async fn a_held_cluster_is_waited_for() {
     let hold = submit::submission::<start::StartCluster>(
         &state,
         Some(submit::subject(&cluster)),
-        Lock::Exclusive,
+        LockMode::Exclusive,
         "test",
     )
     .unwrap();
@@ -298,10 +300,10 @@ async fn a_held_cluster_is_waited_for() {
 async fn a_stopped_cluster_is_left_alone() {
     let (world, cluster) = world().await;
     let schedule = set(&world, &cluster, "nightly", &daily()).await;
-    world.want(&cluster, Wanted::Stopped).await;
+    world.want(&cluster, DesiredState::Stopped).await;
     at_tick(&world, "2026-11-21T03:00:00Z").await;
     assert_eq!(reason(&world, &schedule).await, "the cluster is stopped");
-    world.want(&cluster, Wanted::Running).await;
+    world.want(&cluster, DesiredState::Running).await;
     at_tick(&world, "2026-11-22T03:00:00Z").await;
     assert_eq!(runs(&world, &schedule).await, [skipped("11-21T03:00"), started("11-22T03:00")]);
 }
@@ -337,8 +339,8 @@ async fn several_schedules_do_not_touch_each_other() {
     assert_eq!(runs(&world, &elsewhere).await, [started("11-21T03:00")]);
     let before = world.backups(&cluster).await;
     let changed = SetSchedule {
-        retention: Some(Retention::days(1)),
-        times: Some(Times::Hours([5].into())),
+        retention: Some(Retention::from_days(1)),
+        times: Some(ScheduleTimes::Hours([5].into())),
         ..wish("nightly", &daily())
     };
     let changed = schedules::set(&world.app, &cluster, changed).await.unwrap();
@@ -366,23 +368,26 @@ async fn what_is_set_is_checked_and_changed_by_name() {
         (first.name.as_str(), first.timing.hours.len(), first.retention.days),
         ("default", 1, Some(7))
     );
-    let again = SetSchedule { times: Some(Times::Hours([4].into())), ..SetSchedule::default() };
+    let again =
+        SetSchedule { times: Some(ScheduleTimes::Hours([4].into())), ..SetSchedule::default() };
     let again = schedules::set(&world.app, &cluster, again).await.unwrap().schedule;
     assert_eq!((&again.id, again.timing.hours.first()), (&first.id, Some(&4)));
     assert_eq!((again.retention.days, again.retention.keep_last), (Some(7), None));
     let odd = SetSchedule {
-        times: Some(Times::All(mainstay_model::timing::times("4, 15:45").unwrap())),
+        times: Some(ScheduleTimes::All(mainstay_model::timing::parse_times("4, 15:45").unwrap())),
         ..SetSchedule::default()
     };
     let odd = schedules::set(&world.app, &cluster, odd).await.unwrap().schedule;
-    let same = SetSchedule { times: Some(Times::Hours([4].into())), ..SetSchedule::default() };
+    let same =
+        SetSchedule { times: Some(ScheduleTimes::Hours([4].into())), ..SetSchedule::default() };
     let same = schedules::set(&world.app, &cluster, same).await.unwrap().schedule;
     assert_eq!(
         (same.timing.times().len(), &same.timing),
         (2, &odd.timing),
         "whoever reads and writes hours alone loses no other time"
     );
-    let fewer = SetSchedule { times: Some(Times::Hours([5].into())), ..SetSchedule::default() };
+    let fewer =
+        SetSchedule { times: Some(ScheduleTimes::Hours([5].into())), ..SetSchedule::default() };
     assert_eq!(
         schedules::set(&world.app, &cluster, fewer).await.unwrap().schedule.timing.times().len(),
         1
@@ -407,7 +412,13 @@ async fn what_is_set_is_checked_and_changed_by_name() {
         ("retention.max_bytes", SetSchedule { retention: Some(nothing), ..SetSchedule::default() }),
         ("name", SetSchedule { name: Some("No".into()), ..SetSchedule::default() }),
         ("days", SetSchedule { days: Some([].into()), ..SetSchedule::default() }),
-        ("hours", SetSchedule { times: Some(Times::Hours([24].into())), ..SetSchedule::default() }),
+        (
+            "hours",
+            SetSchedule {
+                times: Some(ScheduleTimes::Hours([24].into())),
+                ..SetSchedule::default()
+            },
+        ),
         (
             "time_zone",
             SetSchedule { time_zone: Some("Mars/Olympus".into()), ..SetSchedule::default() },
@@ -423,7 +434,7 @@ async fn what_is_set_is_checked_and_changed_by_name() {
         ("storages", SetSchedule { storages: Some(vec![]), ..SetSchedule::default() }),
         (
             "retention_days",
-            SetSchedule { retention: Some(Retention::days(0)), ..SetSchedule::default() },
+            SetSchedule { retention: Some(Retention::from_days(0)), ..SetSchedule::default() },
         ),
     ];
     for (field, wish) in bad {
@@ -432,7 +443,7 @@ async fn what_is_set_is_checked_and_changed_by_name() {
     }
     let short = |days: &[(&str, i64)]| SetSchedule {
         copy_retention: Some(days.iter().map(|(name, days)| (name.to_string(), *days)).collect()),
-        retention: Some(Retention::days(90)),
+        retention: Some(Retention::from_days(90)),
         ..SetSchedule::default()
     };
     for (days, why) in [
@@ -448,8 +459,8 @@ async fn what_is_set_is_checked_and_changed_by_name() {
     let same = schedules::set(&world.app, &cluster, short(&[("local", 90)])).await.unwrap();
     assert!(same.copy_retention.is_empty(), "as long as the backup is nothing of its own");
     let mut gone = clusters::resolve(&world.app, &cluster.project, "shop").await.unwrap();
-    world.want(&cluster, Wanted::Deleted).await;
-    gone.wanted = Wanted::Deleted;
+    world.want(&cluster, DesiredState::Deleted).await;
+    gone.desired_state = DesiredState::Deleted;
     assert_eq!(
         schedules::set(&world.app, &gone, SetSchedule::default()).await.unwrap_err().code,
         "cluster_deleted"

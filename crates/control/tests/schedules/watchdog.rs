@@ -9,7 +9,7 @@ use mainstay_control::{requests::backups::schedules, tasks::backups::overdue};
 use mainstay_model::{
     Time,
     alert::AlertKind,
-    backup::{BackupStatus, Proof},
+    backup::{BackupStatus, Verification},
     schedule::RunStatus,
 };
 use mainstay_store::{self as store, Paging, backups::BackupFilter};
@@ -25,8 +25,8 @@ impl World {
             store::backups::list(&mut tx, &running, &Paging::default()).await.unwrap().items
         {
             let now = Some(self.app.now());
-            (backup.status, backup.proof, backup.finished_at) =
-                (BackupStatus::Completed, Proof::Verified, now);
+            (backup.status, backup.verification, backup.finished_at) =
+                (BackupStatus::Completed, Verification::Verified, now);
             for copy in &mut backup.copies {
                 (copy.status, copy.snapshot, copy.verified_at) =
                     (BackupStatus::Completed, Some("abc".into()), now);

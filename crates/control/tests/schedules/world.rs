@@ -1,15 +1,15 @@
 //! Fixture: a control plane on a manual clock, with a real store and journal. No runner executes
 //! its operations: tests set the results of backups.
 use mainstay_control::{
-    App, Options, Parts,
+    App, AppDependencies, ControlOptions,
     requests::{self, backups::schedules},
-    state::{people::projects, storages},
+    services::{people::projects, storages},
     tasks::backups::schedule,
 };
 use mainstay_model::{
     Time,
-    backup::{Backup, BackupKind, BackupStatus, Proof},
-    cluster::{Cluster, Mode, SocketAddress, Wanted},
+    backup::{Backup, BackupKind, BackupStatus, Verification},
+    cluster::{Cluster, ClusterMode, DesiredState, SocketAddress},
 };
 use mainstay_operations::{Clock, RunnerOptions};
 use mainstay_store::{self as store, Paging, Sealer, Store, backups::BackupFilter};
@@ -76,8 +76,8 @@ impl World {
             name: mainstay_model::ClusterName::parse(name).unwrap(),
             engine: "memo".into(),
             version: "1".into(),
-            mode: Mode::Single,
-            wanted: Wanted::Running,
+            mode: ClusterMode::Single,
+            desired_state: DesiredState::Running,
             phase: None,
             phase_reason: None,
             primary: None,
@@ -94,7 +94,7 @@ impl World {
             bin: None,
             setup: Default::default(),
             failover: None,
-            log: None,
+            pitr: None,
         };
         let mut tx = self.app.store.begin_write().await.unwrap();
         store::clusters::insert(&mut tx, &cluster).await.unwrap();
@@ -102,9 +102,9 @@ impl World {
         cluster
     }
 
-    pub async fn want(&self, cluster: &Cluster, wanted: Wanted) {
+    pub async fn want(&self, cluster: &Cluster, desired_state: DesiredState) {
         let cluster = Cluster {
-            wanted,
+            desired_state,
             ..requests::clusters::resolve(&self.app, &cluster.project, cluster.id.as_str())
                 .await
                 .unwrap()
@@ -135,8 +135,8 @@ impl World {
                 .items
         {
             assert_eq!(backup.kind, BackupKind::Scheduled);
-            (backup.status, backup.proof, backup.finished_at) =
-                (status, Proof::Verified, Some(self.app.now()));
+            (backup.status, backup.verification, backup.finished_at) =
+                (status, Verification::Verified, Some(self.app.now()));
             store::backups::update(&mut tx, &backup).await.unwrap();
         }
         store::commit(tx).await.unwrap();
@@ -144,14 +144,14 @@ impl World {
 }
 
 async fn open(url: &str, dir: &std::path::Path, clock: &Arc<Hand>) -> Arc<App> {
-    let parts = Parts {
+    let parts = AppDependencies {
         store: Store::open(url, Sealer::from_key([5; 32])).await.unwrap(),
-        agent: mainstay_rpc::Agent::on_socket(dir.join("nobody.sock")).unwrap(),
+        agent: mainstay_rpc::AgentClient::local(dir.join("nobody.sock")).unwrap(),
         clock: clock.clone(),
-        options: Options {
+        options: ControlOptions {
             default_storage: dir.join("storage"),
             schedule_jitter_seconds: 0,
-            ..Options::default()
+            ..ControlOptions::default()
         },
         runner_options: RunnerOptions::default(),
         notifiers: Arc::new(mainstay_testkit::FakeNotifiers::default()),
@@ -166,7 +166,7 @@ pub fn wish(name: &str, timing: &mainstay_model::schedule::Timing) -> schedules:
     schedules::SetSchedule {
         name: Some(name.into()),
         days: Some(timing.days.clone()),
-        times: Some(schedules::Times::All(timing.times())),
+        times: Some(schedules::ScheduleTimes::All(timing.times())),
         time_zone: Some(timing.time_zone.clone()),
         retention: None,
         retention_days: None,

@@ -7,13 +7,13 @@ use crate::{
     world::{World, wish},
 };
 use mainstay_control::{
-    plan::backups::schedule::slots, requests::backups::schedules, state::storages,
+    plan::backups::schedule::slots, requests::backups::schedules, services::storages,
     tasks::backups::schedule,
 };
 use mainstay_model::{
     Time,
     backup::BackupStatus,
-    schedule::{Overlap, RunStatus, Schedule, Timing, Weekday},
+    schedule::{OverlapPolicy, RunStatus, Schedule, Timing, Weekday},
 };
 use mainstay_store as store;
 use std::collections::BTreeMap;
@@ -115,7 +115,8 @@ async fn a_year_of_times_that_wait() {
     let mut world = World::at(at(BEGIN)).await;
     let cluster = world.cluster("shop").await;
     let timing = timing(&[], &[0, 1, 2, 5, 14], ZONES[0]);
-    let queue = schedules::SetSchedule { overlap: Some(Overlap::Queue), ..wish("often", &timing) };
+    let queue =
+        schedules::SetSchedule { overlap: Some(OverlapPolicy::Queue), ..wish("often", &timing) };
     let schedule = schedules::set(&world.app, &cluster, queue).await.unwrap().schedule;
     let mut promise = Promise { looked: at(BEGIN), ..Promise::default() };
     let mut dice = Dice(7);

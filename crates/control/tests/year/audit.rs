@@ -8,11 +8,13 @@ use crate::{
 use mainstay_control::{
     plan::backups::pitr,
     requests::restores::control_plane_kit,
-    state::backups::damage::{self, Which},
+    services::backups::damage::{self, SnapshotFilter},
 };
 use mainstay_drivers::{
     progress::Progress,
-    storage::{self, FileSink, RepositoryRef, Sink, SnapshotEntry, Storage, StorageSpec, Storages},
+    storage::{
+        self, FileSink, RepositoryRef, SnapshotEntry, SnapshotSink, Storage, StorageSpec, Storages,
+    },
 };
 use mainstay_model::{BackupId, ClusterId, Result, backup::Backup, control_plane_key};
 use mainstay_storages::OpenStorages;
@@ -32,14 +34,14 @@ struct InMemory(Arc<Mutex<Contents>>);
 
 struct FileInMemory(InMemory, PathBuf);
 
-impl Sink for InMemory {
-    fn dir(&self, _: &SnapshotEntry) -> io::Result<()> {
+impl SnapshotSink for InMemory {
+    fn create_dir(&self, _: &SnapshotEntry) -> io::Result<()> {
         Ok(())
     }
-    fn symlink(&self, _: &SnapshotEntry, _: &Path) -> io::Result<()> {
+    fn create_symlink(&self, _: &SnapshotEntry, _: &Path) -> io::Result<()> {
         Ok(())
     }
-    fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
+    fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
         Ok(Box::new(FileInMemory(self.clone(), entry.path.clone())))
     }
 }
@@ -62,9 +64,9 @@ async fn read(storage: &dyn Storage, snapshot: &str) -> Result<Contents> {
 
 async fn open_copy(scene: &Scene, place: &Place) -> Arc<dyn Storage> {
     let path = scene.world.outside.scratch().join("audit");
-    files::copy(&place.directory(), &path.join(place.repository.below()));
+    files::copy(&place.directory(), &path.join(place.repository.relative_path()));
     let storage = StorageSpec {
-        place: storage::Place::Local { path },
+        place: storage::StorageLocation::Local { path },
         secret: None,
         ..place.repository.storage.clone()
     };
@@ -80,7 +82,7 @@ pub async fn known_damaged(scene: &Scene, place: &Place) -> BTreeSet<BackupId> {
         scene.app(),
         &scene.shop.id,
         &place.repository.storage.id,
-        Which::Damaged,
+        SnapshotFilter::Damaged,
     )
     .await
     .unwrap();
@@ -107,7 +109,7 @@ pub async fn read_all(scene: &mut Scene, number: usize) -> usize {
         }
         scene.counts.copies_read += 1;
     }
-    let parts = store::log::parts(&mut scene.app().store.read().await.unwrap(), &scene.shop.id)
+    let parts = store::wal::parts(&mut scene.app().store.read().await.unwrap(), &scene.shop.id)
         .await
         .unwrap();
     for stretch in pitr::stretches(&parts).iter().filter(|stretch| stretch.storage == id) {

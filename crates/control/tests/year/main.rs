@@ -8,14 +8,14 @@ mod data;
 mod files;
 mod growth;
 mod operator;
+mod random_faults;
 mod s3;
 mod scene;
-mod troubles;
 
 use mainstay_testkit::{now, set_now, soaks};
 use rand::{SeedableRng, rngs::StdRng};
+use random_faults::Troubles;
 use scene::Scene;
-use troubles::Troubles;
 
 const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;

@@ -12,10 +12,10 @@ use mainstay_control::{
         restores::{self, RestoreRequest},
         storages::{self, reads},
     },
-    state,
+    services,
 };
 use mainstay_model::{
-    Kind, Time,
+    ErrorKind, Time,
     alert::{Alert, AlertKind},
     backup::BackupStatus,
 };
@@ -53,15 +53,16 @@ pub async fn attend(scene: &Scene) {
         .iter()
         .filter(|alert| alert.condition.kind == AlertKind::StorageUnwell)
     {
-        let row = state::storages::resolve(app, &scene.shop.project, &alert.condition.object_name)
-            .await
-            .unwrap();
+        let row =
+            services::storages::resolve(app, &scene.shop.project, &alert.condition.object_name)
+                .await
+                .unwrap();
         let has_damage = storages::check(app, &row)
             .await
             .unwrap()
             .rows
             .iter()
-            .any(|check| check.name == state::backups::damage::ROW);
+            .any(|check| check.name == services::backups::damage::ROW);
         if has_damage && alert.raised_at.plus_days(1) <= now() {
             repair(scene, &row).await;
         }
@@ -78,7 +79,7 @@ async fn repair(scene: &Scene, row: &StorageRow) {
     let repair =
         ended(&app.runner, &storages::repair(app, &somebody(), row).await.unwrap()).await.unwrap();
     scene.log(&format!("the operator repairs storage {}: {:.200}", row.name, repair.sentence));
-    assert!(repair.error.as_ref().is_none_or(|e| e.kind == Kind::Integrity), "{repair:?}");
+    assert!(repair.error.as_ref().is_none_or(|e| e.kind == ErrorKind::Integrity), "{repair:?}");
     for lost in scene.backups().await.iter().filter(|backup| backup.status == BackupStatus::Failed)
     {
         scene.log(&format!("the operator deletes backup {}: {:?}", lost.id, lost.error));
@@ -123,7 +124,7 @@ pub async fn restore(scene: &mut Scene, random: &mut StdRng) {
     let file =
         |name: &str| std::fs::read(scene.data_directory(&copy).join(name)).unwrap_or_default();
     let backed_up_at =
-        consistent_at(&state::backups::get(app, &restore.backup).await.unwrap()).unwrap();
+        consistent_at(&services::backups::get(app, &restore.backup).await.unwrap()).unwrap();
     assert!(
         file("log") == scene.data.rows_at(restore.until.unwrap_or(backed_up_at)),
         "other rows after {restore:?}"
@@ -141,9 +142,10 @@ pub async fn restore(scene: &mut Scene, random: &mut StdRng) {
 
 /// Scrubs and automatic restore tests have kept to the read budget in the last month.
 pub async fn assert_within_budget(scene: &Scene) {
-    let row = state::storages::resolve(scene.app(), &scene.shop.project, scene.places[S3].name())
-        .await
-        .unwrap();
+    let row =
+        services::storages::resolve(scene.app(), &scene.shop.project, scene.places[S3].name())
+            .await
+            .unwrap();
     let report = reads::report(scene.app(), &row).await.unwrap().expect("S3 is off-site");
     assert!(
         read_budget().is_some_and(|budget| report.last_month.len() <= budget as usize),

@@ -9,7 +9,7 @@ use axum::{
     http::Response,
     serve::ListenerExt,
 };
-use mainstay_drivers::storage::Place;
+use mainstay_drivers::storage::StorageLocation;
 use s3s::{
     S3, S3Request, S3Response, S3Result,
     auth::SimpleAuth,
@@ -33,7 +33,7 @@ const BUCKET: &str = "bak";
 const PAGE: usize = 1000;
 
 pub struct Server {
-    pub place: Place,
+    pub place: StorageLocation,
     pub bucket: PathBuf,
     /// The status with which it answers all requests; 0 if it works.
     pub failure: AtomicU16,
@@ -54,7 +54,7 @@ impl Server {
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
         let place =
             serde_json::json!({ "endpoint": endpoint, "bucket": BUCKET, "access_key": ACCESS });
-        let place = Place::S3(serde_json::from_value(place).unwrap());
+        let place = StorageLocation::S3(serde_json::from_value(place).unwrap());
         let server = Arc::new(Server {
             place,
             bucket,

@@ -10,24 +10,24 @@ use mainstay_control::{
         monitoring::notifiers::{self, NewNotifier},
         storages::{self, NewStorage},
     },
-    state::{self, storages::repositories},
+    services::{self, storages::repositories},
     tasks::{
         self, Periodic,
         backups::{archive_wal, expire, overdue, restore_tests, schedule, self_backup},
     },
 };
 use mainstay_drivers::{
-    notifier::{Channel, Webhook},
+    notifier::{NotificationChannel, WebhookChannel},
     storage::RepositoryRef,
 };
 use mainstay_model::{
     BackupId, Secret, Time,
     backup::Backup,
     cluster::Cluster,
-    limits::{self, Limits},
-    notice::Events,
+    notification::EventFilter,
+    storage_limits::{self, StorageLimits},
 };
-use mainstay_operations::{Clock, Filter, RunnerOptions, Status, View};
+use mainstay_operations::{Clock, ExecutionStatus, OperationFilter, OperationView, RunnerOptions};
 use mainstay_storages::OpenStorages;
 use mainstay_store as store;
 use mainstay_testkit::{now, set_now};
@@ -43,7 +43,7 @@ use std::{
 pub const S3: usize = 0;
 const STORAGES: [&str; 2] = ["cloud", "local"];
 /// Outages take this much real time to be noticed.
-const PATIENCE: Duration = Duration::from_secs(4);
+const STORAGE_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub struct Scene {
     pub world: World,
@@ -116,29 +116,32 @@ impl Place {
     }
 
     pub fn directory(&self) -> PathBuf {
-        self.root.join(self.repository.below())
+        self.root.join(self.repository.relative_path())
     }
 }
 
 /// Starts both as new processes would: with nothing in memory.
 async fn start_processes(world: &World) -> Desk {
     let own = world.outside.data_dir().join("agent");
-    let storages = OpenStorages::new().with_clock(Arc::new(now)).with_patience(PATIENCE);
+    let storages = OpenStorages::new().with_clock(Arc::new(now)).with_patience(STORAGE_TIMEOUT);
     let storages = storages.with_uploads(own.join("uploads")).with_scratch(own);
     world.set_storages(Arc::new(storages));
     world.start_agent().await.unwrap();
-    world.desk_with(RunnerOptions { poll: Duration::from_millis(40), ..hasty() }).await.unwrap()
+    world
+        .desk_with(RunnerOptions { poll_interval: Duration::from_millis(40), ..hasty() })
+        .await
+        .unwrap()
 }
 
 /// Of the S3 storage: its default in the year. Four weeks are too short to find damage with that.
 pub fn read_budget() -> Option<u32> {
-    if mainstay_testkit::soaks() { limits::default_read_budget(true) } else { Some(5) }
+    if mainstay_testkit::soaks() { storage_limits::default_read_budget(true) } else { Some(5) }
 }
 
 async fn set_up(desk: &Desk, s3: &s3::Server) -> Cluster {
     let project = project(&desk.app).await.unwrap();
     let secret = || Some(Secret::new(s3::SECRET));
-    let limits = Limits { read_budget: read_budget(), ..Limits::default() };
+    let limits = StorageLimits { read_budget: read_budget(), ..StorageLimits::default() };
     let cloud = || NewStorage {
         name: STORAGES[S3].into(),
         place: s3.place.clone(),
@@ -152,8 +155,9 @@ async fn set_up(desk: &Desk, s3: &s3::Server) -> Cluster {
         storages::add(&desk.app, &project.id, cloud()).await.is_ok()
     })
     .await;
-    let channel = Channel::Webhook(Webhook { url: "ok".into(), ca: None, chat: None });
-    let events = Events::parse(&["all".to_string()]).unwrap();
+    let channel =
+        NotificationChannel::Webhook(WebhookChannel { url: "ok".into(), ca: None, chat: None });
+    let events = EventFilter::parse(&["all".to_string()]).unwrap();
     let notifier = NewNotifier {
         name: "team".into(),
         channel,
@@ -205,7 +209,7 @@ impl Scene {
         for (name, root) in
             STORAGES.into_iter().zip([s3.bucket.clone(), desk.app.options.default_storage.clone()])
         {
-            let row = state::storages::resolve(&desk.app, &shop.project, name).await.unwrap();
+            let row = services::storages::resolve(&desk.app, &shop.project, name).await.unwrap();
             let repository = repositories::repository(&desk.app, &shop, &row.id).await.unwrap();
             places.push(Place {
                 repository,
@@ -257,10 +261,10 @@ impl Scene {
             .join("data")
     }
 
-    pub async fn active_operations(&self) -> Vec<View> {
+    pub async fn active_operations(&self) -> Vec<OperationView> {
         self.app()
             .runner
-            .list(Filter { active_only: true, ..Filter::default() }, None, 100)
+            .list(OperationFilter { active_only: true, ..OperationFilter::default() }, None, 100)
             .await
             .unwrap()
             .items
@@ -271,8 +275,8 @@ impl Scene {
         let began = Instant::now();
         loop {
             let active = self.active_operations().await;
-            if active.iter().all(|operation| operation.status == Status::Stuck)
-                && !self.app().storing_logs.has(&self.shop.id)
+            if active.iter().all(|operation| operation.status == ExecutionStatus::Stuck)
+                && !self.app().wal_uploads.is_uploading(&self.shop.id)
             {
                 return;
             }
@@ -302,7 +306,7 @@ impl Scene {
         self.world.kill_agent().await;
         self.desk.stop().await;
         mainstay_testkit::eventually("uploads notice", async || {
-            !self.app().storing_logs.has(&self.shop.id)
+            !self.app().wal_uploads.is_uploading(&self.shop.id)
         })
         .await;
         // Unlike those of a killed process, the storages' threads finish their request.
@@ -346,7 +350,7 @@ impl Scene {
                 "self_backup",
                 self_backup::check(
                     &app,
-                    app.options.control_plane_copies.as_ref().unwrap(),
+                    app.options.self_backup_dir.as_ref().unwrap(),
                     &mut None,
                     true,
                 )

@@ -1,10 +1,13 @@
 //! The primary's side of failover: it renews the leader key, and clients reach it only while no
 //! other node can have taken over.
 
-use super::{AGAIN, Action, Engine, Lead, Look, Own, Work, heirs::InStep};
+use super::{
+    AGAIN, Action, Engine, EngineAction, EngineObservation, FailoverMachine, OwnGate,
+    candidates::InStep,
+};
 use mainstay_model::{
     NodeId,
-    leader::{Key, Members, Phase, Replication, Timeline},
+    leader::{ClusterMembers, FailoverTimings, LeaderPhase, LeaderRecord, ReplicationMode},
 };
 use std::collections::BTreeSet;
 
@@ -56,8 +59,8 @@ impl State {
     }
 }
 
-impl Lead {
-    pub(super) fn note_look(&mut self, look: &Look, now: u64) {
+impl FailoverMachine {
+    pub(super) fn note_look(&mut self, look: &EngineObservation, now: u64) {
         let serves = look.engine == Engine::Primary && self.may_run(now);
         let state = &mut self.primary;
         state.ill_since = matches!(look.engine, Engine::Down | Engine::Starting)
@@ -68,7 +71,13 @@ impl Lead {
         }
         let waited_for =
             state.waits_for.as_ref().filter(|_| self.kept.led.is_none()).map(|(nodes, _)| nodes);
-        state.in_step.note(&self.look, look, waited_for.unwrap_or(&self.kept.heirs), serves, now);
+        state.in_step.note(
+            &self.look,
+            look,
+            waited_for.unwrap_or(&self.kept.candidates),
+            serves,
+            now,
+        );
     }
 
     /// The gate has closed already, so this is for who connects to the node's own address. While
@@ -76,7 +85,7 @@ impl Lead {
     /// primary.
     fn must_die(&mut self, epoch: u64, now: u64) -> bool {
         let may_be_leased =
-            self.own_gate() == Own::Unchanged && now < self.started + self.timing.lease;
+            self.own_gate() == OwnGate::Unchanged && now < self.started + self.timing.lease;
         let is_closed = !self.may_run(now) && !may_be_leased;
         self.primary.closed_since = is_closed.then(|| self.primary.closed_since.unwrap_or(now));
         let Some(closed) = self.primary.closed_since else { return false };
@@ -101,22 +110,22 @@ impl Lead {
     }
 
     /// Without heirs nobody can take over, so the primary needs no lease.
-    pub fn own_gate(&self) -> Own {
+    pub fn own_gate(&self) -> OwnGate {
         match self.kept.led {
-            Some(epoch) if self.has_lost(epoch) => Own::Until(0),
-            Some(_) if !self.kept.heirs.is_empty() => {
-                self.lease_end().map_or(Own::Unchanged, Own::Until)
+            Some(epoch) if self.has_lost(epoch) => OwnGate::Until(0),
+            Some(_) if !self.kept.candidates.is_empty() => {
+                self.lease_end().map_or(OwnGate::Unchanged, OwnGate::Until)
             }
-            _ => Own::Open,
+            _ => OwnGate::Open,
         }
     }
 
     /// Whether the engine may be started.
     pub fn may_run(&self, now: u64) -> bool {
         match self.own_gate() {
-            Own::Open => true,
-            Own::Until(end) => now < end,
-            Own::Unchanged => false,
+            OwnGate::Open => true,
+            OwnGate::Until(end) => now < end,
+            OwnGate::Unchanged => false,
         }
     }
 
@@ -135,7 +144,7 @@ impl Lead {
     pub(super) fn as_primary(
         &mut self,
         epoch: u64,
-        members: &Members,
+        members: &ClusterMembers,
         now: u64,
         actions: &mut Vec<Action>,
     ) {
@@ -150,22 +159,26 @@ impl Lead {
             self.primary.ill_since = None;
         }
         let key = self.key().cloned();
-        if key.as_ref().is_some_and(|key| key.by != self.me && key.epoch > epoch) {
-            self.work(Work::Fence, now, actions);
+        if key.as_ref().is_some_and(|key| key.last_primary != self.me && key.epoch > epoch) {
+            self.work(EngineAction::Fence, now, actions);
             return;
         }
         if !self.has_lost(epoch) {
-            self.ask_heirs(epoch, now, actions);
+            self.ask_candidates(epoch, now, actions);
             if self.look.engine == Engine::Down && self.may_run(now) {
-                self.work(Work::Start, now, actions);
+                self.work(EngineAction::Start, now, actions);
             }
         }
-        match key.filter(|key| key.is_led() && key.epoch == epoch) {
+        match key.filter(|key| key.has_leader() && key.epoch == epoch) {
             Some(key) if self.kept.gave_up => {
-                let timeline = Some(Timeline::noticed(
+                let timings = Some(FailoverTimings::new(
                     self.primary.ill_since.map_or(self.timing.restart, |since| now - since),
                 ));
-                self.write(Key { phase: Phase::Vacant, timeline, ..key }, now, actions);
+                self.write(
+                    LeaderRecord { phase: LeaderPhase::Vacant, timings, ..key },
+                    now,
+                    actions,
+                );
             }
             Some(key) if !self.has_lost(epoch) => self.renew(key, members, now, actions),
             _ => {}
@@ -173,16 +186,16 @@ impl Lead {
     }
 
     /// All of them, not a majority: etcd's majority may be with the one that is missing.
-    fn ask_heirs(&mut self, epoch: u64, now: u64, actions: &mut Vec<Action>) {
+    fn ask_candidates(&mut self, epoch: u64, now: u64, actions: &mut Vec<Action>) {
         let is_late = now
             >= self
                 .primary
                 .confirmed
                 .map_or(self.started + AGAIN, |sent| sent + self.timing.failsafe);
         let is_due = self.primary.round.as_ref().is_none_or(|(began, _)| now >= began + AGAIN);
-        if is_late && is_due && !self.kept.heirs.is_empty() {
-            self.primary.round = Some((now, self.kept.heirs.clone()));
-            actions.extend(self.kept.heirs.iter().map(|heir| Action::Promise {
+        if is_late && is_due && !self.kept.candidates.is_empty() {
+            self.primary.round = Some((now, self.kept.candidates.clone()));
+            actions.extend(self.kept.candidates.iter().map(|heir| Action::Promise {
                 to: heir.clone(),
                 epoch,
                 round: now,
@@ -190,30 +203,36 @@ impl Lead {
         }
     }
 
-    fn renew(&mut self, key: Key, members: &Members, now: u64, actions: &mut Vec<Action>) {
+    fn renew(
+        &mut self,
+        key: LeaderRecord,
+        members: &ClusterMembers,
+        now: u64,
+        actions: &mut Vec<Action>,
+    ) {
         let mut next = key.clone();
-        if key.phase == Phase::Held {
+        if key.phase == LeaderPhase::Held {
             let held_for = now - *self.primary.held_since.get_or_insert(now);
             if self.primary.is_promoted
-                && key.replication == Replication::Strict
+                && key.replication == ReplicationMode::Strict
                 && self.primary.waits_for.is_none()
             {
-                self.change_heirs(&mut next, members, now, actions);
+                self.update_candidates(&mut next, members, now, actions);
             } else if self.primary.is_promoted {
-                next.phase = Phase::Open;
-                next.timeline = key
-                    .timeline
-                    .map(|timeline| Timeline { promoted_ms: Some(held_for), ..timeline });
+                next.phase = LeaderPhase::Open;
+                next.timings = key
+                    .timings
+                    .map(|timeline| FailoverTimings { promoted_ms: Some(held_for), ..timeline });
             } else if matches!(self.look.engine, Engine::Primary | Engine::Replica { .. }) {
-                self.primary.is_promoting |= self.work(Work::Promote, now, actions);
+                self.primary.is_promoting |= self.work(EngineAction::Promote, now, actions);
             }
-        } else if key.can_be_taken()
+        } else if key.allows_takeover()
             && self.primary.ill_since.is_some_and(|since| now >= since + self.timing.restart)
         {
             self.kept.gave_up = true;
             return;
         } else if self.look.engine == Engine::Primary {
-            self.change_heirs(&mut next, members, now, actions);
+            self.update_candidates(&mut next, members, now, actions);
         }
         // One that has not been confirmed is sent again soon.
         let is_confirmed = self.primary.is_confirmed();
@@ -231,10 +250,10 @@ impl Lead {
                 .clone()
                 .filter(|_| self.look.engine == Engine::Primary)
                 .or(key.position);
-            if !next.heirs.is_subset(&self.kept.heirs) {
+            if !next.candidates.is_subset(&self.kept.candidates) {
                 // Those who were asked are not all any more.
                 self.primary.round = None;
-                self.kept.heirs.extend(next.heirs.iter().cloned());
+                self.kept.candidates.extend(next.candidates.iter().cloned());
             }
             self.primary.renewed_at = Some(now);
             self.write(next, now, actions);

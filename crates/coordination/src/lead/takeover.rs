@@ -1,16 +1,19 @@
 //! A takeover: claim the leader key, cut all nodes off from the old primary, and give the role to
 //! the heir with the most data.
 
-use super::{AFTER_OUTAGE, AGAIN, Action, Engine, FRESH, Lead};
+use super::{AFTER_OUTAGE, AGAIN, Action, Engine, FRESH, FailoverMachine};
 use mainstay_model::{
     NodeId,
-    leader::{Key, Members, Phase, Replaced, Replication, Sealed, Timeline},
-    node::Position,
+    leader::{
+        ClusterMembers, ElectionReply, FailoverTimings, LeaderPhase, LeaderRecord, ReplacedPrimary,
+        ReplicationMode,
+    },
+    node::WalPosition,
 };
 use std::{cmp::Reverse, collections::BTreeMap};
 
 /// The old primary gets the role again if the heirs have not answered after so long.
-const FOR_HEIRS: u64 = 2_000;
+const CANDIDATES_TIMEOUT_MS: u64 = 2_000;
 /// In `async` mode no replica takes over that lacks more.
 const MOST_LOST_BYTES: u64 = 64 << 20;
 
@@ -19,14 +22,14 @@ pub(super) struct State {
     promised_until: u64,
     /// A claim was sent, and may yet succeed.
     pub claimed: bool,
-    choice: Option<Choice>,
+    choice: Option<Election>,
 }
 
-struct Choice {
+struct Election {
     epoch: u64,
     began: u64,
     asked_at: Option<u64>,
-    answers: BTreeMap<NodeId, Sealed>,
+    answers: BTreeMap<NodeId, ElectionReply>,
 }
 
 impl State {
@@ -35,7 +38,7 @@ impl State {
     }
 }
 
-impl Lead {
+impl FailoverMachine {
     /// Yes means that this node takes part in no takeover until a lease that begins now has ended.
     pub fn promise(&mut self, epoch: u64, now: u64) -> bool {
         let yes = !self.takeover.claimed
@@ -50,7 +53,7 @@ impl Lead {
     /// Whether this node is sealed for that epoch now, and may answer.
     pub fn seal(&mut self, epoch: u64, primary: &NodeId, now: u64) -> bool {
         let is_over = self.key().is_some_and(|key| {
-            key.epoch > epoch || key.epoch == epoch && key.phase != Phase::Choosing
+            key.epoch > epoch || key.epoch == epoch && key.phase != LeaderPhase::Electing
         });
         let has_promised = *primary != self.me && now < self.takeover.promised_until;
         if epoch < self.kept.sealed
@@ -65,30 +68,37 @@ impl Lead {
         true
     }
 
-    pub fn answered(&mut self, from: NodeId, epoch: u64, answer: Sealed) {
+    pub fn answered(&mut self, from: NodeId, epoch: u64, answer: ElectionReply) {
         if let Some(choice) = self.takeover.choice.as_mut().filter(|choice| choice.epoch == epoch) {
             choice.answers.insert(from, answer);
         }
     }
 
-    pub(super) fn take_over(&mut self, members: &Members, now: u64, actions: &mut Vec<Action>) {
+    pub(super) fn take_over(
+        &mut self,
+        members: &ClusterMembers,
+        now: u64,
+        actions: &mut Vec<Action>,
+    ) {
         let has_etcd = self.etcd_at.is_some_and(|at| now < at + FRESH) && self.writing.is_none();
         let Some(key) = self.key().filter(|key| has_etcd && !key.paused).cloned() else { return };
         let is_mine = key.node == self.me && self.kept.sealed <= key.epoch;
         match key.phase {
-            Phase::Choosing if is_mine => self.choose(key, members, now, actions),
-            Phase::Given if is_mine => self.write(self.held(key), now, actions),
+            LeaderPhase::Electing if is_mine => self.choose(key, members, now, actions),
+            LeaderPhase::Elected if is_mine => self.write(self.held(key), now, actions),
             _ if self.may_claim(&key, now) => {
                 self.takeover.claimed = true;
-                let before =
-                    key.timeline.filter(|_| key.phase != Phase::Open).map_or(0, Timeline::total_ms);
-                let timeline = Some(Timeline::noticed(before + now.saturating_sub(self.seen_at)));
+                let before = key
+                    .timings
+                    .filter(|_| key.phase != LeaderPhase::Open)
+                    .map_or(0, FailoverTimings::total_ms);
+                let timings = Some(FailoverTimings::new(before + now.saturating_sub(self.seen_at)));
                 self.write(
-                    Key {
+                    LeaderRecord {
                         epoch: key.epoch + 1,
-                        phase: Phase::Choosing,
+                        phase: LeaderPhase::Electing,
                         node: self.me.clone(),
-                        timeline,
+                        timings,
                         ..key
                     },
                     now,
@@ -99,22 +109,30 @@ impl Lead {
         }
     }
 
-    fn may_claim(&self, key: &Key, now: u64) -> bool {
+    fn may_claim(&self, key: &LeaderRecord, now: u64) -> bool {
         let is_stale = now
             >= (self.seen_at.max(self.resumed_at.unwrap_or(0)) + self.timing.stale)
                 .max(self.etcd_since + AFTER_OUTAGE);
-        if key.by == self.me {
-            return is_stale && !key.is_led();
+        if key.last_primary == self.me {
+            return is_stale && !key.has_leader();
         }
-        let is_heir = key.can_be_taken()
-            && key.heirs.contains(&self.me)
+        let is_heir = key.allows_takeover()
+            && key.candidates.contains(&self.me)
             && matches!(self.look.engine, Engine::Replica { .. });
-        is_heir && now >= self.takeover.promised_until && (is_stale || key.phase == Phase::Vacant)
+        is_heir
+            && now >= self.takeover.promised_until
+            && (is_stale || key.phase == LeaderPhase::Vacant)
     }
 
-    fn choose(&mut self, key: Key, members: &Members, now: u64, actions: &mut Vec<Action>) {
+    fn choose(
+        &mut self,
+        key: LeaderRecord,
+        members: &ClusterMembers,
+        now: u64,
+        actions: &mut Vec<Action>,
+    ) {
         let fresh =
-            Choice { epoch: key.epoch, began: now, asked_at: None, answers: BTreeMap::new() };
+            Election { epoch: key.epoch, began: now, asked_at: None, answers: BTreeMap::new() };
         let kept = self.takeover.choice.take().filter(|choice| choice.epoch == key.epoch);
         let choice = self.takeover.choice.insert(kept.unwrap_or(fresh));
         if choice.asked_at.is_none_or(|at| now >= at + AGAIN) {
@@ -123,7 +141,7 @@ impl Lead {
             actions.extend(missing.map(|to| Action::Seal {
                 to: to.clone(),
                 epoch: key.epoch,
-                primary: key.by.clone(),
+                primary: key.last_primary.clone(),
             }));
         }
         let Some((node, lost_bytes)) =
@@ -131,52 +149,54 @@ impl Lead {
         else {
             return;
         };
-        let timeline = key
-            .timeline
-            .map(|timeline| Timeline { chosen_ms: Some(now - choice.began), ..timeline });
-        let mut next = Key { phase: Phase::Given, node, timeline, ..key };
-        next.replaced.retain(|replaced| replaced.node != next.by);
-        next.replaced
-            .extend((next.node != next.by).then(|| Replaced { node: next.by.clone(), lost_bytes }));
+        let timings = key
+            .timings
+            .map(|timings| FailoverTimings { chosen_ms: Some(now - choice.began), ..timings });
+        let mut next = LeaderRecord { phase: LeaderPhase::Elected, node, timings, ..key };
+        next.replaced.retain(|replaced| replaced.node != next.last_primary);
+        next.replaced.extend(
+            (next.node != next.last_primary)
+                .then(|| ReplacedPrimary { node: next.last_primary.clone(), lost_bytes }),
+        );
         self.write(if next.node == self.me { self.held(next) } else { next }, now, actions);
     }
 
     /// Only once this is confirmed may the engine be promoted.
-    fn held(&self, key: Key) -> Key {
-        Key {
-            phase: Phase::Held,
+    fn held(&self, key: LeaderRecord) -> LeaderRecord {
+        LeaderRecord {
+            phase: LeaderPhase::Held,
             replaced: key.replaced,
-            timeline: key.timeline,
-            ..Key::led_by(&self.me, key.epoch, key.replication)
+            timings: key.timings,
+            ..LeaderRecord::led_by(&self.me, key.epoch, key.replication)
         }
     }
 }
 
 /// Who gets the role, and what is lost by that. `None` while the answers are not enough.
 fn successor(
-    key: &Key,
-    members: &Members,
-    answers: &BTreeMap<NodeId, Sealed>,
+    key: &LeaderRecord,
+    members: &ClusterMembers,
+    answers: &BTreeMap<NodeId, ElectionReply>,
     waited: u64,
 ) -> Option<(NodeId, Option<u64>)> {
     // The part of a history that no promotion changes.
-    let origin = |position: &Position| position.history.split('/').next().map(String::from);
+    let origin = |position: &WalPosition| position.history.split('/').next().map(String::from);
     let has = |heir: &NodeId| match answers.get(heir)? {
-        Sealed::Replica(at)
+        ElectionReply::Replica(at)
             if key.position.as_ref().is_none_or(|last| origin(last) == origin(at)) =>
         {
             Some((heir.clone(), at.bytes))
         }
         _ => None,
     };
-    let able: Vec<(NodeId, u64)> = key.heirs.iter().filter_map(has).collect();
-    let is_async = key.replication == Replication::Async;
+    let able: Vec<(NodeId, u64)> = key.candidates.iter().filter_map(has).collect();
+    let is_async = key.replication == ReplicationMode::Async;
     // Any one of them may be the only one that has an acknowledged write.
-    let is_enough =
-        key.can_be_taken() && (able.len() == key.heirs.len() || is_async && waited >= AGAIN);
+    let is_enough = key.allows_takeover()
+        && (able.len() == key.candidates.len() || is_async && waited >= AGAIN);
     let region = |node: &NodeId| members.nodes.get(node).map(|member| &member.region);
     let best = able.into_iter().min_by_key(|(node, bytes)| {
-        (Reverse(*bytes), region(node) == region(&key.by), node.clone())
+        (Reverse(*bytes), region(node) == region(&key.last_primary), node.clone())
     });
     let lost = |bytes: u64| {
         is_async.then(|| key.position.as_ref().map_or(0, |last| last.bytes.saturating_sub(bytes)))
@@ -184,7 +204,7 @@ fn successor(
     let heir = best
         .map(|(node, bytes)| (node, lost(bytes)))
         .filter(|(_, lost)| is_enough && *lost <= Some(MOST_LOST_BYTES));
-    let is_back = answers.get(&key.by) == Some(&Sealed::Primary)
-        && (waited >= FOR_HEIRS || !key.can_be_taken());
-    heir.or_else(|| is_back.then(|| (key.by.clone(), None)))
+    let is_back = answers.get(&key.last_primary) == Some(&ElectionReply::Primary)
+        && (waited >= CANDIDATES_TIMEOUT_MS || !key.allows_takeover());
+    heir.or_else(|| is_back.then(|| (key.last_primary.clone(), None)))
 }

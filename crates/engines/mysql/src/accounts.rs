@@ -15,9 +15,9 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Exposure, Node},
+    engine::{AccountManager, Exposure, Node},
 };
-use mainstay_model::{ClusterName, Secret, credentials::Credentials, db_user::Account};
+use mainstay_model::{ClusterName, Secret, credentials::Credentials, db_user::DbAccount};
 use sha1::{Digest, Sha1};
 use std::{net::IpAddr, time::Duration};
 use tokio::time::sleep;
@@ -26,7 +26,7 @@ const REPLICATION_RIGHTS: &str =
     "REPLICATION SLAVE, RELOAD, PROCESS, LOCK TABLES, BINLOG MONITOR, SLAVE MONITOR";
 
 #[async_trait]
-impl AccountKeeper for MariaDb {
+impl AccountManager for MariaDb {
     fn credentials_for(&self, _cluster: &ClusterName, password: Secret) -> Credentials {
         Credentials { user: USER.into(), password, database: Some(USER.into()) }
     }
@@ -98,7 +98,7 @@ pub(super) fn login_options(connections: u32, limits: &str, is_locked: bool) -> 
 
 /// The old password comes first. The server asks a client once more for the second one, so clients
 /// that have not changed yet log in exactly as before.
-pub(super) fn user_login(Account { user, password, old_password, .. }: &Account) -> Login {
+pub(super) fn user_login(DbAccount { user, password, old_password, .. }: &DbAccount) -> Login {
     let who = format!("{}@'%'", literal(&user.name));
     let method = |password: &Secret| format!("mysql_native_password USING {}", hashed(password));
     let methods = Vec::from_iter(old_password.iter().chain([password]).map(method)).join(" OR ");

@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use futures::TryStreamExt;
 use mainstay_drivers::{
     Result,
-    engine::{ANSWER_BYTES, AssertionQueries, NOT_THERE, Node},
+    engine::{AssertionQueries, MAX_RESULT_BYTES, NOT_THERE, Node},
 };
 use mainstay_model::{Error, ErrorCode};
 use sqlx::{AssertSqlSafe, Either, Executor, SqlSafeStr, Statement, raw_sql};
@@ -24,11 +24,11 @@ const ROWS: usize = 1000;
 
 #[async_trait]
 impl AssertionQueries for MariaDb {
-    fn form(&self) -> &'static str {
+    fn syntax(&self) -> &'static str {
         "one query (SELECT, WITH or VALUES), run in the database of the cluster"
     }
 
-    async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
+    async fn run_query(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
         if !is_query(question) {
             return Err(Error::invalid(
                 "query",
@@ -99,10 +99,10 @@ async fn answer(conn: &mut MySqlConnection, question: &str, within: Duration) ->
         let line =
             cells(&row).into_iter().map(Option::unwrap_or_default).collect::<Vec<_>>().join("\t");
         bytes += line.len() + 1;
-        if bytes > ANSWER_BYTES + 1 {
+        if bytes > MAX_RESULT_BYTES + 1 {
             return Err(Error::invalid(
                 "query",
-                format!("the result is longer than {ANSWER_BYTES} bytes"),
+                format!("the result is longer than {MAX_RESULT_BYTES} bytes"),
             ));
         }
         lines.push(line);

@@ -10,11 +10,14 @@ use crate::{
     row_filter::check_times,
 };
 use async_trait::async_trait;
-use mainstay_drivers::{Result, browse::Browse, engine::Node};
+use mainstay_drivers::{Result, browse::DataBrowser, engine::Node};
 use mainstay_engine_support::row_clauses::{clauses, too_slow};
 use mainstay_model::{
     Error,
-    browse::{DataItem, DataItems, DataRows, ITEMS, PageRequest, ROWS, cut, end_page, value_chars},
+    browse::{
+        DataItem, DataItems, DataRows, ITEMS_PER_PAGE, PageRequest, ROWS_PER_PAGE, max_value_chars,
+        truncate_chars, truncate_page,
+    },
 };
 
 const LIMITS: &str = "SET SESSION sql_mode = '', lock_wait_timeout = 5 /*M! , max_statement_time = 12 */ /*!80000 , max_execution_time = 12000 */";
@@ -34,8 +37,8 @@ async fn databases(session: &mut Session, request: &PageRequest) -> Result<(Vec<
 }
 
 #[async_trait]
-impl Browse for MariaDb {
-    async fn items(&self, node: &Node, request: &PageRequest) -> Result<DataItems> {
+impl DataBrowser for MariaDb {
+    async fn list_items(&self, node: &Node, request: &PageRequest) -> Result<DataItems> {
         let offset = request.offset()?;
         let mut session = for_sizes(node).await?;
         let (databases, database) = databases(&mut session, request).await?;
@@ -44,7 +47,7 @@ impl Browse for MariaDb {
               WHERE TABLE_SCHEMA = {} AND LOCATE(LOWER({}), LOWER(CONVERT(TABLE_NAME USING utf8mb4))) > 0 ORDER BY TABLE_NAME LIMIT {} OFFSET {offset}",
             literal(&database),
             literal(&request.name),
-            ITEMS + 1
+            ITEMS_PER_PAGE + 1
         );
         let item = |row: Vec<Option<String>>| {
             let [name, kind, rows, bytes] = <[_; 4]>::try_from(row).ok()?;
@@ -56,12 +59,12 @@ impl Browse for MariaDb {
         Ok(DataItems {
             databases,
             database,
-            next_cursor: end_page(&mut items, offset, ITEMS),
+            next_cursor: truncate_page(&mut items, offset, ITEMS_PER_PAGE),
             items,
         })
     }
 
-    async fn rows(&self, node: &Node, request: &PageRequest) -> Result<DataRows> {
+    async fn read_rows(&self, node: &Node, request: &PageRequest) -> Result<DataRows> {
         let offset = request.offset()?;
         let doing = "reading the table";
         let mut session = connect::user(node, LIMITS).await?;
@@ -71,7 +74,7 @@ impl Browse for MariaDb {
         if columns.is_empty() {
             return Err(Error::not_found("table", table).with_hint(format!(
                 "searched database {}",
-                mainstay_model::error::shown(&database)
+                mainstay_model::error::sanitize(&database)
             )));
         }
         let key = format!(
@@ -89,7 +92,7 @@ impl Browse for MariaDb {
                 .flatten()
                 .map(|name| ident(&name)),
         );
-        let chars = value_chars(columns.len());
+        let chars = max_value_chars(columns.len());
         let values = Vec::from_iter(columns.iter().map(|column| column.beginning(chars + 1)));
         let clauses = clauses(&request.selection, &columns, &key, &row_hash(&values))?;
         check_times(&mut session, &request.selection.filter, &columns).await?;
@@ -97,18 +100,20 @@ impl Browse for MariaDb {
         let page = format!(
             "SELECT {} FROM {source} LIMIT {} OFFSET {offset}",
             values.join(", "),
-            ROWS + 1
+            ROWS_PER_PAGE + 1
         );
         session.run(doing, "START TRANSACTION READ ONLY").await?;
         let values = |row: Vec<Option<String>>| {
-            row.iter().map(|value| value.as_deref().map(|value| cut(value, chars))).collect()
+            row.iter()
+                .map(|value| value.as_deref().map(|value| truncate_chars(value, chars)))
+                .collect()
         };
         let found = session.try_rows(&page).await.map_err(|e| match server_error(&e) {
             Some((number, _)) if TIME_IS_UP.contains(&number) => too_slow(),
             _ => reading(&node.plan.name, doing, &e),
         })?;
         let mut rows = found.iter().map(cells).map(values).collect();
-        let next_cursor = end_page(&mut rows, offset, ROWS);
+        let next_cursor = truncate_page(&mut rows, offset, ROWS_PER_PAGE);
         Ok(DataRows {
             columns: columns.into_iter().map(|column| column.name).collect(),
             rows,

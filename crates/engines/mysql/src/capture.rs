@@ -13,7 +13,7 @@ use crate::{
     counts::{self, Counts},
     galera, gtid,
     login_file::LoginFile,
-    renamed,
+    missing_tables,
     stream_files::StreamFiles,
     tools::{completed, large_pipe, tool},
 };
@@ -21,16 +21,16 @@ use mainstay_drivers::{
     Result,
     engine::Node,
     files,
-    gate::Gate,
+    gate::CaptureGate,
     progress::Progress,
-    runtime::{ExecOutput, Streams},
-    storage::{Entry, EntryKind, Keep, Source},
+    runtime::{ToolOutput, ToolStreams},
+    storage::{BaseReuse, SnapshotSource, SourceEntry, SourceEntryKind},
 };
 use mainstay_engine_support::arg as text;
 use mainstay_model::{
     Error, Time,
-    backup::Facts,
-    node::{NodeRole, Position},
+    backup::BackupMetadata,
+    node::{NodeRole, WalPosition},
 };
 use std::{
     collections::BTreeMap,
@@ -51,9 +51,9 @@ const ASIDE: u64 = 1 << 30;
 
 pub(super) async fn capture(
     node: &Node,
-    gate: Option<Arc<dyn Gate>>,
+    gate: Option<Arc<dyn CaptureGate>>,
     progress: &Progress,
-) -> Result<Box<dyn Source>> {
+) -> Result<Box<dyn SnapshotSource>> {
     let mut session = admin(node).await?.patient();
     let following = session.named("reading its replication", "SHOW SLAVE STATUS").await?.is_some();
     let (role, variable) = if following {
@@ -67,18 +67,18 @@ pub(super) async fn capture(
             &session.one("reading its position", &format!("SELECT {variable}")).await?,
         ),
     };
-    let began = session.one("reading its clock", renamed::CLOCK).await?;
+    let began = session.one("reading its clock", missing_tables::CLOCK).await?;
     let before = counts::tables(&mut session).await?;
-    let facts = Facts {
+    let facts = BackupMetadata {
         engine: node.plan.engine.clone(),
         engine_version: node.installed.version.clone(),
         node: node.plan.name.clone(),
         role: Some(role),
         start,
         tools: BTreeMap::from([("mariadb-backup".to_string(), node.installed.version.clone())]),
-        ..Facts::default()
+        ..BackupMetadata::default()
     };
-    let parts = Parts {
+    let parts = BackupToolContext {
         node: node.clone(),
         began,
         gate,
@@ -91,11 +91,11 @@ pub(super) async fn capture(
 
 /// What the thread of a storage needs to start the tool and to hear how it ended.
 #[derive(Clone)]
-struct Parts {
+struct BackupToolContext {
     node: Node,
     /// By the server's clock.
     began: String,
-    gate: Option<Arc<dyn Gate>>,
+    gate: Option<Arc<dyn CaptureGate>>,
     progress: Progress,
     /// What the tool said, once it came to a good end.
     said: Arc<OnceLock<String>>,
@@ -103,15 +103,15 @@ struct Parts {
 }
 
 struct Stream {
-    parts: Parts,
+    parts: BackupToolContext,
     session: Session,
-    facts: Facts,
+    facts: BackupMetadata,
     before: Counts,
     opened: bool,
 }
 
-impl Source for Stream {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for Stream {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         if std::mem::replace(&mut self.opened, true) {
             return None;
         }
@@ -119,9 +119,14 @@ impl Source for Stream {
         // Storages ask for a few kilobytes at a time.
         let buffered =
             |reading| Box::new(BufReader::with_capacity(1 << 20, reading)) as Box<dyn Read + Send>;
-        let open = Box::new(move || Reading::begin(parts).map(buffered));
-        let kind = EntryKind::File { size: None, may_vanish: false, open, keep: Keep::Nothing };
-        Some(Ok(Entry {
+        let open = Box::new(move || BackupToolReader::begin(parts).map(buffered));
+        let kind = SourceEntryKind::File {
+            size: None,
+            may_vanish: false,
+            open,
+            reuse: BaseReuse::Nothing,
+        };
+        Some(Ok(SourceEntry {
             path: STREAM.into(),
             mode: 0o600,
             mtime: jiff::Timestamp::now().into(),
@@ -129,7 +134,7 @@ impl Source for Stream {
         }))
     }
 
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         let Some(said) = self.parts.said.get() else {
             return Err(Error::integrity(format!(
                 "the backup of {} was not read to its end",
@@ -162,7 +167,7 @@ impl Source for Stream {
 }
 
 /// `… GTID of the last change '0-77-7'`
-fn position_in(said: &str) -> Option<Position> {
+fn position_in(said: &str) -> Option<WalPosition> {
     let line =
         said.lines().rev().find_map(|line| line.split("GTID of the last change '").nth(1))?;
     gtid::position(line.split('\'').next()?)
@@ -186,21 +191,21 @@ fn time_of(line: &str) -> Option<Time> {
 }
 
 /// The tool's output as it comes. It ends well only where the tool said so.
-struct Reading {
+struct BackupToolReader {
     pipe: PipeReader,
     /// What was read before anybody asked for it.
     aside: Option<File>,
     files: StreamFiles,
     /// The definitions of tables have begun, and its point was decided.
     has_tables: bool,
-    tool: Option<JoinHandle<Result<ExecOutput>>>,
+    tool: Option<JoinHandle<Result<ToolOutput>>>,
     /// Until the tool has read it.
     login: Option<LoginFile>,
-    parts: Parts,
+    parts: BackupToolContext,
 }
 
-impl Reading {
-    fn begin(parts: Parts) -> io::Result<Reading> {
+impl BackupToolReader {
+    fn begin(parts: BackupToolContext) -> io::Result<BackupToolReader> {
         // A gate can stop the tool only through a small pipe.
         let (pipe, writer) = if parts.gate.is_some() { io::pipe()? } else { large_pipe()? };
         let login =
@@ -210,7 +215,7 @@ impl Reading {
             login.argument(),
             File::from(OwnedFd::from(writer)),
         ));
-        Ok(Reading {
+        Ok(BackupToolReader {
             pipe,
             aside: None,
             files: StreamFiles::new(),
@@ -260,9 +265,9 @@ impl Reading {
             if !self.has_tables {
                 return Err(Error::internal("a backup ended before its point could be decided"));
             }
-            gate.passed();
+            gate.report_point_fixed();
         }
-        self.parts.handle.block_on(renamed::refuse_lost(
+        self.parts.handle.block_on(missing_tables::refuse_lost(
             &self.parts.node,
             self.files.tables(),
             &self.parts.began,
@@ -272,7 +277,7 @@ impl Reading {
     }
 }
 
-impl Read for Reading {
+impl Read for BackupToolReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         if self.parts.progress.is_cancelled() {
             return Err(io::Error::other("the backup was cancelled"));
@@ -293,7 +298,7 @@ impl Read for Reading {
             self.parts
                 .gate
                 .as_ref()
-                .map_or(Ok(()), |gate| gate.pass())
+                .map_or(Ok(()), |gate| gate.wait_until_open())
                 .map_err(io::Error::other)?;
             self.put_aside().map_err(io::Error::other)?;
         }
@@ -301,7 +306,7 @@ impl Read for Reading {
     }
 }
 
-impl Drop for Reading {
+impl Drop for BackupToolReader {
     /// With its task the tool ends.
     fn drop(&mut self) {
         if let Some(tool) = &self.tool {
@@ -310,7 +315,7 @@ impl Drop for Reading {
     }
 }
 
-async fn run(node: Node, login: String, output: File) -> Result<ExecOutput> {
+async fn run(node: Node, login: String, output: File) -> Result<ToolOutput> {
     let mut args = vec![login, "--backup".into(), "--stream=xbstream".into()];
     // At its end commits wait for its next look at the log, which it else takes once a second.
     args.push("--log-copy-interval=10".into());
@@ -320,9 +325,9 @@ async fn run(node: Node, login: String, output: File) -> Result<ExecOutput> {
         format!("--target-dir={}", text(&node.paths.run)),
     ]);
     node.runtime
-        .exec_on(
+        .exec_with_streams(
             tool(&node, "mariadb-backup", args)?,
-            Streams { input: None, output: Some(output) },
+            ToolStreams { input: None, output: Some(output) },
         )
         .await
 }

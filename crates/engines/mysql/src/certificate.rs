@@ -10,7 +10,7 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Certificates, Node},
+    engine::{Node, NodeCertificates},
     files::{self, unblocked},
 };
 use mainstay_engine_support::private_file;
@@ -18,7 +18,7 @@ use mainstay_model::Secret;
 use std::path::Path;
 
 #[async_trait]
-impl Certificates for MariaDb {
+impl NodeCertificates for MariaDb {
     async fn install(&self, node: &Node, pem: &Secret) -> Result<()> {
         let path = certificate(node);
         if has_content(&path, pem.reveal()).await {

@@ -3,7 +3,7 @@
 //! one. The old defaults apply while the data directory has a marker file.
 
 use crate::{connect::admin, parameters::Line};
-use mainstay_drivers::{Result, engine::Node, files, runtime::FileSpec, upgrade::order};
+use mainstay_drivers::{Result, engine::Node, files, runtime::FileSpec, upgrade::compare_versions};
 use std::path::PathBuf;
 
 const CHANGED_IN: &str = "11.5";
@@ -16,7 +16,7 @@ fn mark(node: &Node) -> PathBuf {
 
 /// Marks the data of `new` if its version has other defaults than that of `old`.
 pub(super) async fn keep(old: &Node, new: &Node) -> Result<()> {
-    let is_older = |node: &Node| order(&node.installed.version, CHANGED_IN).is_lt();
+    let is_older = |node: &Node| compare_versions(&node.installed.version, CHANGED_IN).is_lt();
     if !is_older(old) || is_older(new) {
         return Ok(());
     }

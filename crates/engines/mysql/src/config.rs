@@ -8,7 +8,7 @@ use crate::{
     dialect::dialect,
     galera_config,
     names::socket,
-    parameters::{self, Line, Wanted},
+    parameters::{self, Line, MySqlSetting},
     role, start_limits,
     text_settings::TIME_ZONE,
     tools::{base_dir, environment},
@@ -16,7 +16,7 @@ use crate::{
 };
 use mainstay_drivers::{
     Result,
-    engine::{Configured, Exposure, Node, Service},
+    engine::{ConfigureOutcome, Exposure, Node, ServiceSpec},
     files::{self, unblocked},
     runtime::{FileSpec, InstanceSpec},
 };
@@ -46,9 +46,9 @@ pub(super) fn isolated_files(node: &Node) -> Vec<PathBuf> {
     vec![main_file(&node), administrator_file(&node), socket(&node)]
 }
 
-pub(super) fn service(node: &Node) -> Service {
+pub(super) fn service(node: &Node) -> ServiceSpec {
     let served = node.exposure == Exposure::Served;
-    Service {
+    ServiceSpec {
         files: files(node),
         spec: InstanceSpec {
             env: environment(node),
@@ -56,7 +56,7 @@ pub(super) fn service(node: &Node) -> Service {
             slow_log_file: served.then(|| slow_log(node)),
             // One of several primaries needs its position first: see [`galera`].
             restarts: if served && node.plan.peers.is_none() { 5 } else { 0 },
-            ..node.instance(
+            ..node.instance_spec(
                 "mariadbd",
                 vec![format!("--defaults-file={}", text(&main_file(node)))],
                 if served { "mariadb.log" } else { "isolated.log" },
@@ -169,7 +169,7 @@ fn isolated_lines(node: &Node) -> Vec<Line> {
         ("ssl", "OFF".into()),
         ("init_file", text(&administrator_file(node))),
     ];
-    lines.extend(match node.plan.keeps_log {
+    lines.extend(match node.plan.archives_wal {
         true => vec![
             ("log_bin", "binlog".into()),
             ("binlog_format", "ROW".into()),
@@ -198,7 +198,7 @@ pub(super) async fn ensure_certificate(node: &Node) -> Result<()> {
 /// Tells the running server what differs, then writes the files for its next start. What was never
 /// chosen is left as the server has it; what was chosen once and is no longer goes back to the
 /// default.
-pub(super) async fn configure(node: &Node, files: Vec<FileSpec>) -> Result<Configured> {
+pub(super) async fn configure(node: &Node, files: Vec<FileSpec>) -> Result<ConfigureOutcome> {
     let wanted = parameters::wanted((dialect(node).parameters)(), &node.plan.settings)?;
     let written = unblocked::read_to_string(main_file(node)).await.unwrap_or_default();
     let was_chosen = |name: &str| {
@@ -206,19 +206,19 @@ pub(super) async fn configure(node: &Node, files: Vec<FileSpec>) -> Result<Confi
     };
     let mut session = admin(node).await?;
     let before = in_force(&mut session, &wanted).await?;
-    let differs = |w: &&Wanted| {
+    let differs = |w: &&MySqlSetting| {
         (w.is_chosen || was_chosen(w.name)) && before.get(w.name).is_some_and(|v| *v != w.value)
     };
-    let changes: Vec<&Wanted> =
+    let changes: Vec<&MySqlSetting> =
         wanted.iter().filter(|w| !w.needs_restart).filter(differs).collect();
     change(&mut session, &wanted, &changes, &before).await?;
     node.put_files(files).await?;
     let after = in_force(&mut session, &wanted).await?;
     let waits = wanted.iter().any(|w| w.needs_restart && w.waiting(&after).is_some());
     Ok(match (waits, before == after) {
-        (true, _) => Configured::RestartNeeded,
-        (false, false) => Configured::Reloaded,
-        (false, true) => Configured::Unchanged,
+        (true, _) => ConfigureOutcome::RestartNeeded,
+        (false, false) => ConfigureOutcome::Reloaded,
+        (false, true) => ConfigureOutcome::Unchanged,
     })
 }
 
@@ -226,8 +226,8 @@ pub(super) async fn configure(node: &Node, files: Vec<FileSpec>) -> Result<Confi
 /// is no answer.
 async fn change(
     session: &mut Session,
-    all: &[Wanted],
-    changes: &[&Wanted],
+    all: &[MySqlSetting],
+    changes: &[&MySqlSetting],
     before: &BTreeMap<String, String>,
 ) -> Result<()> {
     if changes.is_empty() {
@@ -256,7 +256,10 @@ async fn change(
     Err(Error::invalid(other.name, sentence))
 }
 
-async fn in_force(session: &mut Session, wanted: &[Wanted]) -> Result<BTreeMap<String, String>> {
+async fn in_force(
+    session: &mut Session,
+    wanted: &[MySqlSetting],
+) -> Result<BTreeMap<String, String>> {
     let rows = session.rows("reading its settings", &question(wanted)).await?;
     Ok(rows.into_iter().filter_map(pair).collect())
 }
@@ -266,7 +269,7 @@ pub(super) fn pair(row: Vec<Option<String>>) -> Option<(String, String)> {
     Some((values.next()??, values.next()?.unwrap_or_default()))
 }
 
-pub(super) fn question(wanted: &[Wanted]) -> String {
+pub(super) fn question(wanted: &[MySqlSetting]) -> String {
     let names: Vec<_> = wanted.iter().map(|w| format!("'{}'", w.name)).collect();
     format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({})", names.join(", "))
 }

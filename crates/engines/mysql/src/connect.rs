@@ -9,7 +9,7 @@ use crate::{
 use futures::stream::BoxStream;
 use mainstay_drivers::{
     Result,
-    engine::{Node, Upstream},
+    engine::{ClusterPeer, Node},
 };
 use mainstay_engine_support::{
     migrating::{SOURCE, said},
@@ -126,7 +126,7 @@ pub(super) async fn user(node: &Node, settings: &str) -> Result<Session> {
 }
 
 /// The replication user on another node of the cluster.
-pub(super) async fn peer(node: &Node, upstream: &Upstream) -> Result<Session> {
+pub(super) async fn peer(node: &Node, upstream: &ClusterPeer) -> Result<Session> {
     peer_at(node, &upstream.name, upstream.address, upstream.port).await
 }
 

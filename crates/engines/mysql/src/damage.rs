@@ -3,7 +3,7 @@
 use crate::log_format;
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::served_instance;
-use mainstay_model::{Time, error::shown, health::DAMAGE_SECONDS};
+use mainstay_model::{Time, error::sanitize, health::DAMAGE_REPORT_SECONDS};
 
 /// The server prints a damaged page in about 500 lines.
 const LINES: usize = 2_000;
@@ -22,17 +22,15 @@ pub(super) async fn recent(node: &Node, now: Time) -> Result<Option<String>> {
 fn damaged_place(line: &str, now: Time) -> Option<String> {
     let message = line.split_once('[')?.1.strip_prefix("ERROR] ")?;
     if !MESSAGES.iter().any(|start| message.starts_with(start))
-        || now.seconds_since(log_format::time(line)?) > DAMAGE_SECONDS as f64
+        || now.seconds_since(log_format::time(line)?) > DAMAGE_REPORT_SECONDS as f64
     {
         return None;
     }
     let file = message.split_once("file '").and_then(|(_, rest)| rest.split_once('\''));
-    Some(
-        file.map_or_else(
-            || "an InnoDB table".into(),
-            |(file, _)| format!("the file {}", shown(file)),
-        ),
-    )
+    Some(file.map_or_else(
+        || "an InnoDB table".into(),
+        |(file, _)| format!("the file {}", sanitize(file)),
+    ))
 }
 
 #[cfg(test)]

@@ -6,9 +6,9 @@ use crate::{
     users::check_characters,
 };
 use async_trait::async_trait;
-use mainstay_drivers::{Result, engine::Node, users::Databases};
+use mainstay_drivers::{Result, engine::Node, users::DatabaseManager};
 use mainstay_engine_support::users::{is_mainstays, reserved};
-use mainstay_model::{db_user::Database, error::shown};
+use mainstay_model::{db_user::Database, error::sanitize};
 
 /// Follows the name of a column.
 pub(super) const OF_USERS: &str =
@@ -34,7 +34,7 @@ pub(super) async fn names(session: &mut Session) -> Result<Vec<String>> {
 }
 
 #[async_trait]
-impl Databases for MariaDb {
+impl DatabaseManager for MariaDb {
     async fn list(&self, node: &Node) -> Result<Vec<Database>> {
         let mut session = for_sizes(node).await?;
         let mut all = vec![];
@@ -67,7 +67,7 @@ impl Databases for MariaDb {
 
     async fn create(&self, node: &Node, name: &str) -> Result<()> {
         let create = format!("CREATE DATABASE IF NOT EXISTS {}", ident(name));
-        admin(node).await?.run(&format!("creating database {}", shown(name)), &create).await
+        admin(node).await?.run(&format!("creating database {}", sanitize(name)), &create).await
     }
 
     async fn remove(&self, node: &Node, name: &str) -> Result<()> {
@@ -81,7 +81,7 @@ impl Databases for MariaDb {
             .await?;
         session
             .run(
-                &format!("deleting database {}", shown(name)),
+                &format!("deleting database {}", sanitize(name)),
                 &format!("DROP DATABASE IF EXISTS {}", ident(name)),
             )
             .await

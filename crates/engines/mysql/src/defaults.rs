@@ -18,7 +18,7 @@ use mainstay_drivers::{
     Result,
     engine::{Exposure, Node},
     files,
-    upkeep::Upkeep,
+    maintenance::ServerMaintenance,
 };
 use mainstay_engine_support::{host_files, private_file};
 
@@ -26,7 +26,7 @@ use mainstay_engine_support::{host_files, private_file};
 const HASHING: &str = "component_classic_hashing";
 
 #[async_trait]
-impl Upkeep for MariaDb {
+impl ServerMaintenance for MariaDb {
     async fn repair(&self, node: &Node) -> Result<()> {
         ensure(node).await
     }

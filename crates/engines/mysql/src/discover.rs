@@ -3,8 +3,8 @@
 //! can neither have replicas nor be backed up.
 
 use mainstay_drivers::{
-    engine::Installed,
-    runtime::{Exec, Runtime},
+    engine::InstalledEngine,
+    runtime::{Runtime, ToolCommand},
 };
 use mainstay_engine_support::{
     host_files, newest_first, os_user, package_environment, roots, version_key,
@@ -38,13 +38,13 @@ pub(super) async fn discover(
     server: &Server,
     runtime: &dyn Runtime,
     extra: &[PathBuf],
-) -> Vec<Installed> {
+) -> Vec<InstalledEngine> {
     let mut found = vec![];
     for root in roots(extra) {
         let env = package_environment(root);
         for bin_dir in PLACES.map(|place| root.join(place)) {
             let Some(version) = version_of(server, runtime, &bin_dir, &env).await else { continue };
-            found.push(Installed {
+            found.push(InstalledEngine {
                 version,
                 bin_dir,
                 user: USERS.iter().find_map(|name| os_user(name)),
@@ -66,7 +66,10 @@ async fn version_of(
     if !host_files::is_file(&program) || !(server.has_backup)(bin_dir.parent()?) {
         return None;
     }
-    let exec = Exec { env: env.clone(), ..Exec::new(program, ["--no-defaults", "--version"]) };
+    let exec = ToolCommand {
+        env: env.clone(),
+        ..ToolCommand::new(program, ["--no-defaults", "--version"])
+    };
     let out = runtime.exec(exec).await.ok().filter(|out| out.status == 0)?;
     (server.version)(&String::from_utf8_lossy(&out.stdout))
 }

@@ -10,8 +10,8 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    disk_limits::{DiskLimits, LimitGoal, LimitRequest, bytes_in, in_steps},
-    engine::{Node, Paths},
+    disk_limits::{CleanupLevel, DiskLimits, LimitRequest, round_down_to_step, size_of_entries},
+    engine::{Node, NodePaths},
 };
 use mainstay_model::{Error, ErrorCode};
 
@@ -33,15 +33,19 @@ const SORTS_IN_MYSQL: &str = "ID IN (SELECT t.PROCESSLIST_ID
 
 #[async_trait]
 impl DiskLimits for MariaDb {
-    fn log_bytes(&self, paths: &Paths) -> u64 {
-        bytes_in(&paths.data, "binlog.") + bytes_in(&paths.data, "relay.")
+    fn wal_bytes(&self, paths: &NodePaths) -> u64 {
+        size_of_entries(&paths.data, "binlog.") + size_of_entries(&paths.data, "relay.")
     }
 
-    fn temporary_bytes(&self, paths: &Paths) -> u64 {
-        bytes_in(&paths.run, "#sql") + bytes_in(&paths.data, "#innodb_temp")
+    fn temporary_bytes(&self, paths: &NodePaths) -> u64 {
+        size_of_entries(&paths.run, "#sql") + size_of_entries(&paths.data, "#innodb_temp")
     }
 
-    async fn limit(&self, node: &Node, request: &LimitRequest<'_>) -> Result<Option<String>> {
+    async fn apply_limits(
+        &self,
+        node: &Node,
+        request: &LimitRequest<'_>,
+    ) -> Result<Option<String>> {
         // The server would wait for space, and hold the lock of its logs meanwhile.
         if request.space.is_full() {
             let sentence = format!(
@@ -52,13 +56,13 @@ impl DiskLimits for MariaDb {
         }
         let has_log = node.plan.peers.is_none() || !dialect(node).has_galera;
         let loss = if has_log { purge(node, request).await? } else { None };
-        if request.goal == LimitGoal::Routine {
+        if request.goal == CleanupLevel::Routine {
             set_limits(node, request).await?;
         }
         Ok(loss)
     }
 
-    async fn cancel_temporary(&self, node: &Node) -> Result<bool> {
+    async fn cancel_spilling_query(&self, node: &Node) -> Result<bool> {
         const DOING: &str = "cancelling a query";
         let (sorts, what) = match dialect(node).vendor {
             Vendor::MariaDb => (SORTS_IN_MARIADB, "QUERY"),
@@ -81,10 +85,10 @@ async fn set_limits(node: &Node, request: &LimitRequest<'_>) -> Result<()> {
     for (name, in_force) in session.rows(DOING, LIMITS).await?.into_iter().filter_map(pair) {
         let Ok(in_force) = in_force.parse::<u64>() else { continue };
         let wanted = match name.as_str() {
-            FILE_SIZE => {
-                in_steps(request.space.total_bytes / 40).max(LEAST_FILE_BYTES).min(in_force)
-            }
-            _ => request.space.for_temporary_files(request.temporary_bytes),
+            FILE_SIZE => round_down_to_step(request.space.total_bytes / 40)
+                .max(LEAST_FILE_BYTES)
+                .min(in_force),
+            _ => request.space.temporary_files_limit(request.temporary_bytes),
         };
         if wanted != in_force {
             session.run(DOING, &format!("SET GLOBAL {name} = {wanted}")).await?;

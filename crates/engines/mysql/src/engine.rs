@@ -10,40 +10,43 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{
-        Abilities, Chunking, Configured, Engine, Info, Installed, Need, Node, Replicas, Server,
-        Service, Settings, Share, Upstream,
+        Capabilities, Chunking, ClusterPeer, ConfigureOutcome, Engine, EngineInfo, InstalledEngine,
+        ManagedServer, Node, Replicas, ResourceNeed, ResourceShare, ServiceSpec, SettingsManager,
     },
-    install::{Archive, Distribution, Packages},
+    install::{Distribution, DistroPackages, VendorArchive},
     progress::Progress,
     runtime::Runtime,
 };
 use mainstay_model::{
     Time,
-    cluster::Mode,
+    cluster::ClusterMode,
     engine::{EngineCategory, Parameter, RecommendedSetting},
-    node::{Observed, PositionUnit},
+    node::{NodeObservation, PositionUnit},
 };
 use std::{collections::BTreeMap, path::PathBuf};
 
 #[async_trait]
 impl Engine for MariaDb {
-    fn info(&self) -> Info {
-        Info {
+    fn info(&self) -> EngineInfo {
+        EngineInfo {
             name: "mariadb",
             title: "MariaDB",
             category: EngineCategory::Databases,
             purpose: "Relational database for web applications, compatible with most software for MySQL.",
             default_port: 3306,
-            modes: &Mode::ALL,
+            modes: &ClusterMode::ALL,
             peer_ports: Some(crate::galera_config::PEER_PORTS),
             install_hint: "download the Linux .tar.gz of MariaDB 10.11.8 or later from mariadb.org",
-            packages: Packages { names: "mariadb-server mariadb-backup", on: Distribution::ALL },
-            archive: Some(Archive {
+            packages: DistroPackages {
+                names: "mariadb-server mariadb-backup",
+                distributions: Distribution::ALL,
+            },
+            archive: Some(VendorArchive {
                 folder: "mariadb-",
                 home: "usr",
                 unused: &["mariadb-test", "mysql-test", "sql-bench"],
                 check: &["usr/bin/mariadbd", "--no-defaults", "--version"],
-                ..Archive::DEFAULT
+                ..VendorArchive::DEFAULT
             }),
             // A stream in which tables grow and move.
             chunking: Chunking::ContentDefined,
@@ -58,30 +61,30 @@ impl Engine for MariaDb {
             end_of_life: &[("10.11", "2028-02-16"), ("11.4", "2029-05-29")],
             wire: WIRE,
             client_family: "mysql",
-            download: "one .xb file, which mbstream unpacks",
+            download_description: "one .xb file, which mbstream unpacks",
             position_unit: PositionUnit::Transactions,
             volatile_tables: Some("MEMORY tables"),
             logs_whole_seconds: true,
-            ..Info::DEFAULT
+            ..EngineInfo::DEFAULT
         }
     }
 
-    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
         discover::discover(&discover::MARIADB, runtime, extra).await
     }
 
-    async fn probe(&self, node: &Node, now: Time) -> Observed {
+    async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
         probe::probe(node, now).await
     }
 
-    async fn started(&self, node: &Node) -> Result<()> {
+    async fn after_start(&self, node: &Node) -> Result<()> {
         galera::started(node).await?;
         defaults::try_to_ensure(node).await;
         collations::started(node).await
     }
 
-    fn abilities(&self) -> Abilities<'_> {
-        Abilities {
+    fn capabilities(&self) -> Capabilities<'_> {
+        Capabilities {
             server: Some(self),
             replicas: Some(self),
             failover: Some(self),
@@ -89,14 +92,14 @@ impl Engine for MariaDb {
             backups: Some(self),
             accounts: Some(self),
             certificates: Some(self),
-            consistency: Some(self),
+            write_barrier: Some(self),
             assertion_queries: Some(self),
             wal_archive: Some(self),
             disk_limits: Some(self),
             console: Some(self),
             extract: Some(self),
             upgrades: Some(self),
-            upkeep: Some(self),
+            maintenance: Some(self),
             scripts: Some(self),
             migration: Some(self),
             multi_primary: Some(self),
@@ -106,22 +109,26 @@ impl Engine for MariaDb {
             health: Some(self),
             browse: Some(self),
             log_format: Some(self),
-            ..Abilities::default()
+            ..Capabilities::default()
         }
     }
 }
 
 #[async_trait]
-impl Settings for MariaDb {
+impl SettingsManager for MariaDb {
     fn parameters(&self, _version: &str) -> Vec<Parameter> {
         parameters::all(parameters::rows())
     }
 
-    fn needs(&self, _version: &str, settings: &BTreeMap<String, String>) -> Vec<Need> {
+    fn resource_needs(
+        &self,
+        _version: &str,
+        settings: &BTreeMap<String, String>,
+    ) -> Vec<ResourceNeed> {
         sizing::needs(&sizing::MARIADB, &parameters::all(parameters::rows()), settings)
     }
 
-    fn recommended(&self, _version: &str, share: &Share) -> Vec<RecommendedSetting> {
+    fn recommended(&self, _version: &str, share: &ResourceShare) -> Vec<RecommendedSetting> {
         sizing::recommended(&sizing::MARIADB, &parameters::all(parameters::rows()), share)
     }
 
@@ -129,25 +136,25 @@ impl Settings for MariaDb {
         text_settings::validate(text_settings::MARIADB_MODES, settings)
     }
 
-    async fn configure(&self, node: &Node) -> Result<Configured> {
+    async fn configure(&self, node: &Node) -> Result<ConfigureOutcome> {
         config::configure(node, config::files(node)).await
     }
 
-    async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+    async fn current_settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
         config::settings(node).await
     }
 }
 
 #[async_trait]
-impl Server for MariaDb {
-    async fn startable(&self, node: &Node) -> Result<Node> {
+impl ManagedServer for MariaDb {
+    async fn prepare_start(&self, node: &Node) -> Result<Node> {
         config::ensure_certificate(node).await?;
         login_file::remove_left(node).await?;
         galera::prepare_start(node).await?;
         Ok(binlog::startable(node))
     }
 
-    fn service(&self, node: &Node) -> Service {
+    fn service(&self, node: &Node) -> ServiceSpec {
         config::service(node)
     }
 
@@ -158,7 +165,7 @@ impl Server for MariaDb {
 
 #[async_trait]
 impl Replicas for MariaDb {
-    async fn join(&self, node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()> {
+    async fn join(&self, node: &Node, upstream: &ClusterPeer, progress: &Progress) -> Result<()> {
         replicate::join(node, upstream, progress).await
     }
 }

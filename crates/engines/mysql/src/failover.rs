@@ -4,17 +4,16 @@
 use crate::{
     MariaDb,
     connect::{Named, Session, admin, admin_if_running},
-    events, gtid,
+    disk_state, events, gtid,
     role::{self, Role},
-    stored,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Failover, Node, Upstream, WritesStopped},
-    stored::Stored,
+    disk_state::NodeDiskState,
+    engine::{ClusterPeer, FailoverControl, Node, WritesStopped},
 };
-use mainstay_model::{Error, ErrorCode, node::Position};
+use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -25,13 +24,13 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const STILL: Duration = Duration::from_secs(120);
 
 #[async_trait]
-impl Failover for MariaDb {
-    async fn position(&self, node: &Node) -> Result<Position> {
+impl FailoverControl for MariaDb {
+    async fn position(&self, node: &Node) -> Result<WalPosition> {
         position(node, &mut admin(node).await?).await
     }
 
-    async fn stored(&self, node: &Node) -> Result<Option<Stored>> {
-        stored::read(node, stored::mariadb_log_end).await
+    async fn read_disk_state(&self, node: &Node) -> Result<Option<NodeDiskState>> {
+        disk_state::read(node, disk_state::mariadb_log_end).await
     }
 
     async fn stop_writes(&self, node: &Node) -> Result<WritesStopped> {
@@ -57,7 +56,12 @@ impl Failover for MariaDb {
         }
     }
 
-    async fn wait_for(&self, node: &Node, wanted: &Position, timeout: Duration) -> Result<()> {
+    async fn wait_for_position(
+        &self,
+        node: &Node,
+        wanted: &WalPosition,
+        timeout: Duration,
+    ) -> Result<()> {
         let deadline = Instant::now() + timeout;
         let mut session = admin(node).await?;
         loop {
@@ -88,7 +92,7 @@ impl Failover for MariaDb {
         }
     }
 
-    async fn promote(&self, node: &Node, _replicas: &[Upstream]) -> Result<()> {
+    async fn promote(&self, node: &Node, _replicas: &[ClusterPeer]) -> Result<()> {
         let mut session = admin(node).await?;
         let is_primary = status(&mut session).await?.is_none()
             && role::is_replica(&node.paths.data) == Some(false);
@@ -102,7 +106,7 @@ impl Failover for MariaDb {
         events::wake(&mut session).await
     }
 
-    async fn follow(&self, node: &Node, upstream: &Upstream) -> Result<()> {
+    async fn follow(&self, node: &Node, upstream: &ClusterPeer) -> Result<()> {
         let role = Role::ReplicaOf {
             address: upstream.address,
             port: upstream.port,
@@ -121,7 +125,7 @@ async fn status(session: &mut Session) -> Result<Option<Named>> {
     session.named("reading its replication", "SHOW SLAVE STATUS").await
 }
 
-async fn position(node: &Node, session: &mut Session) -> Result<Position> {
+async fn position(node: &Node, session: &mut Session) -> Result<WalPosition> {
     let variable =
         if status(session).await?.is_some() { "@@gtid_slave_pos" } else { "@@gtid_binlog_pos" };
     let list = session.one("reading its position", &format!("SELECT {variable}")).await?;

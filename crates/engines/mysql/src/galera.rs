@@ -19,14 +19,14 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Exposure, Node, Service, Upstream},
+    engine::{ClusterPeer, Exposure, Node, ServiceSpec},
     files::{self, unblocked},
-    multi_primary::{Bootstrap, Membership, MultiPrimary},
+    multi_primary::{ClusterBootstrap, MultiPrimary, QuorumStatus},
     progress::Progress,
     runtime::{FileSpec, InstanceState},
 };
 use mainstay_engine_support::{arg as text, served_instance};
-use mainstay_model::{Error, ErrorCode, node::Position};
+use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use std::{collections::BTreeMap, path::Path};
 
 const STATE: &str = "grastate.dat";
@@ -56,18 +56,18 @@ impl MultiPrimary for MariaDb {
         ]
     }
 
-    fn bootstrap(&self) -> Option<&dyn Bootstrap> {
+    fn bootstrap(&self) -> Option<&dyn ClusterBootstrap> {
         Some(self)
     }
 
     /// The directory is not empty, or it would count as lost.
-    async fn join(&self, node: &Node, _member: &Upstream, progress: &Progress) -> Result<()> {
-        progress.say("the other nodes send their data when it starts");
+    async fn join(&self, node: &Node, _member: &ClusterPeer, progress: &Progress) -> Result<()> {
+        progress.start_phase("the other nodes send their data when it starts");
         node.put_dir(&node.paths.data).await?;
         role::write(node, &node.paths.data, &Role::Primary).await.map(drop)
     }
 
-    async fn membership(&self, node: &Node) -> Result<Membership> {
+    async fn membership(&self, node: &Node) -> Result<QuorumStatus> {
         let mut session = admin(node).await?;
         let standing = standing(&mut session).await?;
         let text = |key: &str| standing.get(key).map(String::as_str).unwrap_or_default();
@@ -87,7 +87,7 @@ impl MultiPrimary for MariaDb {
             text("wsrep_cluster_status"),
             text("wsrep_local_state_comment")
         );
-        Ok(Membership {
+        Ok(QuorumStatus {
             serves,
             others,
             position: position_in(&standing),
@@ -97,14 +97,14 @@ impl MultiPrimary for MariaDb {
 }
 
 #[async_trait]
-impl Bootstrap for MariaDb {
-    fn first_service(&self, node: &Node) -> Service {
+impl ClusterBootstrap for MariaDb {
+    fn bootstrap_service(&self, node: &Node) -> ServiceSpec {
         let mut service = config::service(node);
         service.spec.args.push("--wsrep-new-cluster".into());
         service
     }
 
-    async fn last_position(&self, node: &Node) -> Result<Position> {
+    async fn last_position(&self, node: &Node) -> Result<WalPosition> {
         let noted = State::read(node)?;
         if is_partial(&node.paths.data, noted.as_ref()) {
             let sentence = format!(
@@ -136,7 +136,7 @@ async fn standing(session: &mut Session) -> Result<BTreeMap<String, String>> {
         .collect())
 }
 
-fn position_in(standing: &BTreeMap<String, String>) -> Option<Position> {
+fn position_in(standing: &BTreeMap<String, String>) -> Option<WalPosition> {
     let state = State {
         history: standing.get("wsrep_cluster_state_uuid")?.clone(),
         number: standing.get("wsrep_last_committed")?.parse().ok()?,
@@ -145,7 +145,7 @@ fn position_in(standing: &BTreeMap<String, String>) -> Option<Position> {
 }
 
 /// Where the running node is, for its backups.
-pub(super) async fn position(session: &mut Session) -> Result<Option<Position>> {
+pub(super) async fn position(session: &mut Session) -> Result<Option<WalPosition>> {
     Ok(position_in(&standing(session).await?))
 }
 
@@ -181,10 +181,10 @@ impl State {
         )
     }
 
-    fn position(&self) -> Option<Position> {
+    fn position(&self) -> Option<WalPosition> {
         let number = u64::try_from(self.number).ok().filter(|_| self.history != NO_HISTORY)?;
         let text = format!("{}:{number}", self.history);
-        Some(Position::in_transactions(format!("galera/{}", self.history), text, number))
+        Some(WalPosition::from_transactions(format!("galera/{}", self.history), text, number))
     }
 }
 
@@ -199,10 +199,10 @@ fn is_partial(data: &Path, noted: Option<&State>) -> bool {
 /// Where the data ends whose last change is `known`. If something was interrupted that may have
 /// left it incomplete, it is a little older than equal data: another node begins then, and this one
 /// gets a copy.
-fn last(noted: Option<&State>, known: &State) -> Option<Position> {
+fn last(noted: Option<&State>, known: &State) -> Option<WalPosition> {
     let position = known.position()?;
     let doubt = u64::from(noted.is_some_and(|state| state.history == NO_HISTORY));
-    Some(Position { bytes: position.bytes.saturating_sub(doubt), ..position })
+    Some(WalPosition { bytes: position.bytes.saturating_sub(doubt), ..position })
 }
 
 /// Runs the server on the data for a moment: it repairs them after a crash, and says which change

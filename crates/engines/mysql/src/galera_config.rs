@@ -3,7 +3,7 @@
 use crate::{names::ADMIN, parameters::Line, tools::base_dir};
 use mainstay_drivers::{
     Result,
-    engine::{Node, Upstream},
+    engine::{ClusterPeer, Node},
     peers::PeerPorts,
 };
 use mainstay_engine_support::{arg as text, host_files};
@@ -21,8 +21,8 @@ const CHANGES_PORT: u16 = 4568;
 const COPY_PORT: u16 = 4444;
 
 pub(super) const PEER_PORTS: PeerPorts = PeerPorts {
-    of: |_, at| PeerPorts::at(at, [GROUP_PORT, CHANGES_PORT, COPY_PORT]),
-    have_login: false,
+    addresses: |_, at| PeerPorts::on_ip_of(at, [GROUP_PORT, CHANGES_PORT, COPY_PORT]),
+    require_auth: false,
 };
 
 /// The library, where distributions put it.
@@ -40,7 +40,7 @@ pub(super) fn provider(node: &Node) -> Result<PathBuf> {
     })
 }
 
-pub(super) fn lines(node: &Node, peers: &[Upstream]) -> Vec<Line> {
+pub(super) fn lines(node: &Node, peers: &[ClusterPeer]) -> Vec<Line> {
     let at = |address: IpAddr, port: u16| SocketAddr::new(address, port).to_string();
     let own = node.plan.address;
     let plan = &node.plan;

@@ -10,8 +10,8 @@ use mainstay_drivers::{
     engine::{Exposure, Node},
 };
 use mainstay_model::{
-    db_user::{Account, DbAccess, DbUser},
-    error::shown,
+    db_user::{DbAccess, DbAccount, DbUser},
+    error::sanitize,
 };
 
 const SHIELDS: [(&str, &str); 3] =
@@ -28,7 +28,7 @@ pub(super) struct Login {
 pub(super) async fn ensure_all(
     node: &Node,
     session: &mut Session,
-    login: &(dyn Fn(&Account) -> Login + Sync),
+    login: &(dyn Fn(&DbAccount) -> Login + Sync),
 ) -> Result<()> {
     for account in node.plan.accounts.users.iter().filter(|_| node.exposure == Exposure::Served) {
         ensure(node, session, &account.user, login(account)).await?;
@@ -42,7 +42,7 @@ pub(super) async fn ensure(
     user: &DbUser,
     login: Login,
 ) -> Result<()> {
-    let doing = format!("setting up user {}", shown(&user.name));
+    let doing = format!("setting up user {}", sanitize(&user.name));
     let who = format!("{}@'%'", literal(&user.name));
     let log_rights = match dialect(node).vendor {
         Vendor::MariaDb => "REPLICATION SLAVE, BINLOG MONITOR",
@@ -70,7 +70,8 @@ pub(super) async fn ensure(
             .iter()
             .map(|pattern| format!("GRANT {rights} ON {}.* TO {who}", ident(pattern))),
     );
-    statements.extend(user.replicates().then(|| format!("GRANT {log_rights} ON *.* TO {who}")));
+    statements
+        .extend(user.is_replication_user().then(|| format!("GRANT {log_rights} ON *.* TO {who}")));
     statements.extend(login.set);
     session.run_all(&doing, &statements).await
 }
@@ -80,7 +81,7 @@ pub(super) async fn update_replication_rights(node: &Node, name: &str) -> Result
     if dialect(node).vendor != Vendor::MySql {
         return Ok(());
     }
-    let doing = format!("updating the rights of user {}", shown(name));
+    let doing = format!("updating the rights of user {}", sanitize(name));
     let user = literal(name);
     let outdated = format!(
         "SELECT COUNT(*) FROM mysql.user u WHERE User = {user} AND Host = '%' AND Repl_slave_priv = 'Y' AND NOT @@read_only
@@ -131,5 +132,5 @@ async fn has_other_rights(session: &mut Session, user: &DbUser) -> Result<bool> 
         session.one(doing, &format!("SELECT Repl_slave_priv FROM mysql.user {of_user}")).await?
             == "Y";
     Ok(granted.iter().any(|row| expected.iter().all(|wanted| row != wanted))
-        || replicates && !user.replicates())
+        || replicates && !user.is_replication_user())
 }

@@ -2,7 +2,7 @@
 //! within a domain. A node gets a new server ID each time it becomes primary, so the ID works like
 //! a PostgreSQL timeline: two primaries that both accepted writes never share one.
 
-use mainstay_model::node::Position;
+use mainstay_model::node::WalPosition;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Gtid {
@@ -26,9 +26,9 @@ pub(super) fn parse(list: &str) -> Vec<Gtid> {
 impl Gtid {
     /// Its history has two parts, as everywhere: what a promotion leaves as it is, and what it
     /// changes.
-    pub fn position(self) -> Position {
+    pub fn position(self) -> WalPosition {
         let text = format!("{DOMAIN}-{}-{}", self.server, self.number);
-        Position::in_transactions(format!("{DOMAIN}/{}", self.server), text, self.number)
+        WalPosition::from_transactions(format!("{DOMAIN}/{}", self.server), text, self.number)
     }
 }
 
@@ -36,15 +36,15 @@ impl Gtid {
 pub(super) const HELD: &str = "SELECT CONCAT(@@gtid_slave_pos, ',', @@gtid_binlog_state)";
 
 /// Where a server is that says this of its log.
-pub(super) fn position(list: &str) -> Option<Position> {
+pub(super) fn position(list: &str) -> Option<WalPosition> {
     parse(list).into_iter().max_by_key(|gtid| gtid.number).map(Gtid::position)
 }
 
 /// Bytes that a server with these transactions lacks of `wanted`; `None` where it has none of that
 /// history.
-pub(super) fn missing(held: &str, wanted: &Position) -> Option<u64> {
+pub(super) fn missing(held: &str, wanted: &WalPosition) -> Option<u64> {
     let held = parse(held).into_iter().map(Gtid::position);
-    held.filter_map(|held| held.behind(wanted)).min()
+    held.filter_map(|held| held.bytes_behind(wanted)).min()
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! the slow log.
 
 use crate::MariaDb;
-use mainstay_drivers::server_log::{HIDDEN, LogFormat, LogLine};
+use mainstay_drivers::server_log::{LogFormat, LogLine, REDACTED};
 use mainstay_model::{Time, server_log::LogSeverity};
 
 /// An entry of the slow log. The line with the time before it is left out if that has not changed.
@@ -20,7 +20,7 @@ pub(super) fn time(line: &str) -> Option<Time> {
 }
 
 impl LogFormat for MariaDb {
-    fn read_line(&self, line: &str) -> LogLine {
+    fn parse_line(&self, line: &str) -> LogLine {
         if line.starts_with(SLOW) {
             return LogLine::Begins { at: None, severity: LogSeverity::Info, is_slow: true };
         }
@@ -45,7 +45,7 @@ impl LogFormat for MariaDb {
         LogLine::Begins { at: Some(at), severity, is_slow: false }
     }
 
-    fn without_queries(&self, text: &str) -> String {
+    fn redact_queries(&self, text: &str) -> String {
         let line = text.lines().next().unwrap_or_default();
         if line.starts_with(SLOW) {
             let figures = text
@@ -53,12 +53,12 @@ impl LogFormat for MariaDb {
                 .take(3)
                 .find(|line| line.starts_with("# Query_time: "))
                 .unwrap_or_default();
-            return format!("{line}\n{figures}\n{HIDDEN}");
+            return format!("{line}\n{figures}\n{REDACTED}");
         }
         match ["'", "Query:", "Statement:"].iter().filter_map(|mark| line.find(mark)).min() {
-            _ if time(line).is_none() => HIDDEN.into(),
-            Some(kept) => format!("{}{HIDDEN}", &line[..kept]),
-            None if line.len() < text.len() => format!("{line}\n{HIDDEN}"),
+            _ if time(line).is_none() => REDACTED.into(),
+            Some(kept) => format!("{}{REDACTED}", &line[..kept]),
+            None if line.len() < text.len() => format!("{line}\n{REDACTED}"),
             None => line.into(),
         }
     }
@@ -76,18 +76,18 @@ mod tests {
             is_slow: false,
         };
         assert_eq!(
-            MariaDb.read_line("2026-12-29  8:31:50 0 [Warning] Aborted [ERROR]"),
+            MariaDb.parse_line("2026-12-29  8:31:50 0 [Warning] Aborted [ERROR]"),
             begins(LogSeverity::Warning)
         );
         assert_eq!(
-            MariaDb.read_line("2026-12-29T08:31:50.000000Z 0 [ERROR] [MY-010119] [Server] no"),
+            MariaDb.parse_line("2026-12-29T08:31:50.000000Z 0 [ERROR] [MY-010119] [Server] no"),
             begins(LogSeverity::Error)
         );
         assert_eq!(
-            MariaDb.read_line("SET timestamp=60;"),
+            MariaDb.parse_line("SET timestamp=60;"),
             LogLine::Continues(Time::parse("1970-01-01T00:01:00Z"))
         );
-        assert_eq!(MariaDb.read_line("größe-ä 8"), LogLine::Continues(None));
+        assert_eq!(MariaDb.parse_line("größe-ä 8"), LogLine::Continues(None));
     }
 
     #[test]
@@ -98,8 +98,8 @@ mod tests {
             "2026-12-29  8:31:50 0 [Note] InnoDB: deadlock\nUPDATE t SET a = secret",
             "WHERE secret",
         ] {
-            let left = MariaDb.without_queries(entry);
-            assert!(left.ends_with(HIDDEN), "{left}");
+            let left = MariaDb.redact_queries(entry);
+            assert!(left.ends_with(REDACTED), "{left}");
             assert!(!left.contains("secret"), "{left}");
         }
     }

@@ -9,15 +9,15 @@ use crate::{
 use mainstay_drivers::engine::Node;
 use mainstay_model::{
     Time,
-    engine::WaitingSetting,
-    node::{EngineState, NodeRole, Observed},
+    engine::PendingSetting,
+    node::{EngineState, NodeObservation, NodeRole},
 };
 
 /// Settings that the server reads when it starts and has otherwise now.
 pub(crate) async fn waiting(
     node: &Node,
     session: &mut Session,
-) -> sqlx::Result<Vec<WaitingSetting>> {
+) -> sqlx::Result<Vec<PendingSetting>> {
     let mut wanted =
         parameters::wanted((dialect(node).parameters)(), &node.plan.settings).unwrap_or_default();
     wanted.retain(|w| w.needs_restart);
@@ -35,9 +35,9 @@ pub(super) fn observe(
     following: Option<&Named>,
     idle: bool,
     now: Time,
-) -> Observed {
+) -> NodeObservation {
     let text = |key: &str| standing.get(key).map(String::as_str).unwrap_or_default();
-    let mut seen = Observed {
+    let mut seen = NodeObservation {
         state: EngineState::Ready,
         role: Some(if following.is_some() || idle { NodeRole::Replica } else { NodeRole::Primary }),
         position: gtid::position(if following.is_some() {
@@ -47,7 +47,7 @@ pub(super) fn observe(
         }),
         connections: text("clients").parse().ok(),
         detail: None,
-        ..Observed::unknown(now, "")
+        ..NodeObservation::unknown(now, "")
     };
     if idle {
         seen.link_up = Some(false);

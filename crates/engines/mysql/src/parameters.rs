@@ -6,9 +6,9 @@ use mainstay_drivers::Result;
 use mainstay_engine_support::Row;
 use mainstay_model::{
     Error,
-    amount::{size, switch, write_size},
-    engine::{Parameter, ParameterKind, Unit, WaitingSetting},
-    error::shown,
+    amount::{format_size, parse_bool, parse_size},
+    engine::{Parameter, ParameterKind, ParameterUnit, PendingSetting},
+    error::sanitize,
 };
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ pub(super) fn count(min: i64, max: i64) -> ParameterKind {
     ParameterKind::Integer { min, max, unit: None }
 }
 pub(super) fn seconds(min: i64, max: i64) -> ParameterKind {
-    ParameterKind::Integer { min, max, unit: Some(Unit::Seconds) }
+    ParameterKind::Integer { min, max, unit: Some(ParameterUnit::Seconds) }
 }
 pub(super) fn bytes(min: u64, max: u64) -> ParameterKind {
     ParameterKind::Size { min, max }
@@ -252,7 +252,7 @@ pub(super) fn all(rows: Vec<Row>) -> Vec<Parameter> {
 }
 
 /// One parameter as the server reads and shows it.
-pub(super) struct Wanted {
+pub(super) struct MySqlSetting {
     pub name: &'static str,
     kind: ParameterKind,
     /// What was chosen, or else the default.
@@ -261,7 +261,10 @@ pub(super) struct Wanted {
     pub needs_restart: bool,
 }
 
-pub(super) fn wanted(rows: Vec<Row>, settings: &BTreeMap<String, String>) -> Result<Vec<Wanted>> {
+pub(super) fn wanted(
+    rows: Vec<Row>,
+    settings: &BTreeMap<String, String>,
+) -> Result<Vec<MySqlSetting>> {
     let one = |Row(name, kind, default, needs_restart, _)| {
         let chosen = settings.get(name);
         let text = chosen.map_or(default, String::as_str);
@@ -270,11 +273,11 @@ pub(super) fn wanted(rows: Vec<Row>, settings: &BTreeMap<String, String>) -> Res
                 name,
                 format!(
                     "\"{}\" is not a valid value for {name}; the default is {default}",
-                    shown(text)
+                    sanitize(text)
                 ),
             )
         })?;
-        Ok(Wanted { name, kind, value, is_chosen: chosen.is_some(), needs_restart })
+        Ok(MySqlSetting { name, kind, value, is_chosen: chosen.is_some(), needs_restart })
     };
     rows.into_iter().map(one).collect()
 }
@@ -290,7 +293,7 @@ pub(super) fn chosen(
         .collect()
 }
 
-impl Wanted {
+impl MySqlSetting {
     /// The server writes a text in its own way: it sorts SQL modes, and spells out those that stand
     /// for several.
     pub fn is_text(&self) -> bool {
@@ -314,7 +317,7 @@ impl Wanted {
     pub fn in_words(&self, reported: &str) -> String {
         match self.kind {
             ParameterKind::Size { .. } => {
-                reported.parse().map_or_else(|_| reported.into(), write_size)
+                reported.parse().map_or_else(|_| reported.into(), format_size)
             }
             ParameterKind::Boolean => reported.to_ascii_lowercase(),
             ParameterKind::Decimal { .. } => {
@@ -325,11 +328,11 @@ impl Wanted {
     }
 
     /// Where it is not what `now` says: that it waits.
-    pub fn waiting(&self, now: &BTreeMap<String, String>) -> Option<WaitingSetting> {
+    pub fn waiting(&self, now: &BTreeMap<String, String>) -> Option<PendingSetting> {
         let reported = now.get(self.name).filter(|reported| **reported != self.value)?;
         let value = self.in_words(&self.value);
         let in_force = self.in_words(reported);
-        Some(WaitingSetting {
+        Some(PendingSetting {
             name: self.name.into(),
             value,
             in_force,
@@ -341,9 +344,9 @@ impl Wanted {
 
 fn as_server_reads(name: &str, kind: &ParameterKind, value: &str) -> Option<String> {
     match kind {
-        ParameterKind::Size { .. } => Some(size(value)?.to_string()),
+        ParameterKind::Size { .. } => Some(parse_size(value)?.to_string()),
         ParameterKind::Integer { .. } => Some(value.trim().parse::<i64>().ok()?.to_string()),
-        ParameterKind::Boolean => switch(value).map(|on| if on { "ON" } else { "OFF" }.into()),
+        ParameterKind::Boolean => parse_bool(value).map(|on| if on { "ON" } else { "OFF" }.into()),
         ParameterKind::OneOf { values } => values.iter().any(|v| v == value).then(|| value.into()),
         ParameterKind::Decimal { .. } => {
             value.trim().parse::<f64>().ok().filter(|n| n.is_finite()).map(|n| format!("{n:.6}"))

@@ -9,38 +9,39 @@ use crate::{
 };
 use mainstay_drivers::engine::{Exposure, Node, PROBE_TIMEOUT};
 use mainstay_engine_support::{by_process, is_backlog_full};
-use mainstay_model::{Time, node::Observed};
+use mainstay_model::{Time, node::NodeObservation};
 
 const STANDING: &str = "
 SELECT @@gtid_binlog_pos AS written, @@gtid_slave_pos AS applied,
        (SELECT COUNT(*) FROM information_schema.PROCESSLIST
          WHERE USER NOT IN ('mainstay', 'mainstay_replication', 'system user', 'event_scheduler')) AS clients";
 
-pub(super) async fn probe(node: &Node, now: Time) -> Observed {
+pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
     match tokio::time::timeout(PROBE_TIMEOUT, look(node, now)).await {
         Ok(observed) => observed,
-        Err(_) => {
-            Observed::unknown(now, format!("the server did not answer within {PROBE_TIMEOUT:?}"))
-        }
+        Err(_) => NodeObservation::unknown(
+            now,
+            format!("the server did not answer within {PROBE_TIMEOUT:?}"),
+        ),
     }
 }
 
-async fn look(node: &Node, now: Time) -> Observed {
+async fn look(node: &Node, now: Time) -> NodeObservation {
     let mut session = match try_admin(node).await {
         Ok(session) => session,
         // Somebody listens and does not answer: it hangs, and what it is nobody knows.
         Err(e) if is_timeout(&e) || is_backlog_full(&e) => {
-            return Observed::unknown(now, "the server does not answer");
+            return NodeObservation::unknown(now, "the server does not answer");
         }
         Err(e) => match server_error(&e) {
             Some((TOO_MANY_CONNECTIONS, _)) => {
-                return Observed::unknown(
+                return NodeObservation::unknown(
                     now,
                     "clients use all connections; close some in the application, or raise max_connections",
                 );
             }
             Some((_, said)) => {
-                return Observed::unknown(
+                return NodeObservation::unknown(
                     now,
                     format!("the server rejected Mainstay's login: {said}"),
                 );
@@ -50,20 +51,28 @@ async fn look(node: &Node, now: Time) -> Observed {
     };
     match seen_with_limits(node, &mut session, now).await {
         Ok(observed) => observed,
-        Err(e) => Observed::unknown(
+        Err(e) => NodeObservation::unknown(
             now,
             format!("the server accepted the login, but did not answer: {}", words(&e)),
         ),
     }
 }
 
-async fn seen_with_limits(node: &Node, session: &mut Session, now: Time) -> sqlx::Result<Observed> {
+async fn seen_with_limits(
+    node: &Node,
+    session: &mut Session,
+    now: Time,
+) -> sqlx::Result<NodeObservation> {
     let mut observed = seen(node, session, now).await?;
     observed.health.limits.extend(health::connections(node, session).await?);
     Ok(observed)
 }
 
-pub(crate) async fn seen(node: &Node, session: &mut Session, now: Time) -> sqlx::Result<Observed> {
+pub(crate) async fn seen(
+    node: &Node,
+    session: &mut Session,
+    now: Time,
+) -> sqlx::Result<NodeObservation> {
     if dialect(node).vendor == Vendor::MySql {
         return mysql::probe::seen(node, session, now).await;
     }
@@ -75,18 +84,19 @@ pub(crate) async fn seen(node: &Node, session: &mut Session, now: Time) -> sqlx:
     let idle = node.exposure == Exposure::Served
         && following.is_none()
         && role::is_replica(&node.paths.data) == Some(true);
-    let mut observed = Observed { replicas, ..observe(&standing, following.as_ref(), idle, now) };
+    let mut observed =
+        NodeObservation { replicas, ..observe(&standing, following.as_ref(), idle, now) };
     if node.exposure == Exposure::Served {
-        observed.waiting = waiting(node, session).await?;
+        observed.pending_settings = waiting(node, session).await?;
     }
     Ok(observed)
 }
 
-async fn without_server(node: &Node, now: Time, why: &str) -> Observed {
+async fn without_server(node: &Node, now: Time, why: &str) -> NodeObservation {
     // Where all nodes accept writes, a node without data gets them from another one.
     by_process(
         node,
-        Observed::unknown(now, format!("no answer on the socket: {why}")),
+        NodeObservation::unknown(now, format!("no answer on the socket: {why}")),
         node.plan.peers.is_none().then(|| role::file(&node.paths.data)),
     )
     .await

@@ -5,15 +5,15 @@
 use crate::{
     MariaDb,
     connect::{admin, ident, peer},
-    damage, gtid, prove,
+    damage, gtid, restore_checks,
     role::{self, Role},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Failover, Node, Upstream},
+    engine::{ClusterPeer, FailoverControl, Node},
     progress::Progress,
-    rewind::{Rewind, RewindPlan, log_of_primary},
+    rewind::{RewindPlan, Rewinder, primary_wal_end},
 };
 use mainstay_engine_support::publish;
 use mainstay_model::{Error, ErrorCode, output::RebuildMethod};
@@ -24,14 +24,14 @@ SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE FROM information_schema.TABLES
  WHERE TABLE_TYPE NOT IN ('VIEW', 'SEQUENCE') AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
 
 #[async_trait]
-impl Rewind for MariaDb {
-    async fn examine(
+impl Rewinder for MariaDb {
+    async fn plan(
         &self,
         old: &Node,
-        upstream: &Upstream,
+        upstream: &ClusterPeer,
         _: &Progress,
     ) -> Result<Box<dyn RewindPlan>> {
-        let end = log_of_primary(self.stored(old).await?)?.position;
+        let end = primary_wal_end(self.read_disk_state(old).await?)?.position;
         let held = peer(old, upstream).await?.one("comparing histories", gtid::HELD).await?;
         let positions = gtid::parse(&held).into_iter().map(gtid::Gtid::position);
         let taken_over = positions
@@ -53,7 +53,7 @@ impl RewindPlan for MariaDb {
         &self,
         old: &Node,
         into: &Path,
-        upstream: &Upstream,
+        upstream: &ClusterPeer,
         _: &Progress,
     ) -> Result<RebuildMethod> {
         let role = Role::ReplicaOf {
@@ -67,7 +67,7 @@ impl RewindPlan for MariaDb {
 }
 
 /// Both numbers count the transactions of the former primary.
-pub(crate) fn require_same_end(own: u64, taken_over: u64, upstream: &Upstream) -> Result<()> {
+pub(crate) fn require_same_end(own: u64, taken_over: u64, upstream: &ClusterPeer) -> Result<()> {
     let sentence = match own.cmp(&taken_over) {
         Ordering::Equal => return Ok(()),
         Ordering::Greater => format!("it has transactions that {} lacks", upstream.name),
@@ -97,7 +97,7 @@ pub(crate) async fn verify_tables(node: &Node) -> Result<()> {
             return Err(Error::integrity(format!("its table {table} cannot be read")));
         }
     }
-    let failed = prove::read_all(node)
+    let failed = restore_checks::read_all(node)
         .await?
         .into_iter()
         .find(|check| check.failed())

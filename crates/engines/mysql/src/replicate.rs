@@ -14,7 +14,7 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Node, Seeds, Upstream},
+    engine::{ClusterPeer, Node, ReplicaSeeding},
     files::{self, unblocked},
     progress::Progress,
 };
@@ -80,7 +80,7 @@ fn is_complete(data: &Path) -> bool {
     files::is_file(role::file(data))
 }
 
-pub(super) async fn join(node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()> {
+pub(super) async fn join(node: &Node, upstream: &ClusterPeer, progress: &Progress) -> Result<()> {
     let data = &node.paths.data;
     let role = Role::ReplicaOf {
         address: upstream.address,
@@ -99,7 +99,7 @@ pub(super) async fn join(node: &Node, upstream: &Upstream, progress: &Progress) 
         }
         None => {}
     }
-    progress.say(&format!("copying the data of {}", upstream.name));
+    progress.start_phase(&format!("copying the data of {}", upstream.name));
     let fresh = sibling(data, ".new");
     remove_dir(&fresh).await?;
     tokio::select! {
@@ -113,8 +113,8 @@ pub(super) async fn join(node: &Node, upstream: &Upstream, progress: &Progress) 
 }
 
 #[async_trait]
-impl Seeds for MariaDb {
-    async fn make_replica(&self, node: &Node, upstream: &Upstream) -> Result<()> {
+impl ReplicaSeeding for MariaDb {
+    async fn make_replica(&self, node: &Node, upstream: &ClusterPeer) -> Result<()> {
         let role = Role::ReplicaOf {
             address: upstream.address,
             port: upstream.port,
@@ -128,7 +128,7 @@ impl Seeds for MariaDb {
 
 /// `mariadb-backup` reads the files of the server that it asks for their meaning, so both are on
 /// one host.
-async fn copy(node: &Node, upstream: &Upstream, fresh: &Path) -> Result<()> {
+async fn copy(node: &Node, upstream: &ClusterPeer, fresh: &Path) -> Result<()> {
     let source =
         peer(node, upstream).await?.one("looking for its data", "SELECT @@datadir").await?;
     if !files::is_dir(Path::new(&source).join("mysql")) {

@@ -7,24 +7,24 @@ use crate::{
     connect::{Session, admin},
     counts, defaults, events,
     names::{ADMIN, USER},
-    prove::{is_alarm, read_all},
     replicate::{NOTES, prepare},
+    restore_checks::{is_alarm, read_all},
     role::{self, Role},
-    unpack::Unpacking,
+    unpack::UnpackProcess,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     delta::DeltaMethod,
-    engine::{AccountKeeper, Backups, Node, NodePlan, Restore, Seeds},
+    engine::{AccountManager, Backups, Node, NodePlan, ReplicaSeeding, RestoreHooks},
     files,
     progress::Progress,
-    storage::{FileSink, Source},
+    storage::{FileSink, SnapshotSource},
 };
 use mainstay_engine_support::{give_to, remove_file, version_key};
 use mainstay_model::{
     Error, ErrorCode,
-    backup::{Check, Facts},
+    backup::{BackupMetadata, Check},
 };
 use parking_lot::Mutex;
 use std::{
@@ -36,11 +36,11 @@ use tokio::runtime::Handle;
 
 #[async_trait]
 impl Backups for MariaDb {
-    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         capture(node, None, progress).await
     }
 
-    async fn check_compatible(&self, node: &Node, facts: &Facts) -> Result<()> {
+    async fn check_compatible(&self, node: &Node, facts: &BackupMetadata) -> Result<()> {
         same_series(node, facts)
     }
 
@@ -48,15 +48,15 @@ impl Backups for MariaDb {
         Some(DeltaMethod::Replace)
     }
 
-    fn begin_restore(&self, node: &Node) -> Option<Arc<dyn Restore>> {
+    fn begin_restore(&self, node: &Node) -> Option<Arc<dyn RestoreHooks>> {
         Some(Arc::new(StreamedRestore::new(node)))
     }
 
-    async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
-        StreamedRestore::new(node).prepare(facts).await
+    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
+        StreamedRestore::new(node).prepare_restore(facts).await
     }
 
-    async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+    async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         self.ensure(node).await?;
         defaults::try_to_ensure(node).await;
         let mut session = admin(node).await?.patient();
@@ -66,20 +66,20 @@ impl Backups for MariaDb {
         Ok(vec![login(&mut session).await?, table_counts(&mut session, facts).await?])
     }
 
-    async fn prove(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
+    async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
         read_all(node).await
     }
 
     /// Galera copies by itself.
-    fn seeds(&self, plan: &NodePlan) -> Option<&dyn Seeds> {
+    fn replica_seeding(&self, plan: &NodePlan) -> Option<&dyn ReplicaSeeding> {
         plan.peers.is_none().then_some(self)
     }
 
-    fn is_alarm(&self, line: &str) -> bool {
+    fn is_damage_report(&self, line: &str) -> bool {
         is_alarm(line)
     }
 
-    async fn settle(&self, node: &Node) -> Result<()> {
+    async fn finish_restore(&self, node: &Node) -> Result<()> {
         let data = &node.paths.data;
         for file in NOTES.iter().map(|name| data.join(name)).chain(isolated_files(node)) {
             remove_file(&file).await?;
@@ -115,7 +115,7 @@ pub(super) fn series(version: &str) -> String {
     version.split('.').take(2).collect::<Vec<_>>().join(".")
 }
 
-pub(super) fn same_series(node: &Node, facts: &Facts) -> Result<()> {
+pub(super) fn same_series(node: &Node, facts: &BackupMetadata) -> Result<()> {
     let theirs = &facts.engine_version;
     let ours = &node.installed.version;
     if series(theirs) == series(ours) && version_key(theirs) <= version_key(ours) {
@@ -132,7 +132,7 @@ pub(super) fn same_series(node: &Node, facts: &Facts) -> Result<()> {
 struct StreamedRestore {
     node: Node,
     handle: Handle,
-    unpacking: Mutex<Option<Unpacking>>,
+    unpacking: Mutex<Option<UnpackProcess>>,
 }
 
 impl StreamedRestore {
@@ -146,18 +146,18 @@ impl StreamedRestore {
 }
 
 #[async_trait]
-impl Restore for StreamedRestore {
+impl RestoreHooks for StreamedRestore {
     /// There is no other file than the stream.
-    fn file(&self, _: &Path, out: Box<dyn FileSink>) -> io::Result<Box<dyn FileSink>> {
+    fn wrap_file(&self, _: &Path, out: Box<dyn FileSink>) -> io::Result<Box<dyn FileSink>> {
         // `prepare` tries again, and has the words for what is wrong.
-        let Ok((unpacking, feed)) = Unpacking::start(&self.node, &self.handle) else {
+        let Ok((unpacking, feed)) = UnpackProcess::start(&self.node, &self.handle) else {
             return Ok(out);
         };
         *self.unpacking.lock() = Some(unpacking);
         Ok(Box::new(feed))
     }
 
-    async fn prepare(&self, facts: &Facts) -> Result<Vec<Check>> {
+    async fn prepare_restore(&self, facts: &BackupMetadata) -> Result<Vec<Check>> {
         let node = &self.node;
         let data = &self.node.paths.data;
         same_series(node, facts)?;
@@ -166,7 +166,7 @@ impl Restore for StreamedRestore {
             Some(unpacking) => unpacking,
             None => {
                 give_to(node, data).await?;
-                Unpacking::of_file(node).await?
+                UnpackProcess::of_file(node).await?
             }
         };
         unpacking.finish(node).await?;
@@ -180,8 +180,8 @@ impl Restore for StreamedRestore {
         Ok(vec![Check::new("stream", true, "all checksums fit, and the log was applied")])
     }
 
-    async fn settle(&self) -> Result<()> {
-        MariaDb.settle(&self.node).await
+    async fn finish_restore(&self) -> Result<()> {
+        MariaDb.finish_restore(&self.node).await
     }
 }
 
@@ -194,7 +194,7 @@ async fn login(session: &mut Session) -> Result<Check> {
     ))
 }
 
-pub(super) async fn table_counts(session: &mut Session, facts: &Facts) -> Result<Check> {
+pub(super) async fn table_counts(session: &mut Session, facts: &BackupMetadata) -> Result<Check> {
     let now = counts::tables(session).await?;
     let differs = |(name, wanted): (&String, &u64)| {
         let found = now.get(name).copied().unwrap_or(0);

@@ -9,7 +9,7 @@ use mainstay_drivers::Result;
 use mainstay_engine_support::row_clauses::{SqlColumn, find_column};
 use mainstay_model::{
     Error,
-    error::shown,
+    error::sanitize,
     row_selection::{RowCondition, RowOperator, RowPredicate},
 };
 
@@ -40,7 +40,7 @@ impl SqlColumn for Column {
             (_, Some(digits)) if self.is_bytes() => format!("UNHEX('{digits}')"),
             _ => literal(value),
         };
-        Ok(format!("{left} {} {right}", operator.sql()))
+        Ok(format!("{left} {} {right}", operator.as_sql()))
     }
 
     fn contains(&self, part: &str) -> String {
@@ -65,7 +65,7 @@ fn number(column: &Column, value: &str) -> Result<String> {
 fn wrong_type(column: &Column, value: &str, expected: &str) -> Error {
     Error::invalid(
         "filter",
-        format!("column {} needs {expected}, not \"{}\"", shown(&column.name), shown(value)),
+        format!("column {} needs {expected}, not \"{}\"", sanitize(&column.name), sanitize(value)),
     )
 }
 

@@ -8,11 +8,11 @@ use crate::{
     split,
 };
 use async_trait::async_trait;
-use mainstay_drivers::{Result, engine::Node, script::Scripts};
-use mainstay_model::{Error, ErrorCode, error::shown};
+use mainstay_drivers::{Result, engine::Node, script::ScriptRunner};
+use mainstay_model::{Error, ErrorCode, error::sanitize};
 
 #[async_trait]
-impl Scripts for MariaDb {
+impl ScriptRunner for MariaDb {
     /// A statement that changes a definition ends the transaction. The caller discards the data
     /// after an error anyway.
     async fn run(&self, node: &Node, script: &str) -> Result<()> {
@@ -83,8 +83,9 @@ async fn drop_databases(
         .await?;
     let all: Vec<String> = all.into_iter().flatten().flatten().collect();
     let unknown = keep.iter().filter(|name| !all.contains(name));
-    let mut notes: Vec<String> =
-        unknown.map(|name| format!("the backup has no database {} to keep", shown(name))).collect();
+    let mut notes: Vec<String> = unknown
+        .map(|name| format!("the backup has no database {} to keep", sanitize(name)))
+        .collect();
     session.run(doing, "SET SESSION foreign_key_checks = 0").await?;
     for name in all.iter().filter(|name| {
         node.plan.accounts.user.database.as_ref() != Some(name) && !keep.contains(name)
@@ -92,7 +93,7 @@ async fn drop_databases(
         if selected.contains(name) {
             notes.push(format!(
                 "database {} is kept, as the script selects it with USE",
-                shown(name)
+                sanitize(name)
             ));
             continue;
         }
@@ -102,7 +103,7 @@ async fn drop_databases(
         session.run(doing, &format!("DROP DATABASE {}", ident(name))).await?;
         notes.push(format!(
             "left out: database {}; if the script masks it too, keep it with --keep-database",
-            shown(name)
+            sanitize(name)
         ));
     }
     Ok(notes)

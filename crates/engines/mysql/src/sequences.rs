@@ -7,7 +7,7 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{
-    error::shown,
+    error::sanitize,
     node_limit::{NodeLimit, Sequence},
     sequence_cache::SequenceCache,
 };
@@ -45,7 +45,7 @@ pub(super) async fn fullest(node: &Node, cache: &mut SequenceCache) -> Result<Op
     for row in session.rows(DOING, &all).await? {
         let Ok([Some(database), Some(table)]) = <[_; 2]>::try_from(row) else { continue };
         let key = cache_key(&database, &table);
-        if cache.is_due(&key, activity.get(&key).copied()) {
+        if cache.mark_and_check_due(&key, activity.get(&key).copied()) {
             due.entry(database).or_default().push(table);
         }
     }
@@ -116,11 +116,14 @@ async fn read_counters(
         else {
             continue;
         };
-        let object = format!("the column {}.{}.{}", shown(database), shown(&table), shown(&column));
+        let object =
+            format!("the column {}.{}.{}", sanitize(database), sanitize(&table), sanitize(&column));
         // MySQL's counter stays at the highest value once that is taken, so the next value counts
         // as used.
-        counter.limit =
-            Some(Sequence { last: next.into(), step: 1, min: 1, max }.limit(object, COLUMN_ADVICE));
+        counter.limit = Some(
+            Sequence { last: next.into(), step: 1, min: 1, max }
+                .usage_as_limit(object, COLUMN_ADVICE),
+        );
     }
     Ok(counters)
 }
@@ -142,8 +145,8 @@ async fn of_sequence(
     // The increment 0 stands for the server's own. Cached values may not have been given out yet.
     let step = if increment == 0 { 1 } else { increment };
     let last = not_cached - step * cached.max(1);
-    let object = format!("the sequence {}.{}", shown(database), shown(name));
-    Ok(Some(Sequence { last, step, min, max }.limit(object, SEQUENCE_ADVICE)))
+    let object = format!("the sequence {}.{}", sanitize(database), sanitize(name));
+    Ok(Some(Sequence { last, step, min, max }.usage_as_limit(object, SEQUENCE_ADVICE)))
 }
 
 /// Of a type such as `int(10) unsigned`.

@@ -1,9 +1,9 @@
 //! Estimates the memory and disk that settings need, and recommends settings for a node's share of
 //! the host.
 
-use mainstay_drivers::engine::{Need, Resource, Share};
+use mainstay_drivers::engine::{Resource, ResourceNeed, ResourceShare};
 use mainstay_model::{
-    amount::{about, size, write_size},
+    amount::{approximate_size, format_size, parse_size},
     engine::{Parameter, RecommendedSetting},
 };
 use std::collections::BTreeMap;
@@ -30,12 +30,15 @@ pub(super) fn needs(
     log: &Log,
     all: &[Parameter],
     settings: &BTreeMap<String, String>,
-) -> Vec<Need> {
+) -> Vec<ResourceNeed> {
     let default = |name: &str| all.iter().find(|p| p.name == name).map(|p| p.default.clone());
-    let one = |name: &'static str, of| {
-        let bytes =
-            settings.get(name).cloned().or_else(|| default(name)).and_then(|value| size(&value))?;
-        Some(Need { bytes, of, settings: vec![name] })
+    let one = |name: &'static str, resource| {
+        let bytes = settings
+            .get(name)
+            .cloned()
+            .or_else(|| default(name))
+            .and_then(|value| parse_size(&value))?;
+        Some(ResourceNeed { bytes, resource, settings: vec![name] })
     };
     [one(BUFFER_POOL, Resource::Memory), one(log.name, Resource::Disk)]
         .into_iter()
@@ -49,23 +52,26 @@ pub(super) fn needs(
 pub(super) fn recommended(
     log: &Log,
     defaults: &[Parameter],
-    share: &Share,
+    share: &ResourceShare,
 ) -> Vec<RecommendedSetting> {
     let whole = |bytes: u64| bytes / (128 * MB) * (128 * MB);
     let pages = whole(share.memory_bytes / 2).max(128 * MB);
     let log_bytes = whole((share.memory_bytes / 8).min(share.disk_bytes / 20)).min(1024 * MB);
-    let reason =
-        format!("half of the {} of memory available to one node here", about(share.memory_bytes));
+    let reason = format!(
+        "half of the {} of memory available to one node here",
+        approximate_size(share.memory_bytes)
+    );
     let chosen = [(BUFFER_POOL, pages, reason), (log.name, log_bytes, log.why.to_string())];
     let exceeds_default = |name: &str, bytes: u64| {
-        defaults.iter().any(|p| p.name == name && size(&p.default) < Some(bytes))
+        defaults.iter().any(|p| p.name == name && parse_size(&p.default) < Some(bytes))
     };
     let chosen = chosen.into_iter().filter(|(name, bytes, _)| exceeds_default(name, *bytes));
     let watching = WATCHING
         .into_iter()
         .filter(|(name, value, _)| defaults.iter().any(|p| p.name == *name && p.default != *value));
     let watching = watching.map(|(name, value, reason)| (name, value.into(), reason.into()));
-    let all = chosen.map(|(name, bytes, reason)| (name, write_size(bytes), reason)).chain(watching);
+    let all =
+        chosen.map(|(name, bytes, reason)| (name, format_size(bytes), reason)).chain(watching);
     all.map(|(name, value, reason)| RecommendedSetting { name: name.into(), value, reason })
         .collect()
 }
@@ -73,7 +79,7 @@ pub(super) fn recommended(
 /// What `mariadb-backup` may take to apply the log of a backup. With its default, 100 MB, it writes
 /// and reads the same pages again and again. The node's own server may be running beside it.
 pub(super) fn memory_to_prepare(settings: &BTreeMap<String, String>) -> u64 {
-    (settings.get(BUFFER_POOL).and_then(|value| size(value)).unwrap_or(0) / 4)
+    (settings.get(BUFFER_POOL).and_then(|value| parse_size(value)).unwrap_or(0) / 4)
         .clamp(100 << 20, 1 << 30)
 }
 
@@ -90,17 +96,20 @@ mod tests {
         let chosen = recommended(
             &MARIADB,
             &all,
-            &Share { memory_bytes: 4 << 30, disk_bytes: 100 << 30, cpus: 1 },
+            &ResourceShare { memory_bytes: 4 << 30, disk_bytes: 100 << 30, cpus: 1 },
         );
         let named: Vec<_> = chosen.iter().map(|r| (r.name.as_str(), r.value.as_str())).collect();
         assert_eq!(named[..2], [(BUFFER_POOL, "2GB"), (MARIADB.name, "512MB")]);
         let needs = needs(&MARIADB, &all, &chosen.into_iter().map(|r| (r.name, r.value)).collect());
         assert_eq!(
-            (needs[0].bytes, needs[0].of, needs[1].bytes),
+            (needs[0].bytes, needs[0].resource, needs[1].bytes),
             (2 << 30, Resource::Memory, 512 * MB)
         );
-        let tiny =
-            recommended(&MARIADB, &all, &Share { memory_bytes: 256 * MB, disk_bytes: 1, cpus: 1 });
+        let tiny = recommended(
+            &MARIADB,
+            &all,
+            &ResourceShare { memory_bytes: 256 * MB, disk_bytes: 1, cpus: 1 },
+        );
         assert!(tiny.iter().all(|r| ![BUFFER_POOL, MARIADB.name].contains(&r.name.as_str())));
     }
 }

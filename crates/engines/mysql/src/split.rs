@@ -9,14 +9,14 @@ pub(crate) struct Splitter {
     /// Not with the SQL mode `NO_BACKSLASH_ESCAPES`.
     pub backslash_escapes: bool,
     statement: Vec<u8>,
-    place: Place,
+    place: LexerState,
     /// The console's lines have had more than space and comments since the last delimiter.
     has_code: bool,
 }
 
 /// What stands around the next byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum LexerState {
     Plain,
     Quote(u8),
     Comment,
@@ -39,7 +39,7 @@ impl Default for Splitter {
             delimiter: b";".to_vec(),
             backslash_escapes: true,
             statement: vec![],
-            place: Place::Plain,
+            place: LexerState::Plain,
             has_code: false,
         }
     }
@@ -51,15 +51,15 @@ impl Splitter {
     }
 
     pub fn is_in_quotes(&self) -> bool {
-        matches!(self.place, Place::Quote(_))
+        matches!(self.place, LexerState::Quote(_))
     }
 
     pub fn is_in_comment(&self) -> bool {
-        self.place == Place::Comment
+        self.place == LexerState::Comment
     }
 
     pub fn is_unfinished(&self) -> bool {
-        self.has_code || self.place != Place::Plain
+        self.has_code || self.place != LexerState::Plain
     }
 
     pub fn len(&self) -> usize {
@@ -71,7 +71,7 @@ impl Splitter {
     }
 
     pub fn open_comment(&mut self) {
-        self.place = Place::Comment;
+        self.place = LexerState::Comment;
     }
 
     /// The statement goes on with these bytes.
@@ -86,7 +86,7 @@ impl Splitter {
     /// The statement that lacks its delimiter at the end of the dump; `None` if a quote or a
     /// comment is still open.
     pub fn rest(&mut self) -> Option<Vec<u8>> {
-        (self.place == Place::Plain).then(|| std::mem::take(&mut self.statement))
+        (self.place == LexerState::Plain).then(|| std::mem::take(&mut self.statement))
     }
 
     /// Takes one more line of the console, and returns the statements that are whole with it. It
@@ -142,15 +142,15 @@ impl Splitter {
     /// its kind and its length.
     pub fn span(&mut self, rest: &[u8]) -> (Span, usize) {
         match (self.place, rest) {
-            (Place::Comment, _) => (Span::Comment, self.comment(rest)),
-            (Place::Quote(quote), _) => (Span::Quoted, self.quoted(quote, rest)),
+            (LexerState::Comment, _) => (Span::Comment, self.comment(rest)),
+            (LexerState::Quote(quote), _) => (Span::Quoted, self.quoted(quote, rest)),
             (_, [first, ..])
                 if *first == self.delimiter[0] && rest.starts_with(&self.delimiter) =>
             {
                 (Span::Delimiter, self.delimiter.len())
             }
             (_, [quote @ (b'\'' | b'"' | b'`'), ..]) => {
-                self.place = Place::Quote(*quote);
+                self.place = LexerState::Quote(*quote);
                 (Span::Quoted, 1)
             }
             (_, [b'#', ..] | [b'-', b'-'] | [b'-', b'-', b' ' | b'\t' | b'\r', ..]) => {
@@ -166,7 +166,7 @@ impl Splitter {
 
     fn comment(&mut self, rest: &[u8]) -> usize {
         let Some(end) = rest.windows(2).position(|pair| pair == b"*/") else { return rest.len() };
-        self.place = Place::Plain;
+        self.place = LexerState::Plain;
         end + 2
     }
 
@@ -176,7 +176,7 @@ impl Splitter {
         match rest.iter().position(|byte| *byte == quote || escapes && *byte == b'\\') {
             None => rest.len(),
             Some(at) if rest[at] == quote => {
-                self.place = Place::Plain;
+                self.place = LexerState::Plain;
                 at + 1
             }
             // A backslash may be the last byte of its line.
@@ -259,7 +259,7 @@ mod tests {
             "source a",
             "use a\nb",
             "--a",
-            "--\tit's\ndo 1",
+            "do --\tit's\n1",
         ] {
             assert_eq!(split(&format!("{one};")), (vec![one.to_string()], false), "{one}");
         }

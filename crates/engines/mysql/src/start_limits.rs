@@ -5,7 +5,7 @@ use crate::{
     dialect::{Vendor, dialect},
     parameters::Line,
 };
-use mainstay_drivers::{disk_limits::in_steps, engine::Node};
+use mainstay_drivers::{disk_limits::round_down_to_step, engine::Node};
 
 const LEAST_RELAY_BYTES: u64 = 64 << 20;
 const MOST_RELAY_FILE_BYTES: u64 = 256 << 20;
@@ -29,14 +29,14 @@ fn lines_for(disk_bytes: u64, vendor: Vendor, is_multi_primary: bool) -> Vec<Lin
         return lines;
     }
     if !is_multi_primary {
-        let relay_bytes = in_steps(disk_bytes / 10).max(LEAST_RELAY_BYTES);
+        let relay_bytes = round_down_to_step(disk_bytes / 10).max(LEAST_RELAY_BYTES);
         lines.push(("relay_log_space_limit", relay_bytes.to_string()));
         lines
             .push(("max_relay_log_size", (relay_bytes / 4).min(MOST_RELAY_FILE_BYTES).to_string()));
     }
     // MySQL has temporary tables in files of each session, for which there is no limit.
     if vendor == Vendor::MariaDb {
-        let megabytes = (in_steps(disk_bytes / 4) >> 20).max(64);
+        let megabytes = (round_down_to_step(disk_bytes / 4) >> 20).max(64);
         lines.push((
             "innodb_temp_data_file_path",
             format!("ibtmp1:12M:autoextend:max:{megabytes}M"),

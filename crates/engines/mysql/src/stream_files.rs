@@ -11,7 +11,7 @@ const LONGEST: usize = 4096;
 
 /// The parts of a chunk that are not content.
 #[derive(Clone, Copy)]
-enum Part {
+enum ChunkField {
     Head,
     Path(u8),
     Sizes,
@@ -22,7 +22,7 @@ enum Part {
 
 pub(super) struct StreamFiles {
     /// The part that comes now, how long it is, and what has come of it.
-    part: Part,
+    part: ChunkField,
     length: usize,
     read: Vec<u8>,
     /// How much content comes before it.
@@ -36,7 +36,7 @@ pub(super) struct StreamFiles {
 impl StreamFiles {
     pub fn new() -> StreamFiles {
         StreamFiles {
-            part: Part::Head,
+            part: ChunkField::Head,
             length: HEAD,
             read: vec![],
             content: 0,
@@ -64,7 +64,7 @@ impl StreamFiles {
             if self.content > 0 || self.read.len() < self.length {
                 return None;
             }
-            let is_renamed = matches!(self.part, Part::NewPath);
+            let is_renamed = matches!(self.part, ChunkField::NewPath);
             self.end_part();
             if is_renamed {
                 return Some(all.len() - bytes.len());
@@ -91,30 +91,30 @@ impl StreamFiles {
         let read = std::mem::take(&mut self.read);
         let path = || String::from_utf8_lossy(&read).trim_start_matches("./").to_string();
         (self.part, self.length) = match self.part {
-            Part::Head if read.starts_with(MAGIC) && number(&read[10..]) <= LONGEST => {
-                (Part::Path(read[9]), number(&read[10..]))
+            ChunkField::Head if read.starts_with(MAGIC) && number(&read[10..]) <= LONGEST => {
+                (ChunkField::Path(read[9]), number(&read[10..]))
             }
-            Part::Head => {
+            ChunkField::Head => {
                 // Damaged: what follows means nothing.
                 self.content = u64::MAX;
-                (Part::Head, HEAD)
+                (ChunkField::Head, HEAD)
             }
-            Part::Path(kind) => self.begin(kind, path()),
-            Part::Sizes => {
+            ChunkField::Path(kind) => self.begin(kind, path()),
+            ChunkField::Sizes => {
                 self.content = read.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-                (Part::Head, HEAD)
+                (ChunkField::Head, HEAD)
             }
-            Part::NewLength => (Part::NewPath, number(&read).min(LONGEST)),
-            Part::NewPath => {
+            ChunkField::NewLength => (ChunkField::NewPath, number(&read).min(LONGEST)),
+            ChunkField::NewPath => {
                 self.tables.extend(table_of(&path()));
-                (Part::Head, HEAD)
+                (ChunkField::Head, HEAD)
             }
-            Part::Offset => (Part::Head, HEAD),
+            ChunkField::Offset => (ChunkField::Head, HEAD),
         };
     }
 
     /// A chunk of that type, and what comes after its path.
-    fn begin(&mut self, kind: u8, path: String) -> (Part, usize) {
+    fn begin(&mut self, kind: u8, path: String) -> (ChunkField, usize) {
         match (kind, table_of(&path)) {
             (b'R' | b'D', Some(table)) => {
                 self.tables.remove(&table);
@@ -124,10 +124,10 @@ impl StreamFiles {
         self.has_definitions |= kind == b'P' && path.ends_with(".frm");
         self.last = (kind, path);
         match kind {
-            b'P' => (Part::Sizes, 20),
-            b'R' => (Part::NewLength, 4),
-            b'S' => (Part::Offset, 8),
-            _ => (Part::Head, HEAD),
+            b'P' => (ChunkField::Sizes, 20),
+            b'R' => (ChunkField::NewLength, 4),
+            b'S' => (ChunkField::Offset, 8),
+            _ => (ChunkField::Head, HEAD),
         }
     }
 }

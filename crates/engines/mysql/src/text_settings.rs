@@ -2,7 +2,7 @@
 //! a zone that its tables lack.
 
 use mainstay_drivers::Result;
-use mainstay_model::{Error, error::shown, text::list};
+use mainstay_model::{Error, error::sanitize, text::split_list};
 use std::collections::BTreeMap;
 
 pub(super) const SQL_MODE: &str = "sql_mode";
@@ -16,12 +16,12 @@ pub(super) const MARIADB_MODES: &str =
 pub(super) const MYSQL_MODES: &str = "TIME_TRUNCATE_FRACTIONAL";
 
 pub(super) fn validate(own_modes: &str, settings: &BTreeMap<String, String>) -> Result<()> {
-    let known = || list(MODES).chain(list(own_modes));
-    let mut modes = settings.get(SQL_MODE).into_iter().flat_map(|modes| list(modes));
+    let known = || split_list(MODES).chain(split_list(own_modes));
+    let mut modes = settings.get(SQL_MODE).into_iter().flat_map(|modes| split_list(modes));
     if let Some(mode) = modes.find(|mode| !known().any(|known| known.eq_ignore_ascii_case(mode))) {
         let sentence = format!(
             "\"{}\" is not an SQL mode; available modes: {}",
-            shown(mode),
+            sanitize(mode),
             known().collect::<Vec<_>>().join(", ")
         );
         return Err(Error::invalid("settings.sql_mode", sentence));
@@ -33,7 +33,7 @@ pub(super) fn validate(own_modes: &str, settings: &BTreeMap<String, String>) -> 
         Some(zone) => {
             let sentence = format!(
                 "\"{}\" is not a time zone; examples: Europe/Berlin, UTC, +02:00",
-                shown(zone)
+                sanitize(zone)
             );
             Err(Error::invalid("settings.time_zone", sentence))
         }
@@ -59,7 +59,7 @@ fn is_named(zone: &str) -> bool {
 /// Without quotes. `None` for what could leave them.
 pub(super) fn as_server_reads(name: &str, value: &str) -> Option<String> {
     let value = if name == SQL_MODE {
-        list(value).collect::<Vec<_>>().join(",").to_uppercase()
+        split_list(value).collect::<Vec<_>>().join(",").to_uppercase()
     } else {
         value.into()
     };

@@ -3,7 +3,7 @@
 use mainstay_drivers::{
     Result,
     engine::Node,
-    runtime::{Exec, ExecOutput},
+    runtime::{ToolCommand, ToolOutput},
 };
 use mainstay_engine_support::{arg as text, host_files, last_words};
 use mainstay_model::{Error, ErrorCode};
@@ -27,7 +27,7 @@ pub(super) fn base_dir(node: &Node) -> PathBuf {
     node.installed.bin_dir.parent().unwrap_or(Path::new("/usr")).to_owned()
 }
 
-pub(super) fn tool(node: &Node, name: &str, args: Vec<String>) -> Result<Exec> {
+pub(super) fn tool(node: &Node, name: &str, args: Vec<String>) -> Result<ToolCommand> {
     let places = [
         base_dir(node).join("bin"),
         node.installed.bin_dir.clone(),
@@ -42,7 +42,7 @@ pub(super) fn tool(node: &Node, name: &str, args: Vec<String>) -> Result<Exec> {
         );
         return Err(Error::failed(ErrorCode::ToolMissing, sentence));
     };
-    Ok(Exec { env: environment(node), timeout: STILL, ..node.tool(program, args) })
+    Ok(ToolCommand { env: environment(node), timeout: STILL, ..node.tool_command(program, args) })
 }
 
 /// Messages are read by people and code alike: English and UTC whatever the host speaks.
@@ -60,7 +60,7 @@ pub(super) fn environment(node: &Node) -> BTreeMap<String, String> {
 }
 
 /// Turns every end but 0 into an error with the tool's own last words.
-pub(super) fn succeeded(name: &str, node: &Node, out: ExecOutput) -> Result<ExecOutput> {
+pub(super) fn succeeded(name: &str, node: &Node, out: ToolOutput) -> Result<ToolOutput> {
     if out.status == 0 {
         return Ok(out);
     }
@@ -72,7 +72,7 @@ pub(super) fn succeeded(name: &str, node: &Node, out: ExecOutput) -> Result<Exec
 }
 
 /// The same for `mariadb-backup`, which has to say that it came to its end.
-pub(super) fn completed(node: &Node, out: ExecOutput) -> Result<ExecOutput> {
+pub(super) fn completed(node: &Node, out: ToolOutput) -> Result<ToolOutput> {
     if out.status != 0 && out.stderr.contains("Try increasing the innodb_log_file_size") {
         let sentence = "more was written than the redo log holds before it could be copied; increase innodb_log_file_size, or try \
                         again when fewer changes are written";

@@ -6,7 +6,7 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{
-    health::{SLOW_SECONDS, SlowSession},
+    health::{SLOW_SESSION_SECONDS, SlowSession},
     workload::{MAX_PREPARED, PreparedTransaction},
 };
 use sqlx::Row;
@@ -83,7 +83,7 @@ pub(super) async fn longest_lock_wait(session: &mut Session) -> Result<Option<Sl
 async fn slowest(session: &mut Session, seconds: &str) -> Result<Option<SlowSession>> {
     let first = format!(
         "SELECT ID, {seconds} FROM information_schema.PROCESSLIST LEFT JOIN information_schema.INNODB_TRX ON trx_mysql_thread_id = ID
-          WHERE {OF_CLIENTS} AND {seconds} >= {SLOW_SECONDS} ORDER BY 2 DESC, 1 LIMIT 1"
+          WHERE {OF_CLIENTS} AND {seconds} >= {SLOW_SESSION_SECONDS} ORDER BY 2 DESC, 1 LIMIT 1"
     );
     let cells = session.rows(DOING, &first).await?.concat();
     let numbers: Vec<u64> =

@@ -10,7 +10,7 @@ use mainstay_drivers::{
     Result,
     engine::Node,
     files,
-    runtime::{ExecOutput, Streams},
+    runtime::{ToolOutput, ToolStreams},
     storage::FileSink,
 };
 use mainstay_engine_support::{arg, last_words, remove_file};
@@ -27,24 +27,29 @@ use tokio::{runtime::Handle, task::JoinHandle};
 const NOTHING: &str = "nothing";
 
 /// A running `mbstream`. It ends when this is dropped.
-pub(super) struct Unpacking(JoinHandle<Result<ExecOutput>>);
+pub(super) struct UnpackProcess(JoinHandle<Result<ToolOutput>>);
 
-impl Unpacking {
+impl UnpackProcess {
     /// With where the stream goes.
-    pub fn start(node: &Node, handle: &Handle) -> Result<(Unpacking, Feed<PipeWriter>)> {
+    pub fn start(
+        node: &Node,
+        handle: &Handle,
+    ) -> Result<(UnpackProcess, MbstreamWriter<PipeWriter>)> {
         let exec = tool(node, "mbstream", vec!["-x".into(), "-C".into(), arg(&node.paths.data)])?;
         let runtime = node.runtime.clone();
         let (input, to) = large_pipe()?;
-        let streams = Streams { input: Some(File::from(OwnedFd::from(input))), output: None };
+        let streams = ToolStreams { input: Some(File::from(OwnedFd::from(input))), output: None };
         Ok((
-            Unpacking(handle.spawn(async move { runtime.exec_on(exec, streams).await })),
-            Feed { to, files: StreamFiles::new() },
+            UnpackProcess(
+                handle.spawn(async move { runtime.exec_with_streams(exec, streams).await }),
+            ),
+            MbstreamWriter { to, files: StreamFiles::new() },
         ))
     }
 
     /// For a stream that was written to the disk. What was read gives its space back, or a restore
     /// would take twice the size of the data.
-    pub async fn of_file(node: &Node) -> Result<Unpacking> {
+    pub async fn of_file(node: &Node) -> Result<UnpackProcess> {
         let path = node.paths.data.join(STREAM);
         let unreadable = |e: io::Error| match e.kind() {
             io::ErrorKind::NotFound => Error::integrity(format!(
@@ -53,8 +58,8 @@ impl Unpacking {
             )),
             _ => Error::from(e).context(format!("reading {}", path.display())),
         };
-        let mut stream = files::edit(&path).map_err(unreadable)?;
-        let (unpacking, mut feed) = Unpacking::start(node, &Handle::current())?;
+        let mut stream = files::open_rw(&path).map_err(unreadable)?;
+        let (unpacking, mut feed) = UnpackProcess::start(node, &Handle::current())?;
         let feeding = tokio::task::spawn_blocking(move || {
             let mut buffer = vec![0; 1 << 20];
             let mut at = 0;
@@ -98,7 +103,7 @@ impl Unpacking {
     }
 }
 
-impl Drop for Unpacking {
+impl Drop for UnpackProcess {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -107,12 +112,12 @@ impl Drop for Unpacking {
 /// `mbstream` cannot read all that `mariadb-backup` writes: after the new name of a file (tables of
 /// other kinds than InnoDB, renamed or altered meanwhile) it takes the end of another file for
 /// damaged. A chunk of nothing between them helps. What is damaged goes through as it is.
-pub(super) struct Feed<W> {
+pub(super) struct MbstreamWriter<W> {
     to: W,
     files: StreamFiles,
 }
 
-impl<W: Write> Feed<W> {
+impl<W: Write> MbstreamWriter<W> {
     fn pass_on(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while let Some(taken) = self.files.pass_until_renamed(bytes) {
             self.to.write_all(&bytes[..taken])?;
@@ -123,7 +128,7 @@ impl<W: Write> Feed<W> {
     }
 }
 
-impl<W: Write + Send> FileSink for Feed<W> {
+impl<W: Write + Send> FileSink for MbstreamWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self.pass_on(bytes) {
             // The tool says why it read no further.
@@ -147,7 +152,7 @@ mod tests {
     use super::*;
 
     fn passed(stream: &[u8], piece: usize) -> Vec<u8> {
-        let mut feed = Feed { to: vec![], files: StreamFiles::new() };
+        let mut feed = MbstreamWriter { to: vec![], files: StreamFiles::new() };
         stream.chunks(piece).for_each(|bytes| feed.write(bytes).unwrap());
         feed.to
     }

@@ -62,7 +62,7 @@ impl Upgrades for MariaDb {
             "mariadb-upgrade checked all tables and upgraded the server's own",
         )];
         checks.extend(found.map(|found| {
-            Check::absent(
+            Check::skipped(
                 "tables",
                 format!("{TOOL} reports errors; check these tables and views: {found}"),
             )

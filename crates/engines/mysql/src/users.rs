@@ -10,12 +10,12 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    users::{Databases, Users},
+    users::{DatabaseManager, UserManager},
 };
 use mainstay_engine_support::users::{
     check_changed_scope, check_scope, is_mainstays, made_by_hand, reserved, too_long,
 };
-use mainstay_model::{Error, ErrorCode, db_user::DbUser, error::shown};
+use mainstay_model::{Error, ErrorCode, db_user::DbUser, error::sanitize};
 
 /// Names of the server's own accounts, and what its list of sessions shows for threads of its own.
 const RESERVED: [&str; 7] = [
@@ -29,7 +29,7 @@ const RESERVED: [&str; 7] = [
 ];
 
 #[async_trait]
-impl Users for MariaDb {
+impl UserManager for MariaDb {
     async fn check_new(&self, node: &Node, user: &DbUser) -> Result<()> {
         let name = &user.name;
         if is_mainstays(name)
@@ -63,7 +63,7 @@ impl Users for MariaDb {
         let warning = |some: String| {
             format!(
                 "user {} is the definer of {some}, which will run with its new rights",
-                shown(&after.name)
+                sanitize(&after.name)
             )
         };
         Ok(Vec::from_iter(defined_by(node, &after.name).await?.map(warning)))
@@ -74,7 +74,7 @@ impl Users for MariaDb {
     async fn check_removal(&self, node: &Node, name: &str) -> Result<Vec<String>> {
         let Some(some) = defined_by(node, name).await? else { return Ok(vec![]) };
         let sentence =
-            format!("user {} is the definer of {some}, which would stop working", shown(name));
+            format!("user {} is the definer of {some}, which would stop working", sanitize(name));
         Err(Error::conflict(ErrorCode::UserInUse, sentence)
             .with_hint("create them again as another user, or disable the user instead"))
     }
@@ -144,7 +144,7 @@ async fn defined_by(node: &Node, name: &str) -> Result<Option<String>> {
                 .flatten(),
         );
     }
-    let some = Vec::from_iter(objects.iter().take(5).map(|object| shown(object))).join(", ");
+    let some = Vec::from_iter(objects.iter().take(5).map(|object| sanitize(object))).join(", ");
     Ok((!objects.is_empty()).then_some(some))
 }
 
@@ -161,7 +161,7 @@ pub(super) fn check_characters(name: &str, most: usize) -> Result<()> {
     if name.chars().any(|c| c.len_utf8() > 3) {
         return Err(Error::invalid(
             "name",
-            format!("the server cannot store the name \"{}\"; leave out emoji", shown(name)),
+            format!("the server cannot store the name \"{}\"; leave out emoji", sanitize(name)),
         ));
     }
     if name.chars().count() > most {

@@ -12,11 +12,14 @@ use mainstay_drivers::{
     Result,
     engine::Node,
     files,
-    workload::{Counters, Statements, Workload},
+    workload::{ActivityCounters, StatementStats, WorkloadInspector},
 };
 use mainstay_model::{
     Error,
-    workload::{DbSession, DbSessionState, LARGEST, LargeItem, Largest, QUERY_CHARS, QueryStats},
+    workload::{
+        DbSession, DbSessionState, LargeItem, LargestItems, MAX_LARGEST_ITEMS, MAX_QUERY_CHARS,
+        QueryStats,
+    },
 };
 use std::{collections::BTreeMap, path::Path, str::FromStr};
 
@@ -60,10 +63,10 @@ pub(super) async fn waits(node: &Node, session: &mut Session) -> Result<Vec<(u64
 }
 
 #[async_trait]
-impl Workload for MariaDb {
+impl WorkloadInspector for MariaDb {
     async fn sessions(&self, node: &Node) -> Result<Vec<DbSession>> {
         let all = format!(
-            "SELECT ID, USER, DB, COMMAND, TIME, NULLIF(STATE, ''), LEFT(INFO, {QUERY_CHARS} + 1), TIMESTAMPDIFF(SECOND, trx_started, UTC_TIMESTAMP()), HOST
+            "SELECT ID, USER, DB, COMMAND, TIME, NULLIF(STATE, ''), LEFT(INFO, {MAX_QUERY_CHARS} + 1), TIMESTAMPDIFF(SECOND, trx_started, UTC_TIMESTAMP()), HOST
                FROM information_schema.PROCESSLIST LEFT JOIN information_schema.INNODB_TRX ON trx_mysql_thread_id = ID WHERE {OF_CLIENTS}"
         );
         let mut admin = admin(node).await?;
@@ -127,15 +130,15 @@ impl Workload for MariaDb {
         }
     }
 
-    async fn statements(&self, node: &Node) -> Result<Statements> {
+    async fn statement_stats(&self, node: &Node) -> Result<StatementStats> {
         let mut session = admin(node).await?;
         let doing = "reading the statistics of queries";
         if session.one(doing, "SELECT @@performance_schema").await? != "1" {
-            return Ok(Statements::Off { setting: "performance_schema=on" });
+            return Ok(StatementStats::Off { setting: "performance_schema=on" });
         }
         // The row without a digest has all queries that did not fit into the table.
         let all = format!(
-            "SELECT CONCAT_WS('-', COALESCE(LEFT(DIGEST, 16), 'other'), CRC32(SCHEMA_NAME)), COALESCE(LEFT(DIGEST_TEXT, {QUERY_CHARS} + 1), '(other queries)'),
+            "SELECT CONCAT_WS('-', COALESCE(LEFT(DIGEST, 16), 'other'), CRC32(SCHEMA_NAME)), COALESCE(LEFT(DIGEST_TEXT, {MAX_QUERY_CHARS} + 1), '(other queries)'),
                     SCHEMA_NAME, COUNT_STAR, SUM_TIMER_WAIT / 1e12, SUM_ROWS_SENT + SUM_ROWS_AFFECTED
                FROM performance_schema.events_statements_summary_by_digest"
         );
@@ -152,7 +155,7 @@ impl Workload for MariaDb {
             })
         };
         let all = session.rows(doing, &all).await?.into_iter().filter_map(stats).collect();
-        Ok(Statements::Recorded {
+        Ok(StatementStats::Recorded {
             all,
             uptime_seconds: status(&mut session)
                 .await?
@@ -161,10 +164,10 @@ impl Workload for MariaDb {
         })
     }
 
-    async fn largest(&self, node: &Node) -> Result<Largest> {
+    async fn largest(&self, node: &Node) -> Result<LargestItems> {
         let tables = format!(
             "SELECT TABLE_SCHEMA, TABLE_NAME, DATA_LENGTH + INDEX_LENGTH AS bytes, TABLE_ROWS FROM information_schema.TABLES
-              WHERE TABLE_SCHEMA {OF_USERS} AND TABLE_TYPE <> 'VIEW' ORDER BY bytes DESC LIMIT {LARGEST}"
+              WHERE TABLE_SCHEMA {OF_USERS} AND TABLE_TYPE <> 'VIEW' ORDER BY bytes DESC LIMIT {MAX_LARGEST_ITEMS}"
         );
         let item = |row: Vec<Option<String>>| {
             let [database, name, bytes, rows] = <[_; 4]>::try_from(row).ok()?;
@@ -177,10 +180,10 @@ impl Workload for MariaDb {
             })
         };
         let rows = for_sizes(node).await?.rows("reading the sizes of the tables", &tables).await?;
-        Ok(Largest { items: rows.into_iter().filter_map(item).collect(), note: None })
+        Ok(LargestItems { items: rows.into_iter().filter_map(item).collect(), note: None })
     }
 
-    async fn counters(&self, node: &Node) -> Result<Counters> {
+    async fn counters(&self, node: &Node) -> Result<ActivityCounters> {
         // MySQL has no status variable for deadlocks.
         const DEADLOCKS: &str =
             "SELECT COUNT FROM information_schema.INNODB_METRICS WHERE NAME = 'lock_deadlocks'";
@@ -190,7 +193,7 @@ impl Workload for MariaDb {
         let [operations, requests, cache_misses] =
             ["Questions", "Innodb_buffer_pool_read_requests", "Innodb_buffer_pool_reads"]
                 .map(|name| status.get(name).copied().unwrap_or(0));
-        Ok(Counters {
+        Ok(ActivityCounters {
             operations,
             cache_hits: requests.saturating_sub(cache_misses),
             cache_misses,
@@ -198,7 +201,7 @@ impl Workload for MariaDb {
             deadlocks: deadlocks.parse().ok(),
             lock_waits: status.get("Innodb_row_lock_waits").copied(),
             rejected_connections: status.get("Connection_errors_max_connections").copied(),
-            ..Counters::default()
+            ..ActivityCounters::default()
         })
     }
 

@@ -13,7 +13,7 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Error, Result,
-    engine::{AccountKeeper, Exposure, Node},
+    engine::{AccountManager, Exposure, Node},
 };
 use mainstay_engine_support::{served_instance, version_key};
 use mainstay_model::{ClusterName, ErrorCode, Secret, credentials::Credentials};
@@ -26,7 +26,7 @@ fn is_reserved_role(name: &str) -> bool {
 }
 
 #[async_trait]
-impl AccountKeeper for Postgres {
+impl AccountManager for Postgres {
     fn credentials_for(&self, cluster: &ClusterName, password: Secret) -> Credentials {
         let name = cluster.identifier();
         let user = if is_reserved_role(&name) { format!("user_{name}") } else { name.clone() };

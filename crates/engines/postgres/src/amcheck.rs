@@ -9,9 +9,9 @@
 use crate::{
     cells::Cells,
     connect::{Session, admin, admin_in, sql},
+    error_classes::is_damage,
     names::Name,
     reader::Reader,
-    trouble::is_damage,
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::backup::Check;
@@ -43,7 +43,7 @@ const FREE: &str = "SELECT set_config(name, CASE vartype WHEN 'bool' THEN 'off' 
                 'idle_in_transaction_session_timeout')";
 
 #[derive(Default)]
-struct Found {
+struct AmcheckReport {
     whole: usize,
     damaged: Vec<String>,
     /// What could not be evaluated, and why.
@@ -57,12 +57,12 @@ pub(super) async fn amcheck(node: &Node) -> Result<Check> {
     let available: i64 =
         session.query_one_scalar(AVAILABLE, &[]).await.map_err(sql("looking for amcheck"))?;
     if available == 0 {
-        return Ok(Check::absent(
+        return Ok(Check::skipped(
             NAME,
             "amcheck is not installed; it is part of PostgreSQL's contrib modules",
         ));
     }
-    let mut found = Found::default();
+    let mut found = AmcheckReport::default();
     for row in session.query(DATABASES, &[]).await.map_err(sql("listing the databases"))? {
         let database = Name::new(row.cell(0)?);
         if let Some(session) = admin_in(node, &database).await? {
@@ -76,7 +76,7 @@ async fn look_through(
     node: &Node,
     session: &Session,
     database: &Name,
-    found: &mut Found,
+    found: &mut AmcheckReport,
 ) -> Result<()> {
     const SCHEMA: &str = "SELECT quote_ident(n.nspname) FROM pg_extension x JOIN pg_namespace n ON n.oid = x.extnamespace WHERE x.extname = 'amcheck'";
     let doing = format!("preparing to check database {database}");
@@ -123,7 +123,7 @@ async fn table(
     schema: &str,
     oid: u32,
     name: &str,
-    found: &mut Found,
+    found: &mut AmcheckReport,
 ) -> Result<()> {
     let look = format!(
         "SELECT blkno, msg FROM {schema}.verify_heapam($1::pg_catalog.oid::pg_catalog.regclass) LIMIT {TOLD}"
@@ -146,7 +146,12 @@ async fn table(
 
 /// A table that an extension stores in its own way, such as a columnar one. `amcheck` knows nothing
 /// of it, so all of it is read.
-async fn other_table(reader: &Reader, oid: u32, name: &str, found: &mut Found) -> Result<()> {
+async fn other_table(
+    reader: &Reader,
+    oid: u32,
+    name: &str,
+    found: &mut AmcheckReport,
+) -> Result<()> {
     const READ: &str = "SELECT pg_catalog.query_to_xml(
         pg_catalog.format('SELECT pg_catalog.count(t.*) FROM ONLY %s t', $1::pg_catalog.oid::pg_catalog.regclass), false, false, '') IS NULL";
     match reader.session.query(READ, &[&oid]).await {
@@ -163,7 +168,7 @@ async fn index(
     schema: &str,
     oid: u32,
     name: &str,
-    found: &mut Found,
+    found: &mut AmcheckReport,
 ) -> Result<()> {
     let look = format!(
         "SELECT {schema}.bt_index_check($1::pg_catalog.oid::pg_catalog.regclass, $2::pg_catalog.bool)"
@@ -182,7 +187,7 @@ async fn index(
     Ok(())
 }
 
-impl Found {
+impl AmcheckReport {
     /// The end of the connection is an error, and whoever asked looks into the server's log.
     fn refused(
         &mut self,
@@ -211,7 +216,7 @@ impl Found {
                     self.whole
                 ),
             ),
-            ([], unknown) => Check::absent(
+            ([], unknown) => Check::skipped(
                 NAME,
                 format!(
                     "amcheck checked {} tables and indexes and found no damage; not fully checked: {}",
@@ -232,18 +237,18 @@ mod tests {
 
     #[test]
     fn what_could_not_be_evaluated_fails_nothing() {
-        let unknown = Found {
+        let unknown = AmcheckReport {
             whole: 2,
             unknown: vec!["a.b: function f(text) does not exist".into()],
-            ..Found::default()
+            ..AmcheckReport::default()
         };
         assert!(!unknown.told().failed());
         assert!(!unknown.told().ok);
         assert!(unknown.told().detail.contains("does not exist"));
         let damaged =
-            Found { damaged: vec!["a.c: item order invariant violated".into()], ..unknown };
+            AmcheckReport { damaged: vec!["a.c: item order invariant violated".into()], ..unknown };
         assert!(damaged.told().failed());
         assert!(damaged.told().detail.ends_with("item order invariant violated"));
-        assert!(Found::default().told().ok);
+        assert!(AmcheckReport::default().told().ok);
     }
 }

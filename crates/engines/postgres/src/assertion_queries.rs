@@ -7,12 +7,12 @@ use crate::{
     Postgres,
     cells::Cells,
     connect::{Session, as_user, sql},
-    trouble::is_damage,
+    error_classes::is_damage,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{ANSWER_BYTES, AssertionQueries, NOT_THERE, Node},
+    engine::{AssertionQueries, MAX_RESULT_BYTES, NOT_THERE, Node},
 };
 use mainstay_model::Error;
 use std::time::Duration;
@@ -24,11 +24,11 @@ const VALUE: usize = 4096;
 
 #[async_trait]
 impl AssertionQueries for Postgres {
-    fn form(&self) -> &'static str {
+    fn syntax(&self) -> &'static str {
         "one query (SELECT, WITH or VALUES), run in the database of the cluster"
     }
 
-    async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
+    async fn run_query(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
         let session = as_user(node, within).await?;
         session.query(UNHURRIED, &[]).await.map_err(sql("preparing the query"))?;
         session
@@ -82,10 +82,10 @@ async fn answer(session: &Session, question: &str) -> Result<String> {
         Ok(cells.collect::<Result<Vec<_>>>()?.join("\t"))
     };
     let text = rows.iter().map(line).collect::<Result<Vec<_>>>()?.join("\n");
-    if text.len() > ANSWER_BYTES {
+    if text.len() > MAX_RESULT_BYTES {
         return Err(Error::invalid(
             "query",
-            format!("the result is longer than {ANSWER_BYTES} bytes"),
+            format!("the result is longer than {MAX_RESULT_BYTES} bytes"),
         ));
     }
     Ok(text)

@@ -64,9 +64,9 @@ pub(super) async fn initdb(node: &Node, fresh: &Path, password: &Path) -> Result
 /// Without ICU, text is sorted by bytes.
 fn order(node: &Node) -> Result<Vec<String>> {
     let lacks_icu = icu::is_missing(node);
-    let default = if lacks_icu { locale::BYTES } else { "und" };
+    let default = if lacks_icu { locale::C_LOCALE } else { "und" };
     match node.plan.locale.as_deref().unwrap_or(default) {
-        locale::BYTES => Ok(vec![]),
+        locale::C_LOCALE => Ok(vec![]),
         language if lacks_icu => Err(icu::refusal(
             node,
             &format!(

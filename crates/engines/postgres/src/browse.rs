@@ -8,11 +8,14 @@ use crate::{
     workload::TABLE_BYTES,
 };
 use async_trait::async_trait;
-use mainstay_drivers::{Result, browse::Browse, engine::Node};
+use mainstay_drivers::{Result, browse::DataBrowser, engine::Node};
 use mainstay_engine_support::row_clauses::{SqlColumn, clauses, too_slow};
 use mainstay_model::{
     Error,
-    browse::{DataItem, DataItems, DataRows, ITEMS, PageRequest, ROWS, cut, end_page, value_chars},
+    browse::{
+        DataItem, DataItems, DataRows, ITEMS_PER_PAGE, PageRequest, ROWS_PER_PAGE, max_value_chars,
+        truncate_chars, truncate_page,
+    },
     row_selection::{RowOperator, RowSelection},
 };
 use std::time::Duration;
@@ -29,13 +32,13 @@ fn database<'a>(node: &'a Node, request: &'a PageRequest) -> &'a str {
 }
 
 #[async_trait]
-impl Browse for Postgres {
-    async fn items(&self, node: &Node, request: &PageRequest) -> Result<DataItems> {
+impl DataBrowser for Postgres {
+    async fn list_items(&self, node: &Node, request: &PageRequest) -> Result<DataItems> {
         let database = database(node, request);
         let offset = request.offset()?;
         let page = format!(
             "SELECT {NAME}, c.relkind = 'v', c.reltuples::bigint, {TABLE_BYTES} {TABLES}
-                AND strpos(lower(n.nspname || '.' || c.relname), lower($1)) > 0 ORDER BY n.nspname, c.relname LIMIT {ITEMS} + 1 OFFSET {offset}"
+                AND strpos(lower(n.nspname || '.' || c.relname), lower($1)) > 0 ORDER BY n.nspname, c.relname LIMIT {ITEMS_PER_PAGE} + 1 OFFSET {offset}"
         );
         let rows = admin_named(node, database)
             .await?
@@ -64,12 +67,12 @@ impl Browse for Postgres {
         Ok(DataItems {
             databases,
             database: database.into(),
-            next_cursor: end_page(&mut items, offset, ITEMS),
+            next_cursor: truncate_page(&mut items, offset, ITEMS_PER_PAGE),
             items,
         })
     }
 
-    async fn rows(&self, node: &Node, request: &PageRequest) -> Result<DataRows> {
+    async fn read_rows(&self, node: &Node, request: &PageRequest) -> Result<DataRows> {
         let database = database(node, request);
         let offset = request.offset()?;
         let doing = "reading the table";
@@ -79,7 +82,7 @@ impl Browse for Postgres {
               ORDER BY {NAME} = $1 DESC, n.nspname = 'public' DESC LIMIT 1"
         );
         let table = catalogue.query_opt(&find, &[&request.name]).await.map_err(sql(doing))?;
-        let searched = format!("searched database {}", mainstay_model::error::shown(database));
+        let searched = format!("searched database {}", mainstay_model::error::sanitize(database));
         let table =
             table.ok_or_else(|| Error::not_found("table", &request.name).with_hint(searched))?;
         const COLUMNS: &str = "
@@ -89,7 +92,7 @@ SELECT attname::text, atttypid = 'bytea'::regtype,
         let columns =
             catalogue.query(COLUMNS, &[&table.cell::<u32>(0)?]).await.map_err(sql(doing))?;
         let columns = columns.iter().map(PageColumn::read).collect::<Result<Vec<_>>>()?;
-        let chars = value_chars(columns.len());
+        let chars = max_value_chars(columns.len());
         let page = select(table.cell(1)?, &columns, &request.selection, chars, offset)?;
         let found = as_user_in(node, database, TIMEOUT)
             .await?
@@ -98,11 +101,13 @@ SELECT attname::text, atttypid = 'bytea'::regtype,
             .map_err(|e| explain(e, &request.selection))?;
         let values = |row: &Row| {
             (0..row.len())
-                .map(|at| Ok(row.cell::<Option<&str>>(at)?.map(|value| cut(value, chars))))
+                .map(|at| {
+                    Ok(row.cell::<Option<&str>>(at)?.map(|value| truncate_chars(value, chars)))
+                })
                 .collect()
         };
         let mut rows = found.iter().map(values).collect::<Result<_>>()?;
-        let next_cursor = end_page(&mut rows, offset, ROWS);
+        let next_cursor = truncate_page(&mut rows, offset, ROWS_PER_PAGE);
         Ok(DataRows {
             columns: columns.into_iter().map(|column| column.name).collect(),
             rows,
@@ -143,7 +148,7 @@ impl SqlColumn for PageColumn {
 
     /// The server reads the literal as a value of the column's type, so it can use an index.
     fn compare(&self, operator: RowOperator, value: &str) -> Result<String> {
-        Ok(format!("{} {} {}", self.quoted(), operator.sql(), literal(value)))
+        Ok(format!("{} {} {}", self.quoted(), operator.as_sql(), literal(value)))
     }
 
     /// The column's own collation may be one that cannot search for parts.
@@ -173,7 +178,7 @@ fn select(
     let key = Vec::from_iter(key.into_iter().map(PageColumn::quoted));
     let clauses = clauses(selection, columns, &key, &format!("ARRAY[{values}]"))?;
     Ok(format!(
-        "SELECT {values} FROM (SELECT * FROM {table}{clauses} LIMIT {ROWS} + 1 OFFSET {offset}) page"
+        "SELECT {values} FROM (SELECT * FROM {table}{clauses} LIMIT {ROWS_PER_PAGE} + 1 OFFSET {offset}) page"
     ))
 }
 

@@ -10,8 +10,8 @@ use crate::{
 use mainstay_drivers::{Result, engine::Node, progress::Progress};
 use mainstay_model::{
     Error, ErrorCode,
-    backup::{COLLATIONS, Check},
-    error::shown,
+    backup::{COLLATIONS_CHECK, Check},
+    error::sanitize,
 };
 use std::collections::BTreeSet;
 use tokio_postgres::error::SqlState;
@@ -83,13 +83,13 @@ pub(super) async fn changed(node: &Node) -> Result<Vec<String>> {
             .await
             .map_err(sql("comparing the versions of collations"))?
         {
-            let name = shown(&Name::new(row.cell(0)?).to_string());
+            let name = sanitize(&Name::new(row.cell(0)?).to_string());
             let recorded: &str = row.cell(1)?;
             let actual: &str = row.cell(2)?;
             all.insert(format!(
                 "collation {name} was version {} and is {}",
-                shown(recorded),
-                shown(actual)
+                sanitize(recorded),
+                sanitize(actual)
             ));
         }
     }
@@ -107,7 +107,7 @@ pub(super) async fn check(node: &Node) -> Result<Option<Check>> {
             node.plan.cluster_name
         )
     };
-    Ok((!changed.is_empty()).then(|| Check::absent(COLLATIONS, warning())))
+    Ok((!changed.is_empty()).then(|| Check::skipped(COLLATIONS_CHECK, warning())))
 }
 
 /// Returns how many indexes were rebuilt. One that fails does not stop the others, but its database
@@ -133,10 +133,10 @@ pub(super) async fn reindex(node: &Node, scope: Scope, progress: &Progress) -> R
             }
             let name = format!(
                 "index {} in database {}",
-                shown(&Name::new(row.cell(1)?).to_string()),
-                shown(&database.to_string())
+                sanitize(&Name::new(row.cell(1)?).to_string()),
+                sanitize(&database.to_string())
             );
-            progress.say(&format!("rebuilding {name}"));
+            progress.start_phase(&format!("rebuilding {name}"));
             match rebuild(&session, row.cell(0)?).await? {
                 None => rebuilt += 1,
                 Some(why) => failures.push(format!("{name}: {why}")),

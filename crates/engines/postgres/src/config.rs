@@ -15,12 +15,12 @@ use crate::{
 };
 use mainstay_drivers::{
     Result,
-    engine::{Exposure, Node, Service, Upstream},
+    engine::{ClusterPeer, Exposure, Node, ServiceSpec},
     files::unblocked,
     runtime::{FileSpec, InstanceSpec, Signal},
 };
 use mainstay_engine_support::{environment, private_file, version_key};
-use mainstay_model::engine::PRELOAD;
+use mainstay_model::engine::PRELOAD_SETTING;
 use std::{
     collections::BTreeMap,
     net::IpAddr,
@@ -65,7 +65,7 @@ pub(super) fn pass_file_spec(node: &Node) -> FileSpec {
     private_file(pass_file(node), format!("*:*:*:{REPLICATION}:{password}\n"))
 }
 
-pub(super) fn service(node: &Node) -> Service {
+pub(super) fn service(node: &Node) -> ServiceSpec {
     let files = Files::of(node);
     let mut args = vec![
         "-D".into(),
@@ -78,7 +78,7 @@ pub(super) fn service(node: &Node) -> Service {
     }
     let served = node.exposure == Exposure::Served;
     let log = if served { "postgresql.log" } else { "isolated.log" };
-    Service {
+    ServiceSpec {
         files: config_files(node),
         spec: InstanceSpec {
             env: environment(node),
@@ -90,7 +90,7 @@ pub(super) fn service(node: &Node) -> Service {
                 node.paths.data.join("postmaster.pid"),
                 socket(node).with_added_extension("lock"),
             ],
-            ..node.instance("postgres", args, log)
+            ..node.instance_spec("postgres", args, log)
         },
         ready_within: Duration::from_secs(15),
     }
@@ -183,7 +183,7 @@ fn served_lines(node: &Node) -> Vec<Line> {
         lines.push(("summarize_wal", "on".into()));
     }
     lines.extend(parameters::lines(&node.plan));
-    lines.push((PRELOAD, preloaded(node)));
+    lines.push((PRELOAD_SETTING, preloaded(node)));
     lines.extend(disk_limit_lines(node));
     // Last, where `with_trusted_extensions` puts it.
     lines.extend(trusted::setting(node));
@@ -262,7 +262,7 @@ fn isolated_lines(node: &Node) -> Vec<Line> {
         ("synchronous_standby_names", String::new()),
         ("max_wal_senders", "0".into()),
         ("max_logical_replication_workers", "0".into()),
-        (PRELOAD, edition::of(node).map_or("", |edition| edition.extension).into()),
+        (PRELOAD_SETTING, edition::of(node).map_or("", |edition| edition.extension).into()),
         ("session_preload_libraries", String::new()),
         ("autovacuum", "off".into()),
         ("max_connections", "20".into()),
@@ -349,7 +349,7 @@ pub(super) fn cleaned(auto_conf: &str) -> String {
 }
 
 /// `postgresql.auto.conf` of a replica of `upstream`.
-pub(super) fn following(auto_conf: &str, node: &Node, upstream: &Upstream) -> String {
+pub(super) fn following(auto_conf: &str, node: &Node, upstream: &ClusterPeer) -> String {
     let link = conninfo(node, upstream.address, upstream.port);
     let slot = slot_name(&node.plan.name);
     format!(

@@ -5,15 +5,15 @@ use crate::{
     cells::Cells,
     config::{config_files, with_trusted_extensions},
     connect::{Session, admin, as_configured, sql},
+    current_settings::{self, waiting},
     edition,
-    in_force::{self, waiting},
     replicate::drop_stale_slots,
     standby_limits::startable,
     trusted::{self, Compare},
 };
 use mainstay_drivers::{
     Result,
-    engine::{Configured, Exposure, Node},
+    engine::{ConfigureOutcome, Exposure, Node},
     files,
     runtime::FileSpec,
 };
@@ -21,7 +21,7 @@ use mainstay_model::Error;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::{Instant, sleep};
 
-pub(super) async fn configure(node: &Node) -> Result<Configured> {
+pub(super) async fn configure(node: &Node) -> Result<ConfigureOutcome> {
     let session = admin(node).await?;
     let changed: Vec<FileSpec> =
         config_files(&startable(node).await?).into_iter().filter(differs).collect();
@@ -32,9 +32,9 @@ pub(super) async fn configure(node: &Node) -> Result<Configured> {
     let waiting =
         waiting(&session, node).await.map_err(sql("reading which settings need a restart"))?;
     match (!waiting.is_empty(), unchanged) {
-        (true, _) => Ok(Configured::RestartNeeded),
-        (false, true) => Ok(Configured::Unchanged),
-        (false, false) => Ok(Configured::Reloaded),
+        (true, _) => Ok(ConfigureOutcome::RestartNeeded),
+        (false, true) => Ok(ConfigureOutcome::Unchanged),
+        (false, false) => Ok(ConfigureOutcome::Reloaded),
     }
 }
 
@@ -101,7 +101,9 @@ pub(super) async fn reload(session: &Session) -> Result<()> {
 }
 
 pub(super) async fn settings(node: &Node) -> Result<BTreeMap<String, String>> {
-    in_force::settings(&as_configured(node).await?, node).await.map_err(sql("reading its settings"))
+    current_settings::settings(&as_configured(node).await?, node)
+        .await
+        .map_err(sql("reading its settings"))
 }
 
 /// After a start: a node that is a replica now has no replicas of its own, and gets an update of

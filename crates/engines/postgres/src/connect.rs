@@ -4,12 +4,12 @@
 use crate::{
     access::{ADMIN, REPLICATION, port, socket},
     cells::Cells,
-    names::{Name, Naming},
-    own,
+    names::{Name, RawNameStream},
+    session_options,
 };
 use mainstay_drivers::{
     Result,
-    engine::{Exposure, Node, Upstream},
+    engine::{ClusterPeer, Exposure, Node},
     files::{self, unblocked},
     runtime::InstanceState,
 };
@@ -103,7 +103,10 @@ pub(super) async fn log_in_on_socket(
     password: &Secret,
 ) -> Result<Session> {
     let mut config = admin_config(node, "postgres");
-    config.user(role).password(password.reveal()).options(own::tool(&node.installed.version));
+    config
+        .user(role)
+        .password(password.reveal())
+        .options(session_options::tool(&node.installed.version));
     open_in(node, database, config)
         .await
         .map_err(|e| reading(&format!("node {}", node.plan.name), &e))
@@ -145,7 +148,7 @@ async fn open_in(
     match tokio::net::UnixStream::connect(socket(node)).await {
         Ok(stream) => {
             let (client, connection) =
-                config.connect_raw(Naming::new(stream, database.clone()), NoTls).await?;
+                config.connect_raw(RawNameStream::new(stream, database.clone()), NoTls).await?;
             Ok(Session::new(client, connection))
         }
         // The ordinary way says in its own words what is wrong.
@@ -236,7 +239,7 @@ async fn wait_for_start(node: &Node) {
 }
 
 /// The replication role on a peer. It may look at slots, and nothing of the user's.
-pub(super) async fn peer(node: &Node, upstream: &Upstream) -> Result<Session> {
+pub(super) async fn peer(node: &Node, upstream: &ClusterPeer) -> Result<Session> {
     let mut config = Config::new();
     config
         .host(upstream.address.to_string())
@@ -244,7 +247,7 @@ pub(super) async fn peer(node: &Node, upstream: &Upstream) -> Result<Session> {
         .user(REPLICATION)
         .dbname("postgres");
     config.password(node.plan.accounts.replication.reveal()).application_name(&node.plan.name);
-    config.options(own::replication(&node.installed.version));
+    config.options(session_options::replication(&node.installed.version));
     config.connect_timeout(Duration::from_secs(5));
     open(&config).await.map_err(|e| reading(&format!("node {}", upstream.name), &e))
 }
@@ -253,7 +256,7 @@ fn admin_config(node: &Node, database: &str) -> Config {
     let mut config = Config::new();
     config.host_path(&node.paths.sockets).port(port(node)).user(ADMIN).dbname(database);
     config.password(node.plan.accounts.admin.reveal()).application_name("mainstay");
-    config.options(own::administrator(&node.installed.version));
+    config.options(session_options::administrator(&node.installed.version));
     config.connect_timeout(Duration::from_secs(2));
     config
 }

@@ -10,13 +10,13 @@ use crate::{
     user_logins,
 };
 use async_trait::async_trait;
-use mainstay_drivers::{Result, engine::Node, users::Databases};
+use mainstay_drivers::{Result, engine::Node, users::DatabaseManager};
 use mainstay_engine_support::users::{is_mainstays, reserved};
-use mainstay_model::{db_user::Database, error::shown};
+use mainstay_model::{db_user::Database, error::sanitize};
 use tokio_postgres::error::SqlState;
 
 #[async_trait]
-impl Databases for Postgres {
+impl DatabaseManager for Postgres {
     async fn list(&self, node: &Node) -> Result<Vec<Database>> {
         const ALL: &str = "SELECT textsend(datname::text), pg_database_size(oid) FROM pg_database
                             WHERE NOT datistemplate AND datname <> 'postgres' ORDER BY datname";
@@ -42,7 +42,7 @@ impl Databases for Postgres {
         let session = admin(node).await?;
         match session.batch_execute(&create_database(name, &node.plan.accounts.user.user)).await {
             Err(e) if e.code() == Some(&SqlState::DUPLICATE_DATABASE) => {}
-            created => created.map_err(sql(&format!("creating database {}", shown(name))))?,
+            created => created.map_err(sql(&format!("creating database {}", sanitize(name))))?,
         }
         // They had a database of this name before.
         for account in node
@@ -63,6 +63,6 @@ impl Databases for Postgres {
             .await?
             .batch_execute(&drop)
             .await
-            .map_err(sql(&format!("deleting database {}", shown(name))))
+            .map_err(sql(&format!("deleting database {}", sanitize(name))))
     }
 }

@@ -3,8 +3,8 @@
 
 use crate::edition::{is_build, library};
 use mainstay_drivers::{
-    engine::Installed,
-    runtime::{Exec, Runtime},
+    engine::InstalledEngine,
+    runtime::{Runtime, ToolCommand},
 };
 use mainstay_engine_support::{
     host_files, newest_first, os_user, package_environment, roots, version_key,
@@ -21,7 +21,7 @@ pub(super) async fn discover(
     runtime: &dyn Runtime,
     extra: &[PathBuf],
     extension: Option<&str>,
-) -> Vec<Installed> {
+) -> Vec<InstalledEngine> {
     let mut found = vec![];
     for root in roots(extra) {
         let env = package_environment(root);
@@ -30,7 +30,7 @@ pub(super) async fn discover(
             .filter(|dir| extension.is_none_or(|name| host_files::is_file(library(dir, name))))
         {
             let Some(version) = version_of(runtime, &bin_dir, &env).await else { continue };
-            found.push(Installed {
+            found.push(InstalledEngine {
                 version,
                 bin_dir,
                 user: os_user("postgres").or_else(|| os_user("nobody")),
@@ -67,7 +67,10 @@ async fn version_of(
     bin_dir: &Path,
     env: &BTreeMap<String, String>,
 ) -> Option<String> {
-    let exec = Exec { env: env.clone(), ..Exec::new(bin_dir.join("postgres"), ["--version"]) };
+    let exec = ToolCommand {
+        env: env.clone(),
+        ..ToolCommand::new(bin_dir.join("postgres"), ["--version"])
+    };
     let out = runtime.exec(exec).await.ok().filter(|out| out.status == 0)?;
     parse_version(&String::from_utf8_lossy(&out.stdout))
 }

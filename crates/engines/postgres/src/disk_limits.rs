@@ -13,14 +13,14 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    disk_limits::{DiskLimits, LimitGoal, LimitRequest, bytes_in, in_steps},
-    engine::{Node, Paths},
+    disk_limits::{CleanupLevel, DiskLimits, LimitRequest, round_down_to_step, size_of_entries},
+    engine::{Node, NodePaths},
     files,
 };
 use mainstay_engine_support::private_file;
 use mainstay_model::{
     Error, ErrorCode,
-    amount::{size, write_size},
+    amount::{format_size, parse_size},
 };
 use std::path::PathBuf;
 
@@ -33,22 +33,26 @@ const TEMPORARY: &str = "pgsql_tmp";
 
 #[async_trait]
 impl DiskLimits for Postgres {
-    fn log_bytes(&self, paths: &Paths) -> u64 {
-        bytes_in(&paths.data.join("pg_wal"), "")
+    fn wal_bytes(&self, paths: &NodePaths) -> u64 {
+        size_of_entries(&paths.data.join("pg_wal"), "")
     }
 
-    fn temporary_bytes(&self, paths: &Paths) -> u64 {
-        bytes_in(&temporary_dir(paths), TEMPORARY)
+    fn temporary_bytes(&self, paths: &NodePaths) -> u64 {
+        size_of_entries(&temporary_dir(paths), TEMPORARY)
     }
 
-    async fn limit(&self, node: &Node, request: &LimitRequest<'_>) -> Result<Option<String>> {
+    async fn apply_limits(
+        &self,
+        node: &Node,
+        request: &LimitRequest<'_>,
+    ) -> Result<Option<String>> {
         const BEYOND: &str = "SELECT slot_name::text FROM pg_replication_slots WHERE wal_status = 'lost' OR safe_wal_size < 0 ORDER BY 1";
-        let for_slots =
-            in_steps(request.space.room(self.log_bytes(&node.paths))).max(LEAST_FOR_SLOTS);
+        let for_slots = round_down_to_step(request.space.max_size(self.wal_bytes(&node.paths)))
+            .max(LEAST_FOR_SLOTS);
         let lowered =
-            lowered_limits(for_slots, request.space.for_temporary_files(request.temporary_bytes));
+            lowered_limits(for_slots, request.space.temporary_files_limit(request.temporary_bytes));
         let content = lowered.iter().fold(String::new(), |all, (name, bytes)| {
-            format!("{all}{name} = '{}'\n", write_size(*bytes))
+            format!("{all}{name} = '{}'\n", format_size(*bytes))
         });
         let mut changed = Vec::from_iter(with_disk_limits(node).await?);
         changed.extend(Some(private_file(disk_limits_file(node), content)).filter(differs));
@@ -65,12 +69,12 @@ impl DiskLimits for Postgres {
                 session.query(BEYOND, &[]).await.map_err(sql("reading the replication slots"))?;
             slots = first_column(&rows)?;
         }
-        if request.goal == LimitGoal::DeleteSpare {
+        if request.goal == CleanupLevel::DeleteSpare {
             refuse_to_lose_slots(&session, node).await?;
         }
         // Only a checkpoint deletes WAL. Without space for its own WAL it would stop the server.
-        let is_wanted = request.goal == LimitGoal::DeleteSpare
-            || request.goal == LimitGoal::Emergency && !slots.is_empty();
+        let is_wanted = request.goal == CleanupLevel::DeleteSpare
+            || request.goal == CleanupLevel::Emergency && !slots.is_empty();
         if is_wanted && request.space.free_bytes >= SEGMENT_BYTES {
             session.batch_execute("CHECKPOINT").await.map_err(sql("making a checkpoint"))?;
         }
@@ -85,7 +89,7 @@ impl DiskLimits for Postgres {
         }))
     }
 
-    async fn cancel_temporary(&self, node: &Node) -> Result<bool> {
+    async fn cancel_spilling_query(&self, node: &Node) -> Result<bool> {
         // A parallel worker is cancelled through its leader.
         const CANCEL: &str = "SELECT pg_cancel_backend(coalesce(leader_pid, pid)) FROM pg_stat_activity WHERE pid = $1 AND state = 'active'";
         let dir = temporary_dir(&node.paths);
@@ -95,8 +99,9 @@ impl DiskLimits for Postgres {
             .collect();
         writers.sort_unstable();
         writers.dedup();
-        let Some(pid) =
-            writers.into_iter().max_by_key(|pid| bytes_in(&dir, &format!("{TEMPORARY}{pid}.")))
+        let Some(pid) = writers
+            .into_iter()
+            .max_by_key(|pid| size_of_entries(&dir, &format!("{TEMPORARY}{pid}.")))
         else {
             return Ok(false);
         };
@@ -123,7 +128,7 @@ async fn refuse_to_lose_slots(session: &Session, node: &Node) -> Result<()> {
     Err(Error::conflict(ErrorCode::TooMuchRetained, sentence))
 }
 
-fn temporary_dir(paths: &Paths) -> PathBuf {
+fn temporary_dir(paths: &NodePaths) -> PathBuf {
     paths.data.join("base").join(TEMPORARY)
 }
 
@@ -136,7 +141,7 @@ fn writer(name: &str) -> Option<i32> {
 fn lowered_limits(for_slots: u64, for_temporary_files: u64) -> Vec<(&'static str, u64)> {
     let lowered = |(name, default): (&'static str, &str)| {
         let bytes = if name == SLOT_LIMIT { for_slots } else { for_temporary_files };
-        (bytes < size(default)?).then_some((name, bytes))
+        (bytes < parse_size(default)?).then_some((name, bytes))
     };
     ALWAYS.into_iter().filter_map(lowered).collect()
 }

@@ -14,14 +14,14 @@ use crate::{
 };
 use mainstay_drivers::{
     Result,
-    engine::{Exposure, Info, Installed, Node},
-    install::{Distribution, Packages},
+    engine::{EngineInfo, Exposure, InstalledEngine, Node},
+    install::{Distribution, DistroPackages},
 };
 use mainstay_engine_support::{arg, host_files};
 use mainstay_model::{
     Error, ErrorCode,
-    backup::{Check, Facts},
-    engine::{EngineCategory, PRELOAD},
+    backup::{BackupMetadata, Check},
+    engine::{EngineCategory, PRELOAD_SETTING},
 };
 use std::path::{Path, PathBuf};
 use tokio_postgres::error::SqlState;
@@ -34,7 +34,7 @@ pub(crate) struct Edition {
     purpose: &'static str,
     pub experimental: Option<&'static str>,
     install_hint: &'static str,
-    packages: Packages,
+    packages: DistroPackages,
     /// The server loads the library of that name at its start.
     pub extension: &'static str,
     /// What new databases get after the extension.
@@ -54,7 +54,10 @@ pub(super) static ALL: [Edition; 2] = [
         purpose: "PostgreSQL for time series, such as metrics, events and sensor data.",
         experimental: None,
         install_hint: "install PostgreSQL 15 or later from apt.postgresql.org, and TimescaleDB from its makers' repository",
-        packages: Packages { names: "postgresql-17-timescaledb", on: &[Distribution::Debian13] },
+        packages: DistroPackages {
+            names: "postgresql-17-timescaledb",
+            distributions: &[Distribution::Debian13],
+        },
         extension: "timescaledb",
         set_up: "",
         settings: &[("timescaledb.telemetry_level", "off")],
@@ -70,7 +73,7 @@ pub(super) static ALL: [Edition; 2] = [
             "It was tested once by hand, with an extension built from its source. No automatic test runs it.",
         ),
         install_hint: "manual installation: build Hydra's extension columnar for Debian's PostgreSQL 15 or 16",
-        packages: Packages::NONE,
+        packages: DistroPackages::NONE,
         extension: "columnar",
         set_up: NO_TRUNCATION,
         settings: &[],
@@ -128,8 +131,8 @@ pub(super) fn control(bin_dir: &Path, extension: &str) -> Option<PathBuf> {
 
 impl Edition {
     /// As the catalogue has it; all else is as with PostgreSQL itself.
-    pub fn info(&self, plain: Info) -> Info {
-        Info {
+    pub fn info(&self, plain: EngineInfo) -> EngineInfo {
+        EngineInfo {
             name: self.name,
             title: self.title,
             category: self.category,
@@ -147,7 +150,7 @@ impl Edition {
 
     /// The same for a server that somebody starts by hand.
     pub fn arguments(&self) -> String {
-        let load = [(PRELOAD, self.extension.to_string())]
+        let load = [(PRELOAD_SETTING, self.extension.to_string())]
             .into_iter()
             .chain(self.settings(Exposure::Served));
         load.map(|(name, value)| format!(" -c {name}={value}")).collect()
@@ -155,7 +158,7 @@ impl Edition {
 
     /// What databases get that are made from now on, in a directory without a running server.
     pub async fn put_into_template(&self, node: &Node, data: &Path) -> Result<()> {
-        let load = format!("{PRELOAD}={}", self.extension);
+        let load = format!("{PRELOAD_SETTING}={}", self.extension);
         let args = [
             "--single",
             "-F",
@@ -217,7 +220,11 @@ impl Edition {
     }
 
     /// Data mean nothing to another version of the extension.
-    pub async fn same_version(&self, installed: &Installed, facts: &Facts) -> Result<()> {
+    pub async fn same_version(
+        &self,
+        installed: &InstalledEngine,
+        facts: &BackupMetadata,
+    ) -> Result<()> {
         let Some(wanted) = facts.tools.get(self.extension) else { return Ok(()) };
         let here =
             self.available(&installed.bin_dir).await.unwrap_or_else(|| "an unknown version".into());

@@ -9,18 +9,19 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{
-        Abilities, Chunking, Configured, Engine, Info, Installed, Need, Node, Replicas, Server,
-        Service, Settings, Share, Upstream, WireProtocol,
+        Capabilities, Chunking, ClusterPeer, ConfigureOutcome, Engine, EngineInfo, InstalledEngine,
+        ManagedServer, Node, Replicas, ResourceNeed, ResourceShare, ServiceSpec, SettingsManager,
+        WireProtocol,
     },
-    install::{Distribution, Packages},
+    install::{Distribution, DistroPackages},
     progress::Progress,
     runtime::Runtime,
 };
 use mainstay_model::{
     Time,
-    cluster::Mode,
+    cluster::ClusterMode,
     engine::{EngineCategory, Parameter, RecommendedSetting},
-    node::Observed,
+    node::NodeObservation,
     route::{ClientTls, EncryptionRequest},
 };
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
@@ -67,16 +68,16 @@ const END_OF_LIFE: &[(&str, &str)] =
 
 #[async_trait]
 impl Engine for Postgres {
-    fn info(&self) -> Info {
-        let plain = Info {
+    fn info(&self) -> EngineInfo {
+        let plain = EngineInfo {
             name: "postgres",
             title: "PostgreSQL",
             category: EngineCategory::Databases,
             purpose: "Relational database for applications of every kind, with SQL, JSON and extensions.",
             default_port: 5432,
-            modes: &[Mode::Single, Mode::PrimaryReplica],
+            modes: &[ClusterMode::Single, ClusterMode::PrimaryReplica],
             install_hint: "install PostgreSQL 15 or later from apt.postgresql.org",
-            packages: Packages { names: "postgresql", on: Distribution::ALL },
+            packages: DistroPackages { names: "postgresql", distributions: Distribution::ALL },
             // Pages of 8 KiB change in place: whole chunks of them stay equal between backups.
             chunking: Chunking::Fixed(64 * 1024),
             url_scheme: "postgresql",
@@ -95,7 +96,7 @@ impl Engine for Postgres {
             wire: WIRE,
             client_family: "postgres",
             volatile_tables: Some("unlogged tables"),
-            ..Info::DEFAULT
+            ..EngineInfo::DEFAULT
         };
         match self.0 {
             Some(edition) => edition.info(plain),
@@ -103,20 +104,20 @@ impl Engine for Postgres {
         }
     }
 
-    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
         discover::discover(runtime, extra, self.0.map(|edition| edition.extension)).await
     }
 
-    async fn probe(&self, node: &Node, now: Time) -> Observed {
+    async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
         probe::probe(node, now).await
     }
 
-    async fn started(&self, node: &Node) -> Result<()> {
+    async fn after_start(&self, node: &Node) -> Result<()> {
         configure::started(node).await
     }
 
-    fn abilities(&self) -> Abilities<'_> {
-        Abilities {
+    fn capabilities(&self) -> Capabilities<'_> {
+        Capabilities {
             server: Some(self),
             replicas: Some(self),
             failover: Some(self),
@@ -124,7 +125,7 @@ impl Engine for Postgres {
             backups: Some(self),
             accounts: Some(self),
             incremental: Some(self),
-            consistency: Some(self),
+            write_barrier: Some(self),
             assertion_queries: Some(self),
             wal_archive: Some(self),
             disk_limits: Some(self),
@@ -132,7 +133,7 @@ impl Engine for Postgres {
             extensions: Some(self),
             extract: Some(self),
             upgrades: Some(self),
-            upkeep: Some(self),
+            maintenance: Some(self),
             scripts: Some(self),
             // Hydra's columnar tables would arrive as plain ones.
             migration: self
@@ -149,42 +150,46 @@ impl Engine for Postgres {
             health: Some(self),
             browse: Some(self),
             log_format: Some(self),
-            ..Abilities::default()
+            ..Capabilities::default()
         }
     }
 }
 
 #[async_trait]
-impl Settings for Postgres {
+impl SettingsManager for Postgres {
     fn parameters(&self, version: &str) -> Vec<Parameter> {
         parameters::all(version)
     }
 
-    fn needs(&self, version: &str, settings: &BTreeMap<String, String>) -> Vec<Need> {
+    fn resource_needs(
+        &self,
+        version: &str,
+        settings: &BTreeMap<String, String>,
+    ) -> Vec<ResourceNeed> {
         sizing::needs(version, settings)
     }
 
-    fn recommended(&self, version: &str, share: &Share) -> Vec<RecommendedSetting> {
+    fn recommended(&self, version: &str, share: &ResourceShare) -> Vec<RecommendedSetting> {
         sizing::recommended(version, share)
     }
 
-    async fn configure(&self, node: &Node) -> Result<Configured> {
+    async fn configure(&self, node: &Node) -> Result<ConfigureOutcome> {
         configure::configure(node).await
     }
 
-    async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+    async fn current_settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
         configure::settings(node).await
     }
 }
 
 #[async_trait]
-impl Server for Postgres {
-    async fn startable(&self, node: &Node) -> Result<Node> {
+impl ManagedServer for Postgres {
+    async fn prepare_start(&self, node: &Node) -> Result<Node> {
         slots::prepare_start(node).await?;
         standby_limits::startable(node).await
     }
 
-    fn service(&self, node: &Node) -> Service {
+    fn service(&self, node: &Node) -> ServiceSpec {
         config::service(node)
     }
 
@@ -193,7 +198,7 @@ impl Server for Postgres {
     }
 
     /// Most of what a shutdown waits for is this, and it can be done while clients still work.
-    async fn stopping(&self, node: &Node) -> Result<()> {
+    async fn before_stop(&self, node: &Node) -> Result<()> {
         connect::admin(node)
             .await?
             .batch_execute("CHECKPOINT")
@@ -204,11 +209,11 @@ impl Server for Postgres {
 
 #[async_trait]
 impl Replicas for Postgres {
-    async fn join(&self, node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()> {
+    async fn join(&self, node: &Node, upstream: &ClusterPeer, progress: &Progress) -> Result<()> {
         replicate::join(node, upstream, progress).await
     }
 
-    async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
+    async fn remove_replica(&self, node: &Node, leaving: &ClusterPeer) -> Result<()> {
         replicate::leave(node, leaving).await
     }
 }

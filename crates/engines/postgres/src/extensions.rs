@@ -24,8 +24,8 @@ use mainstay_drivers::{
 use mainstay_engine_support::{host_files, version_key};
 use mainstay_model::{
     Error, ErrorCode,
-    engine::{Extension, PRELOAD},
-    error::shown,
+    engine::{Extension, PRELOAD_SETTING},
+    error::sanitize,
 };
 use std::collections::BTreeMap;
 
@@ -69,7 +69,10 @@ const SCHEMA: &str = "extensions";
 /// start without one that it is to load.
 pub(super) fn preloaded(node: &Node) -> String {
     let is_named = |name: &str| {
-        node.plan.settings.get(PRELOAD).is_some_and(|all| all.split(',').any(|named| named == name))
+        node.plan
+            .settings
+            .get(PRELOAD_SETTING)
+            .is_some_and(|all| all.split(',').any(|named| named == name))
     };
     let tracks = node.plan.settings.get(TRACK).is_some_and(|track| track != "none");
     let wanted = KNOWN
@@ -95,7 +98,7 @@ fn install_hint(node: &Node, name: &str, package: &str) -> String {
         };
     }
     let package = package.replace("{}", &major.to_string());
-    match (Distribution::of_this_machine(), major) {
+    match (Distribution::detect(), major) {
         (Some(Distribution::Debian12), 15) if name != "vector" => {
             format!("install the package {package}")
         }
@@ -104,7 +107,7 @@ fn install_hint(node: &Node, name: &str, package: &str) -> String {
     }
 }
 
-struct Found {
+struct AvailableExtension {
     version: String,
     created: Option<String>,
     about: String,
@@ -112,7 +115,7 @@ struct Found {
     is_trusted: bool,
 }
 
-async fn found(session: &Session) -> Result<BTreeMap<String, Found>> {
+async fn found(session: &Session) -> Result<BTreeMap<String, AvailableExtension>> {
     const AVAILABLE: &str = "
 SELECT e.name::text, e.default_version, e.installed_version, coalesce(e.comment, '') AS about, coalesce(v.trusted OR NOT v.superuser, false) AS trusted
   FROM pg_available_extensions e
@@ -126,7 +129,7 @@ SELECT e.name::text, e.default_version, e.installed_version, coalesce(e.comment,
         let is_trusted = row.cell::<bool>("trusted")?;
         let name: String = row.cell("name")?;
         let is_trusted = is_trusted && !trusted::MARKED.contains(&name.as_str());
-        Ok((name, Found { version, created, about, is_trusted }))
+        Ok((name, AvailableExtension { version, created, about, is_trusted }))
     };
     rows.into_iter().map(one).collect()
 }
@@ -208,7 +211,7 @@ impl Extensions for Postgres {
         if !is_offered(name) {
             return Err(Error::invalid(
                 "name",
-                format!("Mainstay does not manage the extension {}", shown(name)),
+                format!("Mainstay does not manage the extension {}", sanitize(name)),
             ));
         }
         let drop = format!("DROP EXTENSION IF EXISTS {}", ident(name));
@@ -232,7 +235,7 @@ pub(super) async fn create_in(node: &Node, name: &str, schema: &str) -> Result<(
     const PLACE: &str = "SELECT n.nspname = $2::text, e.extrelocatable FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace
         WHERE e.extname = $1::text";
     let session = session(node, None).await?;
-    let doing = format!("creating extension {}", shown(name));
+    let doing = format!("creating extension {}", sanitize(name));
     let found = found(&session)
         .await?
         .remove(name)
@@ -303,8 +306,8 @@ SELECT pg_describe_object(d.classid, d.objid, 0) FROM pg_depend d
     let Some(object) = first else { return Ok(()) };
     let sentence = format!(
         "extension {} needs a superuser, so it cannot be created in a schema that already has {}; create extensions before other objects",
-        shown(name),
-        shown(&object)
+        sanitize(name),
+        sanitize(&object)
     );
     Err(Error::conflict(ErrorCode::SchemaInUse, sentence))
 }
@@ -312,7 +315,7 @@ SELECT pg_describe_object(d.classid, d.objid, 0) FROM pg_depend d
 fn not_installed(name: &str) -> Error {
     Error::conflict(
         ErrorCode::ExtensionNotInstalled,
-        format!("extension {} is not installed on this host", shown(name)),
+        format!("extension {} is not installed on this host", sanitize(name)),
     )
 }
 

@@ -7,31 +7,31 @@ use crate::{
     config::slot_name,
     connect::{Session, admin, peer, sql, try_admin},
     edition,
-    probe::Standing,
+    probe::ServerStatus,
     replicate::{ensure_slot, write_following},
-    take_log,
+    salvage_wal,
     tools::{ControlData, parse_lsn},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Failover, LogTaken, Node, Server, Upstream, WritesStopped},
+    disk_state::NodeDiskState,
+    engine::{ClusterPeer, FailoverControl, ManagedServer, Node, SalvagedWal, WritesStopped},
     files,
     runtime::{InstanceState, StopMode},
-    stored::Stored,
 };
 use mainstay_engine_support::served_instance;
-use mainstay_model::{Error, ErrorCode, backup::UnloggedTable, node::Position};
+use mainstay_model::{Error, ErrorCode, backup::UnloggedTable, node::WalPosition};
 use std::{path::Path, time::Duration};
 use tokio::time::{Instant, sleep};
 
 #[async_trait]
-impl Failover for Postgres {
-    async fn unlogged(&self, node: &Node) -> Result<Vec<UnloggedTable>> {
+impl FailoverControl for Postgres {
+    async fn unlogged_tables(&self, node: &Node) -> Result<Vec<UnloggedTable>> {
         super::unlogged::all(node).await
     }
 
-    async fn position(&self, node: &Node) -> Result<Position> {
+    async fn position(&self, node: &Node) -> Result<WalPosition> {
         match try_admin(node).await {
             Ok(session) => {
                 standing(&session).await?.position().ok_or_else(|| unknown_position(node))
@@ -45,12 +45,12 @@ impl Failover for Postgres {
     }
 
     async fn prepare_stop(&self, node: &Node) -> Result<()> {
-        self.stopping(node).await
+        self.before_stop(node).await
     }
 
     async fn stop_writes(&self, node: &Node) -> Result<WritesStopped> {
         if is_running(node).await? {
-            self.stopping(node).await?;
+            self.before_stop(node).await?;
             node.runtime.stop(&served_instance(node), StopMode::Graceful).await?;
         }
         Ok(WritesStopped { position: last_position(node).await?, stopped: true })
@@ -60,7 +60,12 @@ impl Failover for Postgres {
         Ok(())
     }
 
-    async fn wait_for(&self, node: &Node, wanted: &Position, timeout: Duration) -> Result<()> {
+    async fn wait_for_position(
+        &self,
+        node: &Node,
+        wanted: &WalPosition,
+        timeout: Duration,
+    ) -> Result<()> {
         let session = admin(node).await?;
         let deadline = Instant::now() + timeout;
         loop {
@@ -80,12 +85,12 @@ impl Failover for Postgres {
         }
     }
 
-    async fn promote(&self, node: &Node, replicas: &[Upstream]) -> Result<()> {
+    async fn promote(&self, node: &Node, replicas: &[ClusterPeer]) -> Result<()> {
         let session = admin(node).await?;
         for replica in replicas {
             ensure_slot(&session, &slot_name(&replica.name)).await?;
         }
-        if node.plan.keeps_log {
+        if node.plan.archives_wal {
             // Before the new history begins: none of it may go before its keeper comes.
             ensure_slot(&session, crate::config::ARCHIVE_SLOT).await?;
         }
@@ -111,7 +116,7 @@ impl Failover for Postgres {
         Ok(())
     }
 
-    async fn follow(&self, node: &Node, upstream: &Upstream) -> Result<()> {
+    async fn follow(&self, node: &Node, upstream: &ClusterPeer) -> Result<()> {
         if !is_running(node).await? {
             return follow_stopped(node, upstream).await;
         }
@@ -132,17 +137,17 @@ impl Failover for Postgres {
         node.runtime.reload(&served_instance(node)).await
     }
 
-    async fn take_log(&self, node: &Node, lost: &Path) -> Result<Option<LogTaken>> {
-        take_log::take(node, lost).await
+    async fn salvage_wal(&self, node: &Node, lost: &Path) -> Result<Option<SalvagedWal>> {
+        salvage_wal::take(node, lost).await
     }
 
-    async fn stored(&self, node: &Node) -> Result<Option<Stored>> {
-        crate::stored::read(node).await.map(Some)
+    async fn read_disk_state(&self, node: &Node) -> Result<Option<NodeDiskState>> {
+        crate::disk_state::read(node).await.map(Some)
     }
 }
 
 /// Writes the files only; whoever starts the node after this starts a replica.
-async fn follow_stopped(node: &Node, upstream: &Upstream) -> Result<()> {
+async fn follow_stopped(node: &Node, upstream: &ClusterPeer) -> Result<()> {
     let was_replica = files::is_file(node.paths.data.join("standby.signal"));
     let control = ControlData::read(node).await?;
     if !was_replica && !control.is_shut_down() {
@@ -163,11 +168,11 @@ async fn is_running(node: &Node) -> Result<bool> {
     Ok(node.runtime.inspect(&served_instance(node)).await?.state == InstanceState::Running)
 }
 
-async fn standing(session: &Session) -> Result<Standing> {
-    Standing::look(session).await.map_err(sql("reading the WAL position"))
+async fn standing(session: &Session) -> Result<ServerStatus> {
+    ServerStatus::look(session).await.map_err(sql("reading the WAL position"))
 }
 
-async fn last_position(node: &Node) -> Result<Position> {
+async fn last_position(node: &Node) -> Result<WalPosition> {
     let control = ControlData::read(node).await?;
     if control.is_shut_down() {
         return Ok(control.position());
@@ -187,7 +192,7 @@ fn unknown_position(node: &Node) -> Error {
 }
 
 /// Bytes that were not replayed yet, 0 when all are there; an error where histories differ.
-fn missing(node: &Node, now: &Standing, wanted: &Position) -> Result<u64> {
+fn missing(node: &Node, now: &ServerStatus, wanted: &WalPosition) -> Result<u64> {
     let here = now
         .timeline
         .map(|t| format!("{}/{t}", now.system))
@@ -208,7 +213,7 @@ fn missing(node: &Node, now: &Standing, wanted: &Position) -> Result<u64> {
 }
 
 /// Looks in the timeline's history file, `1<tab>0/60000A0<tab>why` a line.
-fn forked_after(node: &Node, now: &Standing, wanted: &Position) -> bool {
+fn forked_after(node: &Node, now: &ServerStatus, wanted: &WalPosition) -> bool {
     let Some((system, timeline)) = wanted.history.split_once('/') else { return false };
     let Some(current) = now.timeline.filter(|_| system == now.system) else { return false };
     let file = node.paths.data.join(format!("pg_wal/{current:08X}.history"));

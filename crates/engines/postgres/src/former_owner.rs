@@ -9,7 +9,7 @@ use crate::{
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{
     db_user::{DbAccess, DbUser},
-    error::shown,
+    error::sanitize,
 };
 
 /// An owner may create schemas, and has the cluster's user as a member. Who has only one of these
@@ -47,7 +47,8 @@ pub(super) async fn hand_over(session: &Session, node: &Node, user: &DbUser) -> 
         .filter(|_| user.access == DbAccess::Owner)
         .map(String::as_str)
         .collect();
-    let doing = format!("taking back the rights that user {} had as an owner", shown(&user.name));
+    let doing =
+        format!("taking back the rights that user {} had as an owner", sanitize(&user.name));
     let block =
         HAND_OVER.replace("{owner}", &literal(owner)).replace("{former}", &literal(&user.name));
     for row in session.query(FORMER, &[&user.name, &owner, &owned]).await.map_err(sql(&doing))? {

@@ -10,8 +10,8 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{
-    db_user::{Account, DbAccess, DbUser},
-    error::shown,
+    db_user::{DbAccess, DbAccount, DbUser},
+    error::sanitize,
 };
 
 const WRITES: &str = "pg_write_all_data";
@@ -26,7 +26,7 @@ const ACCESS_SETTINGS: [(DbAccess, &str); 2] = [
 /// Lines of `pg_hba.conf`, for before the one that admits all others. In quotes, no name is a
 /// keyword, a group or a file.
 pub(super) fn access_rules(node: &Node) -> String {
-    let rules = |account: &Account| {
+    let rules = |account: &DbAccount| {
         let user = &account.user;
         let name = account.logins().into_iter().map(ident).collect::<Vec<_>>().join(",");
         let databases = user.databases.iter().map(|name| ident(name)).collect::<Vec<_>>().join(",");
@@ -51,14 +51,14 @@ fn owns_all(user: &DbUser) -> bool {
 pub(super) async fn ensure(
     session: &Session,
     node: &Node,
-    Account { user, password, .. }: &Account,
+    DbAccount { user, password, .. }: &DbAccount,
 ) -> Result<()> {
     let no = |is_allowed: bool| if is_allowed { "" } else { "NO" };
     // A consumer takes its snapshot with SELECT, which silently skips the rows that a policy hides.
     let rights = format!(
         "{0}LOGIN {1}REPLICATION {1}BYPASSRLS NOSUPERUSER NOCREATEDB NOCREATEROLE",
         no(!user.disabled),
-        no(user.replicates())
+        no(user.is_replication_user())
     );
     ensure_role(session, &user.name, &rights, password).await?;
     former_owner::hand_over(session, node, user).await?;
@@ -69,7 +69,7 @@ pub(super) async fn ensure(
         DbAccess::Replication => &[ALL_READS],
         DbAccess::ReadWrite | DbAccess::Owner => &[READS, WRITES],
     };
-    let doing = format!("granting the rights of user {}", shown(&user.name));
+    let doing = format!("granting the rights of user {}", sanitize(&user.name));
     let mut statements = vec![create_roles()];
     statements.extend(revokes(session, user, owner, wanted).await.map_err(sql(&doing))?);
     let role = ident(&user.name);
@@ -111,7 +111,7 @@ SELECT format('REVOKE %I FROM %I GRANTED BY %I CASCADE', r.rolname, m.rolname, c
     let mut unwanted = vec![owner, WRITES, READS, READ_ONLY];
     unwanted.extend(owns_all(user).then_some(ALL_READS));
     unwanted.retain(|role| !wanted.contains(role));
-    let excludes_owner = owns_all(user) || user.replicates();
+    let excludes_owner = owns_all(user) || user.is_replication_user();
     session.query_scalar(UNWANTED, &[&user.name, &owner, &unwanted, &excludes_owner]).await
 }
 
@@ -129,13 +129,14 @@ SELECT r.rolname::text FROM pg_roles r,
         node.plan.accounts.users.iter().map(|account| account.user.name.as_str()).collect();
     let outdated: Vec<String> =
         session.query_scalar(OUTDATED, &[&names]).await.map_err(sql(doing))?;
-    for Account { user, .. } in
+    for DbAccount { user, .. } in
         node.plan.accounts.users.iter().filter(|account| outdated.contains(&account.user.name))
     {
         let role = ident(&user.name);
         let mut statements =
             vec!["SET LOCAL synchronous_commit = local".to_string(), create_roles()];
-        statements.extend((!user.replicates()).then(|| format!("GRANT {READS} TO {role}")));
+        statements
+            .extend((!user.is_replication_user()).then(|| format!("GRANT {READS} TO {role}")));
         statements.extend(
             (user.access == DbAccess::ReadOnly).then(|| format!("GRANT {READ_ONLY} TO {role}")),
         );
@@ -150,7 +151,7 @@ SELECT r.rolname::text FROM pg_roles r,
 /// Earlier versions of Mainstay created replication users without `BYPASSRLS`.
 pub(super) async fn update_replication_rights(session: &Session, name: &str) -> Result<()> {
     const OUTDATED: &str = "SELECT count(*) FROM pg_roles WHERE rolname = $1 AND rolreplication AND NOT rolbypassrls AND NOT pg_is_in_recovery()";
-    let doing = format!("updating the rights of user {}", shown(name));
+    let doing = format!("updating the rights of user {}", sanitize(name));
     let outdated: i64 = session.query_one_scalar(OUTDATED, &[&name]).await.map_err(sql(&doing))?;
     if outdated == 0 {
         return Ok(());
@@ -177,6 +178,6 @@ async fn allow_creating(node: &Node, user: &DbUser, database: &str) -> Result<()
          END",
         role = literal(&user.name)
     );
-    let doing = format!("granting rights in database {}", shown(database));
+    let doing = format!("granting rights in database {}", sanitize(database));
     session.batch_execute(&format!("DO {}", literal(&block))).await.map_err(sql(&doing))
 }

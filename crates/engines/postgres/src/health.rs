@@ -12,8 +12,8 @@ use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, health::HealthChecks};
 use mainstay_model::{
     Time,
-    error::shown,
-    health::{DAMAGE_SECONDS, HealthReport},
+    error::sanitize,
+    health::{DAMAGE_REPORT_SECONDS, HealthReport},
     node_limit::NodeLimit,
     sequence_cache::SequenceCache,
     workload::PreparedTransaction,
@@ -53,7 +53,7 @@ impl HealthChecks for Postgres {
 /// The catalogues that all databases share have a row without a name.
 async fn damage(session: &Session) -> Result<Option<String>> {
     let failures = format!(
-        "SELECT textsend(datname::text) FROM pg_stat_database WHERE checksum_last_failure > now() - interval '{DAMAGE_SECONDS} seconds'
+        "SELECT textsend(datname::text) FROM pg_stat_database WHERE checksum_last_failure > now() - interval '{DAMAGE_REPORT_SECONDS} seconds'
           ORDER BY checksum_last_failure DESC LIMIT 1"
     );
     let Some(row) =
@@ -62,7 +62,7 @@ async fn damage(session: &Session) -> Result<Option<String>> {
         return Ok(None);
     };
     Ok(Some(match row.cell::<Option<&[u8]>>(0)? {
-        Some(name) => format!("database {}", shown(&Name::new(name).to_string())),
+        Some(name) => format!("database {}", sanitize(&Name::new(name).to_string())),
         None => "the shared catalogues".into(),
     }))
 }

@@ -8,7 +8,7 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::host_files;
-use mainstay_model::{Error, ErrorCode, backup::Facts, build::is_pinned, error::shown};
+use mainstay_model::{Error, ErrorCode, backup::BackupMetadata, build::is_pinned, error::sanitize};
 
 pub(super) const OTHER_SERVERS: &str =
     "use version 17 or later, or the packages of apt.postgresql.org";
@@ -37,7 +37,7 @@ pub(super) fn refusal(node: &Node, need: &str) -> Error {
 }
 
 /// A backup does not record whether its data uses ICU, and that of a package does by default.
-pub(super) fn check_restore(node: &Node, facts: &Facts) -> Result<()> {
+pub(super) fn check_restore(node: &Node, facts: &BackupMetadata) -> Result<()> {
     let is_from_package = is_pinned(&node.plan.version) && !is_pinned(&facts.pinned_version());
     if !is_from_package || !is_missing(node) {
         return Ok(());
@@ -63,7 +63,7 @@ pub(super) async fn check_upgrade(node: &Node, to: &Node) -> Result<()> {
                 to,
                 &format!(
                     "with which database {} sorts text; {OTHER_SERVERS}",
-                    shown(&database.to_string())
+                    sanitize(&database.to_string())
                 ),
             ));
         }

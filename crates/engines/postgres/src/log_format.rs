@@ -1,7 +1,7 @@
 //! The server's log: `2026-12-29 08:31:50.123 UTC [17] shop@shop LOG:  text`.
 
 use crate::Postgres;
-use mainstay_drivers::server_log::{HIDDEN, LogFormat, LogLine};
+use mainstay_drivers::server_log::{LogFormat, LogLine, REDACTED};
 use mainstay_model::{Time, server_log::LogSeverity};
 
 /// What comes before a query in a message.
@@ -16,7 +16,7 @@ fn parts(line: &str) -> Option<(&str, bool, &str, &str)> {
 }
 
 impl LogFormat for Postgres {
-    fn read_line(&self, line: &str) -> LogLine {
+    fn parse_line(&self, line: &str) -> LogLine {
         let Some((time, _, level, message)) = parts(line) else { return LogLine::Continues(None) };
         let severity = match level {
             "DETAIL" | "HINT" | "QUERY" | "CONTEXT" | "STATEMENT" | "LOCATION" => {
@@ -34,9 +34,9 @@ impl LogFormat for Postgres {
     }
 
     /// Errors of sessions quote values, and functions can raise any text.
-    fn without_queries(&self, text: &str) -> String {
+    fn redact_queries(&self, text: &str) -> String {
         let line = text.lines().next().unwrap_or_default();
-        let Some((_, is_session, level, message)) = parts(line) else { return HIDDEN.into() };
+        let Some((_, is_session, level, message)) = parts(line) else { return REDACTED.into() };
         let query = QUERY_FOLLOWS.iter().filter_map(|mark| message.find(mark)).min();
         let kept = match level {
             _ if !is_session => query.or(message.find(": \"")),
@@ -44,8 +44,8 @@ impl LogFormat for Postgres {
             _ => Some(0),
         };
         match kept {
-            Some(kept) => format!("{}{HIDDEN}", &line[..line.len() - message.len() + kept]),
-            None if line.len() < text.len() => format!("{line}\n{HIDDEN}"),
+            Some(kept) => format!("{}{REDACTED}", &line[..line.len() - message.len() + kept]),
+            None if line.len() < text.len() => format!("{line}\n{REDACTED}"),
             None => line.into(),
         }
     }
@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn an_entry_has_its_time_its_severity_and_the_lines_that_follow() {
-        let read = |rest: &str| Postgres::PLAIN.read_line(&format!("{HEAD}{rest}"));
+        let read = |rest: &str| Postgres::PLAIN.parse_line(&format!("{HEAD}{rest}"));
         let begins = |severity, is_slow| LogLine::Begins {
             at: Time::parse("2026-12-29T08:31:50.123Z"),
             severity,
@@ -72,7 +72,7 @@ mod tests {
         assert_eq!(read("FATAL:  no"), begins(LogSeverity::Error, false));
         assert_eq!(read("shop@shop STATEMENT:  SELECT"), LogLine::Continues(None));
         assert_eq!(
-            Postgres::PLAIN.read_line("\tFROM größe WHERE ööööööööö"),
+            Postgres::PLAIN.parse_line("\tFROM größe WHERE ööööööööö"),
             LogLine::Continues(None)
         );
     }
@@ -86,13 +86,13 @@ mod tests {
             "shop@shop WARNING:  raised secret",
             "LOG:  server process (PID 5) was terminated by signal 9\nDETAIL:  Failed process was running: secret",
         ] {
-            let left = Postgres::PLAIN.without_queries(&format!("{HEAD}{entry}"));
+            let left = Postgres::PLAIN.redact_queries(&format!("{HEAD}{entry}"));
             assert!(left.starts_with(HEAD), "{left}");
-            assert!(left.ends_with(HIDDEN), "{left}");
+            assert!(left.ends_with(REDACTED), "{left}");
             assert!(!left.contains("secret"), "{left}");
         }
-        assert_eq!(Postgres::PLAIN.without_queries("\tWHERE secret"), HIDDEN);
+        assert_eq!(Postgres::PLAIN.redact_queries("\tWHERE secret"), REDACTED);
         let plain = format!("{HEAD}LOG:  checkpoint starting: time");
-        assert_eq!(Postgres::PLAIN.without_queries(&plain), plain);
+        assert_eq!(Postgres::PLAIN.redact_queries(&plain), plain);
     }
 }

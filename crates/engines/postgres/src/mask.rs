@@ -12,7 +12,7 @@ use crate::{
     views,
 };
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_model::{Error, ErrorCode, error::shown};
+use mainstay_model::{Error, ErrorCode, error::sanitize};
 
 /// Before the script, which may then give a role a password of its own. `masked` are the databases
 /// in which it has statements.
@@ -34,7 +34,7 @@ pub(super) async fn before_script(
             .map_err(sql("replacing the cluster's own database with an empty one"))?;
         notes.push(format!(
             "database {} is empty on the copy, as the script does not run there",
-            shown(own)
+            sanitize(own)
         ));
     }
     notes.extend(disable_logins(node).await?);
@@ -67,7 +67,7 @@ fn names(rows: &[tokio_postgres::Row]) -> Result<String> {
     let all: Vec<&[u8]> = first_column(rows)?;
     Ok(all
         .into_iter()
-        .map(|name| shown(&Name::new(name).to_string()))
+        .map(|name| sanitize(&Name::new(name).to_string()))
         .collect::<Vec<_>>()
         .join(", "))
 }
@@ -98,7 +98,7 @@ async fn drop_databases(node: &Node, masked: &[String], keep: &[String]) -> Resu
     {
         let message = format!(
             "the script selects database {}, but the databases that it can mask are: {}",
-            shown(name),
+            sanitize(name),
             names(&all)?
         );
         return Err(Error::failed(ErrorCode::ScriptFailed, message));
@@ -109,9 +109,9 @@ async fn drop_databases(node: &Node, masked: &[String], keep: &[String]) -> Resu
         .map(|name| match all.iter().any(|row| is(row, name)) {
             true => format!(
                 "database {} is kept with its original data: the script does not run there",
-                shown(name)
+                sanitize(name)
             ),
-            false => format!("the backup has no database {} to keep", shown(name)),
+            false => format!("the backup has no database {} to keep", sanitize(name)),
         })
         .collect();
     let others: Vec<_> = all
@@ -195,7 +195,11 @@ async fn refill_aggregates(node: &Node, database: &str, admin: &Session) -> Resu
         if let Err(e) =
             owner.batch_execute(&refresh).await.map_err(sql("it could not be refreshed"))
         {
-            notes.push(format!("the continuous aggregate {} is empty: {}", shown(view), e.message));
+            notes.push(format!(
+                "the continuous aggregate {} is empty: {}",
+                sanitize(view),
+                e.message
+            ));
         }
     }
     Ok(notes)

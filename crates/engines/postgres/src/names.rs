@@ -50,7 +50,7 @@ impl fmt::Display for Name {
 /// A connection whose first message names the database in its own bytes. The client's library takes
 /// UTF-8 alone, so it is given a stand-in of the same length, and the name is put in its place on
 /// the way.
-pub(super) struct Naming<S> {
+pub(super) struct RawNameStream<S> {
     stream: S,
     name: Name,
     begun: bool,
@@ -59,9 +59,9 @@ pub(super) struct Naming<S> {
     sent: usize,
 }
 
-impl<S> Naming<S> {
-    pub fn new(stream: S, name: Name) -> Naming<S> {
-        Naming { stream, name, begun: false, first: vec![], sent: 0 }
+impl<S> RawNameStream<S> {
+    pub fn new(stream: S, name: Name) -> RawNameStream<S> {
+        RawNameStream { stream, name, begun: false, first: vec![], sent: 0 }
     }
 
     fn begin(&mut self, message: &[u8]) {
@@ -77,7 +77,7 @@ impl<S> Naming<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Naming<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for RawNameStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -104,7 +104,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Naming<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Naming<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for RawNameStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -131,7 +131,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_first_message_has_the_name_itself() {
-        let mut stream = Naming::new(vec![], Name::new(b"caf\xe9"));
+        let mut stream = RawNameStream::new(vec![], Name::new(b"caf\xe9"));
         stream.write_all(b"user\0caf?\0database\0caf?\0\0").await.unwrap();
         stream.write_all(b"database\0caf?\0").await.unwrap();
         assert_eq!(stream.stream, b"user\0caf?\0database\0caf\xe9\0\0database\0caf?\0");

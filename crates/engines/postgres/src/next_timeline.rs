@@ -21,7 +21,7 @@ const TIMELINE: &str = "SELECT ('x' || substr(pg_walfile_name(pg_current_wal_ins
  WHERE NOT pg_is_in_recovery() AND NOT EXISTS (SELECT FROM pg_stat_replication WHERE application_name = 'mainstay_log')";
 
 /// Where the received log ends: its timeline, the segment that comes next, and where that begins.
-struct End {
+struct ReceivedWalEnd {
     timeline: u32,
     segment: String,
     at: u64,
@@ -54,7 +54,7 @@ pub(super) async fn lead(node: &Node, session: &Session, spool: &Path) -> Result
 }
 
 /// As `pg_receivewal` looks for it.
-fn end_of(files: &[(String, u64)]) -> Option<End> {
+fn end_of(files: &[(String, u64)]) -> Option<ReceivedWalEnd> {
     let segments = files.iter().filter(|(name, size)| {
         begin_of(name.strip_suffix(PARTIAL).unwrap_or(name), *size).is_some()
     });
@@ -64,7 +64,7 @@ fn end_of(files: &[(String, u64)]) -> Option<End> {
     let at = if newest.ends_with(PARTIAL) { begin } else { begin + size };
     let id = at >> 32;
     let number = (at & 0xFFFF_FFFF) / size;
-    Some(End {
+    Some(ReceivedWalEnd {
         timeline: u32::from_str_radix(&newest[..8], 16).ok()?,
         segment: format!("{id:08X}{number:08X}"),
         at,
@@ -90,7 +90,7 @@ pub(super) fn ends(history: &str) -> Vec<(u32, u64)> {
 }
 
 /// The timeline after the one that ends just there.
-fn following(history: &str, current: u32, end: &End) -> Option<u32> {
+fn following(history: &str, current: u32, end: &ReceivedWalEnd) -> Option<u32> {
     let lines = ends(history);
     let own =
         lines.iter().position(|(timeline, until)| *timeline == end.timeline && *until == end.at)?;
@@ -103,7 +103,7 @@ mod tests {
 
     const SIZE: u64 = 16 << 20;
 
-    fn end(names: &[&str]) -> End {
+    fn end(names: &[&str]) -> ReceivedWalEnd {
         end_of(&names.iter().map(|name| (name.to_string(), SIZE)).collect::<Vec<_>>()).unwrap()
     }
 

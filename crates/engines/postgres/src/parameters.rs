@@ -10,7 +10,7 @@ use list::rows;
 use mainstay_drivers::engine::NodePlan;
 use mainstay_engine_support::{Row, version_key};
 use mainstay_model::{
-    amount::{duration, size, switch, write_duration, write_size},
+    amount::{format_duration, format_size, parse_bool, parse_duration, parse_size},
     engine::{Parameter, ParameterKind},
 };
 
@@ -62,7 +62,7 @@ pub(super) fn all(version: &str) -> Vec<Parameter> {
 }
 
 /// One parameter as a plan wants it.
-pub(super) struct Wanted {
+pub(super) struct PostgresSetting {
     pub name: &'static str,
     pub kind: ParameterKind,
     pub needs_restart: bool,
@@ -73,14 +73,14 @@ pub(super) struct Wanted {
 
 /// A name that is not in the list, or a value that is none of its kind, never reaches the server,
 /// whoever let it into the plan.
-pub(super) fn wanted(plan: &NodePlan) -> Vec<Wanted> {
+pub(super) fn wanted(plan: &NodePlan) -> Vec<PostgresSetting> {
     let given = |name: &str, list: &[(&str, &str)]| {
         list.iter().find(|(n, _)| *n == name).map(|(_, value)| value.to_string())
     };
     let one = |Row(name, kind, default, needs_restart, _)| {
         let chosen = plan.settings.get(name).and_then(|value| with_unit(&kind, value));
         let ours = given(name, if plan.server_defaults { &ALWAYS } else { &ONCE });
-        Wanted { name, needs_restart, value: chosen.or(ours), default, kind }
+        PostgresSetting { name, needs_restart, value: chosen.or(ours), default, kind }
     };
     rows(major(&plan.version)).into_iter().map(one).collect()
 }
@@ -94,13 +94,13 @@ pub(super) fn lines(plan: &NodePlan) -> Vec<(&'static str, String)> {
 /// mean bytes and milliseconds.
 fn with_unit(kind: &ParameterKind, value: &str) -> Option<String> {
     match kind {
-        ParameterKind::Size { .. } => size(value).map(write_size),
-        ParameterKind::Duration { .. } => duration(value).map(write_duration),
+        ParameterKind::Size { .. } => parse_size(value).map(format_size),
+        ParameterKind::Duration { .. } => parse_duration(value).map(format_duration),
         ParameterKind::Integer { .. } => value.parse::<i64>().ok().map(|n| n.to_string()),
         ParameterKind::Decimal { .. } => {
             value.parse::<f64>().ok().filter(|n| n.is_finite()).map(|n| n.to_string())
         }
-        ParameterKind::Boolean => switch(value).map(|on| if on { "on" } else { "off" }.into()),
+        ParameterKind::Boolean => parse_bool(value).map(|on| if on { "on" } else { "off" }.into()),
         ParameterKind::OneOf { values } => values.iter().any(|v| v == value).then(|| value.into()),
         ParameterKind::Text { .. } => None,
     }

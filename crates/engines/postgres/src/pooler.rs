@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Error, Result,
     engine::Node,
-    install::{Distribution, Packages},
+    install::{Distribution, DistroPackages},
     pooler::Pooler,
     runtime::{FileSpec, InstanceSpec, Signal},
 };
@@ -35,14 +35,14 @@ SELECT format(E'"%s" "%s"\n', replace(rolname, '"', '""'), rolpassword) FROM pg_
 
 #[async_trait]
 impl Pooler for Postgres {
-    fn program(&self, extra: &[PathBuf]) -> Result<PathBuf> {
+    fn find_program(&self, extra: &[PathBuf]) -> Result<PathBuf> {
         let roots = extra.iter().map(PathBuf::as_path).chain([Path::new("/")]);
         let mut all = roots.flat_map(|root| {
             ["usr/sbin", "usr/bin", "usr/local/bin"].map(|dir| root.join(dir).join("pgbouncer"))
         });
         let missing = || {
-            let command = Packages { names: "pgbouncer", on: Distribution::ALL }
-                .command(Distribution::of_this_machine());
+            let command = DistroPackages { names: "pgbouncer", distributions: Distribution::ALL }
+                .install_command(Distribution::detect());
             let hint = command.map_or("install it from pgbouncer.org".into(), |command| {
                 format!("run `{command}`")
             });
@@ -52,7 +52,7 @@ impl Pooler for Postgres {
         all.find(|program| host_files::is_file(program)).ok_or_else(missing)
     }
 
-    async fn users(&self, node: &Node) -> Result<Secret> {
+    async fn read_users(&self, node: &Node) -> Result<Secret> {
         let rows = admin(node)
             .await?
             .query(LINES, &[])
@@ -61,7 +61,7 @@ impl Pooler for Postgres {
         Ok(Secret::new(first_column::<&str, String>(&rows)?))
     }
 
-    fn files(&self, dir: &Path, pooling: &Pooling, users: Option<&Secret>) -> Vec<FileSpec> {
+    fn config_files(&self, dir: &Path, pooling: &Pooling, users: Option<&Secret>) -> Vec<FileSpec> {
         let pooler = &pooling.route.pooler;
         let back = &pooling.route.back;
         let size = pooling.size;
@@ -85,7 +85,7 @@ impl Pooler for Postgres {
             .collect()
     }
 
-    fn spec(
+    fn instance_spec(
         &self,
         program: PathBuf,
         dir: &Path,

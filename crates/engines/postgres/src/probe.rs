@@ -4,15 +4,15 @@
 
 use crate::{
     connect::{Session, takes_no_logins, try_admin},
-    in_force, slots,
+    current_settings, slots,
     tools::{parse_lsn, position},
 };
 use mainstay_drivers::engine::{Exposure, Node, PROBE_TIMEOUT};
 use mainstay_engine_support::{by_process, is_backlog_full};
 use mainstay_model::{
     Time,
-    engine::WaitingSetting,
-    node::{EngineState, NodeRole, Observed, Position},
+    engine::PendingSetting,
+    node::{EngineState, NodeObservation, NodeRole, WalPosition},
     node_limit::{LimitEffect, LimitName, NodeLimit},
 };
 use std::time::Duration;
@@ -68,7 +68,7 @@ SELECT (SELECT count(*) FROM pg_stat_activity
            + coalesce(current_setting('reserved_connections', true)::bigint, 0) AS reserved";
 
 /// Where a running server stands.
-pub(super) struct Standing {
+pub(super) struct ServerStatus {
     pub recovering: bool,
     pub system: String,
     pub timeline: Option<u32>,
@@ -83,13 +83,13 @@ pub(super) struct Standing {
     since: Option<f64>,
 }
 
-impl Standing {
-    pub async fn look(session: &Session) -> Result<Standing, tokio_postgres::Error> {
+impl ServerStatus {
+    pub async fn look(session: &Session) -> Result<ServerStatus, tokio_postgres::Error> {
         let row = session.query_one(WHERE, &[]).await?;
         let bytes = |column: &str| {
             row.try_get::<_, Option<&str>>(column).map(|text| text.and_then(parse_lsn))
         };
-        Ok(Standing {
+        Ok(ServerStatus {
             recovering: row.try_get("recovering")?,
             system: row.try_get("system")?,
             timeline: row
@@ -106,7 +106,7 @@ impl Standing {
         })
     }
 
-    pub fn position(&self) -> Option<Position> {
+    pub fn position(&self) -> Option<WalPosition> {
         Some(position(&self.system, self.timeline?, self.held?))
     }
 
@@ -126,36 +126,40 @@ impl Standing {
     }
 }
 
-pub(super) async fn probe(node: &Node, now: Time) -> Observed {
+pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
     match tokio::time::timeout(PROBE_TIMEOUT, look(node, now)).await {
         Ok(observed) => observed,
-        Err(_) => {
-            Observed::unknown(now, format!("PostgreSQL did not answer within {PROBE_TIMEOUT:?}"))
-        }
+        Err(_) => NodeObservation::unknown(
+            now,
+            format!("PostgreSQL did not answer within {PROBE_TIMEOUT:?}"),
+        ),
     }
 }
 
-async fn look(node: &Node, now: Time) -> Observed {
+async fn look(node: &Node, now: Time) -> NodeObservation {
     if node.exposure == Exposure::Served && takes_no_logins(node).await {
-        return Observed {
+        return NodeObservation {
             state: EngineState::Starting,
             detail: Some("the database system is starting up".into()),
-            ..Observed::unknown(now, "")
+            ..NodeObservation::unknown(now, "")
         };
     }
     let session = match try_admin(node).await {
         Ok(session) => session,
         Err(e) if e.code() == Some(&SqlState::CANNOT_CONNECT_NOW) => return starting(now, &e),
         Err(e) if e.as_db_error().is_some() => {
-            return Observed::unknown(now, format!("PostgreSQL rejected Mainstay's login: {e}"));
+            return NodeObservation::unknown(
+                now,
+                format!("PostgreSQL rejected Mainstay's login: {e}"),
+            );
         }
         Err(e) if is_backlog_full(&e) => {
-            return Observed::unknown(now, "the server does not answer");
+            return NodeObservation::unknown(now, "the server does not answer");
         }
         Err(e) => {
             return by_process(
                 node,
-                Observed::unknown(now, format!("no answer on the socket: {e}")),
+                NodeObservation::unknown(now, format!("no answer on the socket: {e}")),
                 None,
             )
             .await;
@@ -163,28 +167,32 @@ async fn look(node: &Node, now: Time) -> Observed {
     };
     match observe(&session, node, now).await {
         Ok(observed) => observed,
-        Err(e) => Observed::unknown(
+        Err(e) => NodeObservation::unknown(
             now,
             format!("PostgreSQL accepted the login, but did not answer a query: {e}"),
         ),
     }
 }
 
-fn starting(now: Time, e: &tokio_postgres::Error) -> Observed {
+fn starting(now: Time, e: &tokio_postgres::Error) -> NodeObservation {
     let said = e.as_db_error().map(|db| db.message().to_string());
-    Observed { state: EngineState::Starting, detail: said, ..Observed::unknown(now, "") }
+    NodeObservation {
+        state: EngineState::Starting,
+        detail: said,
+        ..NodeObservation::unknown(now, "")
+    }
 }
 
 async fn observe(
     session: &Session,
     node: &Node,
     now: Time,
-) -> Result<Observed, tokio_postgres::Error> {
-    let (standing, who, waiting) =
+) -> Result<NodeObservation, tokio_postgres::Error> {
+    let (standing, who, pending_settings) =
         tokio::try_join!(settled(session), session.query_one(WHO, &[]), waiting(session, node))?;
     let mut lost: Vec<String> = who.try_get("lost")?;
     lost.retain(|slot| slots::is_own(node.plan.cluster_name.as_str(), slot));
-    let mut seen = Observed {
+    let mut seen = NodeObservation {
         state: EngineState::Ready,
         role: Some(if standing.recovering { NodeRole::Replica } else { NodeRole::Primary }),
         position: standing.position(),
@@ -194,8 +202,8 @@ async fn observe(
         detail: (!lost.is_empty()).then(|| {
             format!("WAL that {} needed was deleted; rebuild these nodes", lost.join(", "))
         }),
-        waiting,
-        ..Observed::unknown(now, "")
+        pending_settings,
+        ..NodeObservation::unknown(now, "")
     };
     seen.health.lost_replicas = lost.iter().map(|slot| slot.replace('_', "-")).collect();
     seen.health.limits.push(connections(
@@ -243,32 +251,32 @@ fn connections(node: &Node, taken: i64, most: i64, reserved: i64) -> NodeLimit {
 async fn waiting(
     session: &Session,
     node: &Node,
-) -> Result<Vec<WaitingSetting>, tokio_postgres::Error> {
+) -> Result<Vec<PendingSetting>, tokio_postgres::Error> {
     if node.exposure == Exposure::Isolated {
         Ok(vec![])
     } else {
-        in_force::waiting(session, node).await
+        current_settings::waiting(session, node).await
     }
 }
 
 /// A receiver that was not spoken to yet may be turned away the next moment: looked at again, it is
 /// another one then, or none.
-async fn settled(session: &Session) -> Result<Standing, tokio_postgres::Error> {
-    let first = Standing::look(session).await?;
+async fn settled(session: &Session) -> Result<ServerStatus, tokio_postgres::Error> {
+    let first = ServerStatus::look(session).await?;
     if !first.is_streaming() || first.spoken_to {
         return Ok(first);
     }
     tokio::time::sleep(SECOND_LOOK).await;
-    let second = Standing::look(session).await?;
+    let second = ServerStatus::look(session).await?;
     let same = second.receiver == first.receiver;
-    Ok(if same { second } else { Standing { link: None, ..second } })
+    Ok(if same { second } else { ServerStatus { link: None, ..second } })
 }
 
 /// Zero when nothing is missing. Where something is, a second look shows whether that was on its
 /// way.
 async fn lag_seconds(
     session: &Session,
-    first: &Standing,
+    first: &ServerStatus,
 ) -> Result<Option<f64>, tokio_postgres::Error> {
     match first.lag_bytes() {
         None => return Ok(None),
@@ -276,7 +284,7 @@ async fn lag_seconds(
         Some(_) => {}
     }
     tokio::time::sleep(SECOND_LOOK).await;
-    let second = Standing::look(session).await?;
+    let second = ServerStatus::look(session).await?;
     if second.replayed >= first.sent {
         return Ok(Some(SECOND_LOOK.as_secs_f64()));
     }

@@ -10,17 +10,17 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     delta::ReplicasFromBackups,
-    engine::{Node, Upstream},
+    engine::{ClusterPeer, Node},
 };
 use mainstay_engine_support::remove_file;
 
 #[async_trait]
 impl ReplicasFromBackups for Postgres {
-    async fn reserve_log(&self, node: &Node, upstream: &Upstream) -> Result<()> {
+    async fn reserve_wal(&self, node: &Node, upstream: &ClusterPeer) -> Result<()> {
         ensure_slot(&peer(node, upstream).await?, &slot_name(&node.plan.name)).await
     }
 
-    async fn make_replica(&self, node: &Node, upstream: &Upstream) -> Result<()> {
+    async fn make_replica(&self, node: &Node, upstream: &ClusterPeer) -> Result<()> {
         for name in ["recovery.signal", "backup_manifest"] {
             remove_file(&node.paths.data.join(name)).await?;
         }

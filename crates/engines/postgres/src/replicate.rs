@@ -11,7 +11,7 @@ use crate::{
 };
 use mainstay_drivers::{
     Result,
-    engine::{Node, Upstream},
+    engine::{ClusterPeer, Node},
     files,
     progress::Progress,
 };
@@ -21,12 +21,12 @@ use std::{path::Path, time::Duration};
 use tokio::time::{Instant, sleep};
 use tokio_postgres::error::SqlState;
 
-pub(super) async fn join(node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()> {
+pub(super) async fn join(node: &Node, upstream: &ClusterPeer, progress: &Progress) -> Result<()> {
     let data = &node.paths.data;
     if is_complete(data) {
         return adopt(node, upstream).await;
     }
-    progress.say(&format!("copying the data of {}", upstream.name));
+    progress.start_phase(&format!("copying the data of {}", upstream.name));
     let fresh = sibling(data, ".new");
     remove_dir(&fresh).await?;
     let primary = peer(node, upstream).await?;
@@ -34,14 +34,14 @@ pub(super) async fn join(node: &Node, upstream: &Upstream, progress: &Progress) 
     let slot = slot_name(&node.plan.name);
     drop_slot(&primary, &slot).await?;
     ensure_slot(&primary, &slot).await?;
-    progress.total(size_of(&primary).await?);
+    progress.set_total(size_of(&primary).await?);
     seed(node, upstream, &fresh, progress).await?;
     write_following(node, upstream, &fresh).await?;
     publish(&fresh, data).await
 }
 
 /// A directory that is complete was finished by an earlier call, or it is not ours to replace.
-async fn adopt(node: &Node, upstream: &Upstream) -> Result<()> {
+async fn adopt(node: &Node, upstream: &ClusterPeer) -> Result<()> {
     if files::is_file(node.paths.data.join("standby.signal")) {
         return write_following(node, upstream, &node.paths.data).await;
     }
@@ -61,7 +61,12 @@ async fn size_of(primary: &Session) -> Result<u64> {
     Ok(total.unsigned_abs())
 }
 
-async fn seed(node: &Node, upstream: &Upstream, fresh: &Path, progress: &Progress) -> Result<()> {
+async fn seed(
+    node: &Node,
+    upstream: &ClusterPeer,
+    fresh: &Path,
+    progress: &Progress,
+) -> Result<()> {
     node.put_dir(&node.paths.run).await?;
     node.put_files(vec![pass_file_spec(node)]).await?;
     let mut args: Vec<String> =
@@ -91,7 +96,11 @@ async fn seed(node: &Node, upstream: &Upstream, fresh: &Path, progress: &Progres
 }
 
 /// Makes the data directory that of a replica of `upstream`. Returns whether anything changed.
-pub(super) async fn write_following(node: &Node, upstream: &Upstream, data: &Path) -> Result<()> {
+pub(super) async fn write_following(
+    node: &Node,
+    upstream: &ClusterPeer,
+    data: &Path,
+) -> Result<()> {
     let wanted = following(&read_auto_conf(data).await?, node, upstream);
     let files = vec![
         pass_file_spec(node),
@@ -101,7 +110,7 @@ pub(super) async fn write_following(node: &Node, upstream: &Upstream, data: &Pat
     node.put_files(files).await
 }
 
-pub(super) async fn leave(node: &Node, leaving: &Upstream) -> Result<()> {
+pub(super) async fn leave(node: &Node, leaving: &ClusterPeer) -> Result<()> {
     drop_slot(&admin(node).await?, &slot_name(&leaving.name)).await
 }
 

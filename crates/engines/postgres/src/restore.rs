@@ -14,26 +14,26 @@ use crate::{
     connect::{Session, admin, ident, sql, try_admin},
     edition::{self, Edition},
     migration,
-    probe::Standing,
-    prove::{is_alarm, point},
-    restored_files::{Reread, check_libraries, prepare, settle},
+    probe::ServerStatus,
+    restore_checks::{is_alarm, point},
+    restore_checksums::CheckedRestore,
+    restored_files::{RereadFiles, check_libraries, prepare, settle},
     roles,
-    survey::Survey,
+    survey::DatabaseSurvey,
     tools::LONG,
-    written::CheckedRestore,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     delta::{DeltaMethod, ReplicasFromBackups},
-    engine::{AccountKeeper, Backups, Incremental, Node, Restore, Target},
-    gate::Gate,
+    engine::{AccountManager, Backups, IncrementalBackups, Node, RestoreHooks, TargetCluster},
+    gate::CaptureGate,
     progress::Progress,
-    storage::{Known, Source},
+    storage::{BaseBackup, SnapshotSource},
 };
 use mainstay_model::{
     Error, ErrorCode,
-    backup::{Check, Facts},
+    backup::{BackupMetadata, Check},
 };
 use std::{
     path::{Path, PathBuf},
@@ -48,15 +48,19 @@ const AS_POSTGRES: &str = "runuser -u postgres --";
 
 #[async_trait]
 impl Backups for Postgres {
-    fn check_restore_target(&self, facts: &Facts, target: &Target<'_>) -> Result<Vec<String>> {
+    fn check_restore_target(
+        &self,
+        facts: &BackupMetadata,
+        target: &TargetCluster<'_>,
+    ) -> Result<Vec<String>> {
         can_be_called(facts, target).map(|()| vec![])
     }
 
-    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         capture(node, None, None, progress).await
     }
 
-    async fn check_compatible(&self, node: &Node, facts: &Facts) -> Result<()> {
+    async fn check_compatible(&self, node: &Node, facts: &BackupMetadata) -> Result<()> {
         check_libraries(node, facts).await
     }
 
@@ -68,17 +72,17 @@ impl Backups for Postgres {
         Some(self)
     }
 
-    fn begin_restore(&self, node: &Node) -> Option<Arc<dyn Restore>> {
+    fn begin_restore(&self, node: &Node) -> Option<Arc<dyn RestoreHooks>> {
         Some(Arc::new(CheckedRestore::new(node)))
     }
 
-    async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
-        prepare(node, facts, Reread::All).await
+    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
+        prepare(node, facts, RereadFiles::All).await
     }
 
-    async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+    async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         let session = recovered(node).await?;
-        let standing = Standing::look(&session).await.map_err(sql("reading the timeline"))?;
+        let standing = ServerStatus::look(&session).await.map_err(sql("reading the timeline"))?;
         let mut checks = vec![identity(&standing, facts)];
         rename(&session, node, facts).await?;
         self.ensure(node).await?;
@@ -88,7 +92,7 @@ impl Backups for Postgres {
         if let Some(edition) = edition::of(node) {
             checks.extend(edition.works(node).await?);
         }
-        let survey = Survey::take(node, &session).await?;
+        let survey = DatabaseSurvey::take(node, &session).await?;
         if !facts.exact.is_empty() {
             checks.push(table_counts(&survey, node, facts));
         }
@@ -96,7 +100,7 @@ impl Backups for Postgres {
         Ok(checks)
     }
 
-    async fn prove(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+    async fn run_test_checks(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         let mut proof: Vec<Check> = point(node, facts).await?.into_iter().collect();
         // An index that was sorted by other rules is not damaged.
         let sorted = match collations::changed(node).await?.is_empty() {
@@ -108,7 +112,7 @@ impl Backups for Postgres {
         proof.push(match sorted {
             Ok(_) => amcheck(node).await?,
             Err(e) if e.is_transient() => return Err(e),
-            Err(e) => Check::absent(
+            Err(e) => Check::skipped(
                 "amcheck",
                 format!("not checked, as this host sorts text by other rules: {}", e.message),
             ),
@@ -116,12 +120,12 @@ impl Backups for Postgres {
         Ok(proof)
     }
 
-    fn is_alarm(&self, line: &str) -> bool {
+    fn is_damage_report(&self, line: &str) -> bool {
         is_alarm(line)
     }
 
-    async fn settle(&self, node: &Node) -> Result<()> {
-        settle(node, Reread::All).await
+    async fn finish_restore(&self, node: &Node) -> Result<()> {
+        settle(node, RereadFiles::All).await
     }
 
     fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
@@ -158,18 +162,18 @@ impl Backups for Postgres {
 }
 
 #[async_trait]
-impl Incremental for Postgres {
-    fn lists(&self) -> &'static [&'static str] {
+impl IncrementalBackups for Postgres {
+    fn manifest_paths(&self) -> &'static [&'static str] {
         &[MANIFEST, PIECES]
     }
 
-    async fn capture_on(
+    async fn capture_incremental(
         &self,
         node: &Node,
-        known: Arc<Known>,
-        gate: Option<Arc<dyn Gate>>,
+        known: Arc<BaseBackup>,
+        gate: Option<Arc<dyn CaptureGate>>,
         progress: &Progress,
-    ) -> Result<Box<dyn Source>> {
+    ) -> Result<Box<dyn SnapshotSource>> {
         capture(node, Some(known), gate, progress).await
     }
 }
@@ -202,7 +206,7 @@ pub(super) async fn recovered(node: &Node) -> Result<Session> {
     }
 }
 
-fn identity(standing: &Standing, facts: &Facts) -> Check {
+fn identity(standing: &ServerStatus, facts: &BackupMetadata) -> Check {
     let timeline = standing.timeline.map(|t| t.to_string()).unwrap_or_else(|| "unknown".into());
     let detail = format!(
         "system {}, now on timeline {timeline}; the backup is from system {}",
@@ -213,7 +217,7 @@ fn identity(standing: &Standing, facts: &Facts) -> Check {
 
 /// Whether the data can have the names it is to have. Backups of earlier versions do not list
 /// roles.
-pub(super) fn can_be_called(facts: &Facts, target: &Target<'_>) -> Result<()> {
+pub(super) fn can_be_called(facts: &BackupMetadata, target: &TargetCluster<'_>) -> Result<()> {
     let is_new = |noun: &str, new: &str| facts.names.get(noun).is_some_and(|old| old != new);
     let has_database = |name: &str| facts.exact.contains_key(&format!("tables.{name}"));
     if let Some(name) =
@@ -236,7 +240,7 @@ fn taken(noun: &str, old: &str, new: &str) -> Error {
 }
 
 /// Gives the data the names it has in this cluster.
-async fn rename(session: &Session, node: &Node, facts: &Facts) -> Result<()> {
+async fn rename(session: &Session, node: &Node, facts: &BackupMetadata) -> Result<()> {
     let user = &node.plan.accounts.user;
     let database = user.database.clone().unwrap_or_default();
     rename_one(session, "role", facts.names.get("role"), &user.user).await?;
@@ -265,7 +269,7 @@ async fn rename_one(session: &Session, noun: &str, old: Option<&String>, new: &s
 }
 
 /// Compares what was counted at the backup with what is here now, under the names of now.
-fn table_counts(survey: &Survey, node: &Node, facts: &Facts) -> Check {
+fn table_counts(survey: &DatabaseSurvey, node: &Node, facts: &BackupMetadata) -> Check {
     let new = node.plan.accounts.user.database.as_deref().unwrap_or_default();
     let renamed = |key: &str| match (key.strip_prefix("tables."), facts.names.get("database")) {
         (Some(database), Some(old)) if database == old => format!("tables.{new}"),
@@ -288,7 +292,7 @@ fn table_counts(survey: &Survey, node: &Node, facts: &Facts) -> Check {
         .map(|(_, tables)| tables)
         .sum();
     let detail = if wrong.is_empty() {
-        format!("{}, as in the backup", mainstay_model::text::count(tables, "table"))
+        format!("{}, as in the backup", mainstay_model::text::pluralize(tables, "table"))
     } else {
         wrong.join("; ")
     };
@@ -304,15 +308,18 @@ mod tests {
         let map = |all: &[(&str, &str)]| {
             all.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect()
         };
-        let facts = Facts {
+        let facts = BackupMetadata {
             names: map(&[("role", "shop"), ("database", "shop")]),
             exact: [("tables.shop".into(), 1), ("tables.reports".into(), 1)].into(),
             roles: vec!["shop".into(), "ada".into()],
-            ..Facts::default()
+            ..BackupMetadata::default()
         };
         let called = |name: &str| {
-            can_be_called(&facts, &Target { user: name, database: Some(name), settings: &map(&[]) })
-                .map_err(|e| e.message)
+            can_be_called(
+                &facts,
+                &TargetCluster { user: name, database: Some(name), settings: &map(&[]) },
+            )
+            .map_err(|e| e.message)
         };
         assert!(called("shop").is_ok());
         assert!(called("copy").is_ok());

@@ -3,9 +3,10 @@
 
 use crate::{
     config::{auto_conf, cleaned, isolated_files, read_auto_conf},
-    edition, icu,
+    edition,
+    error_classes::is_of_the_host,
+    icu,
     tools::{ControlData, LONG, Tool},
-    trouble::is_of_the_host,
 };
 use mainstay_drivers::{
     Result,
@@ -15,7 +16,7 @@ use mainstay_drivers::{
 use mainstay_engine_support::{arg, give_to, last_words, private_file, remove_file, version_key};
 use mainstay_model::{
     Error, ErrorCode,
-    backup::{Check, Facts},
+    backup::{BackupMetadata, Check},
 };
 
 /// Directories the server wants to find and a storage may not have kept, being empty.
@@ -42,12 +43,16 @@ const DIRECTORIES: [&str; 18] = [
 
 /// Whether files have to be read for their checksums, or were found good while they were written.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reread {
+pub(crate) enum RereadFiles {
     All,
     No,
 }
 
-pub(crate) async fn prepare(node: &Node, facts: &Facts, reread: Reread) -> Result<Vec<Check>> {
+pub(crate) async fn prepare(
+    node: &Node,
+    facts: &BackupMetadata,
+    reread: RereadFiles,
+) -> Result<Vec<Check>> {
     let data = &node.paths.data;
     same_major(node, facts).await?;
     check_libraries(node, facts).await?;
@@ -74,7 +79,7 @@ pub(crate) async fn prepare(node: &Node, facts: &Facts, reread: Reread) -> Resul
     Ok(vec![file_list(node, reread).await?])
 }
 
-pub(crate) async fn settle(node: &Node, reread: Reread) -> Result<()> {
+pub(crate) async fn settle(node: &Node, reread: RereadFiles) -> Result<()> {
     let control = ControlData::read(node).await?;
     if control.state != "shut down" {
         let sentence = format!(
@@ -83,7 +88,7 @@ pub(crate) async fn settle(node: &Node, reread: Reread) -> Result<()> {
         );
         return Err(Error::conflict(ErrorCode::NotClean, sentence));
     }
-    if control.data_checksums && reread == Reread::All {
+    if control.data_checksums && reread == RereadFiles::All {
         page_checksums(node).await?;
     }
     let data = &node.paths.data;
@@ -104,7 +109,7 @@ pub(crate) async fn settle(node: &Node, reread: Reread) -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn check_libraries(node: &Node, facts: &Facts) -> Result<()> {
+pub(crate) async fn check_libraries(node: &Node, facts: &BackupMetadata) -> Result<()> {
     icu::check_restore(node, facts)?;
     if let Some(edition) = edition::of(node) {
         edition.same_version(&node.installed, facts).await?;
@@ -113,7 +118,7 @@ pub(crate) async fn check_libraries(node: &Node, facts: &Facts) -> Result<()> {
 }
 
 /// Data files of one major version mean nothing to another.
-async fn same_major(node: &Node, facts: &Facts) -> Result<()> {
+async fn same_major(node: &Node, facts: &BackupMetadata) -> Result<()> {
     let found =
         unblocked::read_to_string(node.paths.data.join("PG_VERSION")).await.unwrap_or_default();
     let here =
@@ -129,16 +134,16 @@ async fn same_major(node: &Node, facts: &Facts) -> Result<()> {
 }
 
 /// Every file's presence, size and checksum, and the log's own, by PostgreSQL's own tool.
-async fn file_list(node: &Node, reread: Reread) -> Result<Check> {
+async fn file_list(node: &Node, reread: RereadFiles) -> Result<Check> {
     let mut args = vec!["--quiet".into(), arg(&node.paths.data)];
-    if reread == Reread::No {
+    if reread == RereadFiles::No {
         args.insert(0, "--skip-checksums".into());
     }
     let out = Tool { name: "pg_verifybackup", args, env: vec![], stdin: vec![], timeout: LONG }
         .run(node)
         .await?;
     Ok(match out.status {
-        0 if reread == Reread::No => Check::new(
+        0 if reread == RereadFiles::No => Check::new(
             "file_list",
             true,
             "all files have their checksums, and pg_verifybackup found them complete",

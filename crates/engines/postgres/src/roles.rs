@@ -12,7 +12,7 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::version_key;
-use mainstay_model::error::shown;
+use mainstay_model::error::sanitize;
 
 const ADMIN_OPTION_SINCE: u32 = 16;
 
@@ -104,5 +104,5 @@ pub(super) async fn lost_by_upgrade(node: &Node, to: &Node) -> Result<Vec<String
         .into_iter()
         .map(|name| Name::new(name).to_string())
         .filter(|role| !node.plan.accounts.has_login(role));
-    Ok(roles.map(|role| warning(shown(&role))).collect())
+    Ok(roles.map(|role| warning(sanitize(&role))).collect())
 }

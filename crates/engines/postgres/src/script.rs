@@ -8,12 +8,12 @@ use crate::{
     mask,
 };
 use async_trait::async_trait;
-use mainstay_drivers::{Result, engine::Node, script::Scripts};
-use mainstay_model::{Error, ErrorCode, error::shown};
+use mainstay_drivers::{Result, engine::Node, script::ScriptRunner};
+use mainstay_model::{Error, ErrorCode, error::sanitize};
 use tokio_postgres::error::{ErrorPosition, SqlState};
 
 #[async_trait]
-impl Scripts for Postgres {
+impl ScriptRunner for Postgres {
     async fn run(&self, node: &Node, script: &str) -> Result<()> {
         for part in split(script, own_database(node))? {
             let session = as_owner_in(node, part.database).await?;
@@ -44,16 +44,16 @@ impl Scripts for Postgres {
 
 /// Consecutive lines of a script that run in one database.
 #[derive(Debug)]
-struct Part<'a> {
+struct ScriptSection<'a> {
     database: &'a str,
     first_line: usize,
     sql: String,
     has_statement: bool,
 }
 
-impl<'a> Part<'a> {
+impl<'a> ScriptSection<'a> {
     fn new(database: &'a str, first_line: usize) -> Self {
-        Part { database, first_line, sql: String::new(), has_statement: false }
+        ScriptSection { database, first_line, sql: String::new(), has_statement: false }
     }
 
     fn failure(&self, e: &tokio_postgres::Error) -> Error {
@@ -65,7 +65,7 @@ impl<'a> Part<'a> {
         };
         let code = refused.code().code();
         let why = refused.message();
-        let database = shown(self.database);
+        let database = sanitize(self.database);
         let line = match refused.position() {
             Some(ErrorPosition::Original(at)) => {
                 format!(
@@ -94,14 +94,14 @@ impl<'a> Part<'a> {
 
 /// A script without `\c` is one part in the database `own`. Any other has to name all its
 /// databases, so that a preamble such as `SET …` cannot make `own` count as masked.
-fn split<'a>(script: &'a str, own: &'a str) -> Result<Vec<Part<'a>>> {
+fn split<'a>(script: &'a str, own: &'a str) -> Result<Vec<ScriptSection<'a>>> {
     let refusal = |why: String| {
         Error::failed(ErrorCode::ScriptFailed, format!("the script cannot run: {why}"))
             .with_field("script")
     };
     let mut splitter = Splitter::default();
-    let mut part = Part::new(own, 1);
-    let mut parts: Vec<Part<'a>> = vec![];
+    let mut part = ScriptSection::new(own, 1);
+    let mut parts: Vec<ScriptSection<'a>> = vec![];
     for (index, line) in script.split_inclusive('\n').enumerate() {
         if splitter.is_unfinished() || !line.trim_start().starts_with('\\') {
             part.has_statement |= !splitter.line(line).is_empty();
@@ -118,10 +118,10 @@ fn split<'a>(script: &'a str, own: &'a str) -> Result<Vec<Part<'a>>> {
         if parts.is_empty() && part.has_statement {
             return Err(refusal(format!(
                 "it has statements before its first \\c; if they mask database {0}, put \\c {0} first",
-                shown(own)
+                sanitize(own)
             )));
         }
-        parts.push(std::mem::replace(&mut part, Part::new(database, index + 2)));
+        parts.push(std::mem::replace(&mut part, ScriptSection::new(database, index + 2)));
     }
     if parts.is_empty() {
         return Ok(vec![part]);

@@ -7,7 +7,7 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{
-    error::shown,
+    error::sanitize,
     node_limit::{NodeLimit, Sequence},
     sequence_cache::SequenceCache,
 };
@@ -63,7 +63,7 @@ async fn read_due(
     for row in session.query(ACTIVITY, &[]).await.map_err(sql(DOING))? {
         let id: u32 = row.cell(0)?;
         let page_reads = row.count(1)?;
-        if cache.is_due(&key(id), page_reads) {
+        if cache.mark_and_check_due(&key(id), page_reads) {
             due.insert(id, page_reads);
         }
     }
@@ -88,8 +88,8 @@ fn limit(row: &Row, database: &Name) -> Result<Option<NodeLimit>> {
     let name = Name::new(row.cell(1)?);
     let object = format!(
         "the sequence {} in database {}",
-        shown(&name.to_string()),
-        shown(&database.to_string())
+        sanitize(&name.to_string()),
+        sanitize(&database.to_string())
     );
-    Ok(Some(sequence.limit(object, ADVICE)))
+    Ok(Some(sequence.usage_as_limit(object, ADVICE)))
 }

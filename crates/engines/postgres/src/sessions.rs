@@ -20,10 +20,13 @@ use login::Login;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    sessions::{Duplex, Follower, Followers, Obstacle, Sessions, Standing, UNKNOWN_PROTOCOL},
+    sessions::{
+        Duplex, PinReason, SessionHandover, SessionMobility, SessionTracker, TrackerFactory,
+        UNKNOWN_PROTOCOL,
+    },
 };
-use mainstay_model::{Secret, route::Verifiers};
-use messages::{Frames, Talk, UNTAGGED, message};
+use mainstay_model::{Secret, route::PasswordVerifiers};
+use messages::{Frames, NodeExchange, UNTAGGED, message};
 use parking_lot::{Mutex, MutexGuard};
 use state::State;
 use statements::STATEMENTS;
@@ -56,8 +59,8 @@ fn cancel_keys() -> MutexGuard<'static, BTreeMap<Vec<u8>, Vec<u8>>> {
 }
 
 #[async_trait]
-impl Sessions for Postgres {
-    fn followers(&self) -> Followers {
+impl SessionHandover for Postgres {
+    fn tracker_factory(&self) -> TrackerFactory {
         let names = Arc::default();
         Box::new(move || {
             let mut session = Session::default();
@@ -66,7 +69,7 @@ impl Sessions for Postgres {
         })
     }
 
-    async fn verifiers(&self, node: &Node) -> Result<Verifiers> {
+    async fn verifiers(&self, node: &Node) -> Result<PasswordVerifiers> {
         let rows = admin(node)
             .await?
             .query(login::STORED_KEYS, &[])
@@ -109,7 +112,7 @@ struct Session {
     reads_differently: bool,
     moving: State,
     /// Once set, nothing more is looked at.
-    obstacle: Option<Obstacle>,
+    obstacle: Option<PinReason>,
 }
 
 impl Session {
@@ -128,7 +131,7 @@ impl Session {
             && (self.pending > 0 || self.status == Some(b'I'))
     }
 
-    fn take_request(&mut self, bytes: &mut &[u8]) -> Result<(), Obstacle> {
+    fn take_request(&mut self, bytes: &mut &[u8]) -> Result<(), PinReason> {
         let piece = self.requests.take(bytes, !self.login.startup.is_empty())?;
         let tag = self.requests.tag;
         let (body, is_cut) = &mut self.request;
@@ -157,7 +160,7 @@ impl Session {
         Ok(())
     }
 
-    fn note_request(&mut self, tag: u8, body: Vec<u8>, is_cut: bool) -> Result<(), Obstacle> {
+    fn note_request(&mut self, tag: u8, body: Vec<u8>, is_cut: bool) -> Result<(), PinReason> {
         self.has_prepared |= tag == b'P' && (is_cut || !body.starts_with(b"\0"));
         match tag {
             UNTAGGED if ENCRYPTION.iter().any(|code| body == code) => self.awaits_refusal = true,
@@ -187,7 +190,7 @@ impl Session {
         Ok(())
     }
 
-    fn take_answer(&mut self, bytes: &mut &[u8]) -> Result<(), Obstacle> {
+    fn take_answer(&mut self, bytes: &mut &[u8]) -> Result<(), PinReason> {
         if std::mem::take(&mut self.awaits_refusal) {
             *bytes = bytes.strip_prefix(b"N").ok_or(UNKNOWN_PROTOCOL)?;
             return Ok(());
@@ -242,7 +245,7 @@ fn redirect_cancel(bytes: &mut [u8]) {
 }
 
 #[async_trait]
-impl Follower for Session {
+impl SessionTracker for Session {
     fn client_sent(&mut self, bytes: &mut [u8], is_pausing: bool) -> usize {
         if self.login.startup.is_empty() && self.requests.is_between() {
             redirect_cancel(bytes);
@@ -263,21 +266,23 @@ impl Follower for Session {
         }
     }
 
-    fn standing(&self) -> Standing {
+    fn mobility(&self) -> SessionMobility {
         let is_idle = self.pending == 0
             && self.status == Some(b'I')
             && self.is_between_requests()
             && self.answers.is_between();
-        self.obstacle
-            .map_or(if is_idle { Standing::AtRest } else { Standing::Busy }, Standing::Bound)
+        self.obstacle.map_or(
+            if is_idle { SessionMobility::Idle } else { SessionMobility::Busy },
+            SessionMobility::Pinned,
+        )
     }
 
-    async fn leave(
+    async fn save_state(
         &mut self,
         node: &mut dyn Duplex,
-        verifiers: &Verifiers,
-    ) -> Result<(), Obstacle> {
-        let mut node = Talk::with(node);
+        verifiers: &PasswordVerifiers,
+    ) -> Result<(), PinReason> {
+        let mut node = NodeExchange::with(node);
         let others = self.cluster_names.lock().iter().cloned().collect();
         self.moving =
             State::ask(&mut node, self.custom.clone(), others, self.unnamed.as_deref()).await?;
@@ -288,8 +293,8 @@ impl Follower for Session {
         node.say(&message(b'X', &[])).await
     }
 
-    async fn arrive(&mut self, node: &mut dyn Duplex) -> Result<(), Obstacle> {
-        let mut node = Talk::with(node);
+    async fn restore_state(&mut self, node: &mut dyn Duplex) -> Result<(), PinReason> {
+        let mut node = NodeExchange::with(node);
         let cancel_key = self.login.repeat(&mut node).await?;
         cancel_keys().insert(self.cancel_key.clone(), cancel_key);
         std::mem::take(&mut self.moving).set_up(&mut node).await?;
@@ -333,29 +338,29 @@ mod tests {
 
     #[test]
     fn every_kind_of_session_has_its_standing() {
-        use Standing::*;
+        use SessionMobility::*;
         let long = format!("<ZI >P\0{} >S <1 <ZI", "x".repeat(2 * WINDOW_BYTES));
         for (talk, standing) in [
             ("<R", Busy),
-            ("<R <K <ZI", AtRest),
+            ("<R <K <ZI", Idle),
             ("<ZI >Q", Busy),
             ("<ZI >Q <C <ZT", Busy),
             ("<ZI >Q <E <ZE", Busy),
-            ("<ZI >Q <ZT >Q <DZI <ZI <N", AtRest),
+            ("<ZI >Q <ZT >Q <DZI <ZI <N", Idle),
             ("<ZI >P >B >E >H <C", Busy),
             ("<ZI >B >E >S >B >E >S <ZI", Busy),
-            ("<ZI >B >E >S >B >E >S <ZI <ZI", AtRest),
+            ("<ZI >B >E >S >B >E >S <ZI <ZI", Idle),
             ("<ZI >Q <G >d", Busy),
-            ("<ZI >Q <G >d >c <C <ZI", AtRest),
-            ("<ZI >Q <G >d <E <ZI >d >c", AtRest),
+            ("<ZI >Q <G >d >c <C <ZI", Idle),
+            ("<ZI >Q <G >d <E <ZI >d >c", Idle),
             ("<ZI >B >E >S <G >d >c", Busy),
-            ("<ZI >B >E >S <G >d >c >S <C <ZI", AtRest),
+            ("<ZI >B >E >S <G >d >c >S <C <ZI", Idle),
             (&long, Busy),
-            (&format!("{long} >B >E >S <ZI"), AtRest),
-            ("<ZI <ZI", Bound(UNKNOWN_PROTOCOL)),
+            (&format!("{long} >B >E >S <ZI"), Idle),
+            ("<ZI <ZI", Pinned(UNKNOWN_PROTOCOL)),
         ] {
             for piece in [1, 4, 10_000] {
-                assert_eq!(after(talk, piece).standing(), standing, "{talk:.60}");
+                assert_eq!(after(talk, piece).mobility(), standing, "{talk:.60}");
             }
         }
     }

@@ -2,9 +2,9 @@
 //! the host.
 
 use crate::parameters;
-use mainstay_drivers::engine::{Need, Resource, Share};
+use mainstay_drivers::engine::{Resource, ResourceNeed, ResourceShare};
 use mainstay_model::{
-    amount::{about, size, write_size},
+    amount::{approximate_size, format_size, parse_size},
     engine::RecommendedSetting,
 };
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ const ALONE: [(&str, Resource); 8] = [
     ("max_slot_wal_keep_size", Resource::Disk),
 ];
 
-pub(super) fn needs(version: &str, settings: &BTreeMap<String, String>) -> Vec<Need> {
+pub(super) fn needs(version: &str, settings: &BTreeMap<String, String>) -> Vec<ResourceNeed> {
     let all = parameters::all(version);
     let text = |name: &str| {
         settings
@@ -38,11 +38,11 @@ pub(super) fn needs(version: &str, settings: &BTreeMap<String, String>) -> Vec<N
             .cloned()
             .or_else(|| Some(all.iter().find(|p| p.name == name)?.default.clone()))
     };
-    let bytes = |name: &str| text(name).and_then(|v| size(&v)).unwrap_or_default();
+    let bytes = |name: &str| text(name).and_then(|v| parse_size(&v)).unwrap_or_default();
     let count = |name: &str| text(name).and_then(|v| v.parse::<u64>().ok()).unwrap_or_default();
     let alone = ALONE.iter().filter(|(name, _)| settings.contains_key(*name));
-    let mut needs: Vec<Need> = alone
-        .map(|(name, of)| Need { bytes: bytes(name), of: *of, settings: vec![*name] })
+    let mut needs: Vec<ResourceNeed> = alone
+        .map(|(name, of)| ResourceNeed { bytes: bytes(name), resource: *of, settings: vec![*name] })
         .collect();
     let sessions = count("max_connections")
         + count("max_worker_processes")
@@ -63,9 +63,9 @@ pub(super) fn needs(version: &str, settings: &BTreeMap<String, String>) -> Vec<N
     if limits > buffers {
         names.rotate_left(1);
     }
-    needs.push(Need {
+    needs.push(ResourceNeed {
         bytes: buffers.saturating_add(limits),
-        of: Resource::Memory,
+        resource: Resource::Memory,
         settings: names,
     });
     needs
@@ -73,12 +73,12 @@ pub(super) fn needs(version: &str, settings: &BTreeMap<String, String>) -> Vec<N
 
 /// A quarter of the share for cached pages, as PostgreSQL's manual has it; sessions share the rest
 /// with the system's page cache.
-pub(super) fn recommended(version: &str, share: &Share) -> Vec<RecommendedSetting> {
+pub(super) fn recommended(version: &str, share: &ResourceShare) -> Vec<RecommendedSetting> {
     let memory = share.memory_bytes;
     let within =
-        |bytes: u64, least: u64, most: u64| write_size((bytes / MB * MB).clamp(least, most));
+        |bytes: u64, least: u64, most: u64| format_size((bytes / MB * MB).clamp(least, most));
     let connections = (memory / (40 * MB) / 50 * 50).clamp(50, 300);
-    let of = format!("of the {} of memory available to one node here", about(memory));
+    let of = format!("of the {} of memory available to one node here", approximate_size(memory));
     let mut all = vec![
         (
             "shared_buffers",
@@ -131,7 +131,7 @@ mod tests {
         pairs.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect()
     }
 
-    fn most(pairs: &[(&str, &str)]) -> Need {
+    fn most(pairs: &[(&str, &str)]) -> ResourceNeed {
         needs("17.2", &settings(pairs)).into_iter().max_by_key(|n| n.bytes).unwrap()
     }
 
@@ -142,13 +142,13 @@ mod tests {
         assert!(locks.bytes > 200 * GB, "{locks:?}");
         assert!(locks.settings[0] == "max_connections", "{locks:?}");
         assert!(most(&[]).bytes < GB, "the defaults fit everywhere");
-        assert_eq!(most(&[("min_wal_size", "64GB")]).of, Resource::Disk);
+        assert_eq!(most(&[("min_wal_size", "64GB")]).resource, Resource::Disk);
     }
 
     #[test]
     fn what_is_recommended_fits_and_is_in_range() {
         for gigabytes in [0, 1, 4, 12, 64, 2000] {
-            let share = Share {
+            let share = ResourceShare {
                 memory_bytes: (gigabytes * GB).max(300 * MB),
                 disk_bytes: 100 * GB,
                 cpus: 16,
@@ -158,13 +158,14 @@ mod tests {
                 all.iter().map(|r| (r.name.clone(), r.value.clone())).collect();
             let taken = needs("17.2", &chosen)
                 .into_iter()
-                .filter(|n| n.of == Resource::Memory)
+                .filter(|n| n.resource == Resource::Memory)
                 .map(|n| n.bytes)
                 .max()
                 .unwrap();
             assert!(taken < share.memory_bytes / 2, "{gigabytes}: {all:?}");
         }
-        let small = recommended("17.2", &Share { memory_bytes: 12 * GB, disk_bytes: 1, cpus: 2 });
+        let small =
+            recommended("17.2", &ResourceShare { memory_bytes: 12 * GB, disk_bytes: 1, cpus: 2 });
         assert!(
             small.iter().any(|r| r.name == "shared_buffers"
                 && r.value == "3GB"

@@ -2,7 +2,7 @@
 
 use mainstay_drivers::engine::{Exposure, Node};
 use mainstay_engine_support::version_key;
-use mainstay_model::amount::switch;
+use mainstay_model::amount::parse_bool;
 
 const FAILOVER_SINCE: u32 = 17;
 /// Given on the command line: some versions stop if it is reloaded before `wal_level` is in force.
@@ -17,6 +17,6 @@ pub(super) fn syncs(node: &Node) -> bool {
     let setting = |name: &str| node.plan.settings.get(name).map_or("", String::as_str);
     let is_possible = has_failover(node)
         && setting("wal_level") == "logical"
-        && switch(setting("hot_standby_feedback")) == Some(true);
+        && parse_bool(setting("hot_standby_feedback")) == Some(true);
     is_possible && node.exposure == Exposure::Served && node.plan.accounts.has_replication_user()
 }

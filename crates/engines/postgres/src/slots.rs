@@ -13,7 +13,7 @@ use crate::{
     tools::Tool,
 };
 use async_trait::async_trait;
-use mainstay_drivers::{Result, engine::Node, files, users::Slots};
+use mainstay_drivers::{Result, engine::Node, files, users::SlotManager};
 use mainstay_engine_support::{arg, private_file, remove_dir};
 use mainstay_model::db_user::ReplicationSlot;
 use std::{path::Path, time::Duration};
@@ -29,8 +29,8 @@ SELECT slot_name::text, textsend(database::text), active, wal_status IS NOT DIST
  WHERE NOT temporary AND (slot_type = 'physical' OR confirmed_flush_lsn IS NOT NULL) AND slot_name !~ '^pg_[0-9]+_sync_' ORDER BY 1";
 
 #[async_trait]
-impl Slots for Postgres {
-    fn settings(&self) -> &'static [(&'static str, &'static str)] {
+impl SlotManager for Postgres {
+    fn required_settings(&self) -> &'static [(&'static str, &'static str)] {
         &[("wal_level", "logical"), ("hot_standby_feedback", "on")]
     }
 
@@ -38,7 +38,7 @@ impl Slots for Postgres {
         list(&admin(node).await?, node).await
     }
 
-    async fn keep(&self, node: &Node) -> Result<()> {
+    async fn enable_failover(&self, node: &Node) -> Result<()> {
         if !has_failover(node) {
             return Ok(());
         }
@@ -68,7 +68,7 @@ impl Slots for Postgres {
         }
     }
 
-    async fn synced(&self, node: &Node) -> Result<Vec<String>> {
+    async fn list_synced(&self, node: &Node) -> Result<Vec<String>> {
         let session = admin(node).await?;
         // The process that copies them sleeps for up to 30 s, or until a reload.
         const WAKE: &str =

@@ -32,7 +32,7 @@ SELECT textsend(name) AS name, pages, CASE WHEN is_unlogged THEN NULL WHEN pages
  ORDER BY pages DESC NULLS LAST, name";
 
 #[derive(Debug, Default, Clone, PartialEq)]
-pub(super) struct Survey {
+pub(super) struct DatabaseSurvey {
     /// `tables.<database>`.
     pub tables: BTreeMap<String, u64>,
     /// `live_rows.<database>.<schema>.<table>` where that is known, and the number of `databases`:
@@ -46,8 +46,8 @@ pub(super) struct Survey {
     pub extension: BTreeMap<String, String>,
 }
 
-impl Survey {
-    pub async fn take(node: &Node, session: &Session) -> Result<Survey> {
+impl DatabaseSurvey {
+    pub async fn take(node: &Node, session: &Session) -> Result<DatabaseSurvey> {
         const ROLES: &str =
             "SELECT textsend(rolname::text) FROM pg_roles WHERE rolname !~ '^pg_' ORDER BY rolname";
         let roles = session.query(ROLES, &[]).await.map_err(sql("listing the roles"))?;
@@ -55,7 +55,7 @@ impl Survey {
             .iter()
             .map(|row| Ok(Name::new(row.cell(0)?).to_string()))
             .collect::<Result<_>>()?;
-        let mut survey = Survey { roles, ..Survey::default() };
+        let mut survey = DatabaseSurvey { roles, ..DatabaseSurvey::default() };
         for (_, database) in databases(session).await? {
             survey.database(node, &database).await?;
         }
@@ -91,7 +91,7 @@ impl Survey {
 
     /// Counts that both surveys agree on: those hold at every moment between them too, as far as
     /// counting can tell.
-    pub fn unchanged(&self, later: &Survey) -> BTreeMap<String, u64> {
+    pub fn unchanged(&self, later: &DatabaseSurvey) -> BTreeMap<String, u64> {
         self.tables
             .iter()
             .filter(|(key, count)| later.tables.get(*key) == Some(count))

@@ -5,16 +5,16 @@ use crate::{
     Postgres,
     cells::Cells,
     connect::{Session, admin, sql},
-    probe::Standing,
+    probe::ServerStatus,
     tools::parse_lsn,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Node, Upstream},
-    synchronous::{Synchronous, Watch},
+    engine::{ClusterPeer, Node},
+    synchronous::{ReplicationMonitor, SyncReplication},
 };
-use mainstay_model::{Error, ErrorCode, node::Position};
+use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::sleep;
 
@@ -31,8 +31,12 @@ const CONFIRMED: &str = "SELECT application_name, flush_lsn::text FROM pg_stat_r
 const FOR_CHECKPOINTER: Duration = Duration::from_millis(300);
 
 #[async_trait]
-impl Synchronous for Postgres {
-    async fn wait_for_one_of(&self, node: &Node, replicas: &[Upstream]) -> Result<Position> {
+impl SyncReplication for Postgres {
+    async fn set_sync_replicas(
+        &self,
+        node: &Node,
+        replicas: &[ClusterPeer],
+    ) -> Result<WalPosition> {
         let session = admin(node).await?;
         let doing = "changing which replicas confirm writes";
         // Names of nodes are lower-case letters, digits and dashes.
@@ -62,12 +66,12 @@ impl Synchronous for Postgres {
         )))
     }
 
-    async fn watch(&self, node: &Node) -> Result<Box<dyn Watch>> {
+    async fn open_monitor(&self, node: &Node) -> Result<Box<dyn ReplicationMonitor>> {
         Ok(Box::new(admin(node).await?))
     }
 
     /// It asks its primary for more only when it has replayed what is on its own disk.
-    async fn received(&self, node: &Node) -> Result<Position> {
+    async fn confirmed_position(&self, node: &Node) -> Result<WalPosition> {
         let session = admin(node).await?;
         let has_asked =
             session.query_one_scalar("SELECT pg_last_wal_receive_lsn() IS NOT NULL", &[]).await;
@@ -79,9 +83,9 @@ impl Synchronous for Postgres {
 }
 
 #[async_trait]
-impl Watch for Session {
-    async fn confirmed(&self) -> Result<(Position, BTreeMap<String, u64>)> {
-        let asked = tokio::try_join!(Standing::look(self), self.query(CONFIRMED, &[]));
+impl ReplicationMonitor for Session {
+    async fn flushed_positions(&self) -> Result<(WalPosition, BTreeMap<String, u64>)> {
+        let asked = tokio::try_join!(ServerStatus::look(self), self.query(CONFIRMED, &[]));
         let (standing, rows) = asked.map_err(sql("reading what the replicas have"))?;
         let position = standing.position().filter(|_| !standing.recovering);
         let position = position
@@ -96,8 +100,8 @@ impl Watch for Session {
     }
 }
 
-async fn position(session: &Session, node: &Node) -> Result<Position> {
-    Standing::look(session)
+async fn position(session: &Session, node: &Node) -> Result<WalPosition> {
+    ServerStatus::look(session)
         .await
         .map_err(sql("reading the WAL position"))?
         .position()

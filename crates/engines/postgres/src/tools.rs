@@ -1,13 +1,13 @@
 //! PostgreSQL's own programs, run next to the data, and what `pg_controldata` says.
 
-use crate::own;
+use crate::session_options;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    runtime::{Exec, ExecOutput, Streams},
+    runtime::{ToolCommand, ToolOutput, ToolStreams},
 };
 use mainstay_engine_support::{arg, environment, host_files, last_words};
-use mainstay_model::{Error, ErrorCode, node::Position};
+use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use std::time::Duration;
 
 /// How long a tool may do nothing that waits for another server, which may write down all of a
@@ -26,17 +26,17 @@ pub(super) struct Tool<'a> {
 
 impl Tool<'_> {
     /// Runs it to its end, whatever the end is.
-    pub async fn run(self, node: &Node) -> Result<ExecOutput> {
+    pub async fn run(self, node: &Node) -> Result<ToolOutput> {
         node.runtime.exec(self.exec(node)?).await
     }
 
     /// The same for data of any size.
-    pub async fn run_on(self, node: &Node, files: Streams) -> Result<ExecOutput> {
-        node.runtime.exec_on(self.exec(node)?, files).await
+    pub async fn run_on(self, node: &Node, files: ToolStreams) -> Result<ToolOutput> {
+        node.runtime.exec_with_streams(self.exec(node)?, files).await
     }
 
     /// The run, for callers that connect its input and output.
-    pub fn exec(self, node: &Node) -> Result<Exec> {
+    pub fn exec(self, node: &Node) -> Result<ToolCommand> {
         let program = node.installed.bin_dir.join(self.name);
         if !host_files::is_file(&program) {
             let sentence = format!(
@@ -47,13 +47,18 @@ impl Tool<'_> {
             return Err(Error::failed(ErrorCode::ToolMissing, sentence));
         }
         let mut env = environment(node);
-        env.insert("PGOPTIONS".into(), own::tool(&node.installed.version));
+        env.insert("PGOPTIONS".into(), session_options::tool(&node.installed.version));
         env.extend(self.env.into_iter().map(|(k, v)| (k.to_string(), v)));
-        Ok(Exec { env, stdin: self.stdin, timeout: self.timeout, ..node.tool(program, self.args) })
+        Ok(ToolCommand {
+            env,
+            stdin: self.stdin,
+            timeout: self.timeout,
+            ..node.tool_command(program, self.args)
+        })
     }
 
     /// Runs it and turns every end but 0 into an error with the tool's own last words.
-    pub async fn succeed(self, node: &Node) -> Result<ExecOutput> {
+    pub async fn succeed(self, node: &Node) -> Result<ToolOutput> {
         let name = self.name.to_string();
         let out = self.run(node).await?;
         if out.status == 0 {
@@ -118,7 +123,7 @@ impl ControlData {
 
     /// One past the start of the last checkpoint record: records are replayed whole, so a replica
     /// whose replay position reached this holds the record to its end.
-    pub fn position(&self) -> Position {
+    pub fn position(&self) -> WalPosition {
         position(&self.system_identifier, self.timeline, self.checkpoint + 1)
     }
 }
@@ -138,8 +143,8 @@ pub(super) fn lsn(bytes: u64) -> String {
 
 /// A position's history is system identifier and timeline: after a promotion an old primary's
 /// further writes must not compare with those of the new one.
-pub(super) fn position(system: &str, timeline: u32, bytes: u64) -> Position {
-    Position::in_bytes(format!("{system}/{timeline}"), lsn(bytes), bytes)
+pub(super) fn position(system: &str, timeline: u32, bytes: u64) -> WalPosition {
+    WalPosition::from_bytes(format!("{system}/{timeline}"), lsn(bytes), bytes)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{
-    health::{SLOW_SECONDS, SlowSession},
+    health::{SLOW_SESSION_SECONDS, SlowSession},
     workload::{MAX_PREPARED, PreparedTransaction},
 };
 use tokio_postgres::Row;
@@ -71,7 +71,7 @@ pub(super) async fn waits(session: &Session) -> Result<Vec<(u64, u64)>> {
 async fn earliest(session: &Session, sessions: &str) -> Result<Option<SlowSession>> {
     let first = format!(
         "SELECT pid::bigint, extract(epoch FROM now() - since)::bigint FROM ({sessions}) sessions
-          WHERE since < now() - interval '{SLOW_SECONDS} seconds' ORDER BY since LIMIT 1"
+          WHERE since < now() - interval '{SLOW_SESSION_SECONDS} seconds' ORDER BY since LIMIT 1"
     );
     let Some(row) = session.query_opt(&first, &[]).await.map_err(sql(DOING))? else {
         return Ok(None);

@@ -117,16 +117,16 @@ pub(super) enum Compare {
 }
 
 /// Where the copies are, and the setting that makes the server look there.
-struct Place {
+struct TrustedDirectory {
     setting: (&'static str, String),
     root: PathBuf,
     originals: PathBuf,
     copies: PathBuf,
 }
 
-impl Place {
+impl TrustedDirectory {
     /// `None` for a server that has no such setting.
-    fn find(node: &Node) -> Option<Place> {
+    fn find(node: &Node) -> Option<TrustedDirectory> {
         let bin_dir = host_files::canonicalize(&node.installed.bin_dir).ok()?;
         let originals = edition::control(&bin_dir, DECLARATIVE)?.parent()?.to_owned();
         let root = node.paths.run.join("trusted");
@@ -136,11 +136,16 @@ impl Place {
         {
             let path = Some(arg(&root)).filter(|path| !path.contains(':'))?;
             let setting = ("extension_control_path", format!("{path}:$system"));
-            return Some(Place { setting, copies: root.join("extension"), root, originals });
+            return Some(TrustedDirectory {
+                setting,
+                copies: root.join("extension"),
+                root,
+                originals,
+            });
         }
         let sample =
             host_files::read_to_string(originals.with_file_name("postgresql.conf.sample")).ok()?;
-        sample.contains(DESTDIR).then(|| Place {
+        sample.contains(DESTDIR).then(|| TrustedDirectory {
             setting: (DESTDIR, arg(&root)),
             copies: below(&root, &originals),
             root,
@@ -259,14 +264,16 @@ fn parameter<'a>(control: &'a str, name: &str) -> Option<&'a str> {
 /// The line for the configuration of a served node, once [`copy_files`] has created the
 /// directories.
 pub(super) fn setting(node: &Node) -> Option<(&'static str, String)> {
-    Place::find(node).filter(|place| files::is_dir(&place.copies)).map(|place| place.setting)
+    TrustedDirectory::find(node)
+        .filter(|place| files::is_dir(&place.copies))
+        .map(|place| place.setting)
 }
 
 /// Brings the copies up to date with what is installed.
 pub(super) async fn copy_files(node: &Node, compare: Compare) -> Result<()> {
     /// The upkeep of a server begins while its start ends.
     static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
-    let Some(place) = Place::find(node) else { return Ok(()) };
+    let Some(place) = TrustedDirectory::find(node) else { return Ok(()) };
     let _held = ONE_AT_A_TIME.lock().await;
     let looking =
         tokio::task::spawn_blocking(move || (place.directories(), place.changes(compare)));

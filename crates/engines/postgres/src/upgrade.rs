@@ -8,25 +8,25 @@ use crate::{
     collations::{self, Scope, databases},
     config::config_files,
     connect::{Session, admin_in, literal, sql},
-    edition, icu, own, roles,
+    edition, icu, roles, session_options,
     tools::{ControlData, LONG, Tool},
     views,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Exposure, Node, Paths},
+    engine::{Exposure, Node, NodePaths},
     files,
     progress::Progress,
-    runtime::{Exec, ExecOutput},
-    upgrade::{BROKEN, Upgrades},
-    users::Slots,
+    runtime::{ToolCommand, ToolOutput},
+    upgrade::{BROKEN_BY_UPGRADE, Upgrades},
+    users::SlotManager,
 };
 use mainstay_engine_support::{
     arg, copy_data, environment, host_files, last_words, remove_dir, remove_file, unless_cancelled,
     upgrade_failed,
 };
-use mainstay_model::{Error, ErrorCode, backup::Check, error::shown};
+use mainstay_model::{Error, ErrorCode, backup::Check, error::sanitize};
 use std::{collections::BTreeSet, path::Path};
 
 /// The usual reason why a function works in queries, but not in an upgrade or with version 17.
@@ -59,7 +59,7 @@ impl Upgrades for Postgres {
                 "extension {name} is not installed for version {version}; install its package first"
             )
         };
-        let slots = Slots::list(self, node).await?.into_iter();
+        let slots = SlotManager::list(self, node).await?.into_iter();
         let slots =
             slots.map(|slot| format!("the replication slot {} is not kept; its consumer must start again with a new slot", slot.name));
         Ok(created
@@ -96,22 +96,22 @@ impl Upgrades for Postgres {
             let Some(session) = admin_in(node, &database).await? else { continue };
             checks.extend(update_extensions(node, &session).await);
         }
-        progress.say("gathering statistics");
+        progress.start_phase("gathering statistics");
         checks.push(statistics(node).await?);
         Ok(checks)
     }
 
-    async fn rehearse(&self, node: &Node) -> Result<Vec<Check>> {
+    async fn test_compatibility(&self, node: &Node) -> Result<Vec<Check>> {
         let mut checks = vec![];
         for database in databases(node).await? {
             let Some(session) = admin_in(node, &database).await? else { continue };
             for (view, why) in views::refill(&session).await? {
-                let database = shown(&database.to_string());
+                let database = sanitize(&database.to_string());
                 let version = &node.installed.version;
                 let detail = format!(
                     "version {version} cannot refresh the materialized view {view} in database {database}: {why}; {QUALIFY}"
                 );
-                checks.push(Check::absent(BROKEN, detail));
+                checks.push(Check::skipped(BROKEN_BY_UPGRADE, detail));
             }
         }
         Ok(checks)
@@ -121,7 +121,7 @@ impl Upgrades for Postgres {
 /// The old version on a copy of its data.
 async fn copied(old: &Node, new: &Node, progress: &Progress) -> Result<Node> {
     let root = new.paths.run.join("old");
-    let paths = Paths {
+    let paths = NodePaths {
         data: root.join("data"),
         run: root.clone(),
         root: root.clone(),
@@ -156,7 +156,7 @@ async fn with_checksums(source: &Node) -> Result<()> {
         .map(drop)
 }
 
-fn pg_upgrade(old: &Node, new: &Node) -> Exec {
+fn pg_upgrade(old: &Node, new: &Node) -> ToolCommand {
     let text = |args: &[&str]| args.iter().map(|a| a.to_string()).collect::<Vec<_>>();
     let mut args = text(&[
         "--link",
@@ -182,16 +182,16 @@ fn pg_upgrade(old: &Node, new: &Node) -> Exec {
     args.extend(text(&["--old-options", &configured(old), "--new-options", &configured(new)]));
     let mut env = environment(new);
     // It starts programs of both versions, and each knows the settings of the older one.
-    env.insert("PGOPTIONS".into(), own::tool(&old.installed.version));
+    env.insert("PGOPTIONS".into(), session_options::tool(&old.installed.version));
     for (name, value) in &old.installed.env {
         env.entry(name.clone()).or_insert_with(|| value.clone());
     }
-    Exec {
+    ToolCommand {
         env,
         // It writes files of its own there.
         working_dir: new.paths.run.clone(),
         timeout: LONG,
-        ..new.tool("pg_upgrade", args)
+        ..new.tool_command("pg_upgrade", args)
     }
 }
 
@@ -203,7 +203,7 @@ fn configured(node: &Node) -> String {
 }
 
 /// It writes what it objects to into files of its own, and what it does on standard output.
-fn refused(new: &Node, out: &ExecOutput) -> Error {
+fn refused(new: &Node, out: &ToolOutput) -> Error {
     let said = String::from_utf8_lossy(&out.stdout);
     let lines: Vec<&str> = said
         .lines()
@@ -309,7 +309,7 @@ async fn update_extensions(node: &Node, session: &Session) -> Option<Check> {
            END LOOP; END $$"
     );
     let e = session.batch_execute(&update).await.map_err(sql("updating the extensions")).err()?;
-    Some(Check::absent(
+    Some(Check::skipped(
         "extensions",
         format!("{}; run ALTER EXTENSION … UPDATE yourself", e.message),
     ))
@@ -336,7 +336,7 @@ async fn statistics(node: &Node) -> Result<Check> {
         .await?;
     Ok(match out.status {
         0 => Check::new("statistics", true, "statistics were gathered in every database"),
-        _ => Check::absent(
+        _ => Check::skipped(
             "statistics",
             format!(
                 "statistics are incomplete, so queries may be slow; run ANALYZE: {}",

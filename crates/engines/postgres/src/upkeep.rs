@@ -6,10 +6,10 @@ use crate::{
     trusted::Compare,
 };
 use async_trait::async_trait;
-use mainstay_drivers::{Result, engine::Node, progress::Progress, upkeep::Upkeep};
+use mainstay_drivers::{Result, engine::Node, maintenance::ServerMaintenance, progress::Progress};
 
 #[async_trait]
-impl Upkeep for Postgres {
+impl ServerMaintenance for Postgres {
     async fn repair(&self, node: &Node) -> Result<()> {
         monitoring::repair(node).await?;
         grants::update_earlier_users(&admin(node).await?, node).await?;

@@ -10,7 +10,7 @@ use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{
     Error, ErrorCode,
     db_user::{DbAccess, DbUser, ReplicationSlot},
-    error::shown,
+    error::sanitize,
 };
 
 /// A plan names at most so many policies.
@@ -23,7 +23,7 @@ pub(super) fn ownership_note(node: &Node, before: &DbUser, after: &DbUser) -> Op
         return None;
     }
     let owner = &node.plan.accounts.user.user;
-    let name = shown(&after.name);
+    let name = sanitize(&after.name);
     let owned: &[String] = if after.access == DbAccess::Owner { &after.databases } else { &[] };
     if before.databases.is_empty() {
         let sentence = format!(
@@ -36,7 +36,7 @@ pub(super) fn ownership_note(node: &Node, before: &DbUser, after: &DbUser) -> Op
             .databases
             .iter()
             .filter(|database| !owned.contains(database))
-            .map(|database| shown(database)),
+            .map(|database| sanitize(database)),
     );
     (!lost.is_empty()).then(|| {
         format!("{owner} becomes the owner of the objects that {name} owns in {}", lost.join(", "))
@@ -51,7 +51,7 @@ pub(super) fn check_no_slots(name: &str, slots: &[ReplicationSlot]) -> Result<()
     let names = Vec::from_iter(slots.iter().map(|slot| slot.name.as_str())).join(", ");
     let sentence = format!(
         "{} is the last replication user, and the cluster has replication slots: {names}",
-        shown(name)
+        sanitize(name)
     );
     Err(Error::conflict(ErrorCode::UserInUse, sentence)
         .with_hint("delete them first; see `mainstay cluster slots --help`"))

@@ -10,8 +10,8 @@ use crate::{
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{
     Error, ErrorCode,
-    db_user::{Account, DbUser},
-    error::shown,
+    db_user::{DbAccount, DbUser},
+    error::sanitize,
 };
 
 const SUFFIX: &str = "_alt";
@@ -21,14 +21,14 @@ const SUFFIX: &str = "_alt";
 const MARK: &str = "Second login of a database user, managed by Mainstay";
 
 /// The user with its rights, logins and limits.
-pub(super) async fn ensure(session: &Session, node: &Node, account: &Account) -> Result<()> {
+pub(super) async fn ensure(session: &Session, node: &Node, account: &DbAccount) -> Result<()> {
     let user = &account.user;
     let existing = existing_second(session, node, &user.name).await?;
     if let Some(second) = &existing {
         revoke_from_cluster_user(session, node, second).await?;
     }
     let password = account.password_of(&user.name).unwrap_or(&account.password).clone();
-    grants::ensure(session, node, &Account { password, ..account.clone() }).await?;
+    grants::ensure(session, node, &DbAccount { password, ..account.clone() }).await?;
     limit(session, account, &user.name).await?;
     set_statement_timeout(session, user).await?;
     match account.second_login.as_ref().or(existing.as_ref()) {
@@ -43,7 +43,7 @@ pub(super) async fn name_second(session: &Session, node: &Node, name: &str) -> R
     if second.len() > 63 {
         let sentence = format!(
             "an overlap needs the second login \"{}\", which is longer than 63 bytes",
-            shown(&second)
+            sanitize(&second)
         );
         return Err(Error::invalid("name", sentence)
             .with_hint("rotate without an overlap, or create a user with a shorter name"));
@@ -53,7 +53,7 @@ pub(super) async fn name_second(session: &Session, node: &Node, name: &str) -> R
     {
         let sentence = format!(
             "an overlap needs the second login \"{}\", but another role has that name",
-            shown(&second)
+            sanitize(&second)
         );
         return Err(Error::conflict(ErrorCode::UserTaken, sentence)
             .with_hint("delete that role, or rotate without an overlap"));
@@ -89,7 +89,7 @@ async fn revoke_from_cluster_user(session: &Session, node: &Node, second: &str) 
 SELECT format('REVOKE %I FROM %I GRANTED BY %I CASCADE', r.rolname, m.rolname, coalesce(g.rolname, current_user)) FROM pg_auth_members a
   JOIN pg_roles r ON r.oid = a.roleid JOIN pg_roles m ON m.oid = a.member LEFT JOIN pg_roles g ON g.oid = a.grantor
  WHERE r.rolname = $1 AND m.rolname = $2";
-    let doing = format!("setting up login {}", shown(second));
+    let doing = format!("setting up login {}", sanitize(second));
     let revokes: Vec<String> = session
         .query_scalar(REVOKES, &[&second, &node.plan.accounts.user.user])
         .await
@@ -100,7 +100,7 @@ SELECT format('REVOKE %I FROM %I GRANTED BY %I CASCADE', r.rolname, m.rolname, c
     Ok(())
 }
 
-async fn ensure_second(session: &Session, account: &Account, second: &str) -> Result<()> {
+async fn ensure_second(session: &Session, account: &DbAccount, second: &str) -> Result<()> {
     let user = &account.user;
     let role = ident(second);
     let mut statements = Vec::from_iter(
@@ -115,14 +115,14 @@ async fn ensure_second(session: &Session, account: &Account, second: &str) -> Re
     session
         .batch_execute(&statements.join("; "))
         .await
-        .map_err(sql(&format!("setting up login {}", shown(second))))?;
+        .map_err(sql(&format!("setting up login {}", sanitize(second))))?;
     let password = account.password_of(second);
     let no = |is_allowed: bool| if is_allowed { "" } else { "NO" };
     let may_log_in = password.is_some() && !user.disabled;
     let rights = format!(
         "{0}LOGIN {1}REPLICATION {1}BYPASSRLS INHERIT NOSUPERUSER NOCREATEDB NOCREATEROLE",
         no(may_log_in),
-        no(user.replicates())
+        no(user.is_replication_user())
     );
     ensure_role(session, second, &rights, password.unwrap_or(&account.password)).await?;
     limit(session, account, second).await
@@ -155,7 +155,7 @@ SELECT EXISTS (SELECT FROM pg_db_role_setting s JOIN pg_roles r ON r.oid = s.set
 }
 
 /// The server ends an old password by itself, also while Mainstay does not run.
-async fn limit(session: &Session, account: &Account, login: &str) -> Result<()> {
+async fn limit(session: &Session, account: &DbAccount, login: &str) -> Result<()> {
     let user = &account.user;
     let mut options =
         Vec::from_iter(user.connection_limit.map(|limit| format!("CONNECTION LIMIT {limit}")));
@@ -174,7 +174,7 @@ async fn limit(session: &Session, account: &Account, login: &str) -> Result<()> 
     session
         .batch_execute(&statement)
         .await
-        .map_err(sql(&format!("setting the limits of login {}", shown(login))))
+        .map_err(sql(&format!("setting the limits of login {}", sanitize(login))))
 }
 
 async fn set_statement_timeout(session: &Session, user: &DbUser) -> Result<()> {
@@ -183,7 +183,7 @@ async fn set_statement_timeout(session: &Session, user: &DbUser) -> Result<()> {
         Some(0) => "RESET statement_timeout".to_string(),
         Some(milliseconds) => format!("SET statement_timeout = {milliseconds}"),
     };
-    let doing = format!("setting the statement timeout of user {}", shown(&user.name));
+    let doing = format!("setting the statement timeout of user {}", sanitize(&user.name));
     session
         .batch_execute(&format!("ALTER ROLE {} {change}", ident(&user.name)))
         .await

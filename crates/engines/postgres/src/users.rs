@@ -11,16 +11,16 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    users::{Databases, Slots, Users},
+    users::{DatabaseManager, SlotManager, UserManager},
 };
 use mainstay_engine_support::{
     unless_stopped,
     users::{check_changed_scope, check_scope, is_mainstays, made_by_hand, reserved},
 };
-use mainstay_model::{db_user::DbUser, error::shown, text::count};
+use mainstay_model::{db_user::DbUser, error::sanitize, text::pluralize};
 
 #[async_trait]
-impl Users for Postgres {
+impl UserManager for Postgres {
     async fn check_new(&self, node: &Node, user: &DbUser) -> Result<()> {
         let name = &user.name;
         if is_mainstays(name)
@@ -30,7 +30,7 @@ impl Users for Postgres {
             return Err(reserved(name));
         }
         names::check_length(name)?;
-        check_scope(user, &Databases::list(self, node).await?)?;
+        check_scope(user, &DatabaseManager::list(self, node).await?)?;
         match replicates(&admin(node).await?, name).await? {
             Some(_) => Err(made_by_hand(name)),
             None => Ok(()),
@@ -43,10 +43,10 @@ impl Users for Postgres {
         before: &DbUser,
         after: &DbUser,
     ) -> Result<Vec<String>> {
-        check_changed_scope(before, after, &Databases::list(self, node).await?)?;
+        check_changed_scope(before, after, &DatabaseManager::list(self, node).await?)?;
         let session = admin(node).await?;
-        if !after.replicates() && is_last_replicating(&session, node, &after.name).await? {
-            user_changes::check_no_slots(&after.name, &Slots::list(self, node).await?)?;
+        if !after.is_replication_user() && is_last_replicating(&session, node, &after.name).await? {
+            user_changes::check_no_slots(&after.name, &SlotManager::list(self, node).await?)?;
         }
         Ok(Vec::from_iter(user_changes::ownership_note(node, before, after)))
     }
@@ -63,13 +63,13 @@ impl Users for Postgres {
             .await
             .map_err(sql("looking for what the user owns"))?;
         let owner = &node.plan.accounts.user.user;
-        let mut notes = Vec::from_iter(
-            (owned > 0)
-                .then(|| format!("{owner} becomes the owner of its {}", count(owned, "object"))),
-        );
+        let mut notes =
+            Vec::from_iter((owned > 0).then(|| {
+                format!("{owner} becomes the owner of its {}", pluralize(owned, "object"))
+            }));
         if is_last_replicating(&session, node, name).await? {
             notes.extend(
-                Slots::list(self, node)
+                SlotManager::list(self, node)
                     .await?
                     .iter()
                     .map(|slot| format!("the replication slot {} is deleted", slot.name)),
@@ -140,7 +140,7 @@ async fn is_last_replicating(session: &Session, node: &Node, name: &str) -> Resu
         .accounts
         .users
         .iter()
-        .any(|other| other.user.name != name && other.user.replicates());
+        .any(|other| other.user.name != name && other.user.is_replication_user());
     Ok(!has_other && replicates(session, name).await? == Some(true))
 }
 
@@ -157,7 +157,7 @@ async fn remove(session: &Session, node: &Node, name: &str) -> Result<()> {
     }
     let role = ident(name);
     let owner = ident(&node.plan.accounts.user.user);
-    let doing = format!("deleting user {}", shown(name));
+    let doing = format!("deleting user {}", sanitize(name));
     session.batch_execute(&format!("ALTER ROLE {role} NOLOGIN")).await.map_err(sql(&doing))?;
     end_sessions(session, name).await?;
     // Clients queue behind a statement that waits for a lock.

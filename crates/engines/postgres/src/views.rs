@@ -6,7 +6,7 @@ use crate::{
     names::Name,
 };
 use mainstay_drivers::Result;
-use mainstay_model::error::shown;
+use mainstay_model::error::sanitize;
 
 /// Returns the views that could not be filled and are empty now, each with the reason. All are
 /// emptied first, so that none is filled from the old rows of another, however it reads them. The
@@ -18,7 +18,9 @@ pub(super) async fn refill(admin: &Session) -> Result<Vec<(String, String)>> {
     let rows = admin.query(FILLED, &[]).await.map_err(sql(doing))?;
     let mut views: Vec<(u32, String, String)> = rows
         .iter()
-        .map(|row| Ok((row.cell(0)?, shown(&Name::new(row.cell(1)?).to_string()), String::new())))
+        .map(|row| {
+            Ok((row.cell(0)?, sanitize(&Name::new(row.cell(1)?).to_string()), String::new()))
+        })
         .collect::<Result<_>>()?;
     for (view, ..) in &views {
         admin.batch_execute(&refresh(*view, "WITH NO DATA")).await.map_err(sql(doing))?;

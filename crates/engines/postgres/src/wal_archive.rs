@@ -12,7 +12,7 @@ use crate::{
     config::{ARCHIVE_SLOT, auto_conf, pass_file, pass_file_spec, quoted, read_auto_conf},
     connect::{admin, sql},
     next_timeline,
-    probe::Standing,
+    probe::ServerStatus,
     replicate::{drop_slot, ensure_slot},
     restore::recovered,
     short_segment,
@@ -25,7 +25,9 @@ use mainstay_drivers::{
     engine::Node,
     files,
     runtime::{InstanceSpec, Signal},
-    wal_archive::{Archived, Keeper, PIECES, Piece, Reach, ReplayGoal, WalArchive},
+    wal_archive::{
+        ReplayTarget, SEGMENTS_DIR, SpoolEnd, WalArchiveEnd, WalArchiver, WalReceiver, WalSegment,
+    },
 };
 use mainstay_engine_support::{arg, environment, private_file, remove_dir};
 use mainstay_model::{Error, ErrorCode, Time, backup::Check};
@@ -59,8 +61,13 @@ const BROKEN: [(&str, &str); 3] = [
 ];
 
 #[async_trait]
-impl WalArchive for Postgres {
-    async fn keep(&self, node: &Node, spool: &Path, fresh: bool) -> Result<Option<Keeper>> {
+impl WalArchiver for Postgres {
+    async fn ensure_archiving(
+        &self,
+        node: &Node,
+        spool: &Path,
+        fresh: bool,
+    ) -> Result<Option<WalReceiver>> {
         let session = admin(node).await?;
         if fresh {
             drop_slot(&session, ARCHIVE_SLOT).await?;
@@ -75,13 +82,14 @@ impl WalArchive for Postgres {
             // What an earlier keeper said is no word about this one.
             files.push(private_file(log_file(node), String::new()));
         }
-        Ok(Some(Keeper { files, spec: keeper(node, spool) }))
+        Ok(Some(WalReceiver { files, spec: keeper(node, spool) }))
     }
 
-    async fn reach(&self, node: &Node, _spool: &Path) -> Result<Reach> {
+    async fn spool_end(&self, node: &Node, _spool: &Path) -> Result<SpoolEnd> {
         let session = admin(node).await?;
         let at = super::capture::now();
-        let standing = Standing::look(&session).await.map_err(sql("reading the WAL position"))?;
+        let standing =
+            ServerStatus::look(&session).await.map_err(sql("reading the WAL position"))?;
         let (Some(timeline), Some(wanted)) = (standing.timeline, standing.held) else {
             return Err(Error::unavailable(
                 ErrorCode::PositionUnknown,
@@ -96,7 +104,7 @@ impl WalArchive for Postgres {
                 let broken = if kept.is_none() { broken(node) } else { None };
                 let bytes = kept.unwrap_or(0);
                 let at = kept.filter(|k| *k >= wanted).map(|_| at);
-                return Ok(Reach {
+                return Ok(SpoolEnd {
                     position: position(&standing.system, timeline, bytes),
                     at,
                     broken,
@@ -106,14 +114,14 @@ impl WalArchive for Postgres {
         }
     }
 
-    fn pieces(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<Piece>> {
+    fn list_segments(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<WalSegment>> {
         let mut names = BTreeSet::new();
         for entry in files::read_dir(spool)? {
             names.extend(entry?.file_name().into_string().ok());
         }
         let complete =
             |name: &str| name.strip_suffix(PARTIAL).is_some_and(|whole| names.contains(whole));
-        let mut pieces: Vec<Piece> = Vec::new();
+        let mut pieces: Vec<WalSegment> = Vec::new();
         for name in names.iter().filter(|n| !complete(n)) {
             pieces.extend(
                 piece(spool, name, to)?.filter(|p| p.range.is_none_or(|(_, end)| end > from)),
@@ -123,7 +131,7 @@ impl WalArchive for Postgres {
         Ok(pieces)
     }
 
-    async fn retain(&self, node: &Node, from: u64) -> Result<()> {
+    async fn retain_wal(&self, node: &Node, from: u64) -> Result<()> {
         const ADVANCE: &str = "SELECT pg_replication_slot_advance(slot_name, least($2::text::pg_lsn, pg_last_wal_replay_lsn()))::text
             FROM pg_replication_slots WHERE slot_name = $1 AND NOT active AND pg_is_in_recovery()
              AND restart_lsn < least($2::text::pg_lsn, pg_last_wal_replay_lsn())";
@@ -137,11 +145,17 @@ impl WalArchive for Postgres {
     }
 
     /// With an empty spool, `pg_receivewal` begins with the segment in which the slot is.
-    async fn resume(&self, node: &Node, _spool: &Path, after: &Archived) -> Result<Option<String>> {
+    async fn resume_archiving(
+        &self,
+        node: &Node,
+        _spool: &Path,
+        after: &WalArchiveEnd,
+    ) -> Result<Option<String>> {
         const HOLDS: &str = "SELECT EXISTS (SELECT FROM pg_replication_slots, pg_control_init()
             WHERE slot_name = $1 AND wal_status <> 'lost' AND restart_lsn - (restart_lsn - '0/0') % bytes_per_wal_segment <= $2::text::pg_lsn)";
         let session = admin(node).await?;
-        let standing = Standing::look(&session).await.map_err(sql("reading the WAL position"))?;
+        let standing =
+            ServerStatus::look(&session).await.map_err(sql("reading the WAL position"))?;
         let Some(current) = standing.timeline.filter(|_| !standing.recovering) else {
             return Err(Error::unavailable(
                 ErrorCode::PositionUnknown,
@@ -166,11 +180,11 @@ impl WalArchive for Postgres {
             .then(|| "the new primary no longer has the WAL that follows the archive".into()))
     }
 
-    async fn release(&self, node: &Node) -> Result<()> {
+    async fn release_wal(&self, node: &Node) -> Result<()> {
         drop_slot(&admin(node).await?, ARCHIVE_SLOT).await
     }
 
-    async fn replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()> {
+    async fn prepare_replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()> {
         let from = fetched.to_owned();
         let to = node.paths.data.join("pg_wal");
         let laid = tokio::task::spawn_blocking(move || lay(&from, &to))
@@ -197,7 +211,7 @@ impl WalArchive for Postgres {
         node.put_files(vec![private_file(auto_conf(&node.paths.data), settings)]).await
     }
 
-    async fn replayed(&self, node: &Node, goal: ReplayGoal) -> Result<Check> {
+    async fn finish_replay(&self, node: &Node, goal: ReplayTarget) -> Result<Check> {
         const LAST: &str = "SELECT extract(epoch FROM pg_last_xact_replay_timestamp())::float8";
         let session = recovered(node).await?;
         let last: Option<f64> = session
@@ -243,7 +257,7 @@ fn keeper(node: &Node, spool: &Path) -> InstanceSpec {
         stop_signal: Signal::Int,
         grace: Duration::from_secs(5),
         offline: false,
-        ..node.instance("pg_receivewal", args, "")
+        ..node.instance_spec("pg_receivewal", args, "")
     }
 }
 
@@ -271,7 +285,7 @@ fn broken(node: &Node) -> Option<String> {
 }
 
 /// A file of the spool, with what of it is before `to`.
-fn piece(spool: &Path, name: &str, to: u64) -> Result<Option<Piece>> {
+fn piece(spool: &Path, name: &str, to: u64) -> Result<Option<WalSegment>> {
     let path = spool.join(name);
     let size = match files::metadata(&path) {
         Ok(meta) if meta.is_file() => meta.len(),
@@ -280,24 +294,24 @@ fn piece(spool: &Path, name: &str, to: u64) -> Result<Option<Piece>> {
     };
     let whole = name.strip_suffix(PARTIAL).unwrap_or(name);
     if is_hex(name.strip_suffix(HISTORY).unwrap_or_default(), 8) {
-        return Ok(Some(Piece {
+        return Ok(Some(WalSegment {
             name: name.into(),
             path,
             completed: None,
             range: None,
-            valid: size,
+            valid_bytes: size,
             size,
         }));
     }
     let Some(begin) = begin_of(whole, size).filter(|begin| *begin < to) else { return Ok(None) };
     let end = (begin + size).min(to);
     let completed = (whole != name).then(|| spool.join(whole));
-    Ok(Some(Piece {
+    Ok(Some(WalSegment {
         name: name.into(),
         path,
         completed,
         range: Some((begin, end)),
-        valid: end - begin,
+        valid_bytes: end - begin,
         size,
     }))
 }
@@ -311,7 +325,7 @@ fn lay(fetched: &Path, pg_wal: &Path) -> Result<Vec<String>> {
         if !files::is_dir(&dir) {
             break;
         }
-        for entry in files::read_dir(dir.join(PIECES))? {
+        for entry in files::read_dir(dir.join(SEGMENTS_DIR))? {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else { continue };
             let whole = name.strip_suffix(PARTIAL).unwrap_or(&name).to_string();
@@ -407,7 +421,7 @@ mod tests {
     fn the_newest_state_of_a_segment_is_laid() {
         let dir = tempfile::tempdir().unwrap();
         let put = |part: &str, name: &str, text: &str| {
-            let place = dir.path().join("fetched").join(part).join(PIECES);
+            let place = dir.path().join("fetched").join(part).join(SEGMENTS_DIR);
             std::fs::create_dir_all(&place).unwrap();
             std::fs::write(place.join(name), text).unwrap();
         };
@@ -437,8 +451,8 @@ mod tests {
             std::fs::File::create(dir.path().join(name)).unwrap().set_len(SIZE).unwrap();
         }
         let names = |from, to| {
-            let all = Postgres::PLAIN.pieces(dir.path(), from, to).unwrap();
-            all.into_iter().map(|p| (p.name, p.range, p.valid)).collect::<Vec<_>>()
+            let all = Postgres::PLAIN.list_segments(dir.path(), from, to).unwrap();
+            all.into_iter().map(|p| (p.name, p.range, p.valid_bytes)).collect::<Vec<_>>()
         };
         let history = ("00000002.history".to_string(), None, SIZE);
         let third = ("000000010000000000000003".to_string(), Some((3 * SIZE, 4 * SIZE)), SIZE);

@@ -11,10 +11,11 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    workload::{Counters, Statements, Workload},
+    workload::{ActivityCounters, StatementStats, WorkloadInspector},
 };
 use mainstay_model::workload::{
-    DbSession, DbSessionState, LARGEST, LargeItem, Largest, QUERY_CHARS, QueryStats,
+    DbSession, DbSessionState, LargeItem, LargestItems, MAX_LARGEST_ITEMS, MAX_QUERY_CHARS,
+    QueryStats,
 };
 use tokio_postgres::Row;
 
@@ -35,13 +36,13 @@ fn text(row: &Row, at: usize) -> Result<Option<String>> {
 }
 
 #[async_trait]
-impl Workload for Postgres {
+impl WorkloadInspector for Postgres {
     async fn sessions(&self, node: &Node) -> Result<Vec<DbSession>> {
         let all = format!(
             "SELECT pid::bigint, textsend(usename::text), textsend(datname::text), textsend(application_name), state,
                     textsend(CASE WHEN state = 'active' THEN wait_event_type || ': ' || wait_event END),
                     extract(epoch FROM now() - coalesce(state_change, backend_start))::float8, extract(epoch FROM now() - xact_start)::float8,
-                    substr(textsend(query), 1, {QUERY_CHARS} * 4), CASE WHEN wait_event_type = 'Lock' THEN pg_blocking_pids(pid) END,
+                    substr(textsend(query), 1, {MAX_QUERY_CHARS} * 4), CASE WHEN wait_event_type = 'Lock' THEN pg_blocking_pids(pid) END,
                     host(client_addr) || ':' || client_port {CLIENTS}"
         );
         let session = |row: &Row| {
@@ -93,7 +94,7 @@ impl Workload for Postgres {
         Ok(!rows.map_err(sql("ending the session"))?.is_empty())
     }
 
-    async fn statements(&self, node: &Node) -> Result<Statements> {
+    async fn statement_stats(&self, node: &Node) -> Result<StatementStats> {
         const UPTIME: &str = "
 SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_settings
  WHERE name = 'pg_stat_statements.track' AND current_setting('shared_preload_libraries') LIKE '%pg_stat_statements%'";
@@ -103,11 +104,11 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
         let Some(uptime_seconds) = uptime.filter(|_| {
             node.plan.settings.get(monitoring::TRACK).is_none_or(|track| track != "none")
         }) else {
-            return Ok(Statements::Off { setting: "pg_stat_statements.track=top" });
+            return Ok(StatementStats::Off { setting: "pg_stat_statements.track=top" });
         };
         monitoring::ensure(&session, node).await?;
         let all = format!(
-            "SELECT concat_ws('-', queryid, dbid, userid), substr(textsend(query), 1, {QUERY_CHARS} * 4), textsend(datname::text),
+            "SELECT concat_ws('-', queryid, dbid, userid), substr(textsend(query), 1, {MAX_QUERY_CHARS} * 4), textsend(datname::text),
                     textsend(rolname::text), calls, total_exec_time / 1000, rows
                FROM public.pg_stat_statements LEFT JOIN pg_database d ON d.oid = dbid LEFT JOIN pg_roles r ON r.oid = userid
               WHERE toplevel AND coalesce(rolname, '') NOT IN ('mainstay', 'mainstay_replication')"
@@ -130,17 +131,17 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
             .iter()
             .map(stats)
             .collect::<Result<_>>()?;
-        Ok(Statements::Recorded { all, uptime_seconds })
+        Ok(StatementStats::Recorded { all, uptime_seconds })
     }
 
-    async fn largest(&self, node: &Node) -> Result<Largest> {
+    async fn largest(&self, node: &Node) -> Result<LargestItems> {
         let tables = format!(
             "SELECT textsend(format('%I.%I', n.nspname, c.relname)), {TABLE_BYTES} AS bytes, c.reltuples::bigint
                FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
               WHERE c.relkind IN ('r', 'm') AND n.nspname <> 'information_schema' AND n.nspname !~ '^pg_'
-              ORDER BY bytes DESC NULLS LAST LIMIT {LARGEST}"
+              ORDER BY bytes DESC NULLS LAST LIMIT {MAX_LARGEST_ITEMS}"
         );
-        let mut largest = Largest::default();
+        let mut largest = LargestItems::default();
         for (_, database) in databases(&admin(node).await?).await? {
             let Some(session) = admin_in(node, &database).await? else { continue };
             for row in &session
@@ -164,7 +165,7 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
     }
 
     /// Mainstay's own queries run in the database `postgres`.
-    async fn counters(&self, node: &Node) -> Result<Counters> {
+    async fn counters(&self, node: &Node) -> Result<ActivityCounters> {
         const TOTALS: &str = "SELECT sum(xact_commit + xact_rollback)::bigint, sum(blks_hit)::bigint, sum(blks_read)::bigint,
                                      sum(xact_rollback)::bigint, sum(deadlocks)::bigint, sum(temp_bytes)::bigint
                                 FROM pg_stat_database WHERE datname <> 'postgres'";
@@ -175,14 +176,14 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
             .map_err(sql("reading its statistics"))?;
         let [operations, cache_hits, cache_misses] =
             [row.count(0)?, row.count(1)?, row.count(2)?].map(Option::unwrap_or_default);
-        Ok(Counters {
+        Ok(ActivityCounters {
             operations,
             cache_hits,
             cache_misses,
             rollbacks: row.count(3)?,
             deadlocks: row.count(4)?,
             temp_file_bytes: row.count(5)?,
-            ..Counters::default()
+            ..ActivityCounters::default()
         })
     }
 

@@ -8,7 +8,7 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{
-    error::shown,
+    error::sanitize,
     node_limit::{LimitEffect, LimitName, NodeLimit},
 };
 
@@ -41,7 +41,7 @@ pub(super) async fn limits(session: &Session, node: &Node) -> Result<Vec<NodeLim
         return Ok(vec![]);
     };
     let advice = match session.query_opt(OLDEST_HOLDER, &[]).await.map_err(sql(DOING))? {
-        Some(row) => release(node, row.cell(0)?, &shown(&Name::new(row.cell(1)?).to_string())),
+        Some(row) => release(node, row.cell(0)?, &sanitize(&Name::new(row.cell(1)?).to_string())),
         None => {
             "run VACUUM in each database, and look for errors of autovacuum in `mainstay node logs`"
                 .into()

@@ -7,7 +7,7 @@ use crate::{
 use mainstay_drivers::engine::Node;
 use mainstay_model::{
     Secret,
-    db_user::{Account, DbAccess, DbUser},
+    db_user::{DbAccess, DbAccount, DbUser},
 };
 use sha2::{Digest, Sha256};
 
@@ -43,7 +43,7 @@ pub(super) fn users(node: &Node) -> Vec<(&str, String)> {
         (ADMIN, &accounts.admin, ADMIN_RIGHTS),
         (REPLICATION, &accounts.replication, REPLICATION_RIGHTS),
     ];
-    let others = accounts.users.iter().map(|Account { user, password, old_password, .. }| {
+    let others = accounts.users.iter().map(|DbAccount { user, password, old_password, .. }| {
         let passwords =
             Vec::from_iter(std::iter::once(password).chain(old_password).map(hashed)).join(" ");
         (

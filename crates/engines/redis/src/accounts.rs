@@ -15,7 +15,7 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Node},
+    engine::{AccountManager, Node},
 };
 use mainstay_model::{ClusterName, Secret, credentials::Credentials};
 use redis::{Pipeline, pipe};
@@ -46,7 +46,7 @@ pub(super) fn log_in_upstream(commands: &mut Pipeline, node: &Node) {
 }
 
 #[async_trait]
-impl AccountKeeper for RedisFamily {
+impl AccountManager for RedisFamily {
     fn credentials_for(&self, _cluster: &ClusterName, password: Secret) -> Credentials {
         Credentials { user: USER.into(), password, database: None }
     }

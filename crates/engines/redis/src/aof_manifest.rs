@@ -5,7 +5,7 @@ use mainstay_drivers::files;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, PartialEq)]
-pub(super) struct Part {
+pub(super) struct AofPart {
     /// Of a file in [`LOG_DIR`].
     pub name: String,
     /// The server appends to the last increment. The other kind of part is the base.
@@ -17,15 +17,15 @@ pub(super) fn path(data: &Path) -> PathBuf {
 }
 
 /// The parts that are in use, oldest first. `None` if there is no manifest.
-pub(super) fn read(data: &Path) -> Option<Vec<Part>> {
+pub(super) fn read(data: &Path) -> Option<Vec<AofPart>> {
     files::read_to_string(path(data)).ok().map(|manifest| parse(&manifest))
 }
 
 /// Parts of the type `h` are about to be deleted.
-fn parse(manifest: &str) -> Vec<Part> {
+fn parse(manifest: &str) -> Vec<AofPart> {
     let part = |line: &str| match line.split(' ').collect::<Vec<_>>()[..] {
         ["file", name, "seq", _, "type", kind @ ("b" | "i"), ..] if !name.contains('/') => {
-            Some(Part { name: name.to_string(), is_increment: kind == "i" })
+            Some(AofPart { name: name.to_string(), is_increment: kind == "i" })
         }
         _ => None,
     };
@@ -40,7 +40,7 @@ mod tests {
     fn only_parts_in_use_and_in_the_directory_count() {
         let manifest = "file a.2.base.rdb seq 2 type b\nfile a.1.incr.aof seq 1 type h\nfile ../other seq 2 type i\n\
                         file a.3.incr.aof seq 3 type i startoffset 7\n";
-        let part = |name: &str, is_increment| Part { name: name.into(), is_increment };
+        let part = |name: &str, is_increment| AofPart { name: name.into(), is_increment };
         assert_eq!(parse(manifest), [part("a.2.base.rdb", false), part("a.3.incr.aof", true)]);
     }
 }

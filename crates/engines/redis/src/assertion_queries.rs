@@ -14,11 +14,11 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{ANSWER_BYTES, AssertionQueries, NOT_THERE, Node},
+    engine::{AssertionQueries, MAX_RESULT_BYTES, NOT_THERE, Node},
 };
 use mainstay_model::{
     Error, ErrorCode,
-    shard::{HashSlots, total},
+    shard::{HashSlots, combine_results},
 };
 use redis::{Value, cmd};
 use std::{
@@ -34,11 +34,11 @@ const FINE: [&str; 3] = ["info", "dbsize", "ping"];
 
 #[async_trait]
 impl AssertionQueries for RedisFamily {
-    fn form(&self) -> &'static str {
+    fn syntax(&self) -> &'static str {
         "one read-only command, such as GET, DBSIZE or SCARD"
     }
 
-    async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
+    async fn run_query(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
         let words = words(question)?;
         let mut session = admin(node).await?;
         only_reads(&mut session, &words).await?;
@@ -49,7 +49,7 @@ impl AssertionQueries for RedisFamily {
                 flatten(&answer(node, at, &words, within).await?, &mut lines)?;
                 answers.push(lines.join("\n"));
             }
-            Ok(if answers.len() == 1 { answers.remove(0) } else { total(&answers) })
+            Ok(if answers.len() == 1 { answers.remove(0) } else { combine_results(&answers) })
         };
         let late = |_| Error::timed_out("it took too long and was cancelled");
         tokio::time::timeout(within, asking).await.map_err(late)?
@@ -159,7 +159,7 @@ async fn answer(
 }
 
 /// What the protocol adds to an answer is less than the answer and a little.
-const MOST_READ: u64 = 4 * ANSWER_BYTES as u64;
+const MOST_READ: u64 = 4 * MAX_RESULT_BYTES as u64;
 
 fn converse(
     socket: &Path,
@@ -224,7 +224,7 @@ fn refused(said: &str) -> Error {
 fn too_long() -> Error {
     Error::invalid(
         "query",
-        format!("the result is longer than {ANSWER_BYTES} bytes; count instead"),
+        format!("the result is longer than {MAX_RESULT_BYTES} bytes; count instead"),
     )
 }
 
@@ -249,7 +249,7 @@ fn flatten(value: &Value, lines: &mut Vec<String>) -> Result<()> {
         Value::ServerError(e) => return Err(refused(&e.to_string())),
         _ => return Err(Error::invalid("query", "the result has a type that cannot be compared")),
     }
-    if lines.iter().map(|l| l.len() + 1).sum::<usize>() > ANSWER_BYTES {
+    if lines.iter().map(|l| l.len() + 1).sum::<usize>() > MAX_RESULT_BYTES {
         return Err(too_long());
     }
     Ok(())

@@ -6,10 +6,12 @@ use crate::{
     connect::{Session, admin},
 };
 use async_trait::async_trait;
-use mainstay_drivers::{Result, browse::Browse, engine::Node};
+use mainstay_drivers::{Result, browse::DataBrowser, engine::Node};
 use mainstay_model::{
     Error,
-    browse::{DataItem, DataItems, DataRows, ITEMS, PageRequest, ROWS, end_page},
+    browse::{
+        DataItem, DataItems, DataRows, ITEMS_PER_PAGE, PageRequest, ROWS_PER_PAGE, truncate_page,
+    },
 };
 use redis::{Cmd, FromRedisValue, Value, cmd};
 
@@ -125,19 +127,24 @@ pub(super) async fn describe(session: &mut Session, keys: &[Vec<u8>]) -> Result<
 }
 
 #[async_trait]
-impl Browse for RedisFamily {
-    async fn items(&self, node: &Node, request: &PageRequest) -> Result<DataItems> {
+impl DataBrowser for RedisFamily {
+    async fn list_items(&self, node: &Node, request: &PageRequest) -> Result<DataItems> {
         let mut cursor = request.offset()?;
         let (mut session, database) = select(node, request).await?;
         let pattern = if request.name.is_empty() { "*" } else { &request.name };
         let mut keys = vec![];
         for _ in 0..SCANS {
-            let scan =
-                cmd("SCAN").arg(cursor).arg("MATCH").arg(pattern).arg("COUNT").arg(ITEMS).clone();
+            let scan = cmd("SCAN")
+                .arg(cursor)
+                .arg("MATCH")
+                .arg(pattern)
+                .arg("COUNT")
+                .arg(ITEMS_PER_PAGE)
+                .clone();
             let (next, some): (u64, Vec<Vec<u8>>) = session.ask("listing the keys", &scan).await?;
             keys.extend(some);
             cursor = next;
-            if cursor == 0 || keys.len() >= ITEMS {
+            if cursor == 0 || keys.len() >= ITEMS_PER_PAGE {
                 break;
             }
         }
@@ -155,7 +162,7 @@ impl Browse for RedisFamily {
         })
     }
 
-    async fn rows(&self, node: &Node, request: &PageRequest) -> Result<DataRows> {
+    async fn read_rows(&self, node: &Node, request: &PageRequest) -> Result<DataRows> {
         if !request.selection.is_empty() {
             let field = if request.selection.filter.is_empty() { "sort" } else { "filter" };
             return Err(Error::invalid(
@@ -235,7 +242,9 @@ impl Reader<'_> {
 
     async fn scan(&mut self, command: &str, columns: usize) -> Result<Page> {
         let (cursor, values): (u64, Vec<Vec<u8>>) = self
-            .ask(self.shortened(command).arg(self.request.offset()?).arg("COUNT").arg(ROWS))
+            .ask(
+                self.shortened(command).arg(self.request.offset()?).arg("COUNT").arg(ROWS_PER_PAGE),
+            )
             .await?;
         Ok((in_rows(&values, columns), (cursor != 0).then(|| cursor.to_string())))
     }
@@ -247,19 +256,19 @@ impl Reader<'_> {
             .ask(
                 self.shortened(command)
                     .arg(offset)
-                    .arg(offset.saturating_add(ROWS as u64))
+                    .arg(offset.saturating_add(ROWS_PER_PAGE as u64))
                     .arg(options),
             )
             .await?;
         let mut rows = in_rows(&values, 1 + options.len());
-        let next_cursor = end_page(&mut rows, offset, ROWS);
+        let next_cursor = truncate_page(&mut rows, offset, ROWS_PER_PAGE);
         Ok((rows, next_cursor))
     }
 
     async fn stream(&mut self) -> Result<Page> {
         let first = self.request.cursor.as_deref().unwrap_or("-");
         let entries: Vec<Value> = self
-            .ask(self.shortened("XRANGE").arg(first).arg("+").arg("COUNT").arg(ROWS + 1))
+            .ask(self.shortened("XRANGE").arg(first).arg("+").arg("COUNT").arg(ROWS_PER_PAGE + 1))
             .await?;
         let row = |entry: Value| {
             let (id, fields) = <(String, Vec<Vec<u8>>)>::from_redis_value(entry).ok()?;
@@ -268,7 +277,7 @@ impl Reader<'_> {
         };
         let mut rows: Vec<_> = entries.into_iter().filter_map(row).collect();
         let next_cursor =
-            rows.split_off(rows.len().min(ROWS)).into_iter().flatten().next().flatten();
+            rows.split_off(rows.len().min(ROWS_PER_PAGE)).into_iter().flatten().next().flatten();
         Ok((rows, next_cursor))
     }
 }

@@ -17,13 +17,13 @@ use crate::{
 use mainstay_drivers::{
     Result,
     engine::Node,
-    gate::Gate,
+    gate::CaptureGate,
     progress::Progress,
-    storage::{Entry, EntryKind, Keep, Source},
+    storage::{BaseReuse, SnapshotSource, SourceEntry, SourceEntryKind},
 };
 use mainstay_engine_support::version_key;
 use mainstay_model::{
-    Error, ErrorCode, Secret, Time, backup::Facts, node::Position, shard::HashSlots,
+    Error, ErrorCode, Secret, Time, backup::BackupMetadata, node::WalPosition, shard::HashSlots,
 };
 use std::{
     collections::BTreeMap,
@@ -39,9 +39,9 @@ const FORK_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) async fn capture(
     flavour: &Flavour,
     node: &Node,
-    gate: Option<Arc<dyn Gate>>,
+    gate: Option<Arc<dyn CaptureGate>>,
     progress: &Progress,
-) -> Result<Box<dyn Source>> {
+) -> Result<Box<dyn SnapshotSource>> {
     let mut session = admin(node).await?;
     let before = session.info().await?;
     let every = patience(&mut session).await? / 3;
@@ -56,7 +56,7 @@ pub(super) async fn capture(
     } else {
         None
     };
-    let facts = Facts {
+    let facts = BackupMetadata {
         slots: shard.as_ref().map(|(slots, _)| slots.clone()),
         engine: flavour.name.into(),
         engine_version: version.clone(),
@@ -64,7 +64,7 @@ pub(super) async fn capture(
         role: before.role(),
         start: before.position(),
         tools: BTreeMap::from([(format!("{}-server", flavour.name), version)]),
-        ..Facts::default()
+        ..BackupMetadata::default()
     };
     let admin = Access::admin(node);
     let password = node.plan.accounts.replication.clone();
@@ -119,7 +119,7 @@ fn wait_for_forks(admin: &Access, progress: &Progress) -> Result<()> {
         {
             since = Instant::now();
         }
-        progress.say(&format!("waiting until {} has written its own snapshot", admin.name));
+        progress.start_phase(&format!("waiting until {} has written its own snapshot", admin.name));
         std::thread::sleep(Duration::from_millis(50));
     }
     Ok(())
@@ -138,9 +138,9 @@ struct Snapshot {
     session: Session,
     admin: Access,
     password: Secret,
-    gate: Option<Arc<dyn Gate>>,
+    gate: Option<Arc<dyn CaptureGate>>,
     progress: Progress,
-    facts: Facts,
+    facts: BackupMetadata,
     before: Info,
     shard: Option<(HashSlots, u64)>,
     /// How often something is taken of what the server sends, whoever reads it.
@@ -149,8 +149,8 @@ struct Snapshot {
     outcome: Outcome,
 }
 
-impl Source for Snapshot {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for Snapshot {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         if std::mem::replace(&mut self.opened, true) {
             return None;
         }
@@ -181,16 +181,21 @@ impl Source for Snapshot {
                 link.name_version(version)?;
             }
             if let Some(gate) = &gate {
-                gate.pass().map_err(std::io::Error::other)?;
+                gate.wait_until_open().map_err(std::io::Error::other)?;
             }
             let stream = link.begin()?;
             if let Some(gate) = &gate {
-                gate.passed();
+                gate.report_point_fixed();
             }
             Ok(Box::new(stream) as Box<dyn std::io::Read + Send>)
         });
-        let kind = EntryKind::File { size: None, may_vanish: false, open, keep: Keep::Nothing };
-        Some(Ok(Entry {
+        let kind = SourceEntryKind::File {
+            size: None,
+            may_vanish: false,
+            open,
+            reuse: BaseReuse::Nothing,
+        };
+        Some(Ok(SourceEntry {
             path: DUMP.into(),
             mode: 0o600,
             mtime: jiff::Timestamp::now().into(),
@@ -198,7 +203,7 @@ impl Source for Snapshot {
         }))
     }
 
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         let Some(header) = self.outcome.get() else {
             let sentence = format!("the snapshot of {} was not read completely", self.admin.name);
             return Err(Error::integrity(sentence));
@@ -235,16 +240,16 @@ impl Source for Snapshot {
 }
 
 /// The position of the fork, where the server wrote it down.
-fn moment(header: &Header) -> Option<Position> {
+fn moment(header: &Header) -> Option<WalPosition> {
     let text = header.fields.get("repl-offset")?;
-    Some(Position::in_bytes(
+    Some(WalPosition::from_bytes(
         header.fields.get("repl-id")?.clone(),
         text.clone(),
         text.parse().ok()?,
     ))
 }
 
-fn count(facts: &mut Facts, header: &Header, before: &Info, after: &Info) {
+fn count(facts: &mut BackupMetadata, header: &Header, before: &Info, after: &Info) {
     for (db, keys) in after.keyspace() {
         facts.estimates.insert(format!("keys.db{db}"), keys.keys);
         facts.estimates.insert(format!("expires.db{db}"), keys.expires);
@@ -287,11 +292,11 @@ mod tests {
     #[test]
     fn counts_are_exact_where_they_are_of_the_moment() {
         let header = Header { first: Some((0, 9)), ..Header::default() };
-        let mut quiet = Facts::default();
+        let mut quiet = BackupMetadata::default();
         count(&mut quiet, &header, &info(7, 1, 9), &info(7, 1, 9));
         assert_eq!(quiet.exact, BTreeMap::from([("keys.db0".into(), 9), ("keys.db3".into(), 4)]));
         for after in [info(8, 1, 9), info(7, 2, 9), info(7, 1, 10)] {
-            let mut busy = Facts::default();
+            let mut busy = BackupMetadata::default();
             count(&mut busy, &header, &info(7, 1, 9), &after);
             assert_eq!(busy.exact, BTreeMap::from([("keys.db0".into(), 9)]));
             assert_eq!((busy.estimates["keys.db3"], busy.estimates["expires.db0"]), (4, 1));

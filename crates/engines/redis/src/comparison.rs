@@ -5,10 +5,10 @@
 
 use crate::{
     connect::Session,
-    values::{Key, Server, Stored, now, shown_key},
+    values::{Key, Server, StoredValue, now, shown_key},
 };
 use mainstay_drivers::Result;
-use mainstay_model::{error::shown, text::count};
+use mainstay_model::{error::sanitize, text::pluralize};
 use redis::{Cmd, Value, cmd};
 use std::collections::BTreeMap;
 
@@ -103,8 +103,8 @@ impl Comparison {
         let note = |(kind, keys): (&String, &u64)| {
             format!(
                 "copied, but not compared by content: {} of the type {}",
-                count(*keys, "key"),
-                shown(kind)
+                pluralize(*keys, "key"),
+                sanitize(kind)
             )
         };
         self.unreadable.iter().map(note).collect()
@@ -115,7 +115,7 @@ impl Comparison {
         &self,
         session: &mut Session,
         keys: &[Key],
-        values: &[Option<Stored>],
+        values: &[Option<StoredValue>],
         places: &[usize],
     ) -> Result<BTreeMap<usize, Vec<Element>>> {
         let readable = |at: &usize| {
@@ -167,7 +167,7 @@ impl Comparison {
     }
 }
 
-fn payload(value: &Stored) -> &[u8] {
+fn payload(value: &StoredValue) -> &[u8] {
     &value.dump[..value.dump.len().saturating_sub(FOOTER)]
 }
 
@@ -177,7 +177,7 @@ fn same_time(a: Option<i64>, b: Option<i64>, tolerance: i64) -> bool {
 
 /// What is left of a key at the time `horizon`; no elements if none were read.
 fn lasting<'a>(
-    value: &Option<Stored>,
+    value: &Option<StoredValue>,
     elements: Option<&'a Vec<Element>>,
     horizon: i64,
 ) -> Option<Vec<&'a Element>> {

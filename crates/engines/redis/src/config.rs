@@ -9,12 +9,12 @@ use crate::{
     flavour::Flavour,
     keydb,
     names::{DUMP, REPLICATION, socket},
-    parameters::{self, Line, Wanted},
+    parameters::{self, Line, RedisSetting},
     role,
 };
 use mainstay_drivers::{
     Result,
-    engine::{Configured, Exposure, Node, Service},
+    engine::{ConfigureOutcome, Exposure, Node, ServiceSpec},
     files::unblocked,
     runtime::{FileSpec, InstanceSpec},
 };
@@ -40,9 +40,9 @@ pub(super) fn isolated_files(node: &Node) -> Vec<PathBuf> {
     vec![main_file(&node), access_file(&node), socket(&node)]
 }
 
-pub(super) fn service(flavour: &Flavour, node: &Node) -> Service {
+pub(super) fn service(flavour: &Flavour, node: &Node) -> ServiceSpec {
     let served = node.exposure == Exposure::Served;
-    Service {
+    ServiceSpec {
         files: files(node),
         spec: InstanceSpec {
             env: environment(node),
@@ -54,7 +54,7 @@ pub(super) fn service(flavour: &Flavour, node: &Node) -> Service {
             } else {
                 0
             },
-            ..node.instance(
+            ..node.instance_spec(
                 format!("{}-server", flavour.name),
                 vec![text(&main_file(node))],
                 if served { format!("{}.log", flavour.name) } else { "isolated.log".into() },
@@ -176,14 +176,14 @@ fn quoted(value: &str) -> String {
 /// Tells the running server what differs, then writes the files for its next start. What was never
 /// chosen is left as the server has it; what was chosen once and is no longer goes back to the
 /// default.
-pub(super) async fn configure(flavour: &Flavour, node: &Node) -> Result<Configured> {
+pub(super) async fn configure(flavour: &Flavour, node: &Node) -> Result<ConfigureOutcome> {
     let wanted =
         parameters::wanted(flavour.frees_lazily(&node.installed.version), &node.plan.settings)?;
     let written = unblocked::read_to_string(main_file(node)).await.unwrap_or_default();
     let was_chosen = |name: &str| written.lines().any(|line| line.split(' ').next() == Some(name));
     let mut session = admin(node).await?;
     let before = ask_for(&mut session, node, &wanted).await?;
-    let differs = |w: &&Wanted| {
+    let differs = |w: &&RedisSetting| {
         (w.is_chosen || was_chosen(w.name)) && before.get(w.name).is_some_and(|v| *v != w.value)
     };
     let changes: Vec<_> = wanted.iter().filter(|w| !w.needs_restart).filter(differs).collect();
@@ -200,9 +200,9 @@ pub(super) async fn configure(flavour: &Flavour, node: &Node) -> Result<Configur
     let after = ask_for(&mut session, node, &wanted).await?;
     let waits = wanted.iter().any(|w| w.needs_restart && w.waiting(&after).is_some());
     Ok(match (waits, before == after) {
-        (true, _) => Configured::RestartNeeded,
-        (false, false) => Configured::Reloaded,
-        (false, true) => Configured::Unchanged,
+        (true, _) => ConfigureOutcome::RestartNeeded,
+        (false, false) => ConfigureOutcome::Reloaded,
+        (false, true) => ConfigureOutcome::Unchanged,
     })
 }
 
@@ -210,7 +210,7 @@ pub(super) async fn configure(flavour: &Flavour, node: &Node) -> Result<Configur
 async fn ask_for(
     session: &mut Session,
     node: &Node,
-    wanted: &[Wanted],
+    wanted: &[RedisSetting],
 ) -> Result<BTreeMap<String, String>> {
     let mut all = BTreeMap::new();
     // KeyDB takes one name at a time.
@@ -224,7 +224,7 @@ async fn ask_for(
     Ok(all)
 }
 
-pub(super) fn question(wanted: &[Wanted]) -> redis::Cmd {
+pub(super) fn question(wanted: &[RedisSetting]) -> redis::Cmd {
     let mut question = cmd("CONFIG");
     question.arg("GET").arg(wanted.iter().map(|w| w.name).collect::<Vec<_>>());
     question

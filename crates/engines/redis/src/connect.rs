@@ -98,7 +98,7 @@ pub(super) async fn admin_within(node: &Node, answer: Duration) -> Result<Sessio
 /// The administrator of another node of the cluster, at its address.
 pub(super) async fn admin_at(
     node: &Node,
-    other: &mainstay_drivers::engine::Upstream,
+    other: &mainstay_drivers::engine::ClusterPeer,
 ) -> Result<Session> {
     let stream = tokio::net::TcpStream::connect((other.address, other.port)).await;
     let stream = stream.map_err(|_| {

@@ -3,8 +3,8 @@
 
 use crate::flavour::Flavour;
 use mainstay_drivers::{
-    engine::Installed,
-    runtime::{Exec, Runtime},
+    engine::InstalledEngine,
+    runtime::{Runtime, ToolCommand},
 };
 use mainstay_engine_support::{
     host_files, newest_first, os_user, package_environment, roots, version_key,
@@ -20,7 +20,7 @@ pub(super) async fn discover(
     flavour: &Flavour,
     runtime: &dyn Runtime,
     extra: &[PathBuf],
-) -> Vec<Installed> {
+) -> Vec<InstalledEngine> {
     let mut found = vec![];
     for root in roots(extra) {
         let env = package_environment(root);
@@ -29,7 +29,7 @@ pub(super) async fn discover(
                 continue;
             };
             let user = flavour.users.iter().find_map(|name| os_user(name));
-            found.push(Installed { version, bin_dir, user, env: env.clone() });
+            found.push(InstalledEngine { version, bin_dir, user, env: env.clone() });
         }
     }
     found.retain(|i| version_key(&i.version) >= flavour.oldest.to_vec());
@@ -48,7 +48,7 @@ async fn version_of(
     if !host_files::is_file(&program) {
         return None;
     }
-    let exec = Exec { env: env.clone(), ..Exec::new(program, ["--version"]) };
+    let exec = ToolCommand { env: env.clone(), ..ToolCommand::new(program, ["--version"]) };
     let out = runtime.exec(exec).await.ok().filter(|out| out.status == 0)?;
     parse_version(flavour.title, &String::from_utf8_lossy(&out.stdout))
 }

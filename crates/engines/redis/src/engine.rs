@@ -9,18 +9,18 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{
-        Abilities, Chunking, Configured, Engine, Info, Installed, Need, Node, Replicas, Server,
-        Service, Settings, Share, Upstream,
+        Capabilities, Chunking, ClusterPeer, ConfigureOutcome, Engine, EngineInfo, InstalledEngine,
+        ManagedServer, Node, Replicas, ResourceNeed, ResourceShare, ServiceSpec, SettingsManager,
     },
     progress::Progress,
     runtime::Runtime,
-    workload::Workload,
+    workload::WorkloadInspector,
 };
 use mainstay_model::{
     Time,
-    cluster::Mode,
+    cluster::ClusterMode,
     engine::{EngineCategory, Parameter, RecommendedSetting},
-    node::Observed,
+    node::NodeObservation,
 };
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -30,14 +30,18 @@ const VALKEY_END_OF_LIFE: &[(&str, &str)] =
 
 #[async_trait]
 impl Engine for RedisFamily {
-    fn info(&self) -> Info {
-        Info {
+    fn info(&self) -> EngineInfo {
+        EngineInfo {
             name: self.flavour.name,
             title: self.flavour.title,
             category: EngineCategory::Caches,
             purpose: self.flavour.purpose,
             default_port: 6379,
-            modes: if self.is_keydb() { &Mode::ALL } else { &[Mode::Single, Mode::PrimaryReplica] },
+            modes: if self.is_keydb() {
+                &ClusterMode::ALL
+            } else {
+                &[ClusterMode::Single, ClusterMode::PrimaryReplica]
+            },
             install_hint: self.flavour.install_hint,
             packages: self.flavour.packages,
             // A snapshot is written in the order of a hash table: little of it stays where it was,
@@ -55,31 +59,31 @@ impl Engine for RedisFamily {
             wire: WIRE,
             peer_ports: (!self.is_keydb()).then_some(cluster::PEER_PORTS),
             client_family: "redis",
-            download: "one .rdb file",
-            ..Info::DEFAULT
+            download_description: "one .rdb file",
+            ..EngineInfo::DEFAULT
         }
     }
 
-    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
         discover::discover(self.flavour, runtime, extra).await
     }
 
-    async fn probe(&self, node: &Node, now: Time) -> Observed {
+    async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
         probe::probe(node, now).await
     }
 
-    async fn started(&self, node: &Node) -> Result<()> {
+    async fn after_start(&self, node: &Node) -> Result<()> {
         keydb_members::save_first_snapshot(node).await
     }
 
-    fn abilities(&self) -> Abilities<'_> {
-        Abilities {
+    fn capabilities(&self) -> Capabilities<'_> {
+        Capabilities {
             server: Some(self),
             replicas: Some(self),
             failover: Some(self),
             backups: Some(self),
             accounts: Some(self),
-            consistency: Some(self),
+            write_barrier: Some(self),
             assertion_queries: Some(self),
             console: Some(self),
             extract: (!self.is_keydb()).then_some(self),
@@ -91,23 +95,27 @@ impl Engine for RedisFamily {
             browse: (!self.is_keydb()).then_some(self),
             workload: Some(self),
             log_format: Some(self),
-            ..Abilities::default()
+            ..Capabilities::default()
         }
     }
 }
 
 #[async_trait]
-impl Settings for RedisFamily {
+impl SettingsManager for RedisFamily {
     fn parameters(&self, version: &str) -> Vec<Parameter> {
         let all = parameters::all(self.flavour.frees_lazily(version)).into_iter();
         all.filter(|parameter| !self.is_keydb() || keydb::knows(&parameter.name)).collect()
     }
 
-    fn needs(&self, _version: &str, settings: &BTreeMap<String, String>) -> Vec<Need> {
+    fn resource_needs(
+        &self,
+        _version: &str,
+        settings: &BTreeMap<String, String>,
+    ) -> Vec<ResourceNeed> {
         sizing::needs(settings)
     }
 
-    fn recommended(&self, _version: &str, share: &Share) -> Vec<RecommendedSetting> {
+    fn recommended(&self, _version: &str, share: &ResourceShare) -> Vec<RecommendedSetting> {
         sizing::recommended(share)
     }
 
@@ -122,26 +130,26 @@ impl Settings for RedisFamily {
         Ok(sizing::lowered_limit(&info, &node.plan.settings, evicts))
     }
 
-    async fn configure(&self, node: &Node) -> Result<Configured> {
+    async fn configure(&self, node: &Node) -> Result<ConfigureOutcome> {
         config::configure(self.flavour, node).await
     }
 
-    async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+    async fn current_settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
         config::settings(self.flavour, node).await
     }
 }
 
 #[async_trait]
-impl Server for RedisFamily {
-    async fn startable(&self, node: &Node) -> Result<Node> {
+impl ManagedServer for RedisFamily {
+    async fn prepare_start(&self, node: &Node) -> Result<Node> {
         if cluster::is_member(node) {
-            cluster::form::refuse_without_log(node).await?;
+            cluster::membership::refuse_without_log(node).await?;
         }
         zero_tail::repair(node).await?;
         keydb_members::drop_half_copy(node).await.map(|()| node.clone())
     }
 
-    fn service(&self, node: &Node) -> Service {
+    fn service(&self, node: &Node) -> ServiceSpec {
         config::service(self.flavour, node)
     }
 
@@ -152,7 +160,7 @@ impl Server for RedisFamily {
 
 #[async_trait]
 impl Replicas for RedisFamily {
-    async fn join(&self, node: &Node, upstream: &Upstream, _progress: &Progress) -> Result<()> {
+    async fn join(&self, node: &Node, upstream: &ClusterPeer, _progress: &Progress) -> Result<()> {
         replicate::join(node, upstream).await
     }
 }

@@ -14,14 +14,14 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    extract::{Copied, Extract, Part, Placing},
+    extract::{CopiedItem, ExtractAction, ExtractSpec, Extractor},
     progress::Progress,
 };
 use mainstay_model::{
     Error, ErrorCode,
-    backup::Facts,
-    contents::{BackupContents, BackupItem, ExportFormat},
-    error::shown,
+    backup::BackupMetadata,
+    backup_contents::{BackupContents, BackupItem, ExportFormat},
+    error::sanitize,
 };
 use redis::{Pipeline, cmd, pipe};
 use std::fs::File;
@@ -53,8 +53,13 @@ impl Stage<'_> {
 }
 
 #[async_trait]
-impl Extract for RedisFamily {
-    async fn check(&self, target: &Node, _: &Facts, part: &Part) -> Result<Option<u64>> {
+impl Extractor for RedisFamily {
+    async fn check(
+        &self,
+        target: &Node,
+        _: &BackupMetadata,
+        part: &ExtractSpec,
+    ) -> Result<Option<u64>> {
         if part.rename.is_some() {
             return Err(Error::invalid("rename", "keys keep their names"));
         }
@@ -74,15 +79,15 @@ impl Extract for RedisFamily {
         &self,
         source: &Node,
         target: &Node,
-        part: &Part,
+        part: &ExtractSpec,
         progress: &Progress,
-    ) -> Result<Copied> {
+    ) -> Result<CopiedItem> {
         let mut there = Server::new(session(source, part).await?).await?;
         let mut here = Server::new(session(target, part).await?).await?;
         let stage = Stage(&part.stage);
         drop_stage(&mut here.session, &stage).await?;
         let keys = matching(&mut there.session, pattern(part)?).await?;
-        progress.say("copying the keys");
+        progress.start_phase("copying the keys");
         let mut copied = 0;
         for batch in keys.chunks(BATCH) {
             copied += copy_batch(&mut there, &mut here, &stage, batch).await?;
@@ -94,7 +99,7 @@ impl Extract for RedisFamily {
                 "{copied} keys were read, but {listed} were copied"
             )));
         }
-        progress.say("comparing the keys");
+        progress.start_phase("comparing the keys");
         let mut comparison = Comparison::default();
         for batch in keys.chunks(BATCH) {
             if let Some(first) = comparison
@@ -107,20 +112,25 @@ impl Extract for RedisFamily {
                     .with_hint(way_out));
             }
         }
-        Ok(Copied { name: pattern(part)?.into(), rows: copied, left_out: comparison.notes() })
+        Ok(CopiedItem { name: pattern(part)?.into(), rows: copied, left_out: comparison.notes() })
     }
 
-    async fn place(&self, target: &Node, part: &Part, placing: Placing) -> Result<()> {
+    async fn apply_action(
+        &self,
+        target: &Node,
+        part: &ExtractSpec,
+        placing: ExtractAction,
+    ) -> Result<()> {
         let mut session = session(target, part).await?;
         let stage = Stage(&part.stage);
         match placing {
-            Placing::Publish => publish(&mut session, &stage, part.replace).await,
-            Placing::Withdraw => withdraw(&mut session, &stage).await,
-            Placing::Finish => drop_stage(&mut session, &stage).await,
+            ExtractAction::Publish => publish(&mut session, &stage, part.replace).await,
+            ExtractAction::Withdraw => withdraw(&mut session, &stage).await,
+            ExtractAction::Finish => drop_stage(&mut session, &stage).await,
         }
     }
 
-    async fn contents(&self, source: &Node) -> Result<BackupContents> {
+    async fn list_contents(&self, source: &Node) -> Result<BackupContents> {
         // Queries are about the first database, so the others are not shown.
         let all = admin(source).await?.info().await?.keyspace();
         let item = |keys: u64| BackupItem {
@@ -144,7 +154,7 @@ impl Extract for RedisFamily {
     }
 }
 
-fn pattern(part: &Part) -> Result<&str> {
+fn pattern(part: &ExtractSpec) -> Result<&str> {
     part.name
         .as_deref()
         .filter(|name| !name.is_empty())
@@ -152,7 +162,7 @@ fn pattern(part: &Part) -> Result<&str> {
 }
 
 /// In the database with the number that the part names.
-async fn session(node: &Node, part: &Part) -> Result<Session> {
+async fn session(node: &Node, part: &ExtractSpec) -> Result<Session> {
     let mut session = admin(node).await?;
     if let Some(database) = &part.database {
         let number: u32 = database
@@ -174,7 +184,7 @@ async fn matching(session: &mut Session, pattern: &str) -> Result<Vec<Key>> {
         if all.len() > MOST {
             let why = format!(
                 "more than {MOST} keys match {}; restore the backup to a new cluster instead",
-                shown(pattern)
+                sanitize(pattern)
             );
             return Err(Error::invalid("name", why).with_code(ErrorCode::TooManyKeys));
         }
@@ -301,7 +311,7 @@ fn transaction() -> Pipeline {
 fn exists(key: &[u8]) -> Error {
     let why = format!(
         "the cluster has a key {} already; replace it, or choose other keys",
-        shown(&String::from_utf8_lossy(key))
+        sanitize(&String::from_utf8_lossy(key))
     );
     Error::conflict(ErrorCode::KeyExists, why).with_field("name")
 }

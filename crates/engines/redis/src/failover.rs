@@ -16,12 +16,12 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Failover, Node, Upstream, WritesStopped},
-    stored::Stored,
+    disk_state::NodeDiskState,
+    engine::{ClusterPeer, FailoverControl, Node, WritesStopped},
 };
 use mainstay_model::{
     Error, ErrorCode,
-    node::{NodeRole, Position},
+    node::{NodeRole, WalPosition},
 };
 use redis::{Pipeline, cmd, pipe};
 use std::time::Duration;
@@ -39,8 +39,8 @@ const USUAL_SECONDS: u64 = 10;
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
 #[async_trait]
-impl Failover for RedisFamily {
-    async fn position(&self, node: &Node) -> Result<Position> {
+impl FailoverControl for RedisFamily {
+    async fn position(&self, node: &Node) -> Result<WalPosition> {
         held(node, &admin(node).await?.info().await?)
     }
 
@@ -48,8 +48,8 @@ impl Failover for RedisFamily {
         true
     }
 
-    async fn stored(&self, node: &Node) -> Result<Option<Stored>> {
-        crate::stored::read(node).await
+    async fn read_disk_state(&self, node: &Node) -> Result<Option<NodeDiskState>> {
+        crate::disk_state::read(node).await
     }
 
     async fn stop_writes(&self, node: &Node) -> Result<WritesStopped> {
@@ -75,7 +75,12 @@ impl Failover for RedisFamily {
         admin(node).await?.ask_all("resuming writes", &resume).await
     }
 
-    async fn wait_for(&self, node: &Node, position: &Position, timeout: Duration) -> Result<()> {
+    async fn wait_for_position(
+        &self,
+        node: &Node,
+        position: &WalPosition,
+        timeout: Duration,
+    ) -> Result<()> {
         let deadline = Instant::now() + timeout;
         let mut session = admin(node).await?;
         loop {
@@ -97,7 +102,7 @@ impl Failover for RedisFamily {
         }
     }
 
-    async fn promote(&self, node: &Node, _replicas: &[Upstream]) -> Result<()> {
+    async fn promote(&self, node: &Node, _replicas: &[ClusterPeer]) -> Result<()> {
         let mut session = admin(node).await?;
         let info = session.info().await?;
         let unfinished =
@@ -122,7 +127,7 @@ impl Failover for RedisFamily {
         done
     }
 
-    async fn follow(&self, node: &Node, upstream: &Upstream) -> Result<()> {
+    async fn follow(&self, node: &Node, upstream: &ClusterPeer) -> Result<()> {
         role::write(node, Role::ReplicaOf(upstream)).await?;
         let Some(mut session) = admin_if_running(node).await? else { return Ok(()) };
         let mut login = pipe();
@@ -139,13 +144,13 @@ impl Failover for RedisFamily {
     }
 }
 
-/// Ends what [`Failover::stop_writes`] began.
+/// Ends what [`FailoverControl::stop_writes`] began.
 fn go_on(session: &mut Pipeline) {
     session.cmd("CONFIG").arg("SET").arg(SIGN_OF_LIFE).arg(USUAL_SECONDS).ignore();
     session.cmd("CLIENT").arg("UNPAUSE").ignore();
 }
 
-fn held(node: &Node, info: &Info) -> Result<Position> {
+fn held(node: &Node, info: &Info) -> Result<WalPosition> {
     info.position().ok_or_else(|| {
         Error::failed(
             ErrorCode::NoPosition,
@@ -156,12 +161,12 @@ fn held(node: &Node, info: &Info) -> Result<Position> {
 
 /// Bytes between what the node holds and `position`; `None` where it has another history. A node
 /// that was promoted meanwhile answers for the history it left.
-fn missing(info: &Info, position: &Position) -> Option<u64> {
-    let behind = |held: Option<Position>| held.and_then(|h| h.behind(position));
+fn missing(info: &Info, position: &WalPosition) -> Option<u64> {
+    let behind = |held: Option<WalPosition>| held.and_then(|h| h.bytes_behind(position));
     behind(info.position()).or_else(|| behind(info.position_before_promotion()))
 }
 
-fn other_history(node: &Node, position: &Position) -> Error {
+fn other_history(node: &Node, position: &WalPosition) -> Error {
     let sentence = format!(
         "{} does not have the replication history {} that it needs to take over",
         node.plan.name, position.history
@@ -178,7 +183,8 @@ mod tests {
 
     #[test]
     fn bytes_are_compared_within_one_history_only() {
-        let at = |history: &str, bytes: u64| Position::in_bytes(history, bytes.to_string(), bytes);
+        let at =
+            |history: &str, bytes: u64| WalPosition::from_bytes(history, bytes.to_string(), bytes);
         let replica = Info::parse(
             "role:slave\r\nmaster_replid:a\r\nslave_repl_offset:90\r\nmaster_replid2:0\r\nsecond_repl_offset:-1\r\n",
         );

@@ -1,6 +1,6 @@
 //! What tells Redis, Valkey and KeyDB apart.
 
-use mainstay_drivers::install::{Distribution, Packages};
+use mainstay_drivers::install::{Distribution, DistroPackages};
 use mainstay_engine_support::version_key;
 
 /// What tells the members of the family apart.
@@ -11,7 +11,7 @@ pub(crate) struct Flavour {
     pub title: &'static str,
     pub purpose: &'static str,
     pub install_hint: &'static str,
-    pub packages: Packages,
+    pub packages: DistroPackages,
     /// The field of `INFO` that holds the member's own version.
     pub version_field: &'static str,
     /// OS users to run as, the first that exists.
@@ -26,7 +26,7 @@ pub(super) const REDIS: Flavour = Flavour {
     title: "Redis",
     purpose: "Data in memory with very fast access: caches, sessions, queues and counters.",
     install_hint: "install Redis 7.0 or later from packages.redis.io",
-    packages: Packages { names: "redis-server", on: Distribution::ALL },
+    packages: DistroPackages { names: "redis-server", distributions: Distribution::ALL },
     version_field: "redis_version",
     users: &["redis", "valkey", "nobody"],
     oldest: [7, 0],
@@ -37,9 +37,9 @@ pub(super) const VALKEY: Flavour = Flavour {
     title: "Valkey",
     purpose: "Open-source successor of Redis, for the same clients: caches, sessions, queues and counters.",
     install_hint: "install Valkey 7.2 or later from valkey.io, with its programs in /usr/local/bin",
-    packages: Packages {
+    packages: DistroPackages {
         names: "valkey-server",
-        on: &[Distribution::Debian13, Distribution::Ubuntu2404],
+        distributions: &[Distribution::Debian13, Distribution::Ubuntu2404],
     },
     version_field: "valkey_version",
     users: &["valkey", "redis", "nobody"],

@@ -1,6 +1,6 @@
 //! The answer to `INFO`, read by its keys.
 
-use mainstay_model::node::{NodeRole, Position};
+use mainstay_model::node::{NodeRole, WalPosition};
 use std::collections::{BTreeMap, HashMap};
 
 pub(super) struct Info {
@@ -81,7 +81,7 @@ impl Info {
     }
 
     /// What the node holds: written on a primary, applied on a replica.
-    pub fn position(&self) -> Option<Position> {
+    pub fn position(&self) -> Option<WalPosition> {
         let offset = match self.role()? {
             NodeRole::Primary => "master_repl_offset",
             NodeRole::Replica => "slave_repl_offset",
@@ -90,15 +90,15 @@ impl Info {
     }
 
     /// Where the history that a promoted node had followed ended for it.
-    pub fn position_before_promotion(&self) -> Option<Position> {
+    pub fn position_before_promotion(&self) -> Option<WalPosition> {
         self.position_of(
             "master_replid2",
             self.number::<u64>("second_repl_offset")?.checked_sub(1)?,
         )
     }
 
-    fn position_of(&self, history: &str, bytes: u64) -> Option<Position> {
-        Some(Position::in_bytes(self.text(history)?, bytes.to_string(), bytes))
+    fn position_of(&self, history: &str, bytes: u64) -> Option<WalPosition> {
+        Some(WalPosition::from_bytes(self.text(history)?, bytes.to_string(), bytes))
     }
 
     /// `db0:keys=2,expires=1,avg_ttl=0` -> 0: 2 keys, 1 of them expires
@@ -146,7 +146,7 @@ mod tests {
              slave_read_only:1\r\ndb0:keys=3,expires=1,avg_ttl=7,subexpiry=2\r\ndb11:keys=1,expires=0,avg_ttl=0\r\n",
         );
         assert_eq!(info.role(), Some(NodeRole::Primary));
-        assert_eq!(info.position(), Some(Position::in_bytes("abc", "42", 42)));
+        assert_eq!(info.position(), Some(WalPosition::from_bytes("abc", "42", 42)));
         assert_eq!(
             info.position_before_promotion().map(|p| (p.history, p.bytes)),
             Some(("old".into(), 7))

@@ -6,7 +6,7 @@
 //! without such counters.
 
 use crate::info::Info;
-use mainstay_model::backup::{Check, Facts};
+use mainstay_model::backup::{BackupMetadata, Check};
 
 /// How many hashes a server left out of its snapshot because all their fields had expired. Only its
 /// log has that number.
@@ -20,7 +20,7 @@ pub(super) fn hashes_not_loaded(log: &str) -> u64 {
 }
 
 /// Database by database: as many keys as in the source, less those that have expired.
-pub(super) fn counted(info: &Info, facts: &Facts, hashes_not_loaded: u64) -> Check {
+pub(super) fn counted(info: &Info, facts: &BackupMetadata, hashes_not_loaded: u64) -> Check {
     let now = info.keyspace();
     let mut wrong = vec![];
     let number = |name| info.number::<u64>(name).unwrap_or(0);
@@ -77,13 +77,13 @@ mod tests {
     use super::*;
     use std::collections::BTreeMap;
 
-    fn facts(keys: u64, expires: u64) -> Facts {
+    fn facts(keys: u64, expires: u64) -> BackupMetadata {
         let estimates =
             BTreeMap::from([("keys.db0".to_string(), keys), ("expires.db0".to_string(), expires)]);
-        Facts {
+        BackupMetadata {
             exact: BTreeMap::from([("keys.db0".to_string(), keys)]),
             estimates,
-            ..Facts::default()
+            ..BackupMetadata::default()
         }
     }
 
@@ -119,11 +119,11 @@ mod tests {
 
     #[test]
     fn nothing_where_something_was_is_wrong() {
-        let vague = Facts { exact: BTreeMap::new(), ..facts(10, 2) };
+        let vague = BackupMetadata { exact: BTreeMap::new(), ..facts(10, 2) };
         assert!(!counted(&info(0, ""), &vague, 0).ok);
         assert!(counted(&info(9, ""), &vague, 0).ok);
         assert!(counted(&info(0, ""), &facts(2, 2), 0).ok);
-        let written_afterwards = Facts { exact: facts(0, 0).exact, ..facts(10, 0) };
+        let written_afterwards = BackupMetadata { exact: facts(0, 0).exact, ..facts(10, 0) };
         assert!(counted(&info(0, "at_load_loaded:0"), &written_afterwards, 0).ok);
     }
 

@@ -14,12 +14,12 @@ use mainstay_drivers::{
     Result,
     engine::{Exposure, Node},
     files,
-    install::Packages,
+    install::DistroPackages,
 };
 use mainstay_model::{
     Error,
-    node::{EngineState, Observed},
-    text::count,
+    node::{EngineState, NodeObservation},
+    text::pluralize,
 };
 use redis::{aio::MultiplexedConnection, cmd};
 use std::{
@@ -33,7 +33,7 @@ pub(super) const FLAVOUR: Flavour = Flavour {
     title: "KeyDB",
     purpose: "A fork of Redis in which all nodes can accept writes. No longer maintained; prefer Valkey.",
     install_hint: "install KeyDB 6.3 or later with its tools from the repository of keydb.dev",
-    packages: Packages::NONE,
+    packages: DistroPackages::NONE,
     version_field: "redis_version",
     users: &["keydb", "nobody"],
     oldest: [6, 3],
@@ -100,7 +100,7 @@ pub(super) async fn lost_member_expiries(snapshot: PathBuf) -> Result<Option<Str
     });
     let found = found.await.map_err(Error::internal)??;
     let lost = "set with KeyDB's EXPIREMEMBER cannot be kept, so these members would stay for ever";
-    Ok((found > 0).then(|| format!("{} {lost}", count(found, "expiry time"))))
+    Ok((found > 0).then(|| format!("{} {lost}", pluralize(found, "expiry time"))))
 }
 
 fn member_expiries(mut snapshot: impl BufRead) -> std::io::Result<u64> {
@@ -123,17 +123,22 @@ fn member_expiries(mut snapshot: impl BufRead) -> std::io::Result<u64> {
 }
 
 /// A node has joined when its snapshot has the usual name, which it gets last.
-pub(super) async fn observe(seen: Observed, link: &mut MultiplexedConnection) -> Observed {
+pub(super) async fn observe(
+    seen: NodeObservation,
+    link: &mut MultiplexedConnection,
+) -> NodeObservation {
     let name = cmd("CONFIG").arg("GET").arg("dbfilename").query_async::<Vec<String>>(link).await;
     match name.map(|answer| answer.iter().any(|word| word == DUMP)) {
         Ok(true) => seen,
-        Ok(false) => Observed {
+        Ok(false) => NodeObservation {
             state: EngineState::Starting,
             detail: Some(COPYING.into()),
-            trouble: Some(format!("a node is not ready: {COPYING}")),
+            post_start_problem: Some(format!("a node is not ready: {COPYING}")),
             ..seen
         },
-        Err(e) => Observed::unknown(seen.at, format!("the server did not answer a command: {e}")),
+        Err(e) => {
+            NodeObservation::unknown(seen.at, format!("the server did not answer a command: {e}"))
+        }
     }
 }
 

@@ -11,14 +11,14 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Node, Service, Upstream},
+    engine::{ClusterPeer, Node, ServiceSpec},
     files::{self, unblocked},
-    multi_primary::{Bootstrap, Membership, MultiPrimary},
+    multi_primary::{ClusterBootstrap, MultiPrimary, QuorumStatus},
     progress::Progress,
     runtime::InstanceState,
 };
 use mainstay_engine_support::{remove_file, served_instance, staged::STILL};
-use mainstay_model::{Error, ErrorCode, node::Position};
+use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use redis::cmd;
 use std::{collections::BTreeMap, net::IpAddr, time::UNIX_EPOCH};
 
@@ -55,12 +55,12 @@ pub(super) fn links(info: &Info) -> BTreeMap<String, bool> {
     (0..).map_while(link).collect()
 }
 
-fn address(node: &Upstream) -> String {
+fn address(node: &ClusterPeer) -> String {
     format!("{}:{}", node.address, node.port)
 }
 
 /// Those that listen.
-async fn running(node: &Node) -> Result<Vec<(&Upstream, Session)>> {
+async fn running(node: &Node) -> Result<Vec<(&ClusterPeer, Session)>> {
     let mut all = vec![];
     for peer in node.plan.peers.iter().flatten() {
         match admin_at(node, peer).await {
@@ -116,19 +116,19 @@ impl MultiPrimary for RedisFamily {
         ]
     }
 
-    fn bootstrap(&self) -> Option<&dyn Bootstrap> {
+    fn bootstrap(&self) -> Option<&dyn ClusterBootstrap> {
         Some(self)
     }
 
-    async fn join(&self, node: &Node, _member: &Upstream, _progress: &Progress) -> Result<()> {
+    async fn join(&self, node: &Node, _member: &ClusterPeer, _progress: &Progress) -> Result<()> {
         replicate::bootstrap(node).await
     }
 
-    async fn admit(&self, node: &Node) -> Result<()> {
+    async fn admit_member(&self, node: &Node) -> Result<()> {
         admit(node).await.or_else(|e| if e.is_transient() { Ok(()) } else { Err(e) })
     }
 
-    async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
+    async fn remove_member(&self, node: &Node, leaving: &ClusterPeer) -> Result<()> {
         let others = running(node).await?.into_iter().map(|(_, session)| session);
         for mut session in
             others.chain(crate::connect::admin_if_running(node).await?).collect::<Vec<_>>()
@@ -148,14 +148,14 @@ impl MultiPrimary for RedisFamily {
         Ok(())
     }
 
-    async fn sole_copies(&self, _node: &Node, _absent: &Upstream) -> Result<Option<String>> {
+    async fn sole_copies(&self, _node: &Node, _absent: &ClusterPeer) -> Result<Option<String>> {
         Err(Error::conflict(
             ErrorCode::CoverageUnknown,
             "KeyDB acknowledges a write before the other nodes have it",
         ))
     }
 
-    async fn membership(&self, node: &Node) -> Result<Membership> {
+    async fn membership(&self, node: &Node) -> Result<QuorumStatus> {
         let links = links(&admin(node).await?.info().await?);
         let linked = node
             .plan
@@ -163,7 +163,7 @@ impl MultiPrimary for RedisFamily {
             .iter()
             .flatten()
             .filter(|peer| links.get(&address(peer)) == Some(&true));
-        Ok(Membership {
+        Ok(QuorumStatus {
             serves: true,
             others: linked.map(|peer| peer.name.clone()).collect(),
             position: None,
@@ -173,15 +173,15 @@ impl MultiPrimary for RedisFamily {
 }
 
 #[async_trait]
-impl Bootstrap for RedisFamily {
-    fn first_service(&self, node: &Node) -> Service {
+impl ClusterBootstrap for RedisFamily {
+    fn bootstrap_service(&self, node: &Node) -> ServiceSpec {
         let mut first = node.clone();
         first.plan.settings.insert(BEGINS.into(), String::new());
         config::service(self.flavour, &first)
     }
 
     /// The nodes have no common count of writes, but share a host and its clock.
-    async fn last_position(&self, node: &Node) -> Result<Position> {
+    async fn last_position(&self, node: &Node) -> Result<WalPosition> {
         let written = match files::metadata(node.paths.data.join(DUMP)) {
             Err(e)
                 if e.kind() == std::io::ErrorKind::NotFound
@@ -196,7 +196,7 @@ impl Bootstrap for RedisFamily {
         };
         let micros =
             written.duration_since(UNIX_EPOCH).map_err(Error::internal)?.as_micros() as u64;
-        Ok(Position::in_bytes(
+        Ok(WalPosition::from_bytes(
             node.plan.cluster.to_string(),
             format!("snapshot of {}", mainstay_model::Time(micros as i64)),
             micros,

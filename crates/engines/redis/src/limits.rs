@@ -84,7 +84,7 @@ mod tests {
                 "role:{role}\nused_memory:{used}\nmaxmemory:{max}\nmaxmemory_policy:{policy}\ndb0:keys=9,expires={expires},avg_ttl=0"
             );
             assert_eq!(
-                memory(&Info::parse(&text), &cluster).map(|limit| limit.refuses()),
+                memory(&Info::parse(&text), &cluster).map(|limit| limit.refuses_clients()),
                 refuses,
                 "{text}"
             );

@@ -10,7 +10,7 @@ use jiff::{civil::DateTime, tz::TimeZone};
 use mainstay_drivers::{
     Result,
     engine::Node,
-    server_log::{HIDDEN, LogFormat, LogLine},
+    server_log::{LogFormat, LogLine, REDACTED},
 };
 use mainstay_model::{
     Time,
@@ -35,19 +35,20 @@ fn begins(line: &str) -> Option<LogLine> {
 
 #[async_trait]
 impl LogFormat for RedisFamily {
-    fn read_line(&self, line: &str) -> LogLine {
+    fn parse_line(&self, line: &str) -> LogLine {
         begins(line).unwrap_or(LogLine::Continues(None))
     }
 
     /// A crash report has the arguments of the last command.
-    fn without_queries(&self, text: &str) -> String {
+    fn redact_queries(&self, text: &str) -> String {
         let line = text.lines().next().unwrap_or_default();
         match (line.split_once(COMMAND), line.find(['\'', '"'])) {
-            (Some((head, command)), _) => {
-                format!("{head}{COMMAND}{} {HIDDEN}", command.split(' ').next().unwrap_or_default())
-            }
-            _ if begins(line).is_none() => HIDDEN.into(),
-            (None, Some(kept)) => format!("{}{HIDDEN}", &line[..kept]),
+            (Some((head, command)), _) => format!(
+                "{head}{COMMAND}{} {REDACTED}",
+                command.split(' ').next().unwrap_or_default()
+            ),
+            _ if begins(line).is_none() => REDACTED.into(),
+            (None, Some(kept)) => format!("{}{REDACTED}", &line[..kept]),
             (None, None) => line.into(),
         }
     }
@@ -66,7 +67,7 @@ impl LogFormat for RedisFamily {
             let command = beginning(&words.join(&b" "[..]), readable);
             let text = format!(
                 "{} duration: {:.1}{COMMAND}{command}",
-                at.in_utc(),
+                at.format_utc(),
                 *micros as f64 / 1000.0
             );
             Some((
@@ -86,14 +87,14 @@ mod tests {
     fn entries_have_their_time_and_lose_their_values() {
         let at = Time::parse("2026-12-09T08:31:50.123Z");
         let line =
-            RedisFamily::REDIS.read_line("17:M 09 Dec 2026 08:31:50.123 # Memory overcommit");
+            RedisFamily::REDIS.parse_line("17:M 09 Dec 2026 08:31:50.123 # Memory overcommit");
         assert_eq!(line, LogLine::Begins { at, severity: LogSeverity::Warning, is_slow: false });
         for entry in [
             "17:M 09 Dec 2026 08:31:50.123 # key 'secret' found",
             "argv[1]: secret",
             "now duration: 12.0 ms  command: GET secret",
         ] {
-            assert!(!RedisFamily::REDIS.without_queries(entry).contains("secret"), "{entry}");
+            assert!(!RedisFamily::REDIS.redact_queries(entry).contains("secret"), "{entry}");
         }
     }
 }

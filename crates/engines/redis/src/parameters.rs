@@ -5,9 +5,9 @@ use mainstay_drivers::Result;
 use mainstay_engine_support::Row;
 use mainstay_model::{
     Error,
-    amount::{size, switch, write_size},
-    engine::{Parameter, ParameterKind, Unit, WaitingSetting},
-    error::shown,
+    amount::{format_size, parse_bool, parse_size},
+    engine::{Parameter, ParameterKind, ParameterUnit, PendingSetting},
+    error::sanitize,
 };
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ const TB: u64 = 1 << 40;
 fn integer(min: i64, max: i64) -> ParameterKind {
     ParameterKind::Integer { min, max, unit: None }
 }
-fn count(min: i64, max: i64, unit: Unit) -> ParameterKind {
+fn count(min: i64, max: i64, unit: ParameterUnit) -> ParameterKind {
     ParameterKind::Integer { min, max, unit: Some(unit) }
 }
 fn one_of(values: &[&str]) -> ParameterKind {
@@ -96,7 +96,7 @@ fn memory(lazy: &'static str) -> Vec<Row> {
         ),
         Row(
             "lfu-decay-time",
-            count(0, 1440, Unit::Minutes),
+            count(0, 1440, ParameterUnit::Minutes),
             "1",
             false,
             "Minutes after which the access counter of unused keys decreases",
@@ -151,14 +151,14 @@ fn connections() -> Vec<Row> {
         ),
         Row(
             "timeout",
-            count(0, 86_400, Unit::Seconds),
+            count(0, 86_400, ParameterUnit::Seconds),
             "0",
             false,
             "Seconds after which idle clients are disconnected; 0 turns it off",
         ),
         Row(
             "tcp-keepalive",
-            count(0, 86_400, Unit::Seconds),
+            count(0, 86_400, ParameterUnit::Seconds),
             "300",
             false,
             "Seconds between TCP keepalives on idle connections",
@@ -206,14 +206,14 @@ fn watching() -> Vec<Row> {
         ),
         Row(
             "slowlog-log-slower-than",
-            count(-1, 3_600_000_000, Unit::Microseconds),
+            count(-1, 3_600_000_000, ParameterUnit::Microseconds),
             "10000",
             false,
             "Log commands that take longer than this, in microseconds; -1 turns it off",
         ),
         Row(
             "busy-reply-threshold",
-            count(0, 3_600_000, Unit::Milliseconds),
+            count(0, 3_600_000, ParameterUnit::Milliseconds),
             "5000",
             false,
             "Milliseconds after which a script can be killed",
@@ -234,7 +234,7 @@ fn watching() -> Vec<Row> {
         ),
         Row(
             "latency-monitor-threshold",
-            count(0, 3_600_000, Unit::Milliseconds),
+            count(0, 3_600_000, ParameterUnit::Milliseconds),
             "0",
             false,
             "Record delays longer than this, in milliseconds; 0 turns it off",
@@ -315,7 +315,7 @@ pub(super) fn all(lazy: &'static str) -> Vec<Parameter> {
 }
 
 /// One parameter as the server reads and shows it.
-pub(super) struct Wanted {
+pub(super) struct RedisSetting {
     pub name: &'static str,
     kind: ParameterKind,
     /// What was chosen, or else the default.
@@ -327,7 +327,7 @@ pub(super) struct Wanted {
 pub(super) fn wanted(
     lazy: &'static str,
     settings: &BTreeMap<String, String>,
-) -> Result<Vec<Wanted>> {
+) -> Result<Vec<RedisSetting>> {
     let one = |Row(name, kind, default, needs_restart, _)| {
         let chosen = settings.get(name);
         let text = chosen.map_or(default, String::as_str);
@@ -336,11 +336,11 @@ pub(super) fn wanted(
                 name,
                 format!(
                     "\"{}\" is not a valid value for {name}; the default is {default}",
-                    shown(text)
+                    sanitize(text)
                 ),
             )
         })?;
-        Ok(Wanted { name, kind, value, is_chosen: chosen.is_some(), needs_restart })
+        Ok(RedisSetting { name, kind, value, is_chosen: chosen.is_some(), needs_restart })
     };
     rows(lazy).into_iter().map(one).collect()
 }
@@ -355,12 +355,12 @@ pub(super) fn chosen(settings: &BTreeMap<String, String>) -> Vec<(&'static str, 
         .collect()
 }
 
-impl Wanted {
+impl RedisSetting {
     /// What the server reports, as people write it.
     pub fn in_words(&self, reported: &str) -> String {
         match self.kind {
             ParameterKind::Size { .. } => {
-                reported.parse().map_or_else(|_| reported.into(), write_size)
+                reported.parse().map_or_else(|_| reported.into(), format_size)
             }
             ParameterKind::OneOf { .. } if reported.is_empty() => "none".into(),
             _ => reported.into(),
@@ -368,9 +368,9 @@ impl Wanted {
     }
 
     /// Where it is not what `now` says: that it waits.
-    pub fn waiting(&self, now: &BTreeMap<String, String>) -> Option<WaitingSetting> {
+    pub fn waiting(&self, now: &BTreeMap<String, String>) -> Option<PendingSetting> {
         let reported = now.get(self.name).filter(|reported| **reported != self.value)?;
-        Some(WaitingSetting {
+        Some(PendingSetting {
             name: self.name.into(),
             value: self.in_words(&self.value),
             in_force: self.in_words(reported),
@@ -383,9 +383,9 @@ impl Wanted {
 fn as_server_reads(kind: &ParameterKind, value: &str) -> Option<String> {
     match kind {
         // The server's own reading of units changes with their case, so it gets bytes.
-        ParameterKind::Size { .. } => Some(size(value)?.to_string()),
+        ParameterKind::Size { .. } => Some(parse_size(value)?.to_string()),
         ParameterKind::Integer { .. } => Some(value.trim().parse::<i64>().ok()?.to_string()),
-        ParameterKind::Boolean => switch(value).map(|on| if on { "yes" } else { "no" }.into()),
+        ParameterKind::Boolean => parse_bool(value).map(|on| if on { "yes" } else { "no" }.into()),
         ParameterKind::OneOf { values } => values
             .iter()
             .any(|v| v == value)

@@ -9,18 +9,19 @@ use crate::{
     cluster,
     config::question,
     connect::{FULL, try_admin},
+    disk_state,
     info::Info,
-    keydb, limits, parameters, role, stored, zero_tail,
+    keydb, limits, parameters, role, zero_tail,
 };
 use mainstay_drivers::{
+    disk_state::DataOnDisk,
     engine::{Exposure, Node, PROBE_TIMEOUT},
-    stored::StoredData,
 };
 use mainstay_engine_support::{by_process, is_backlog_full};
 use mainstay_model::{
     Time,
-    engine::WaitingSetting,
-    node::{EngineState, NodeRole, Observed},
+    engine::PendingSetting,
+    node::{EngineState, NodeObservation, NodeRole},
 };
 use redis::{ErrorKind, RedisError, aio::MultiplexedConnection};
 
@@ -28,36 +29,40 @@ use redis::{ErrorKind, RedisError, aio::MultiplexedConnection};
 const CONNECTS_WITHIN_SECONDS: u64 = 4;
 const DEFAULT_MAX_CLIENTS: u64 = 10_000;
 
-pub(super) async fn probe(node: &Node, now: Time) -> Observed {
+pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
     match tokio::time::timeout(PROBE_TIMEOUT, look(node, now)).await {
         Ok(observed) => observed,
-        Err(_) => {
-            Observed::unknown(now, format!("the server did not answer within {PROBE_TIMEOUT:?}"))
-        }
+        Err(_) => NodeObservation::unknown(
+            now,
+            format!("the server did not answer within {PROBE_TIMEOUT:?}"),
+        ),
     }
 }
 
-async fn look(node: &Node, now: Time) -> Observed {
+async fn look(node: &Node, now: Time) -> NodeObservation {
     let mut link = match try_admin(node).await {
         Ok(link) => link,
         // Somebody listens and does not answer: it hangs, and what it is nobody knows.
         Err(e) if e.is_timeout() || is_backlog_full(&e) => {
-            return Observed::unknown(now, "the server does not answer");
+            return NodeObservation::unknown(now, "the server does not answer");
         }
         Err(e) if e.kind() == ErrorKind::Io => return without_server(node, now, &e).await,
         Err(e) if e.code() == Some(FULL) => {
             return without_free_connection(node, now, e.detail().unwrap_or(FULL));
         }
         Err(e) => {
-            return Observed::unknown(now, format!("the server rejected Mainstay's login: {e}"));
+            return NodeObservation::unknown(
+                now,
+                format!("the server rejected Mainstay's login: {e}"),
+            );
         }
     };
     match redis::cmd("INFO").query_async::<String>(&mut link).await {
         Ok(text) => {
             let info = Info::parse(&text);
             let unfinished = role::writes_first_log(node, &info);
-            let mut seen = Observed {
-                waiting: waiting(node, &mut link).await,
+            let mut seen = NodeObservation {
+                pending_settings: waiting(node, &mut link).await,
                 ..observe(&info, unfinished, now)
             };
             seen.health.limits = limits::all(&info, &node.plan.cluster_name);
@@ -76,7 +81,7 @@ async fn look(node: &Node, now: Time) -> Observed {
                 seen
             }
         }
-        Err(e) => Observed::unknown(
+        Err(e) => NodeObservation::unknown(
             now,
             format!("the server accepted the login, but did not answer a command: {e}"),
         ),
@@ -85,8 +90,8 @@ async fn look(node: &Node, now: Time) -> Observed {
 
 /// A replica that does not find its primary after a start knows no offset. Its files do, and it may
 /// have to take over with them.
-async fn with_files(node: &Node, seen: Observed, info: &Info) -> Observed {
-    stored::note(node, info, seen.at).await;
+async fn with_files(node: &Node, seen: NodeObservation, info: &Info) -> NodeObservation {
+    disk_state::note(node, info, seen.at).await;
     let is_alone = info.is("master_link_down_since_seconds", "-1")
         && info.is("loading", "0")
         && info.is("master_sync_in_progress", "0");
@@ -96,9 +101,9 @@ async fn with_files(node: &Node, seen: Observed, info: &Info) -> Observed {
     {
         return seen;
     }
-    match stored::read(node).await.ok().flatten().map(|stored| stored.data) {
-        Some(StoredData::Log(end)) => {
-            Observed { state: EngineState::Ready, position: Some(end.position), ..seen }
+    match disk_state::read(node).await.ok().flatten().map(|stored| stored.data) {
+        Some(DataOnDisk::Wal(end)) => {
+            NodeObservation { state: EngineState::Ready, position: Some(end.position), ..seen }
         }
         _ => seen,
     }
@@ -108,10 +113,10 @@ async fn with_files(node: &Node, seen: Observed, info: &Info) -> Observed {
 /// to take over.
 async fn as_shard(
     node: &Node,
-    mut seen: Observed,
+    mut seen: NodeObservation,
     info: &Info,
     link: &mut MultiplexedConnection,
-) -> Observed {
+) -> NodeObservation {
     let is_waiting = seen.link_up == Some(false)
         && info.is("loading", "0")
         && !info.is("master_sync_in_progress", "1");
@@ -122,14 +127,14 @@ async fn as_shard(
         return seen;
     }
     match cluster::observe(node, info, link).await {
-        Some(shard) => Observed { shard: Some(Box::new(shard)), ..seen },
-        None => Observed::unknown(seen.at, "the server does not report its slots"),
+        Some(shard) => NodeObservation { shard: Some(Box::new(shard)), ..seen },
+        None => NodeObservation::unknown(seen.at, "the server does not report its slots"),
     }
 }
 
 /// Settings that the server reads when it starts and has otherwise now. The defaults that differ
 /// within the family are none of them.
-async fn waiting(node: &Node, link: &mut MultiplexedConnection) -> Vec<WaitingSetting> {
+async fn waiting(node: &Node, link: &mut MultiplexedConnection) -> Vec<PendingSetting> {
     let mut wanted = parameters::wanted("no", &node.plan.settings).unwrap_or_default();
     wanted.retain(|w| w.needs_restart);
     let now = question(&wanted).query_async(link).await.unwrap_or_default();
@@ -141,30 +146,30 @@ async fn waiting(node: &Node, link: &mut MultiplexedConnection) -> Vec<WaitingSe
 }
 
 /// The server has no connection in reserve for Mainstay, so nothing else is known of it.
-fn without_free_connection(node: &Node, now: Time, why: &str) -> Observed {
+fn without_free_connection(node: &Node, now: Time, why: &str) -> NodeObservation {
     let max = node
         .plan
         .settings
         .get("maxclients")
         .and_then(|max| max.parse().ok())
         .unwrap_or(DEFAULT_MAX_CLIENTS);
-    let mut seen = Observed::unknown(now, why);
+    let mut seen = NodeObservation::unknown(now, why);
     seen.health.limits.push(limits::connections(max, max, &node.plan.cluster_name));
     seen
 }
 
-async fn without_server(node: &Node, now: Time, e: &RedisError) -> Observed {
+async fn without_server(node: &Node, now: Time, e: &RedisError) -> NodeObservation {
     by_process(
         node,
-        Observed::unknown(now, format!("no answer on the socket: {e}")),
+        NodeObservation::unknown(now, format!("no answer on the socket: {e}")),
         Some(role::file(&node.paths.data)),
     )
     .await
 }
 
-fn observe(info: &Info, unfinished: bool, now: Time) -> Observed {
+fn observe(info: &Info, unfinished: bool, now: Time) -> NodeObservation {
     let role = info.role();
-    let mut seen = Observed {
+    let mut seen = NodeObservation {
         state: EngineState::Ready,
         role,
         position: info.position(),
@@ -174,7 +179,7 @@ fn observe(info: &Info, unfinished: bool, now: Time) -> Observed {
         detail: trouble(info),
         blocked: trouble(info)
             .filter(|_| role == Some(NodeRole::Primary) && info.is("aof_last_write_status", "err")),
-        ..Observed::unknown(now, "")
+        ..NodeObservation::unknown(now, "")
     };
     if !info.is("loading", "0") {
         seen.state = EngineState::Starting;
@@ -195,7 +200,7 @@ fn observe(info: &Info, unfinished: bool, now: Time) -> Observed {
 
 /// A replica that never was in step since it started, or is being filled anew, does not serve yet.
 /// One that lost its primary still does: it may have to become one.
-fn observe_link(info: &Info, seen: &mut Observed) {
+fn observe_link(info: &Info, seen: &mut NodeObservation) {
     let up = info.is("master_link_status", "up");
     seen.link_up = Some(up);
     if up || seen.state == EngineState::Starting {
@@ -248,7 +253,7 @@ mod tests {
         Info::parse(&usual.iter().chain(lines).fold(String::new(), |all, line| all + line + "\r\n"))
     }
 
-    fn seen(lines: &[&str]) -> Observed {
+    fn seen(lines: &[&str]) -> NodeObservation {
         observe(&info(lines), false, Time(0))
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 /// A judge of a whole file, fed in order.
 #[derive(Default)]
-pub(super) struct Judge {
+pub(super) struct RdbVerifier {
     crc: u64,
     bytes: u64,
     head: Vec<u8>,
@@ -23,7 +23,7 @@ const END: u8 = 0xff;
 /// Servers can be told to write none, and formats before version 5 have none.
 pub(super) const NO_CHECKSUM: &str = "it has no checksum";
 
-impl Judge {
+impl RdbVerifier {
     pub fn feed(&mut self, bytes: &[u8]) {
         self.crc = crc64(self.crc, bytes);
         self.bytes += bytes.len() as u64;
@@ -180,7 +180,7 @@ mod tests {
     }
 
     fn judged(file: &[u8], step: usize) -> Result<Header, &'static str> {
-        let mut judge = Judge::default();
+        let mut judge = RdbVerifier::default();
         file.chunks(step).for_each(|chunk| judge.feed(chunk));
         judge.verdict()
     }

@@ -4,7 +4,7 @@
 use crate::role::{self, LOG_DIR, Role};
 use mainstay_drivers::{
     Result,
-    engine::{Node, Upstream},
+    engine::{ClusterPeer, Node},
     files,
 };
 
@@ -17,7 +17,7 @@ pub(super) async fn bootstrap(node: &Node) -> Result<()> {
 }
 
 /// A first synchronisation replaces whatever the directory holds, so half a copy needs no clearing.
-pub(super) async fn join(node: &Node, upstream: &Upstream) -> Result<()> {
+pub(super) async fn join(node: &Node, upstream: &ClusterPeer) -> Result<()> {
     make_directories(node).await?;
     role::write(node, Role::ReplicaOf(upstream)).await
 }

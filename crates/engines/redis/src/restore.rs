@@ -20,16 +20,16 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Backups, Node, Target},
+    engine::{Backups, Node, TargetCluster},
     files::{self, unblocked},
     progress::Progress,
-    runtime::Exec,
-    storage::Source,
+    runtime::ToolCommand,
+    storage::SnapshotSource,
 };
 use mainstay_engine_support::{environment, give_to, not_newer, remove_dir, remove_file};
 use mainstay_model::{
     Error, ErrorCode,
-    backup::{Check, Facts},
+    backup::{BackupMetadata, Check},
 };
 use redis::cmd;
 use std::{
@@ -44,7 +44,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 #[async_trait]
 impl Backups for RedisFamily {
-    fn check_restore_target(&self, facts: &Facts, target: &Target<'_>) -> Result<Vec<String>> {
+    fn check_restore_target(
+        &self,
+        facts: &BackupMetadata,
+        target: &TargetCluster<'_>,
+    ) -> Result<Vec<String>> {
         Ok(facts
             .memory_bytes
             .and_then(|bytes| super::sizing::becomes(bytes, target.settings))
@@ -52,11 +56,11 @@ impl Backups for RedisFamily {
             .collect())
     }
 
-    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         capture(self.flavour, node, None, progress).await
     }
 
-    async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         not_newer(node, facts)?;
         let data = &node.paths.data;
         if !files::is_file(data.join(DUMP)) {
@@ -72,7 +76,7 @@ impl Backups for RedisFamily {
         Ok(vec![read_through(self.flavour.name, node).await?])
     }
 
-    async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+    async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         let mut session = admin(node).await?;
         let info = session.info().await?;
         if !info.is("loading", "0") {
@@ -98,11 +102,11 @@ impl Backups for RedisFamily {
         Ok(checks)
     }
 
-    async fn prove(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
+    async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
         Ok(vec![read_all(node).await?])
     }
 
-    fn is_alarm(&self, line: &str) -> bool {
+    fn is_damage_report(&self, line: &str) -> bool {
         const DAMAGE: [&str; 6] = [
             "crashed by signal",
             "ASSERTION FAILED",
@@ -115,7 +119,7 @@ impl Backups for RedisFamily {
         DAMAGE.iter().any(|words| line.contains(words)) && !line.contains("OUT OF MEMORY")
     }
 
-    async fn settle(&self, node: &Node) -> Result<()> {
+    async fn finish_restore(&self, node: &Node) -> Result<()> {
         if !has_log(&node.paths.data) {
             let sentence = format!(
                 "{} has no append-only file, so a server would start without any data",
@@ -164,10 +168,10 @@ impl Backups for RedisFamily {
 /// The server's own tool reads every value of the file, without a server.
 pub(super) async fn read_through(name: &str, node: &Node) -> Result<Check> {
     let tool = format!("{name}-check-rdb");
-    let exec = Exec {
+    let exec = ToolCommand {
         env: environment(node),
         timeout: STILL,
-        ..node.tool(&tool, vec![text(&node.paths.data.join(DUMP))])
+        ..node.tool_command(&tool, vec![text(&node.paths.data.join(DUMP))])
     };
     let out = node.runtime.exec(exec).await.map_err(|e| e.context(format!("running {tool}")))?;
     let said = String::from_utf8_lossy(&out.stdout).into_owned();
@@ -180,7 +184,7 @@ pub(super) async fn read_through(name: &str, node: &Node) -> Result<Check> {
                 said.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("no output");
             let told = format!(
                 "{tool} failed (exit status {status}): {}",
-                mainstay_model::error::shown(last)
+                mainstay_model::error::sanitize(last)
             );
             if !matches!(status, 0 | 1) || last.contains("Cannot open file") {
                 return Err(Error::failed(

@@ -8,7 +8,7 @@
 use crate::info::Info;
 use mainstay_drivers::{
     Result,
-    engine::{Node, Upstream},
+    engine::{ClusterPeer, Node},
     files::{self, unblocked},
 };
 use mainstay_engine_support::private_file;
@@ -20,7 +20,7 @@ pub(super) const LOG_DIR: &str = "appendonlydir";
 
 pub(super) enum Role<'a> {
     Primary,
-    ReplicaOf(&'a Upstream),
+    ReplicaOf(&'a ClusterPeer),
 }
 
 impl Role<'_> {

@@ -8,27 +8,27 @@ mod scripts;
 
 use crate::RedisFamily;
 use async_trait::async_trait;
-use cursors::{Cursors, Issued};
+use cursors::{Cursors, IssuedCursors};
 use frames::{Frames, words};
 use mainstay_drivers::sessions::{
-    Duplex, Follower, Followers, LOGIN_REFUSED, NO_ANSWER, Obstacle, Sessions, Standing,
-    UNKNOWN_PROTOCOL,
+    Duplex, LOGIN_REFUSED, NO_ANSWER, PinReason, SessionHandover, SessionMobility, SessionTracker,
+    TrackerFactory, UNKNOWN_PROTOCOL,
 };
-use mainstay_model::route::Verifiers;
-use scripts::{Scripts, Shared};
+use mainstay_model::route::PasswordVerifiers;
+use scripts::{ScriptCache, Scripts};
 use std::collections::VecDeque;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// So much of each command is looked at.
 const HEAD_BYTES: usize = 1024;
 const MOST_SETUP_COMMANDS: usize = 32;
-const TOO_MUCH_SETUP: Obstacle = "session settings";
+const TOO_MUCH_SETUP: PinReason = "session settings";
 
 #[async_trait]
-impl Sessions for RedisFamily {
-    fn followers(&self) -> Followers {
-        let known = Shared::default();
-        let issued = Issued::default();
+impl SessionHandover for RedisFamily {
+    fn tracker_factory(&self) -> TrackerFactory {
+        let known = ScriptCache::default();
+        let issued = IssuedCursors::default();
         Box::new(move || Box::new(Session::new(&known, &issued)))
     }
 }
@@ -53,7 +53,7 @@ enum Effect {
     Scans(usize),
     /// The session cannot move, and has one reply for each command as before.
     Tracks,
-    Binds(Obstacle),
+    Binds(PinReason),
 }
 
 fn effect(command: &[u8]) -> Option<Effect> {
@@ -137,13 +137,13 @@ struct Session {
     /// The number of the last command that may wait without end.
     blocking: u64,
     /// An obstacle with which the session is still followed, for its cursors.
-    bound: Option<Obstacle>,
+    bound: Option<PinReason>,
     /// Once set, nothing more is looked at.
-    obstacle: Option<Obstacle>,
+    obstacle: Option<PinReason>,
 }
 
 impl Session {
-    fn new(known: &Shared, issued: &Issued) -> Session {
+    fn new(known: &ScriptCache, issued: &IssuedCursors) -> Session {
         Session {
             commands: Frames::of_client(),
             scripts: Scripts::new(known),
@@ -272,7 +272,7 @@ fn is_error(kind: u8) -> bool {
 }
 
 #[async_trait]
-impl Follower for Session {
+impl SessionTracker for Session {
     fn connected(&mut self, epoch: u64) {
         self.cursors.connected(epoch);
     }
@@ -319,25 +319,29 @@ impl Follower for Session {
         }
     }
 
-    fn standing(&self) -> Standing {
+    fn mobility(&self) -> SessionMobility {
         match self.bound.or(self.obstacle) {
-            Some(obstacle) => Standing::Bound(obstacle),
-            None if self.answered < self.blocking => Standing::Bound("blocking commands"),
+            Some(obstacle) => SessionMobility::Pinned(obstacle),
+            None if self.answered < self.blocking => SessionMobility::Pinned("blocking commands"),
             None if self.answered == self.sent
                 && self.replies.is_between()
                 && self.is_between_transactions() =>
             {
-                Standing::AtRest
+                SessionMobility::Idle
             }
-            None => Standing::Busy,
+            None => SessionMobility::Busy,
         }
     }
 
-    async fn leave(&mut self, _: &mut dyn Duplex, _: &Verifiers) -> Result<(), Obstacle> {
+    async fn save_state(
+        &mut self,
+        _: &mut dyn Duplex,
+        _: &PasswordVerifiers,
+    ) -> Result<(), PinReason> {
         self.scripts.commands().map(|loads| self.loads = loads)
     }
 
-    async fn arrive(&mut self, node: &mut dyn Duplex) -> Result<(), Obstacle> {
+    async fn restore_state(&mut self, node: &mut dyn Duplex) -> Result<(), PinReason> {
         let loads = std::mem::take(&mut self.loads);
         let all = self
             .setup
@@ -379,11 +383,11 @@ mod tests {
 
     /// Commands and their replies, in pieces of this size.
     fn after(talk: &[(&str, &str)], piece: usize) -> Session {
-        after_in(&Shared::default(), talk, piece)
+        after_in(&ScriptCache::default(), talk, piece)
     }
 
-    fn after_in(cluster: &Shared, talk: &[(&str, &str)], piece: usize) -> Session {
-        let mut session = Session::new(cluster, &Issued::default());
+    fn after_in(cluster: &ScriptCache, talk: &[(&str, &str)], piece: usize) -> Session {
+        let mut session = Session::new(cluster, &IssuedCursors::default());
         for (command, reply) in talk {
             let mut sent =
                 if command.ends_with('\n') { command.to_string() } else { array(command) }
@@ -397,11 +401,11 @@ mod tests {
 
     #[test]
     fn every_kind_of_session_has_its_standing() {
-        use Standing::*;
+        use SessionMobility::*;
         let ok = "+OK\r\n";
         let long = format!("set k {}", "\r\n".repeat(2000) + "x");
-        let rows: &[(&[(&str, &str)], Standing)] = &[
-            (&[], AtRest),
+        let rows: &[(&[(&str, &str)], SessionMobility)] = &[
+            (&[], Idle),
             (&[("get k", "")], Busy),
             (&[("get k", "$5\r\na\r\n")], Busy),
             (
@@ -411,10 +415,10 @@ mod tests {
                     (&long, ok),
                     ("get k", "$0\r\n\r\n"),
                 ],
-                AtRest,
+                Idle,
             ),
-            (&[("hgetall k", "|1\r\n+a\r\n:1\r\n%1\r\n$1\r\nk\r\n~2\r\n_\r\n*0\r\n")], AtRest),
-            (&[("\r\n", ""), ("PING\r\n", "+PONG\r\n"), ("$5 x\n", "-ERR unknown\r\n")], AtRest),
+            (&[("hgetall k", "|1\r\n+a\r\n:1\r\n%1\r\n$1\r\nk\r\n~2\r\n_\r\n*0\r\n")], Idle),
+            (&[("\r\n", ""), ("PING\r\n", "+PONG\r\n"), ("$5 x\n", "-ERR unknown\r\n")], Idle),
             (&[("MULTI", ok), ("blpop k 0", "+QUEUED\r\n")], Busy),
             (
                 &[
@@ -423,21 +427,21 @@ mod tests {
                     ("blpop k 0", "+QUEUED\r\n"),
                     ("exec", "*1\r\n*-1\r\n"),
                 ],
-                AtRest,
+                Idle,
             ),
             (&[("watch k", ok), ("exec", "-ERR EXEC without MULTI\r\n")], Busy),
-            (&[("watch k", ok), ("unwatch", ok)], AtRest),
-            (&[("blpop k 0", "")], Bound("blocking commands")),
-            (&[("xread block 0 streams s $", "")], Bound("blocking commands")),
-            (&[("blpop k 1", "*-1\r\n")], AtRest),
-            (&[("subscribe a", "")], Bound("subscriptions")),
-            (&[("client tracking on", ok)], Bound("client-side caching")),
-            (&[("multi", ok), ("select 1", "+QUEUED\r\n")], Bound(TOO_MUCH_SETUP)),
-            (&[("ping", "+PONG\r\n+PONG\r\n")], Bound(UNKNOWN_PROTOCOL)),
+            (&[("watch k", ok), ("unwatch", ok)], Idle),
+            (&[("blpop k 0", "")], Pinned("blocking commands")),
+            (&[("xread block 0 streams s $", "")], Pinned("blocking commands")),
+            (&[("blpop k 1", "*-1\r\n")], Idle),
+            (&[("subscribe a", "")], Pinned("subscriptions")),
+            (&[("client tracking on", ok)], Pinned("client-side caching")),
+            (&[("multi", ok), ("select 1", "+QUEUED\r\n")], Pinned(TOO_MUCH_SETUP)),
+            (&[("ping", "+PONG\r\n+PONG\r\n")], Pinned(UNKNOWN_PROTOCOL)),
         ];
         for (talk, standing) in rows {
             for piece in [1, 3, 10_000] {
-                assert_eq!(after(talk, piece).standing(), *standing, "{:?}", talk.last());
+                assert_eq!(after(talk, piece).mobility(), *standing, "{:?}", talk.last());
             }
         }
     }
@@ -466,7 +470,7 @@ mod tests {
         use sha1::Digest;
         let body = "return'once'".to_string() + &"-".repeat(3 * HEAD_BYTES);
         let call = format!("evalsha {} 0", hex::encode(sha1::Sha1::digest(&body)));
-        let cluster = Shared::default();
+        let cluster = ScriptCache::default();
         let load = format!("script load {body}");
         let logged_in = [("auth secret", "+OK\r\n"), (load.as_str(), "+sha\r\n")];
         let caller = after_in(&cluster, &[(&call, ":1\r\n")], 7);
@@ -474,7 +478,7 @@ mod tests {
         assert!(caller.scripts.commands().is_err(), "the script is another cluster's");
         after_in(&cluster, &[("auth wrong", "-WRONGPASS\r\n"), (&load, "-NOAUTH\r\n")], 700);
         assert!(caller.scripts.commands().is_err(), "its client had not logged in");
-        assert_eq!(after_in(&cluster, &logged_in, 700).standing(), Standing::AtRest);
+        assert_eq!(after_in(&cluster, &logged_in, 700).mobility(), SessionMobility::Idle);
         assert_eq!(
             caller.scripts.commands(),
             Ok(vec![array(&format!("SCRIPT LOAD {body}")).into_bytes()])
@@ -487,11 +491,11 @@ mod tests {
             |cursor: &str| format!("*2\r\n${}\r\n{cursor}\r\n*1\r\n$1\r\nk\r\n", cursor.len());
         let long = format!("sscan {}", "k".repeat(2 * HEAD_BYTES));
         for piece in [1, 3, 10_000] {
-            let issued = Issued::default();
+            let issued = IssuedCursors::default();
             // Each talk has a connection of its own. Returns whether the commands reached the node
             // unchanged.
             let passes = |epoch, talk: &[(&str, &str)]| {
-                let mut session = Session::new(&Shared::default(), &issued);
+                let mut session = Session::new(&ScriptCache::default(), &issued);
                 session.connected(epoch);
                 talk.iter().all(|(command, reply)| {
                     let mut sent = array(command).into_bytes();

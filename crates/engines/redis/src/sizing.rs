@@ -2,9 +2,9 @@
 //! host.
 
 use crate::info::Info;
-use mainstay_drivers::engine::{Need, Resource, Share};
+use mainstay_drivers::engine::{Resource, ResourceNeed, ResourceShare};
 use mainstay_model::{
-    amount::{about, size, write_size},
+    amount::{approximate_size, format_size, parse_size},
     engine::RecommendedSetting,
 };
 use std::collections::BTreeMap;
@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 const MB: u64 = 1 << 20;
 const MAX_MEMORY: &str = "maxmemory";
 
-pub(super) fn needs(settings: &BTreeMap<String, String>) -> Vec<Need> {
-    let bytes = settings.get(MAX_MEMORY).and_then(|value| size(value));
+pub(super) fn needs(settings: &BTreeMap<String, String>) -> Vec<ResourceNeed> {
+    let bytes = settings.get(MAX_MEMORY).and_then(|value| parse_size(value));
     bytes
-        .map(|bytes| Need { bytes, of: Resource::Memory, settings: vec![MAX_MEMORY] })
+        .map(|bytes| ResourceNeed { bytes, resource: Resource::Memory, settings: vec![MAX_MEMORY] })
         .into_iter()
         .collect()
 }
@@ -24,7 +24,7 @@ pub(super) fn needs(settings: &BTreeMap<String, String>) -> Vec<Need> {
 pub(super) fn becomes(memory_bytes: u64, settings: &BTreeMap<String, String>) -> Option<String> {
     let most = settings
         .get(MAX_MEMORY)
-        .and_then(|value| size(value))
+        .and_then(|value| parse_size(value))
         .filter(|most| (1..memory_bytes).contains(most))?;
     let what = match settings.get("maxmemory-policy").map(String::as_str) {
         None | Some("noeviction") => "no writes are possible until some data is deleted",
@@ -32,8 +32,8 @@ pub(super) fn becomes(memory_bytes: u64, settings: &BTreeMap<String, String>) ->
     };
     Some(format!(
         "the data used {} of memory, but {MAX_MEMORY} here is {}: {what}",
-        about(memory_bytes),
-        about(most)
+        approximate_size(memory_bytes),
+        approximate_size(most)
     ))
 }
 
@@ -44,8 +44,10 @@ pub(super) fn lowered_limit(
     settings: &BTreeMap<String, String>,
     evicts: bool,
 ) -> Option<String> {
-    let wanted =
-        settings.get(MAX_MEMORY).and_then(|value| size(value)).filter(|wanted| *wanted > 0)?;
+    let wanted = settings
+        .get(MAX_MEMORY)
+        .and_then(|value| parse_size(value))
+        .filter(|wanted| *wanted > 0)?;
     let used = info
         .number::<u64>("used_memory")?
         .saturating_sub(info.number("mem_not_counted_for_evict").unwrap_or(0));
@@ -61,18 +63,18 @@ pub(super) fn lowered_limit(
     };
     Some(format!(
         "the data takes {} of memory; with a {MAX_MEMORY} of {}, {what}",
-        about(used),
-        about(wanted)
+        approximate_size(used),
+        approximate_size(wanted)
     ))
 }
 
 /// Without a limit a server that grows takes the memory of everything else on the machine. A part
 /// stays free for the copy that a snapshot makes of what changes meanwhile.
-pub(super) fn recommended(share: &Share) -> Vec<RecommendedSetting> {
-    let value = write_size((share.memory_bytes / 4 * 3 / MB * MB).max(64 * MB));
+pub(super) fn recommended(share: &ResourceShare) -> Vec<RecommendedSetting> {
+    let value = format_size((share.memory_bytes / 4 * 3 / MB * MB).max(64 * MB));
     let reason = format!(
         "three quarters of the {} of memory available to one node here",
-        about(share.memory_bytes)
+        approximate_size(share.memory_bytes)
     );
     vec![RecommendedSetting { name: MAX_MEMORY.into(), value, reason }]
 }
@@ -124,9 +126,9 @@ mod tests {
 
     #[test]
     fn a_server_leaves_room_for_others() {
-        let chosen = recommended(&Share { memory_bytes: 4 << 30, disk_bytes: 1, cpus: 1 });
+        let chosen = recommended(&ResourceShare { memory_bytes: 4 << 30, disk_bytes: 1, cpus: 1 });
         assert_eq!((chosen[0].name.as_str(), chosen[0].value.as_str()), ("maxmemory", "3GB"));
         let needs = needs(&chosen.into_iter().map(|r| (r.name, r.value)).collect());
-        assert_eq!((needs[0].bytes, needs[0].of), (3 << 30, Resource::Memory));
+        assert_eq!((needs[0].bytes, needs[0].resource), (3 << 30, Resource::Memory));
     }
 }

@@ -6,8 +6,8 @@
 //! file.
 
 use crate::{
-    patient::Patient,
-    rdb::{Header, Judge},
+    keep_alive::KeepAliveReader,
+    rdb::{Header, RdbVerifier},
 };
 use mainstay_drivers::progress::Progress;
 use mainstay_model::Secret;
@@ -36,14 +36,14 @@ enum Framing {
 }
 
 pub(super) struct SnapshotStream {
-    link: Patient,
+    link: KeepAliveReader,
     buffer: Box<[u8]>,
     start: usize,
     end: usize,
     framing: Framing,
     /// All of the file is in the buffer.
     complete: bool,
-    judge: Judge,
+    judge: RdbVerifier,
     outcome: Outcome,
     progress: Progress,
 }
@@ -62,13 +62,13 @@ impl SnapshotStream {
         link.set_read_timeout(Some(SILENCE))?;
         link.set_write_timeout(Some(SILENCE))?;
         let mut stream = SnapshotStream {
-            link: Patient::new(link, every)?,
+            link: KeepAliveReader::new(link, every)?,
             buffer: vec![0; ROOM].into(),
             start: 0,
             end: 0,
             framing: Framing::Length(0),
             complete: false,
-            judge: Judge::default(),
+            judge: RdbVerifier::default(),
             outcome,
             progress,
         };
@@ -228,7 +228,7 @@ impl SnapshotStream {
 fn refused(command: &str, answer: &str) -> io::Error {
     io::Error::other(format!(
         "the server rejected {command}: {}",
-        mainstay_model::error::shown(answer)
+        mainstay_model::error::sanitize(answer)
     ))
 }
 

@@ -5,13 +5,13 @@ use crate::{
     RedisFamily, accounts::tell, config::access_spec, connect::admin_if_running, names::USER,
 };
 use async_trait::async_trait;
-use mainstay_drivers::{Result, engine::Node, users::Users};
+use mainstay_drivers::{Result, engine::Node, users::UserManager};
 use mainstay_engine_support::users::{is_mainstays, reserved};
-use mainstay_model::{Error, db_user::DbUser, error::shown};
+use mainstay_model::{Error, db_user::DbUser, error::sanitize};
 use redis::cmd;
 
 #[async_trait]
-impl Users for RedisFamily {
+impl UserManager for RedisFamily {
     fn are_in_data(&self) -> bool {
         false
     }
@@ -56,7 +56,7 @@ impl Users for RedisFamily {
             Some(pattern) => {
                 let sentence = format!(
                     "\"{}\" is not a valid key pattern: it needs 1 to 255 bytes, and ? in place of a space",
-                    shown(pattern)
+                    sanitize(pattern)
                 );
                 Err(Error::invalid("keys", sentence))
             }

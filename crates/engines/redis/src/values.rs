@@ -3,12 +3,12 @@
 use crate::{connect::Session, info::Info};
 use mainstay_drivers::Result;
 use mainstay_engine_support::{migrating::said, version_key};
-use mainstay_model::{Error, ErrorCode, error::shown};
+use mainstay_model::{Error, ErrorCode, error::sanitize};
 use redis::{RedisResult, Value, cmd, pipe};
 
 pub(super) type Key = Vec<u8>;
 
-pub(super) struct Stored {
+pub(super) struct StoredValue {
     /// As `TYPE` says it.
     pub kind: String,
     /// Milliseconds since 1970.
@@ -45,7 +45,7 @@ impl Server {
     }
 
     /// The times come first: none of them waits behind a large value.
-    pub async fn read(&mut self, keys: &[Key]) -> Result<Vec<Option<Stored>>> {
+    pub async fn read(&mut self, keys: &[Key]) -> Result<Vec<Option<StoredValue>>> {
         let (question, since) =
             if self.is_7_or_later { ("PEXPIRETIME", 0) } else { ("PTTL", now()) };
         let mut read = pipe();
@@ -60,7 +60,7 @@ impl Server {
         let stored = |time| match (time, rest.next(), rest.next()) {
             (Value::Int(-2), ..) | (_, _, Some(Value::Nil)) => Ok(None),
             (Value::Int(time), Some(Value::SimpleString(kind)), Some(Value::BulkString(dump))) => {
-                Ok(Some(Stored {
+                Ok(Some(StoredValue {
                     kind,
                     expires: (time >= 0).then(|| since.saturating_add(time)),
                     dump,
@@ -75,7 +75,7 @@ impl Server {
     }
 
     /// `None` deletes the key.
-    pub async fn write(&mut self, keys: &[Key], values: &[Option<Stored>]) -> Result<()> {
+    pub async fn write(&mut self, keys: &[Key], values: &[Option<StoredValue>]) -> Result<()> {
         let mut write = pipe();
         for (key, value) in keys.iter().zip(values) {
             match value {
@@ -98,7 +98,7 @@ impl Server {
             return Ok(());
         };
         let key = shown_key(&keys[at]);
-        let kind = values[at].as_ref().map_or("none".into(), |value| shown(&value.kind));
+        let kind = values[at].as_ref().map_or("none".into(), |value| sanitize(&value.kind));
         Err(match e.code() {
             Some("OOM") => no_room(),
             _ => Error::failed(
@@ -122,7 +122,7 @@ pub(super) fn no_room() -> Error {
 }
 
 pub(super) fn shown_key(key: &[u8]) -> String {
-    shown(&String::from_utf8_lossy(key))
+    sanitize(&String::from_utf8_lossy(key))
 }
 
 /// Milliseconds since 1970.

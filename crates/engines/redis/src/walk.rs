@@ -29,7 +29,7 @@ pub(super) async fn read_all(node: &Node) -> Result<Check> {
             Ok(keys) => read.insert(db, keys),
             Err(e) if e.code != ErrorCode::EngineRefused => return Err(e),
             Err(e) if e.message.contains("DEBUG command not allowed") => {
-                return Ok(Check::absent(
+                return Ok(Check::skipped(
                     NAME,
                     "not checked: the server does not allow the DEBUG command",
                 ));

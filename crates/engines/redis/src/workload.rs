@@ -11,9 +11,9 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    workload::{Counters, Statements, Workload},
+    workload::{ActivityCounters, StatementStats, WorkloadInspector},
 };
-use mainstay_model::workload::{DbSession, DbSessionState, LargeItem, Largest, QueryStats};
+use mainstay_model::workload::{DbSession, DbSessionState, LargeItem, LargestItems, QueryStats};
 use redis::cmd;
 use std::collections::{HashMap, HashSet};
 
@@ -73,7 +73,7 @@ fn session(node: &Node, line: &str) -> Option<DbSession> {
 }
 
 #[async_trait]
-impl Workload for RedisFamily {
+impl WorkloadInspector for RedisFamily {
     async fn sessions(&self, node: &Node) -> Result<Vec<DbSession>> {
         let list: String =
             admin(node).await?.ask("listing the clients", cmd("CLIENT").arg("LIST")).await?;
@@ -92,7 +92,7 @@ impl Workload for RedisFamily {
         admin(node).await?.ask::<()>("ending the session", &end).await.map(|()| true)
     }
 
-    async fn statements(&self, node: &Node) -> Result<Statements> {
+    async fn statement_stats(&self, node: &Node) -> Result<StatementStats> {
         let info = Info::parse(
             &admin(node)
                 .await?
@@ -113,15 +113,15 @@ impl Workload for RedisFamily {
             })
             .map(stats)
             .collect();
-        Ok(Statements::Recorded {
+        Ok(StatementStats::Recorded {
             all,
             uptime_seconds: info.number("uptime_in_seconds").unwrap_or(f64::MAX),
         })
     }
 
-    async fn largest(&self, node: &Node) -> Result<Largest> {
+    async fn largest(&self, node: &Node) -> Result<LargestItems> {
         let mut session = admin(node).await?;
-        let mut largest = Largest::default();
+        let mut largest = LargestItems::default();
         let mut seen = 0;
         let info = session.info().await?;
         for (database, keys) in info.keyspace() {
@@ -164,19 +164,19 @@ impl Workload for RedisFamily {
         Ok(largest)
     }
 
-    async fn counters(&self, node: &Node) -> Result<Counters> {
+    async fn counters(&self, node: &Node) -> Result<ActivityCounters> {
         let info = admin(node).await?.info().await?;
         let [operations, cache_hits, cache_misses] =
             ["total_commands_processed", "keyspace_hits", "keyspace_misses"]
                 .map(|name| info.number(name).unwrap_or(0));
-        Ok(Counters {
+        Ok(ActivityCounters {
             operations,
             cache_hits,
             cache_misses,
             evictions: info.number("evicted_keys"),
             expirations: info.number("expired_keys"),
             rejected_connections: info.number("rejected_connections"),
-            ..Counters::default()
+            ..ActivityCounters::default()
         })
     }
 

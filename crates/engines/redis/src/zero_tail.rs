@@ -81,7 +81,7 @@ fn cut(log: &Path, data: &Path) -> io::Result<()> {
     }
     files::rename(&unfinished, data.join(COPY))?;
     files::open(data)?.sync_all()?;
-    let writable = files::edit(log)?;
+    let writable = files::open_rw(log)?;
     writable.set_len(end)?;
     writable.sync_all()
 }

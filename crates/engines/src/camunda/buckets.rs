@@ -4,12 +4,12 @@
 use super::{S3_CA, S3_KEY, S3_REGION, S3_URL, setting};
 use mainstay_drivers::{
     Result,
-    attached::{Bucket, OpenBucket},
+    attached::{BucketReader, OpenBucket},
     engine::Node,
-    storage::{PathStyle, S3Place},
+    storage::{PathStyle, S3Location},
 };
-use mainstay_engine_support::{host_files, summed::Item};
-use mainstay_model::{Error, ErrorCode, Secret, error::shown};
+use mainstay_engine_support::{checksummed_source::ChecksummedItem, host_files};
+use mainstay_model::{Error, ErrorCode, Secret, error::sanitize};
 use std::{
     collections::BTreeMap, os::unix::fs::MetadataExt, path::PathBuf, sync::Arc, time::Duration,
 };
@@ -23,7 +23,7 @@ pub(super) fn open(
     location: &str,
     open_bucket: OpenBucket,
     patience: Duration,
-) -> Result<Arc<dyn Bucket>> {
+) -> Result<Arc<dyn BucketReader>> {
     let refuse =
         |name: &str, why: &str| Error::invalid(&format!("settings.{name}"), why.to_string());
     let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
@@ -48,7 +48,7 @@ pub(super) fn open(
         .map_err(|e| refuse(S3_CA, &format!("cannot be read: {e}")))?;
     let bucket = bucket.into();
     let prefix = prefix.trim_matches('/').into();
-    let place = S3Place {
+    let place = S3Location {
         endpoint,
         bucket,
         prefix,
@@ -98,7 +98,7 @@ fn key_in(text: &str) -> Option<(String, Secret)> {
         {
             Some((
                 id.to_string(),
-                S3Place::join_secret(
+                S3Location::join_secret(
                     &Secret::new(*secret),
                     token.first().map(|token| Secret::new(*token)).as_ref(),
                 ),
@@ -109,18 +109,21 @@ fn key_in(text: &str) -> Option<(String, Secret)> {
 }
 
 /// The objects as files, without their directories. Blocks.
-pub(super) fn items(bucket: &Arc<dyn Bucket>) -> Result<BTreeMap<PathBuf, Item>> {
+pub(super) fn items(bucket: &Arc<dyn BucketReader>) -> Result<BTreeMap<PathBuf, ChecksummedItem>> {
     let item = |(key, size): (String, u64)| {
         if key.contains(['\n', '\0']) || key.split('/').any(|part| ["", ".", ".."].contains(&part))
         {
             return Err(Error::failed(
                 ErrorCode::UnexpectedFile,
-                format!("the object {} cannot be a file; move it out of the store", shown(&key)),
+                format!("the object {} cannot be a file; move it out of the store", sanitize(&key)),
             ));
         }
         let path = PathBuf::from(&key);
         let bucket = bucket.clone();
-        Ok((path, Item::Remote { open: Box::new(move || Ok(bucket.open(&key, size))), size }))
+        Ok((
+            path,
+            ChecksummedItem::Remote { open: Box::new(move || Ok(bucket.open(&key, size))), size },
+        ))
     };
     // Consoles make an empty object for each folder.
     let is_folder =

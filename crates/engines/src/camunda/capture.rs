@@ -8,7 +8,7 @@
 use super::{
     REPOSITORY, REPOSITORY_DIR, S3_CA, S3_REGION, S3_URL, SEARCH_URL, STORE_DIR,
     components::{Components, Search},
-    exporting::Turn,
+    exporting::ExportLock,
     is_name, setting,
     steps::{ID, INDICES, PARTITIONS, SNAPSHOT_NAMES},
     stores::{Stores, has_partitions, has_shards, listing},
@@ -19,7 +19,7 @@ use crate::{
 };
 use mainstay_drivers::{
     Result,
-    attached::{OpenBucket, URL},
+    attached::{OpenBucket, URL_SETTING},
     engine::Node,
     files,
     progress::Progress,
@@ -28,7 +28,7 @@ use mainstay_engine_support::{
     private_file, remove_file,
     staged::{STILL, facts_now},
 };
-use mainstay_model::{Error, ErrorCode, backup::Facts};
+use mainstay_model::{Error, ErrorCode, backup::BackupMetadata};
 use serde_json::Value;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -39,7 +39,7 @@ const MADE: &str = "made-";
 const UNKNOWN_FOR: Duration = Duration::from_secs(60);
 const LIST_EVERY: Duration = Duration::from_secs(10);
 
-struct Attempt<'a> {
+struct BackupAttempt<'a> {
     components: &'a Components,
     stores: &'a Stores,
     progress: &'a Progress,
@@ -47,7 +47,7 @@ struct Attempt<'a> {
 }
 
 /// What the components say of their completed parts.
-struct Made {
+struct ComponentReports {
     zeebe_id: u64,
     zeebe: Value,
     applications: Vec<Value>,
@@ -55,7 +55,7 @@ struct Made {
     records: Option<Value>,
 }
 
-impl Made {
+impl ComponentReports {
     fn snapshots(&self) -> impl Iterator<Item = &Value> {
         self.applications.iter().chain(&self.records)
     }
@@ -66,7 +66,7 @@ pub(super) async fn capture(
     open_bucket: OpenBucket,
     progress: &Progress,
 ) -> Result<Captured> {
-    let turn = Turn::take(node)?.ok_or_else(|| {
+    let turn = ExportLock::take(node)?.ok_or_else(|| {
         Error::unavailable(
             ErrorCode::BackupRunning,
             "an earlier backup of this cluster is still ending",
@@ -75,12 +75,12 @@ pub(super) async fn capture(
     turn.resume(node).await?;
     let components = Components::find(node).await?;
     let stores = Stores::of(node, open_bucket, Duration::from_secs(60))?;
-    progress.say("deleting the previous backup from Camunda's own stores");
+    progress.start_phase("deleting the previous backup from Camunda's own stores");
     let id = next_id(node, &components).await?;
-    let attempt = Attempt { components: &components, stores: &stores, progress, id };
+    let attempt = BackupAttempt { components: &components, stores: &stores, progress, id };
     let mut facts = facts_now(node);
     let made = async { turn.pause(node).await.and(Ok(&attempt))?.back_up().await }.await;
-    progress.say("resuming exporting");
+    progress.start_phase("resuming exporting");
     let resumed = turn.resume(node).await;
     let made = made?;
     let () = resumed?;
@@ -130,8 +130,8 @@ async fn next_id(node: &Node, components: &Components) -> Result<u64> {
     Ok(id)
 }
 
-impl Attempt<'_> {
-    async fn back_up(&self) -> Result<Made> {
+impl BackupAttempt<'_> {
+    async fn back_up(&self) -> Result<ComponentReports> {
         let Components { zeebe, applications, search } = self.components;
         let id = self.id;
         let mut snapshots = vec![];
@@ -173,7 +173,7 @@ impl Attempt<'_> {
             return failed(zeebe.title, "did not name the partitions of its backup");
         }
         let records = Some(records).filter(|records| each(&records["indices"]).count() > 0);
-        Ok(Made { zeebe_id, zeebe: report, applications: snapshots, records })
+        Ok(ComponentReports { zeebe_id, zeebe: report, applications: snapshots, records })
     }
 
     /// After a change of a partition's leader, a backup can stay in progress for ever. So it is
@@ -200,7 +200,7 @@ impl Attempt<'_> {
                     Instant::now()
                 };
                 listed = Some(Instant::now());
-                self.progress.say(&format!(
+                self.progress.start_phase(&format!(
                     "exporting is soft-paused; backing up {what}, {} MiB so far",
                     bytes >> 20
                 ));
@@ -226,7 +226,12 @@ fn indices_in(snapshots: &[Value]) -> Vec<&str> {
     snapshots.iter().flat_map(|snapshot| each(&snapshot["indices"]).map(text)).collect()
 }
 
-fn describe(facts: &mut Facts, node: &Node, components: &Components, made: &Made) -> Result<()> {
+fn describe(
+    facts: &mut BackupMetadata,
+    node: &Node,
+    components: &Components,
+    made: &ComponentReports,
+) -> Result<()> {
     let version = each(&made.zeebe["details"])
         .map(|partition| text(&partition["brokerVersion"]))
         .find(|version| is_name(version));
@@ -242,7 +247,7 @@ fn describe(facts: &mut Facts, node: &Node, components: &Components, made: &Made
         .selection
         .to_delete(&indices_in(&made.applications), &indices_in(made.records.as_slice()))?;
     let settings =
-        [URL, SEARCH_URL, REPOSITORY, REPOSITORY_DIR, STORE_DIR, S3_URL, S3_REGION, S3_CA];
+        [URL_SETTING, SEARCH_URL, REPOSITORY, REPOSITORY_DIR, STORE_DIR, S3_URL, S3_REGION, S3_CA];
     facts.names.extend(settings.map(|name| (name.into(), setting(node, name))));
     facts.names.extend([
         (ID.into(), made.zeebe_id.to_string()),

@@ -2,10 +2,10 @@
 //! backup. All parts share one backup ID, unless Zeebe assigns its own IDs.
 
 use super::{NEEDS_SEARCH, REPOSITORY, SEARCH_CA, SEARCH_URL, indices::Selection, setting};
-use crate::http::{Api, At, basic, each, text};
-use mainstay_drivers::{Result, attached::URL, engine::Node};
+use crate::http::{Api, HttpTarget, basic, each, text};
+use mainstay_drivers::{Result, attached::URL_SETTING, engine::Node};
 use mainstay_engine_support::host_files;
-use mainstay_model::{Error, ErrorCode, error::shown};
+use mainstay_model::{Error, ErrorCode, error::sanitize};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -39,13 +39,13 @@ pub(super) struct Search {
 
 pub(super) fn api(node: &Node, title: &str, url: &str) -> Api {
     let url = setting(node, url);
-    Api::new(&format!("{title} at {url}"), At::Remote(url, None), String::new())
+    Api::new(&format!("{title} at {url}"), HttpTarget::Remote(url, None), String::new())
 }
 
 impl Components {
     /// An error if a component is not set up for backups, or has data that no backup would have.
     pub async fn find(node: &Node) -> Result<Components> {
-        let gateway = api(node, "Zeebe", URL);
+        let gateway = api(node, "Zeebe", URL_SETTING);
         let is_unified = gateway.answer(Method::GET, RUNTIME, None).await?.status != 404;
         let has_history =
             is_unified && gateway.answer(Method::GET, HISTORY, None).await?.status != 404;
@@ -168,7 +168,7 @@ impl Component {
                     format!(
                         "the backup of {} is {}: {}",
                         self.title,
-                        shown(state),
+                        sanitize(state),
                         why.chars().take(300).collect::<String>()
                     ),
                 ))
@@ -201,8 +201,11 @@ impl Search {
         } else {
             basic(&login.user, login.password.reveal())
         };
-        let api =
-            Api::new(&format!("the search server at {url}"), At::Remote(url, ca), authorization);
+        let api = Api::new(
+            &format!("the search server at {url}"),
+            HttpTarget::Remote(url, ca),
+            authorization,
+        );
         let about = api.answer(Method::GET, "/", None).await?;
         if about.refuses_login() {
             return Err(Error::invalid(
@@ -279,7 +282,7 @@ impl Search {
                 ErrorCode::ComponentFailed,
                 format!(
                     "the snapshot {name} is {}; the search server's log may say why",
-                    shown(state)
+                    sanitize(state)
                 ),
             )),
         }

@@ -1,5 +1,5 @@
-//! Implements `BackupSource` and `Attached` for Camunda: its description, and delegation to the
-//! other modules.
+//! Implements `BackupSource` and `AttachedBackups` for Camunda: its description, and delegation to
+//! the other modules.
 
 use super::{
     Camunda, NEEDS_SEARCH, REPOSITORY, REPOSITORY_DIR, SEARCH_URL, STORE_DIR, capture,
@@ -13,14 +13,14 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    attached::{Attached, URL},
-    engine::{Info, Installed, Node},
+    attached::{AttachedBackups, URL_SETTING},
+    engine::{EngineInfo, InstalledEngine, Node},
     progress::Progress,
     runtime::Runtime,
 };
 use mainstay_model::{
     Error,
-    backup::{Facts, RestoreStep},
+    backup::{BackupMetadata, RestoreStep},
     engine::Parameter,
 };
 use reqwest::Method;
@@ -28,22 +28,22 @@ use std::{path::PathBuf, time::Duration};
 
 #[async_trait]
 impl BackupSource for Camunda {
-    const INFO: Info = Info {
+    const INFO: EngineInfo = EngineInfo {
         name: "camunda",
         title: "Camunda 8",
         purpose: "Backups of a Camunda 8 cluster that already runs, with all of its components as one.",
         default_port: 9600,
         install_hint: "nothing to install: Mainstay calls the management API of the cluster",
-        download: "one .tar.zst file with Zeebe’s backup and the snapshots",
-        ..Info::DEFAULT
+        download_description: "one .tar.zst file with Zeebe’s backup and the snapshots",
+        ..EngineInfo::DEFAULT
     };
     const TESTED: &'static str = "Real Camunda was never run. Backups and the steps of a restore were tested against a stub of its \
         documented management API, with a real OpenSearch and the S3 emulator moto; not with Elasticsearch.";
     const NOTE: &'static str = "A backup has Zeebe, the web applications and the exported records, but not the databases of Identity, \
         Keycloak or Web Modeler. Exporting is soft-paused meanwhile.";
 
-    async fn discover(&self, _runtime: &dyn Runtime, _extra: &[PathBuf]) -> Vec<Installed> {
-        vec![Installed {
+    async fn discover(&self, _runtime: &dyn Runtime, _extra: &[PathBuf]) -> Vec<InstalledEngine> {
+        vec![InstalledEngine {
             version: "8.x".into(),
             bin_dir: PathBuf::new(),
             user: None,
@@ -62,7 +62,7 @@ impl BackupSource for Camunda {
                             keeps trying to resume it";
             return Ok(Some(sentence.into()));
         }
-        let zeebe = components::api(node, "Zeebe", URL).within(Duration::from_millis(2500));
+        let zeebe = components::api(node, "Zeebe", URL_SETTING).within(Duration::from_millis(2500));
         zeebe
             .ask("asking for its status", Method::GET, "/actuator/health", None)
             .await
@@ -70,7 +70,7 @@ impl BackupSource for Camunda {
     }
 
     async fn mend(&self, node: &Node) -> Result<()> {
-        match exporting::Turn::take(node)? {
+        match exporting::ExportLock::take(node)? {
             Some(turn) => turn.resume(node).await,
             // The backup that is under way does it.
             None => Ok(()),
@@ -83,9 +83,9 @@ impl BackupSource for Camunda {
 }
 
 #[async_trait]
-impl Attached for Camunda {
-    async fn examine(&self, node: &Node) -> Result<()> {
-        let mut missing = [URL, STORE_DIR, SEARCH_URL, REPOSITORY, REPOSITORY_DIR].to_vec();
+impl AttachedBackups for Camunda {
+    async fn check_ready(&self, node: &Node) -> Result<()> {
+        let mut missing = [URL_SETTING, STORE_DIR, SEARCH_URL, REPOSITORY, REPOSITORY_DIR].to_vec();
         missing.retain(|name| setting(node, name).is_empty());
         if let Some(first) = missing.first() {
             let sentence = format!(
@@ -113,11 +113,11 @@ impl Attached for Camunda {
         newest.map_or(Ok(()), |backup| stores::has_partitions(&stores::listing(&items), backup))
     }
 
-    fn restore_steps(&self, facts: &Facts) -> Vec<RestoreStep> {
+    fn restore_steps(&self, facts: &BackupMetadata) -> Vec<RestoreStep> {
         steps::steps(facts)
     }
 
-    fn keeps(&self) -> Option<u32> {
+    fn retention_count(&self) -> Option<u32> {
         Some(3)
     }
 }

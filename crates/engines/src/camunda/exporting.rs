@@ -6,7 +6,7 @@
 //! exists and nobody holds the lock, the probe reports a problem.
 
 use super::components::api;
-use mainstay_drivers::{Result, attached::URL, engine::Node, files};
+use mainstay_drivers::{Result, attached::URL_SETTING, engine::Node, files};
 use mainstay_engine_support::{private_file, remove_file};
 use mainstay_model::{Error, ErrorCode};
 use reqwest::Method;
@@ -20,20 +20,20 @@ fn marker(node: &Node) -> PathBuf {
 }
 
 pub(super) fn is_left_paused(node: &Node) -> Result<bool> {
-    Ok(files::exists(marker(node)) && Turn::take(node)?.is_some())
+    Ok(files::exists(marker(node)) && ExportLock::take(node)?.is_some())
 }
 
 /// The right to pause and to resume.
-pub(super) struct Turn {
+pub(super) struct ExportLock {
     _locked: File,
 }
 
-impl Turn {
+impl ExportLock {
     /// `None` while another one has it.
-    pub fn take(node: &Node) -> Result<Option<Turn>> {
+    pub fn take(node: &Node) -> Result<Option<ExportLock>> {
         let file = files::open(&node.paths.data)?;
         match file.try_lock() {
-            Ok(()) => Ok(Some(Turn { _locked: file })),
+            Ok(()) => Ok(Some(ExportLock { _locked: file })),
             Err(TryLockError::WouldBlock) => Ok(None),
             Err(TryLockError::Error(e)) => Err(e.into()),
         }
@@ -56,7 +56,7 @@ impl Turn {
 
 /// The HTTP status is 200 also for a failure; the body has the real one.
 async fn tell(node: &Node, doing: &str, verb: &str) -> Result<()> {
-    let zeebe = api(node, "Zeebe", URL);
+    let zeebe = api(node, "Zeebe", URL_SETTING);
     let answer = zeebe.answer(Method::POST, &format!("/actuator/exporting/{verb}"), None).await?;
     match answer.status.as_u16() {
         204 => Ok(()),

@@ -6,7 +6,7 @@
 
 use super::{OTHERS, RECORDS, USUAL_RECORDS, setting};
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_model::{Error, error::shown};
+use mainstay_model::{Error, error::sanitize};
 use std::collections::BTreeSet;
 
 const IF_FOREIGN: &str =
@@ -53,7 +53,7 @@ impl Selection {
                 {
                     let why = format!(
                         "is missing, but the search server has indices of {title}, such as {}",
-                        shown(index)
+                        sanitize(index)
                     );
                     return refuse(
                         &format!("{}_url", title.to_lowercase()),
@@ -63,11 +63,11 @@ impl Selection {
                 Some(Owner::Records) if !selects(&self.records, index) => {
                     let why = format!(
                         "does not match {}, so the backup would lack these exported records",
-                        shown(index)
+                        sanitize(index)
                     );
                     return refuse(
                         RECORDS,
-                        format!("{why}; set it to {}_*", shown(record_prefix(index))),
+                        format!("{why}; set it to {}_*", sanitize(record_prefix(index))),
                     );
                 }
                 _ => {}
@@ -83,15 +83,15 @@ impl Selection {
                 }
                 let why = format!(
                     "{} matches no index; correct it, or remove the setting if no records are exported",
-                    shown(pattern)
+                    sanitize(pattern)
                 );
                 return Err(Error::invalid(&format!("settings.{RECORDS}"), why));
             };
             if let Some(other) = found.find(|index| record_prefix(index) != record_prefix(first)) {
                 let why = format!(
                     "matches both {} and {}; name each prefix of this cluster as PREFIX_*",
-                    shown(first),
-                    shown(other)
+                    sanitize(first),
+                    sanitize(other)
                 );
                 return refuse(RECORDS, why);
             }
@@ -105,7 +105,7 @@ impl Selection {
         if let Some(index) = applications.iter().find(|index| selects(&self.others, index)) {
             return Err(Error::invalid(
                 &format!("settings.{OTHERS}"),
-                format!("matches {}, which is this cluster's own", shown(index)),
+                format!("matches {}, which is this cluster's own", sanitize(index)),
             ));
         }
         let usual = USUAL_RECORDS.replace('*', "_");

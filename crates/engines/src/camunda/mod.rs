@@ -13,7 +13,7 @@ mod stores;
 
 use crate::attached::text_parameter;
 use mainstay_drivers::{
-    attached::{OpenBucket, URL},
+    attached::{OpenBucket, URL_SETTING},
     engine::Node,
 };
 use mainstay_model::engine::Parameter;
@@ -48,7 +48,7 @@ fn is_name(name: &str) -> bool {
 fn parameters() -> Vec<Parameter> {
     vec![
         text_parameter(
-            URL,
+            URL_SETTING,
             "",
             "Required. Management API of a Zeebe gateway, such as http://zeebe:9600.",
         ),

@@ -6,8 +6,8 @@ use super::{
     stores::{SNAPSHOTS, ZEEBE},
 };
 use crate::attached::{check_files, quoted};
-use mainstay_drivers::attached::URL;
-use mainstay_model::backup::{Facts, RestoreStep};
+use mainstay_drivers::attached::URL_SETTING;
+use mainstay_model::backup::{BackupMetadata, RestoreStep};
 
 /// In the names of the facts, beside the settings.
 pub(super) const ID: &str = "backup_id";
@@ -17,11 +17,11 @@ pub(super) const INDICES: &str = "index_patterns";
 /// In its place in older backups: only the first word of the names.
 const FIRST_WORDS: &str = "indices";
 
-fn fact<'a>(facts: &'a Facts, key: &str) -> &'a str {
+fn fact<'a>(facts: &'a BackupMetadata, key: &str) -> &'a str {
     facts.names.get(key).map_or("", |value| value.trim_end_matches('/'))
 }
 
-pub(super) fn steps(facts: &Facts) -> Vec<RestoreStep> {
+pub(super) fn steps(facts: &BackupMetadata) -> Vec<RestoreStep> {
     let name = |key: &str| fact(facts, key);
     let version = &facts.engine_version;
     let partitions = name(PARTITIONS);
@@ -46,7 +46,7 @@ pub(super) fn steps(facts: &Facts) -> Vec<RestoreStep> {
         "The backup was made while exporting was paused. The first answer must have \"status\":204, the second \"UP\". Then start a process \
          instance, see that Operate shows it, and resume the backup schedule.",
         [("-X POST ", "exporting/resume"), ("", "health")].map(|(how, path)| {
-            format!("curl -sS {how}{}", quoted(&format!("{}/actuator/{path}", name(URL))))
+            format!("curl -sS {how}{}", quoted(&format!("{}/actuator/{path}", name(URL_SETTING))))
         }),
     );
     vec![
@@ -66,7 +66,7 @@ fn curl(method: &str, path: &str) -> String {
 
 /// Of what the stores have now, only the repository's list of snapshots is deleted: the search
 /// server would take the newest one.
-fn put_back(facts: &Facts) -> RestoreStep {
+fn put_back(facts: &BackupMetadata) -> RestoreStep {
     let is_bucket = |store: &str| fact(facts, store).starts_with(buckets::SCHEME);
     let options = [("--endpoint-url", S3_URL), ("--region", S3_REGION), ("--ca-bundle", S3_CA)];
     let options = options.iter().filter(|(_, key)| !fact(facts, key).is_empty());
@@ -110,7 +110,7 @@ fn put_back(facts: &Facts) -> RestoreStep {
     RestoreStep::new("Put the files back into Camunda's stores", text, commands)
 }
 
-fn delete_indices(facts: &Facts) -> RestoreStep {
+fn delete_indices(facts: &BackupMetadata) -> RestoreStep {
     let (patterns, warning) = match facts.names.get(INDICES) {
         Some(patterns) => (patterns.as_str(), ""),
         None => (
@@ -138,7 +138,7 @@ fn delete_indices(facts: &Facts) -> RestoreStep {
     RestoreStep::new("Delete Camunda's indices", text, [list, delete])
 }
 
-fn restore_snapshots(facts: &Facts) -> RestoreStep {
+fn restore_snapshots(facts: &BackupMetadata) -> RestoreStep {
     let restore = |name| {
         curl(
             "POST",

@@ -7,14 +7,14 @@ use super::{REPOSITORY_DIR, STORE_DIR, buckets, setting};
 use crate::http::{each, text};
 use mainstay_drivers::{
     Result,
-    attached::{Bucket, OpenBucket},
+    attached::{BucketReader, OpenBucket},
     engine::Node,
 };
 use mainstay_engine_support::{
+    checksummed_source::{ChecksummedItem, below},
     host_files,
-    summed::{Item, below},
 };
-use mainstay_model::{Error, ErrorCode, error::shown};
+use mainstay_model::{Error, ErrorCode, error::sanitize};
 use serde_json::Value;
 use std::{
     collections::BTreeMap,
@@ -35,13 +35,13 @@ const SUPPORTED: &str = "Mainstay reads directories and S3; Google Cloud Storage
 #[derive(Clone)]
 enum Store {
     Directory(PathBuf),
-    Bucket(Arc<dyn Bucket>),
+    Bucket(Arc<dyn BucketReader>),
 }
 
 #[derive(Clone)]
 pub(super) struct Stores([(&'static str, Store); 2]);
 
-pub(super) type Items = BTreeMap<PathBuf, Item>;
+pub(super) type Items = BTreeMap<PathBuf, ChecksummedItem>;
 /// The files of both, with their sizes.
 pub(super) type Listing = BTreeMap<PathBuf, u64>;
 
@@ -83,16 +83,16 @@ impl Stores {
             found.retain(|path, _| {
                 *name != ZEEBE || id.as_deref().is_none_or(|id| path.iter().any(|part| part == id))
             });
-            all.insert(PathBuf::from(name), Item::Dir);
+            all.insert(PathBuf::from(name), ChecksummedItem::Dir);
             for (path, item) in found {
                 for dir in path.ancestors().skip(1).filter(|dir| !dir.as_os_str().is_empty()) {
                     if !matches!(
-                        all.entry(Path::new(name).join(dir)).or_insert(Item::Dir),
-                        Item::Dir
+                        all.entry(Path::new(name).join(dir)).or_insert(ChecksummedItem::Dir),
+                        ChecksummedItem::Dir
                     ) {
                         let why = format!(
                             "{} is both an object and a folder; move it out of the store",
-                            shown(&dir.to_string_lossy())
+                            sanitize(&dir.to_string_lossy())
                         );
                         return Err(Error::failed(ErrorCode::UnexpectedFile, why));
                     }
@@ -113,8 +113,8 @@ impl Stores {
 }
 
 pub(super) fn listing(items: &Items) -> Listing {
-    let size = |item: &Item| {
-        if let Item::File { size, .. } | Item::Remote { size, .. } = item {
+    let size = |item: &ChecksummedItem| {
+        if let ChecksummedItem::File { size, .. } | ChecksummedItem::Remote { size, .. } = item {
             Some(*size)
         } else {
             None
@@ -146,7 +146,7 @@ pub(super) fn has_partitions(listed: &Listing, report: &Value) -> Result<()> {
 /// An error unless the snapshot is there: one file for itself, and one for each shard.
 pub(super) fn has_shards(listed: &Listing, snapshot: &Value) -> Result<()> {
     let file = format!("snap-{}.dat", text(&snapshot["uuid"]));
-    let name = shown(text(&snapshot["snapshot"]));
+    let name = sanitize(text(&snapshot["snapshot"]));
     let found =
         listed.keys().filter(|path| path.starts_with(SNAPSHOTS) && path.ends_with(&file)).count()
             as u64;
@@ -175,10 +175,10 @@ pub(super) fn is_readable(node: &Node, repository: &Value) -> Result<()> {
         ("s3", Some(_)) => format!(
             "must be {}{}, where the search server has the repository",
             buckets::SCHEME,
-            shown(&location)
+            sanitize(&location)
         ),
         ("fs", Some(_)) => "must be a directory, as the repository has the type fs".into(),
-        _ => format!("cannot be a repository of the type {}: {SUPPORTED}", shown(kind)),
+        _ => format!("cannot be a repository of the type {}: {SUPPORTED}", sanitize(kind)),
     };
     Err(Error::invalid("settings.repository_dir", why))
 }

@@ -4,16 +4,16 @@ use super::{
     ClickHouse,
     config::{self, ADMIN},
 };
-use crate::http::{Api, At, basic, each, text};
+use crate::http::{Api, HttpTarget, basic, each, text};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{ANSWER_BYTES, AssertionQueries, Exposure, NOT_THERE, Node},
+    engine::{AssertionQueries, Exposure, MAX_RESULT_BYTES, NOT_THERE, Node},
 };
-use mainstay_engine_support::{at_start, netns, staged::STILL, without_server};
+use mainstay_engine_support::{netns, staged::STILL, start_parameters, without_server};
 use mainstay_model::{
     Error, ErrorCode, Secret, Time,
-    node::{EngineState, NodeRole, Observed},
+    node::{EngineState, NodeObservation, NodeRole},
 };
 use reqwest::Method;
 use std::time::Duration;
@@ -23,9 +23,9 @@ pub(super) type Rows = Vec<Vec<String>>;
 async fn api(node: &Node, user: &str, password: &Secret) -> Result<Api> {
     let address = (netns::address(node), config::port(node)).into();
     let at = if node.exposure == Exposure::Served {
-        At::Tcp(address)
+        HttpTarget::Tcp(address)
     } else {
-        At::Within(address, netns::process(node).await?)
+        HttpTarget::Within(address, netns::process(node).await?)
     };
     Ok(Api::new(&node.plan.name, at, basic(user, password.reveal())))
 }
@@ -60,7 +60,7 @@ pub(super) fn quoted(quote: char, text: &str) -> String {
     format!("{quote}{}{quote}", text.replace('\\', "\\\\").replace(quote, &format!("\\{quote}")))
 }
 
-pub(super) async fn probe(node: &Node, now: Time) -> Observed {
+pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
     match rows_within(
         node,
         "asking for its status",
@@ -69,29 +69,31 @@ pub(super) async fn probe(node: &Node, now: Time) -> Observed {
     )
     .await
     {
-        Ok(_) => Observed {
+        Ok(_) => NodeObservation {
             state: EngineState::Ready,
             role: Some(NodeRole::Primary),
             detail: None,
-            waiting: at_start::waiting(&config::parameters(), node).await.unwrap_or_default(),
-            ..Observed::unknown(now, "")
+            pending_settings: start_parameters::waiting(&config::parameters(), node)
+                .await
+                .unwrap_or_default(),
+            ..NodeObservation::unknown(now, "")
         },
         Err(e) if e.code == ErrorCode::NoServer => without_server(node, now).await,
-        Err(e) => Observed::unknown(now, e.message),
+        Err(e) => NodeObservation::unknown(now, e.message),
     }
 }
 
 #[async_trait]
 impl AssertionQueries for ClickHouse {
-    fn form(&self) -> &'static str {
+    fn syntax(&self) -> &'static str {
         "one SELECT, without FORMAT"
     }
 
-    async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
+    async fn run_query(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
         let user = &node.plan.accounts.user;
         let question = question.trim().trim_end_matches(';');
         let limits = format!(
-            "&max_execution_time={}&max_result_bytes={ANSWER_BYTES}&readonly=1",
+            "&max_execution_time={}&max_result_bytes={MAX_RESULT_BYTES}&readonly=1",
             within.as_secs().max(1)
         );
         let api = api(node, &user.user, &user.password).await?.within(2 * within);

@@ -8,20 +8,21 @@ use super::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Backups, Node, Server},
+    engine::{Backups, ManagedServer, Node},
     progress::Progress,
-    storage::Source,
+    storage::SnapshotSource,
 };
 use mainstay_engine_support::{
-    arg, give_to, not_newer, remove_dir,
-    staged::{STILL, Staged, facts_now, while_it_grows},
-    summed::{self, SUMS},
+    arg,
+    checksummed_source::{self, SUMS},
+    give_to, not_newer, remove_dir,
+    staged::{STILL, StagingDirectory, facts_now, while_it_grows},
 };
 use mainstay_model::{
     Error, ErrorCode,
-    backup::{Check, Facts},
-    error::shown,
-    text::count,
+    backup::{BackupMetadata, Check},
+    error::sanitize,
+    text::pluralize,
 };
 use std::{
     collections::BTreeMap,
@@ -85,19 +86,19 @@ async fn count_rows(node: &Node, table: &str) -> Result<u64> {
     found.parse().map_err(|_| {
         Error::failed(
             ErrorCode::EngineRefused,
-            format!("{} did not count the rows of {}", node.plan.name, shown(table)),
+            format!("{} did not count the rows of {}", node.plan.name, sanitize(table)),
         )
     })
 }
 
-async fn compare_rows(node: &Node, facts: &Facts) -> Result<Check> {
+async fn compare_rows(node: &Node, facts: &BackupMetadata) -> Result<Check> {
     let now = tables(node).await?;
     let mut compared = 0;
     let mut differences = vec![];
     for key in facts.estimates.keys() {
         let name = key.trim_start_matches(ROWS);
         match (now.get(name).map(|table| table.stored_rows), facts.exact.get(key)) {
-            (None, _) => differences.push(format!("{} is missing", shown(name))),
+            (None, _) => differences.push(format!("{} is missing", sanitize(name))),
             (Some(Some(stored)), Some(had)) => {
                 let has = if facts.names.contains_key(WITHOUT_DELETED) {
                     count_rows(node, name).await?
@@ -106,7 +107,8 @@ async fn compare_rows(node: &Node, facts: &Facts) -> Result<Check> {
                 };
                 compared += 1;
                 differences.extend(
-                    (has != *had).then(|| format!("{} has {has} rows, but had {had}", shown(name))),
+                    (has != *had)
+                        .then(|| format!("{} has {has} rows, but had {had}", sanitize(name))),
                 );
             }
             _ => {}
@@ -116,7 +118,7 @@ async fn compare_rows(node: &Node, facts: &Facts) -> Result<Check> {
         true => Check::new(
             "row_counts",
             true,
-            format!("{} restored; rows compared in {compared}", count(now.len(), "table")),
+            format!("{} restored; rows compared in {compared}", pluralize(now.len(), "table")),
         ),
         false => Check::new("row_counts", false, differences.join("; ")),
     })
@@ -168,15 +170,15 @@ async fn run(
 
 #[async_trait]
 impl Backups for ClickHouse {
-    fn note(&self) -> Option<&'static str> {
+    fn caveat(&self) -> Option<&'static str> {
         Some(
             "Tables of the MergeTree and Log families are backed up with their rows. Others, such as Join and Memory, come back empty. \
              Detached partitions and tables are left out. Refreshable views refresh when they are restored.",
         )
     }
 
-    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
-        let staged = Staged::new(node).await?;
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
+        let staged = StagingDirectory::new(node).await?;
         let mut facts = facts_now(node);
         let before = tables(node).await?;
         let to = quoted('\'', &arg(&staged.0.join(DIR)));
@@ -210,14 +212,14 @@ impl Backups for ClickHouse {
         staged.source(facts)
     }
 
-    async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         not_newer(node, facts)?;
-        let checked = summed::verify(&node.paths.data).await?;
+        let checked = checksummed_source::verify(&node.paths.data).await?;
         self.bootstrap(node).await?;
         give_to(node, &node.paths.data).await.map(|()| vec![checked])
     }
 
-    async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+    async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         let data = &node.paths.data;
         let progress = Progress::default();
         let restore = format!("RESTORE ALL FROM File({})", quoted('\'', &arg(&data.join(DIR))));
@@ -225,7 +227,7 @@ impl Backups for ClickHouse {
         Ok(vec![compare_rows(node, facts).await?])
     }
 
-    async fn prove(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
+    async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
         let mut all = tables(node).await?;
         all.retain(|_, table| table.has_checksums);
         for name in all.keys() {
@@ -234,24 +236,24 @@ impl Backups for ClickHouse {
                 return Ok(vec![Check::new(
                     "check_table",
                     false,
-                    format!("CHECK TABLE found damage in {}", shown(name)),
+                    format!("CHECK TABLE found damage in {}", sanitize(name)),
                 )]);
             }
         }
         Ok(vec![Check::new(
             "check_table",
             true,
-            format!("CHECK TABLE read {}", count(all.len(), "table")),
+            format!("CHECK TABLE read {}", pluralize(all.len(), "table")),
         )])
     }
 
-    fn is_alarm(&self, line: &str) -> bool {
+    fn is_damage_report(&self, line: &str) -> bool {
         ["CHECKSUM_DOESNT_MATCH", "CORRUPTED_DATA", "Detaching broken part"]
             .iter()
             .any(|words| line.contains(words))
     }
 
-    async fn settle(&self, node: &Node) -> Result<()> {
+    async fn finish_restore(&self, node: &Node) -> Result<()> {
         remove_dir(&node.paths.data.join(DIR)).await
     }
 

@@ -1,13 +1,13 @@
 //! The process of a node, its parameters and its accounts.
 
 use mainstay_drivers::{
-    engine::{Exposure, Node, Service},
+    engine::{Exposure, Node, ServiceSpec},
     runtime::InstanceSpec,
 };
 use mainstay_engine_support::{
-    arg,
-    at_start::{self, parameter},
-    netns, private_file, version_key,
+    arg, netns, private_file,
+    start_parameters::{self, parameter},
+    version_key,
 };
 use mainstay_model::{
     Secret,
@@ -102,7 +102,7 @@ pub(super) fn users(node: &Node, with_clients: bool) -> String {
     )
 }
 
-pub(super) fn service(node: &Node) -> Service {
+pub(super) fn service(node: &Node) -> ServiceSpec {
     let all = parameters();
     let data = path(&node.paths.data);
     let mut settings = vec![
@@ -124,32 +124,33 @@ pub(super) fn service(node: &Node) -> Service {
     } else {
         String::new()
     };
-    settings.extend(at_start::wanted(&all, node).map(
-        |(parameter, value)| {
-            match &*parameter.name {
-                FSYNC => tag(
-                    "merge_tree",
-                    [FSYNC, "fsync_part_directory"]
-                        .map(|name| tag(name, u8::from(value == "on")))
-                        .concat()
-                        + &merges,
-                ),
-                name => tag(name, at_start::plain(parameter, value)),
-            }
-        },
-    ));
+    settings.extend(start_parameters::wanted(&all, node).map(|(parameter, value)| {
+        match &*parameter.name {
+            FSYNC => tag(
+                "merge_tree",
+                [FSYNC, "fsync_part_directory"]
+                    .map(|name| tag(name, u8::from(value == "on")))
+                    .concat()
+                    + &merges,
+            ),
+            name => tag(name, start_parameters::plain(parameter, value)),
+        }
+    }));
     let main =
         private_file(node.paths.run.join("server.xml"), tag("clickhouse", settings.concat()));
     let spec = InstanceSpec {
         // The watchdog would be a second process that restarts the first.
         env: [("CLICKHOUSE_WATCHDOG_ENABLE".to_string(), "0".to_string())].into(),
-        ..node.instance(
+        ..node.instance_spec(
             super::NAME,
             vec!["server".into(), format!("--config-file={}", arg(&main.path))],
             "clickhouse.log",
         )
     };
-    let files =
-        vec![main, private_file(users_path(node), users(node, true)), at_start::file(&all, node)];
-    Service { files, spec, ready_within: Duration::from_secs(120) }
+    let files = vec![
+        main,
+        private_file(users_path(node), users(node, true)),
+        start_parameters::file(&all, node),
+    ];
+    ServiceSpec { files, spec, ready_within: Duration::from_secs(120) }
 }

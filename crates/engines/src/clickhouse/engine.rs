@@ -6,25 +6,25 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{
-        Abilities, AccountKeeper, Configured, Engine, Info, Installed, Node, Server, Service,
-        Settings, WireProtocol,
+        AccountManager, Capabilities, ConfigureOutcome, Engine, EngineInfo, InstalledEngine,
+        ManagedServer, Node, ServiceSpec, SettingsManager, WireProtocol,
     },
     files,
     runtime::Runtime,
 };
-use mainstay_engine_support::{at_start, data_lost, private_file, programs, version_key};
+use mainstay_engine_support::{data_lost, private_file, programs, start_parameters, version_key};
 use mainstay_model::{
     ClusterName, Secret, Time,
     credentials::Credentials,
     engine::{EngineCategory, Parameter},
-    node::Observed,
+    node::NodeObservation,
 };
 use std::{collections::BTreeMap, path::PathBuf};
 
 #[async_trait]
 impl Engine for ClickHouse {
-    fn info(&self) -> Info {
-        Info {
+    fn info(&self) -> EngineInfo {
+        EngineInfo {
             name: NAME,
             title: "ClickHouse",
             category: EngineCategory::Analytics,
@@ -43,12 +43,12 @@ impl Engine for ClickHouse {
             series_numbers: 0,
             wire: WireProtocol::HTTP,
             client_family: NAME,
-            download: "one .tar.zst file with a BACKUP directory",
-            ..Info::DEFAULT
+            download_description: "one .tar.zst file with a BACKUP directory",
+            ..EngineInfo::DEFAULT
         }
     }
 
-    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
         let read = |said: &str| {
             let version = said
                 .strip_prefix("ClickHouse server version ")?
@@ -60,44 +60,44 @@ impl Engine for ClickHouse {
         programs(runtime, extra, (NAME, &["server", "--version"]), read).await
     }
 
-    async fn probe(&self, node: &Node, now: Time) -> Observed {
+    async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
         api::probe(node, now).await
     }
 
-    fn abilities(&self) -> Abilities<'_> {
-        Abilities {
+    fn capabilities(&self) -> Capabilities<'_> {
+        Capabilities {
             server: Some(self),
             backups: Some(self),
             accounts: Some(self),
             assertion_queries: Some(self),
-            ..Abilities::default()
+            ..Capabilities::default()
         }
     }
 }
 
 #[async_trait]
-impl Settings for ClickHouse {
+impl SettingsManager for ClickHouse {
     fn parameters(&self, _version: &str) -> Vec<Parameter> {
         config::parameters()
     }
 
-    async fn configure(&self, node: &Node) -> Result<Configured> {
-        at_start::configure(&config::parameters(), node).await
+    async fn configure(&self, node: &Node) -> Result<ConfigureOutcome> {
+        start_parameters::configure(&config::parameters(), node).await
     }
 
-    async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
-        at_start::in_force(node).await
+    async fn current_settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+        start_parameters::in_force(node).await
     }
 }
 
 #[async_trait]
-impl Server for ClickHouse {
-    async fn startable(&self, node: &Node) -> Result<Node> {
+impl ManagedServer for ClickHouse {
+    async fn prepare_start(&self, node: &Node) -> Result<Node> {
         let users = config::users_path(node);
         if files::is_file(&users) { Ok(node.clone()) } else { Err(data_lost(node, &users)) }
     }
 
-    fn service(&self, node: &Node) -> Service {
+    fn service(&self, node: &Node) -> ServiceSpec {
         config::service(node)
     }
 
@@ -109,7 +109,7 @@ impl Server for ClickHouse {
 }
 
 #[async_trait]
-impl AccountKeeper for ClickHouse {
+impl AccountManager for ClickHouse {
     fn credentials_for(&self, _cluster: &ClusterName, password: Secret) -> Credentials {
         Credentials { user: config::USER.into(), password, database: None }
     }

@@ -9,7 +9,7 @@ use crate::http::{Api, each};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Node},
+    engine::{AccountManager, Node},
 };
 use mainstay_model::{ClusterName, Secret, credentials::Credentials};
 use reqwest::Method;
@@ -20,7 +20,7 @@ const USER: &str = "app";
 const DOING: &str = "setting up its accounts";
 
 #[async_trait]
-impl AccountKeeper for Etcd {
+impl AccountManager for Etcd {
     fn credentials_for(&self, _cluster: &ClusterName, password: Secret) -> Credentials {
         Credentials { user: USER.into(), password, database: None }
     }

@@ -1,17 +1,17 @@
 //! Calls etcd's JSON gateway as `root`, and probes a node.
 
 use super::config::{self, CLIENT_SOCKET, METRICS_SOCKET};
-use crate::http::{Api, At, each, text};
+use crate::http::{Api, HttpTarget, each, text};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{
     Result,
-    engine::{Exposure, Node, Upstream},
+    engine::{ClusterPeer, Exposure, Node},
 };
-use mainstay_engine_support::{at_start, without_server};
+use mainstay_engine_support::{start_parameters, without_server};
 use mainstay_model::{
     ErrorCode, Time,
-    amount::size,
-    node::{EngineState, NodeRole, Observed, Position, PositionUnit},
+    amount::parse_size,
+    node::{EngineState, NodeObservation, NodeRole, PositionUnit, WalPosition},
 };
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -23,18 +23,22 @@ pub(super) const NO_MAJORITY: &str = "it is not connected to a majority of the n
 
 pub(super) fn root(node: &Node) -> Api {
     let at = match node.exposure {
-        Exposure::Served => At::Tcp((node.plan.address, node.plan.port).into()),
-        Exposure::Isolated => At::Socket(node.paths.sockets.join(CLIENT_SOCKET)),
+        Exposure::Served => HttpTarget::Tcp((node.plan.address, node.plan.port).into()),
+        Exposure::Isolated => HttpTarget::Socket(node.paths.sockets.join(CLIENT_SOCKET)),
     };
     Api::new(&node.plan.name, at, token(node, EVERY_REVISION))
 }
 
-pub(super) fn root_at(node: &Node, other: &Upstream) -> Api {
-    Api::new(&other.name, At::Tcp((other.address, other.port).into()), token(node, EVERY_REVISION))
+pub(super) fn root_at(node: &Node, other: &ClusterPeer) -> Api {
+    Api::new(
+        &other.name,
+        HttpTarget::Tcp((other.address, other.port).into()),
+        token(node, EVERY_REVISION),
+    )
 }
 
 fn token(node: &Node, revision: u64) -> String {
-    crate::signed::token(node, json!({ "username": "root", "revision": revision }))
+    crate::derived_credentials::token(node, json!({ "username": "root", "revision": revision }))
 }
 
 pub(super) async fn call(api: &Api, doing: &str, path: &str, body: Value) -> Result<Value> {
@@ -61,16 +65,16 @@ pub(super) async fn range(node: &Node, request: Value, within: Duration) -> Resu
 
 pub(super) struct Status {
     pub member: String,
-    pub position: Position,
+    pub position: WalPosition,
     pub has_leader: bool,
     pub is_learner: bool,
     bytes: u64,
     alarms: Vec<String>,
 }
 
-pub(super) fn position(answer: &Value) -> Position {
+pub(super) fn position(answer: &Value) -> WalPosition {
     let (header, revision) = (&answer["header"], number(&answer["header"]["revision"]));
-    Position {
+    WalPosition {
         history: text(&header["cluster_id"]).into(),
         text: format!("revision {revision}"),
         bytes: revision,
@@ -115,29 +119,31 @@ impl Status {
 }
 
 async fn quota(node: &Node) -> Option<u64> {
-    size(at_start::in_force(node).await.ok()?.get(config::QUOTA)?)
+    parse_size(start_parameters::in_force(node).await.ok()?.get(config::QUOTA)?)
 }
 
-pub(super) async fn probe(node: &Node, now: Time) -> Observed {
-    let alone = Observed {
+pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
+    let alone = NodeObservation {
         state: EngineState::Starting,
         link_up: Some(false),
-        ..Observed::unknown(now, NO_MAJORITY)
+        ..NodeObservation::unknown(now, NO_MAJORITY)
     };
     match status(&root(node).within(Duration::from_millis(1800))).await {
-        Ok(status) if status.has_leader => Observed {
+        Ok(status) if status.has_leader => NodeObservation {
             state: EngineState::Ready,
             role: Some(NodeRole::Primary),
             detail: None,
             blocked: status.blocked(node, quota(node).await),
             position: Some(status.position),
-            waiting: at_start::waiting(&config::parameters(), node).await.unwrap_or_default(),
-            ..Observed::unknown(now, "")
+            pending_settings: start_parameters::waiting(&config::parameters(), node)
+                .await
+                .unwrap_or_default(),
+            ..NodeObservation::unknown(now, "")
         },
         Ok(_) => alone,
         Err(e) if e.code == ErrorCode::NoServer => without_server(node, now).await,
         Err(e) if e.code == ErrorCode::EngineSilent && lacks_leader(node).await => alone,
-        Err(e) => Observed::unknown(now, e.message),
+        Err(e) => NodeObservation::unknown(now, e.message),
     }
 }
 
@@ -146,7 +152,7 @@ pub(super) async fn probe(node: &Node, now: Time) -> Observed {
 async fn lacks_leader(node: &Node) -> bool {
     let metrics = Api::new(
         &node.plan.name,
-        At::Socket(node.paths.sockets.join(METRICS_SOCKET)),
+        HttpTarget::Socket(node.paths.sockets.join(METRICS_SOCKET)),
         String::new(),
     );
     let Ok(answer) =

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{
     Result,
-    engine::{ANSWER_BYTES, AssertionQueries, Node},
+    engine::{AssertionQueries, MAX_RESULT_BYTES, Node},
 };
 use mainstay_model::Error;
 use serde_json::json;
@@ -17,22 +17,22 @@ use std::time::Duration;
 
 #[async_trait]
 impl AssertionQueries for Etcd {
-    fn form(&self) -> &'static str {
+    fn syntax(&self) -> &'static str {
         "get KEY, or count PREFIX"
     }
 
-    async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
+    async fn run_query(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
         let (verb, key) = mainstay_engine_support::verb_and_name(question);
         match &*verb {
             "get" if !key.is_empty() => {
                 let found = range(node, json!({ "key": encoded(key) }), within).await?;
                 let value =
                     STANDARD.decode(text(&found["kvs"][0]["value"])).map_err(Error::internal)?;
-                if value.len() > ANSWER_BYTES {
+                if value.len() > MAX_RESULT_BYTES {
                     return Err(Error::invalid(
                         "query",
                         format!(
-                            "the value has more than {ANSWER_BYTES} bytes; ask for a smaller one"
+                            "the value has more than {MAX_RESULT_BYTES} bytes; ask for a smaller one"
                         ),
                     ));
                 }
@@ -52,7 +52,7 @@ impl AssertionQueries for Etcd {
                 .await?;
                 Ok(number(&found["count"]).to_string())
             }
-            _ => Err(Error::invalid("query", format!("must be {}", self.form()))),
+            _ => Err(Error::invalid("query", format!("must be {}", self.syntax()))),
         }
     }
 }

@@ -8,12 +8,12 @@ use mainstay_drivers::{
     Result,
     engine::Node,
     progress::Progress,
-    storage::{Entry, EntryKind, Keep, Source},
+    storage::{BaseReuse, SnapshotSource, SourceEntry, SourceEntryKind},
 };
 use mainstay_model::{
     Error, ErrorCode,
-    backup::Facts,
-    node::{NodeRole, Position},
+    backup::BackupMetadata,
+    node::{NodeRole, WalPosition},
 };
 use reqwest::{Method, Response};
 use serde_json::{Value, json};
@@ -34,20 +34,20 @@ pub(super) const KEYS: &str = "keys.all";
 pub(super) const SUM_BYTES: usize = 32;
 
 /// How many keys there are, and at which revision. The node has all that was acknowledged before.
-pub(super) async fn count(node: &Node) -> Result<(u64, Position)> {
+pub(super) async fn count(node: &Node) -> Result<(u64, WalPosition)> {
     let all = json!({ "key": encoded([0]), "range_end": encoded([0]), "count_only": true });
     let answer = range(node, all, Duration::from_secs(300)).await?;
     Ok((number(&answer["count"]), position(&answer)))
 }
 
-pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
+pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
     let as_of = Some(jiff::Timestamp::now().into());
     let (keys, start) = count(node).await?;
     let has_leases =
         each(&call(&root(node), "listing leases", "lease/leases", json!({})).await?["leases"])
             .next()
             .is_some();
-    let facts = Facts {
+    let facts = BackupMetadata {
         engine: super::NAME.into(),
         engine_version: node.installed.version.clone(),
         history: start.history.clone(),
@@ -56,7 +56,7 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
         node: node.plan.name.clone(),
         role: Some(NodeRole::Primary),
         as_of,
-        ..Facts::default()
+        ..BackupMetadata::default()
     };
     let node = node.clone();
     let progress = progress.clone();
@@ -75,15 +75,15 @@ struct Snapshot {
     handle: Handle,
     node: Node,
     progress: Progress,
-    facts: Facts,
+    facts: BackupMetadata,
     /// Their keys expire in a restored copy too.
     has_leases: bool,
     is_opened: bool,
     is_whole: Arc<AtomicBool>,
 }
 
-impl Source for Snapshot {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for Snapshot {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         if std::mem::replace(&mut self.is_opened, true) {
             return None;
         }
@@ -105,8 +105,13 @@ impl Source for Snapshot {
                 is_whole,
             }) as Box<dyn Read + Send>)
         });
-        let kind = EntryKind::File { size: None, may_vanish: false, open, keep: Keep::Nothing };
-        Some(Ok(Entry {
+        let kind = SourceEntryKind::File {
+            size: None,
+            may_vanish: false,
+            open,
+            reuse: BaseReuse::Nothing,
+        };
+        Some(Ok(SourceEntry {
             path: SNAPSHOT.into(),
             mode: 0o600,
             mtime: jiff::Timestamp::now().into(),
@@ -114,7 +119,7 @@ impl Source for Snapshot {
         }))
     }
 
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         if !self.is_whole.load(Ordering::SeqCst) {
             return Err(Error::integrity(format!(
                 "the snapshot of {} was not read completely",

@@ -1,15 +1,14 @@
 //! The process of a node, and its parameters.
 
-use crate::signed::{ED25519, certificates, token_key};
+use crate::derived_credentials::{ED25519, certificates, token_key};
 use mainstay_drivers::{
-    engine::{Exposure, Node, Service},
+    engine::{Exposure, Node, ServiceSpec},
     peers::PeerPorts,
     runtime::InstanceSpec,
 };
 use mainstay_engine_support::{
-    arg,
-    at_start::{self, parameter},
-    private_file,
+    arg, private_file,
+    start_parameters::{self, parameter},
 };
 use mainstay_model::engine::{Parameter, ParameterKind};
 use std::{
@@ -29,7 +28,7 @@ pub(super) const METRICS_SOCKET: &str = "metrics:0";
 /// At each node's own address. Not 2380, which another etcd may have at all addresses.
 const PEER_PORT: u16 = 23800;
 pub(super) const PEER_PORTS: PeerPorts =
-    PeerPorts { of: |_, at| PeerPorts::at(at, [PEER_PORT]), have_login: true };
+    PeerPorts { addresses: |_, at| PeerPorts::on_ip_of(at, [PEER_PORT]), require_auth: true };
 
 pub(super) fn parameters() -> Vec<Parameter> {
     use ParameterKind::{Duration, Integer, Size};
@@ -71,7 +70,7 @@ pub(super) fn alone(node: &Node) -> String {
 }
 
 /// With the `state` `existing`, a node that has lost its data does not begin an empty cluster.
-pub(super) fn service(node: &Node, state: &str) -> Service {
+pub(super) fn service(node: &Node, state: &str) -> ServiceSpec {
     let plan = &node.plan;
     let run = |name: &str| node.paths.run.join(name);
     let (client, peer) = match node.exposure {
@@ -99,9 +98,9 @@ pub(super) fn service(node: &Node, state: &str) -> Service {
         ("auth-token", format!("jwt,sign-method=HS256,priv-key={}", arg(&run("tokens.key")))),
         ("socket-reuse-address", "true".into()),
     ];
-    for (parameter, value) in at_start::wanted(&all, node) {
+    for (parameter, value) in start_parameters::wanted(&all, node) {
         let unit = if matches!(parameter.kind, ParameterKind::Duration { .. }) { "ms" } else { "" };
-        flags.push((&parameter.name, at_start::plain(parameter, value) + unit));
+        flags.push((&parameter.name, start_parameters::plain(parameter, value) + unit));
     }
     // Whoever reached the port of the peers without a certificate could write. If this fails, the
     // server says that it cannot read it.
@@ -115,16 +114,16 @@ pub(super) fn service(node: &Node, state: &str) -> Service {
     let files = files
         .into_iter()
         .map(|(name, text)| private_file(run(name), text))
-        .chain([at_start::file(&all, node)])
+        .chain([start_parameters::file(&all, node)])
         .collect();
     let spec = InstanceSpec {
         working_dir: node.paths.sockets.clone(),
         grace: Duration::from_secs(15),
-        ..node.instance(
+        ..node.instance_spec(
             super::NAME,
             flags.iter().map(|(name, value)| format!("--{name}={value}")).collect::<Vec<_>>(),
             "etcd.log",
         )
     };
-    Service { files, spec, ready_within: Duration::from_secs(60) }
+    ServiceSpec { files, spec, ready_within: Duration::from_secs(60) }
 }

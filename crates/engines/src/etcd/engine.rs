@@ -6,21 +6,21 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{
-        Abilities, Chunking, Configured, Engine, Info, Installed, Node, Server, Service, Settings,
-        WireProtocol,
+        Capabilities, Chunking, ConfigureOutcome, Engine, EngineInfo, InstalledEngine,
+        ManagedServer, Node, ServiceSpec, SettingsManager, WireProtocol,
     },
     files::{self, unblocked},
-    install::{Archive, Distribution, Packages},
-    runtime::{Exec, Runtime},
+    install::{Distribution, DistroPackages, VendorArchive},
+    runtime::{Runtime, ToolCommand},
 };
 use mainstay_engine_support::{
-    at_start, data_lost, host_files, newest_first, os_user, roots, version_key,
+    data_lost, host_files, newest_first, os_user, roots, start_parameters, version_key,
 };
 use mainstay_model::{
     Time,
-    cluster::Mode,
+    cluster::ClusterMode,
     engine::Parameter,
-    node::{Observed, PositionUnit},
+    node::{NodeObservation, PositionUnit},
     route::ClientTls,
 };
 use std::{
@@ -33,21 +33,24 @@ const OLDEST: [u32; 3] = [3, 5, 10];
 
 #[async_trait]
 impl Engine for Etcd {
-    fn info(&self) -> Info {
-        Info {
+    fn info(&self) -> EngineInfo {
+        EngineInfo {
             name: NAME,
             title: "etcd",
             purpose: "A consistent key-value store for configuration, locks and service discovery.",
             default_port: 2379,
-            modes: &[Mode::Single, Mode::MultiPrimary],
+            modes: &[ClusterMode::Single, ClusterMode::MultiPrimary],
             peer_ports: Some(config::PEER_PORTS),
             install_hint: "download the Linux .tar.gz of etcd 3.5.10 or later from etcd.io",
-            packages: Packages { names: "etcd-server etcd-client", on: &[Distribution::Debian13] },
-            archive: Some(Archive {
+            packages: DistroPackages {
+                names: "etcd-server etcd-client",
+                distributions: &[Distribution::Debian13],
+            },
+            archive: Some(VendorArchive {
                 folder: "etcd-v",
                 home: "usr/bin",
                 check: &["usr/bin/etcd", "--version"],
-                ..Archive::DEFAULT
+                ..VendorArchive::DEFAULT
             }),
             // Pages stay where they are.
             chunking: Chunking::Fixed(256 * 1024),
@@ -65,13 +68,13 @@ impl Engine for Etcd {
                 ..WireProtocol::HTTP
             },
             client_family: NAME,
-            download: "one .db file, which etcdutl restores",
+            download_description: "one .db file, which etcdutl restores",
             position_unit: PositionUnit::Changes,
-            ..Info::DEFAULT
+            ..EngineInfo::DEFAULT
         }
     }
 
-    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
         let mut found = vec![];
         for root in roots(extra) {
             for bin_dir in ["usr/bin", "usr/local/bin"].map(|place| root.join(place)) {
@@ -81,7 +84,7 @@ impl Engine for Etcd {
                 else {
                     continue;
                 };
-                found.push(Installed {
+                found.push(InstalledEngine {
                     version,
                     bin_dir,
                     user: os_user(NAME).or_else(|| os_user("nobody")),
@@ -92,50 +95,50 @@ impl Engine for Etcd {
         newest_first(found)
     }
 
-    async fn probe(&self, node: &Node, now: Time) -> Observed {
+    async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
         api::probe(node, now).await
     }
 
-    async fn started(&self, node: &Node) -> Result<()> {
+    async fn after_start(&self, node: &Node) -> Result<()> {
         mainstay_engine_support::remove_file(&node.paths.data.join(config::JOINS)).await?;
         api::reclaim_space(node).await?;
         accounts::let_clients_in(node).await
     }
 
-    fn abilities(&self) -> Abilities<'_> {
-        Abilities {
+    fn capabilities(&self) -> Capabilities<'_> {
+        Capabilities {
             server: Some(self),
             backups: Some(self),
             accounts: Some(self),
             assertion_queries: Some(self),
             multi_primary: Some(self),
-            ..Abilities::default()
+            ..Capabilities::default()
         }
     }
 }
 
 #[async_trait]
-impl Settings for Etcd {
+impl SettingsManager for Etcd {
     fn parameters(&self, _version: &str) -> Vec<Parameter> {
         config::parameters()
     }
 
-    async fn configure(&self, node: &Node) -> Result<Configured> {
-        at_start::configure(&config::parameters(), node).await
+    async fn configure(&self, node: &Node) -> Result<ConfigureOutcome> {
+        start_parameters::configure(&config::parameters(), node).await
     }
 
-    async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
-        at_start::in_force(node).await
+    async fn current_settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+        start_parameters::in_force(node).await
     }
 }
 
 #[async_trait]
-impl Server for Etcd {
+impl ManagedServer for Etcd {
     async fn check_data(&self, node: &Node) -> Result<()> {
-        self.startable(node).await.map(drop)
+        self.prepare_start(node).await.map(drop)
     }
 
-    async fn startable(&self, node: &Node) -> Result<Node> {
+    async fn prepare_start(&self, node: &Node) -> Result<Node> {
         let (mut node, member) = (node.clone(), node.paths.data.join(config::MEMBER_DIR));
         match unblocked::read_to_string(node.paths.data.join(config::JOINS)).await {
             Ok(members) => drop(node.plan.settings.insert(config::JOINS.into(), members)),
@@ -145,7 +148,7 @@ impl Server for Etcd {
         Ok(node)
     }
 
-    fn service(&self, node: &Node) -> Service {
+    fn service(&self, node: &Node) -> ServiceSpec {
         config::service(node, "existing")
     }
 
@@ -159,7 +162,7 @@ async fn version_in(runtime: &dyn Runtime, bin_dir: &Path) -> Option<String> {
     let program = Some(bin_dir.join(NAME)).filter(|server| {
         host_files::is_file(server) && host_files::is_file(bin_dir.join(restore::TOOL))
     })?;
-    let exec = Exec::new(program, ["--version"]);
+    let exec = ToolCommand::new(program, ["--version"]);
     let out = runtime.exec(exec).await.ok()?;
     Some(
         String::from_utf8_lossy(&out.stdout)

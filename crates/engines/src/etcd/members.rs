@@ -11,9 +11,9 @@ use async_trait::async_trait;
 use futures::future::join_all;
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Exposure, Node, Paths, Upstream},
+    engine::{AccountManager, ClusterPeer, Exposure, Node, NodePaths},
     files,
-    multi_primary::{Bootstrap, Membership, MultiPrimary},
+    multi_primary::{ClusterBootstrap, MultiPrimary, QuorumStatus},
     progress::Progress,
     runtime::{InstanceId, InstanceState},
 };
@@ -36,12 +36,12 @@ impl MultiPrimary for Etcd {
         ]
     }
 
-    fn bootstrap(&self) -> Option<&dyn Bootstrap> {
+    fn bootstrap(&self) -> Option<&dyn ClusterBootstrap> {
         None
     }
 
-    async fn join(&self, node: &Node, member: &Upstream, progress: &Progress) -> Result<()> {
-        progress.say("adding the node to the cluster");
+    async fn join(&self, node: &Node, member: &ClusterPeer, progress: &Progress) -> Result<()> {
+        progress.start_phase("adding the node to the cluster");
         let api = root_at(node, member);
         let own = peer_url(node.plan.address);
         remove(&api, node.plan.address).await?;
@@ -56,7 +56,7 @@ impl MultiPrimary for Etcd {
     }
 
     /// The leader refuses until the learner has caught up, and a learner cannot ask it.
-    async fn admit(&self, node: &Node) -> Result<()> {
+    async fn admit_member(&self, node: &Node) -> Result<()> {
         let Some(own) = status(&root(node).within(GLANCE)).await.ok().filter(|own| own.is_learner)
         else {
             return Ok(());
@@ -78,13 +78,13 @@ impl MultiPrimary for Etcd {
         Ok(())
     }
 
-    async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
+    async fn remove_member(&self, node: &Node, leaving: &ClusterPeer) -> Result<()> {
         remove(&root(node), leaving.address).await
     }
 
-    async fn membership(&self, node: &Node) -> Result<Membership> {
+    async fn membership(&self, node: &Node) -> Result<QuorumStatus> {
         let own = status(&root(node).within(Duration::from_secs(2))).await?;
-        let is_with_it = async |peer: &Upstream| {
+        let is_with_it = async |peer: &ClusterPeer| {
             let theirs = status(&root_at(node, peer).within(GLANCE)).await.ok()?;
             (theirs.has_leader
                 && !theirs.is_learner
@@ -101,7 +101,7 @@ impl MultiPrimary for Etcd {
         } else {
             (!own.has_leader).then_some(NO_MAJORITY)
         };
-        Ok(Membership {
+        Ok(QuorumStatus {
             serves: detail.is_none(),
             others,
             position: Some(own.position),
@@ -154,7 +154,7 @@ pub(super) async fn bootstrap(node: &Node) -> Result<()> {
     node.put_dir(&fresh).await?;
     let first = Node {
         exposure: Exposure::Isolated,
-        paths: Paths { data: fresh.clone(), ..node.paths.clone() },
+        paths: NodePaths { data: fresh.clone(), ..node.paths.clone() },
         ..node.clone()
     };
     let made = first_start(&first, &instance).await;
@@ -167,7 +167,7 @@ async fn first_start(node: &Node, instance: &InstanceId) -> Result<()> {
     let mut service = config::service(node, "new");
     service.spec.restarts = 0;
     node.put_files(service.files).await?;
-    node.runtime.ensure(instance, &service.spec).await?;
+    node.runtime.ensure_running(instance, &service.spec).await?;
     let begun = Instant::now();
     while probe(node, Time::default()).await.state != EngineState::Ready {
         if node.runtime.inspect(instance).await?.state != InstanceState::Running

@@ -9,19 +9,19 @@ use super::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Backups, Node},
+    engine::{AccountManager, Backups, Node},
     files::{self, unblocked},
     progress::Progress,
-    runtime::Exec,
-    storage::Source,
+    runtime::ToolCommand,
+    storage::SnapshotSource,
 };
 use mainstay_engine_support::{
-    arg, give_to, last_words, not_newer, remove_dir, remove_file, summed::sum_of,
+    arg, checksummed_source::sum_of, give_to, last_words, not_newer, remove_dir, remove_file,
 };
 use mainstay_model::{
     Error, ErrorCode,
-    backup::{Check, Facts},
-    text::count as counted,
+    backup::{BackupMetadata, Check},
+    text::pluralize as counted,
 };
 use serde_json::json;
 use std::{
@@ -38,11 +38,11 @@ const STILL: Duration = Duration::from_secs(15 * 60);
 
 #[async_trait]
 impl Backups for Etcd {
-    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         capture(node, progress).await
     }
 
-    async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         not_newer(node, facts)?;
         let file = node.paths.data.join(SNAPSHOT);
         if !tokio::task::spawn_blocking(move || is_whole_snapshot(&file))
@@ -59,7 +59,7 @@ impl Backups for Etcd {
         Ok(vec![Check::new("snapshot_file", true, "the snapshot matches its checksum")])
     }
 
-    async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+    async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         self.ensure(node).await?;
         let (keys, _) = count(node).await?;
         Ok(vec![match facts.exact.get(KEYS) {
@@ -79,19 +79,19 @@ impl Backups for Etcd {
         }])
     }
 
-    async fn prove(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
+    async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
         call(&root(node).within(STILL), "reading all keys", "maintenance/hash", json!({})).await?;
         Ok(vec![Check::new("all_keys", true, "the server read every key and value")])
     }
 
-    fn is_alarm(&self, line: &str) -> bool {
+    fn is_damage_report(&self, line: &str) -> bool {
         ["\"level\":\"panic\"", "invalid page type", "corrupt"]
             .iter()
             .any(|words| line.contains(words))
             && !line.contains("\"level\":\"info\"")
     }
 
-    async fn settle(&self, _node: &Node) -> Result<()> {
+    async fn finish_restore(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
 
@@ -127,14 +127,14 @@ pub(crate) fn is_whole_snapshot(path: &Path) -> std::io::Result<bool> {
 
 /// A fixed jump would give the same revisions again when a backup is restored twice. The clock
 /// counts faster than etcd writes.
-fn revision_jump(facts: &Facts) -> u64 {
+fn revision_jump(facts: &BackupMetadata) -> u64 {
     let by_clock = jiff::Timestamp::now().as_microsecond().unsigned_abs() / 10;
     by_clock.saturating_sub(facts.start.as_ref().map_or(0, |position| position.bytes)).max(1)
 }
 
 /// The tool leaves a half directory behind when it fails, from which etcd would start empty: only a
 /// whole one gets the name.
-async fn unpack(node: &Node, facts: &Facts) -> Result<()> {
+async fn unpack(node: &Node, facts: &BackupMetadata) -> Result<()> {
     let data = &node.paths.data;
     let snapshot = data.join(SNAPSHOT);
     let fresh = data.join("unpacked");
@@ -152,7 +152,8 @@ async fn unpack(node: &Node, facts: &Facts) -> Result<()> {
         format!("--bump-revision={}", revision_jump(facts)),
         "--mark-compacted".into(),
     ];
-    let exec = Exec { working_dir: data.clone(), timeout: STILL, ..node.tool(TOOL, args) };
+    let exec =
+        ToolCommand { working_dir: data.clone(), timeout: STILL, ..node.tool_command(TOOL, args) };
     let out = node.runtime.exec(exec).await?;
     if out.status != 0 {
         return Err(Error::failed(

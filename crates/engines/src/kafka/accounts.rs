@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
 };
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Node},
+    engine::{AccountManager, Node},
 };
 use mainstay_model::{ClusterName, Error, ErrorCode, Secret, credentials::Credentials};
 use std::num::NonZeroU32;
@@ -105,7 +105,7 @@ pub(super) async fn let_clients_in(node: &Node) -> Result<()> {
 }
 
 #[async_trait]
-impl AccountKeeper for Kafka {
+impl AccountManager for Kafka {
     fn credentials_for(&self, _cluster: &ClusterName, password: Secret) -> Credentials {
         Credentials { user: USER.into(), password, database: None }
     }

@@ -8,7 +8,7 @@ use super::{
     cluster::{Cluster, Partition},
     groups,
     manifest::{Index, Log, MANIFEST, Manifest, PARTITIONS, Topic},
-    reading::Reading,
+    partition_reader::PartitionReader,
     resource_settings::{own_settings, settings},
     wire::{Link, retry},
 };
@@ -16,10 +16,10 @@ use mainstay_drivers::{
     Result,
     engine::Node,
     progress::Progress,
-    storage::{Entry, EntryKind, Keep, Opener, Source},
+    storage::{BaseReuse, FileOpener, SnapshotSource, SourceEntry, SourceEntryKind},
 };
 use mainstay_engine_support::staged::facts_now;
-use mainstay_model::{Error, ErrorCode, backup::Facts, error::shown};
+use mainstay_model::{Error, ErrorCode, backup::BackupMetadata, error::sanitize};
 use parking_lot::Mutex;
 use std::{
     collections::VecDeque,
@@ -37,7 +37,7 @@ pub(super) const RETENTION: &str = "retention.ms";
 /// Kafka counts the bytes and the offsets of a segment in 31 bits.
 const SEGMENT: u64 = 1 << 30;
 
-pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
+pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
     let mut facts = facts_now(node);
     let (cluster, mut manifest) = retry(|| survey(node)).await?;
     for offsets in manifest.groups.values_mut().chain(manifest.share_groups.values_mut()) {
@@ -100,7 +100,7 @@ async fn describe(link: &mut Link, name: &str, topic: &mut Topic) -> Result<()> 
         value(key).parse::<u64>().map_err(|_| {
             Error::failed(
                 ErrorCode::EngineRefused,
-                format!("Kafka does not tell {key} of {}", shown(name)),
+                format!("Kafka does not tell {key} of {}", sanitize(name)),
             )
         })
     };
@@ -116,7 +116,7 @@ async fn describe(link: &mut Link, name: &str, topic: &mut Topic) -> Result<()> 
     Ok(())
 }
 
-type Shared = Arc<Mutex<Reading>>;
+type Shared = Arc<Mutex<PartitionReader>>;
 
 struct Segment {
     reading: Shared,
@@ -159,21 +159,21 @@ struct Segments {
     handle: Handle,
     node: Node,
     progress: Progress,
-    facts: Facts,
+    facts: BackupMetadata,
     manifest: Manifest,
     left: VecDeque<Partition>,
     reading: Option<Shared>,
     stage: Stage,
 }
 
-fn file(size: Option<u64>, open: Opener) -> EntryKind {
-    EntryKind::File { size, may_vanish: false, open, keep: Keep::Nothing }
+fn file(size: Option<u64>, open: FileOpener) -> SourceEntryKind {
+    SourceEntryKind::File { size, may_vanish: false, open, reuse: BaseReuse::Nothing }
 }
 
 impl Segments {
     /// Where a segment begins is known when the one before it was read. An empty last one says
     /// where the partition ends.
-    fn next_segment(&mut self, shared: Shared) -> Result<Option<(PathBuf, EntryKind)>> {
+    fn next_segment(&mut self, shared: Shared) -> Result<Option<(PathBuf, SourceEntryKind)>> {
         while Arc::strong_count(&shared) > 1 {
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -216,10 +216,10 @@ impl Segments {
         Ok(Some((path, file(None, Box::new(|| Ok(Box::new(segment)))))))
     }
 
-    fn entry(&mut self) -> Result<Option<(PathBuf, EntryKind)>> {
+    fn entry(&mut self) -> Result<Option<(PathBuf, SourceEntryKind)>> {
         if self.stage == Stage::New {
             self.stage = Stage::Partitions;
-            return Ok(Some((PARTITIONS.into(), EntryKind::Dir)));
+            return Ok(Some((PARTITIONS.into(), SourceEntryKind::Dir)));
         }
         if let Some(segment) =
             self.reading.take().map(|reading| self.next_segment(reading)).transpose()?.flatten()
@@ -237,9 +237,10 @@ impl Segments {
                 .get(&name)
                 .cloned()
                 .ok_or_else(|| Error::internal("a partition has no offsets"))?;
-            self.reading =
-                Some(Arc::new(Mutex::new(Reading::new(handle, node, progress, partition, log))));
-            return Ok(Some(([PARTITIONS, &name].iter().collect(), EntryKind::Dir)));
+            self.reading = Some(Arc::new(Mutex::new(PartitionReader::new(
+                handle, node, progress, partition, log,
+            ))));
+            return Ok(Some(([PARTITIONS, &name].iter().collect(), SourceEntryKind::Dir)));
         }
         if std::mem::replace(&mut self.stage, Stage::Listed) == Stage::Listed {
             return Ok(None);
@@ -252,16 +253,16 @@ impl Segments {
     }
 }
 
-impl Source for Segments {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for Segments {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         let entry = |(path, kind)| {
-            let mode = if matches!(kind, EntryKind::Dir) { 0o700 } else { 0o600 };
-            Entry { path, mode, mtime: jiff::Timestamp::now().into(), kind }
+            let mode = if matches!(kind, SourceEntryKind::Dir) { 0o700 } else { 0o600 };
+            SourceEntry { path, mode, mtime: jiff::Timestamp::now().into(), kind }
         };
         self.entry().map(|next| next.map(entry)).transpose()
     }
 
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         let unread = || {
             Error::failed(
                 ErrorCode::NotRead,

@@ -3,14 +3,13 @@
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use mainstay_drivers::{
     Result,
-    engine::{Exposure, Node, Service},
+    engine::{Exposure, Node, ServiceSpec},
     peers::PeerPorts,
-    runtime::{Exec, FileSpec, InstanceSpec},
+    runtime::{FileSpec, InstanceSpec, ToolCommand},
 };
 use mainstay_engine_support::{
-    arg,
-    at_start::{self, parameter},
-    derived, last_words, netns, private_file, publish, remove_dir, sibling,
+    arg, derived, last_words, netns, private_file, publish, remove_dir, sibling,
+    start_parameters::{self, parameter},
 };
 use mainstay_model::{
     Error, ErrorCode,
@@ -30,8 +29,10 @@ pub(super) const IDENTITY: &str = "meta.properties";
 /// At each node's own address: for the other brokers and Mainstay, and for the other controllers.
 pub(super) const INTERNAL_PORT: u16 = 29092;
 pub(super) const CONTROLLER_PORT: u16 = 29093;
-pub(super) const PEER_PORTS: PeerPorts =
-    PeerPorts { of: |_, at| PeerPorts::at(at, [INTERNAL_PORT, CONTROLLER_PORT]), have_login: true };
+pub(super) const PEER_PORTS: PeerPorts = PeerPorts {
+    addresses: |_, at| PeerPorts::on_ip_of(at, [INTERNAL_PORT, CONTROLLER_PORT]),
+    require_auth: true,
+};
 pub(super) const COPIES: usize = 3;
 /// Follows the number of nodes at a start.
 pub(super) const FACTOR: &str = "default.replication.factor";
@@ -114,7 +115,7 @@ pub(super) fn password(node: &Node) -> String {
     hex::encode(derived(node, "brokers"))
 }
 
-fn peers(node: &Node) -> impl Iterator<Item = &mainstay_drivers::engine::Upstream> {
+fn peers(node: &Node) -> impl Iterator<Item = &mainstay_drivers::engine::ClusterPeer> {
     node.plan.peers.iter().flatten().filter(|_| node.exposure == Exposure::Served)
 }
 
@@ -206,12 +207,15 @@ share.coordinator.state.topic.num.partitions=12
             .map(|name| (name, "1".into())),
     );
     lines.extend(network(node));
-    for (parameter, value) in at_start::wanted(&all, node)
+    for (parameter, value) in start_parameters::wanted(&all, node)
         .filter(|(parameter, _)| ![HEAP, HOST].contains(&&*parameter.name))
     {
         let switch =
             (parameter.kind == ParameterKind::Boolean).then(|| (value == "on").to_string());
-        lines.push((&parameter.name, switch.unwrap_or_else(|| at_start::plain(parameter, value))));
+        lines.push((
+            &parameter.name,
+            switch.unwrap_or_else(|| start_parameters::plain(parameter, value)),
+        ));
     }
     if node.exposure == Exposure::Isolated {
         // Nothing that was restored is deleted or compacted before it is counted. No default of a
@@ -242,9 +246,9 @@ fn logging(node: &Node) -> FileSpec {
 fn java(node: &Node, is_brief: bool, class: &str) -> Vec<String> {
     let all = parameters();
     let home = node.installed.env.get(HOME).cloned().unwrap_or_default();
-    let heap = at_start::wanted(&all, node).filter(|(parameter, _)| parameter.name == HEAP);
+    let heap = start_parameters::wanted(&all, node).filter(|(parameter, _)| parameter.name == HEAP);
     let mut args: Vec<String> = heap
-        .map(|(parameter, value)| format!("-Xmx{}", at_start::plain(parameter, value)))
+        .map(|(parameter, value)| format!("-Xmx{}", start_parameters::plain(parameter, value)))
         .collect();
     args.extend(
         [
@@ -265,22 +269,22 @@ fn java(node: &Node, is_brief: bool, class: &str) -> Vec<String> {
     args
 }
 
-pub(super) fn service(node: &Node) -> Service {
+pub(super) fn service(node: &Node) -> ServiceSpec {
     let is_isolated = node.exposure == Exposure::Isolated;
     let spec = InstanceSpec {
         env: [("LC_ALL".to_string(), "C.UTF-8".to_string())].into(),
         grace: Duration::from_secs(30),
-        ..node.instance(
+        ..node.instance_spec(
             "java",
             [java(node, is_isolated, "kafka.Kafka"), vec![arg(&settings_file(node))]].concat(),
             "kafka.log",
         )
     };
-    Service {
+    ServiceSpec {
         files: vec![
             settings(node, &logs(node)),
             logging(node),
-            at_start::file(&parameters(), node),
+            start_parameters::file(&parameters(), node),
         ],
         spec,
         ready_within: Duration::from_secs(300),
@@ -303,10 +307,10 @@ pub(super) async fn format(node: &Node, joins: Option<&str>) -> Result<()> {
         format!("--config={}", arg(&settings_file(node))),
         quorum.into(),
     ]);
-    let exec = Exec { env: Default::default(), ..node.tool("java", &args) };
+    let exec = ToolCommand { env: Default::default(), ..node.tool_command("java", &args) };
     let out = node
         .runtime
-        .exec(mainstay_drivers::runtime::Exec { env: service(node).spec.env, ..exec })
+        .exec(mainstay_drivers::runtime::ToolCommand { env: service(node).spec.env, ..exec })
         .await?;
     if out.status != 0 {
         return Err(Error::failed(

@@ -13,12 +13,12 @@ use kafka_protocol::messages::{
     elect_leaders_request::TopicPartitions,
     list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
 };
-use mainstay_drivers::{Result, engine::Node, files, storage::Source};
+use mainstay_drivers::{Result, engine::Node, files, storage::SnapshotSource};
 use mainstay_engine_support::{
-    staged::Staged,
-    summed::{Item, Summed},
+    checksummed_source::{ChecksummedItem, ChecksummedSource},
+    staged::StagingDirectory,
 };
-use mainstay_model::{Error, backup::Facts};
+use mainstay_model::{Error, backup::BackupMetadata};
 use std::{cmp::Reverse, collections::BTreeMap, path::Path};
 
 /// The last epoch of a copy, and the offset at which it ends. Kafka cuts every other copy to the
@@ -123,9 +123,9 @@ async fn last_epoch(node: &Node, broker: i32, partition: &Partition) -> Result<i
     let own = config::logs(node).join(partition.name());
     let root = &node.paths.root;
     let peer = node.plan.peers.iter().flatten().find(|peer| broker_id(&peer.name) == broker);
-    let epochs = match (peer, &node.far_files) {
-        (Some(peer), Some(far_files)) if node.plan.far.contains_key(&peer.node) => {
-            let staged = Staged::new(node).await?;
+    let epochs = match (peer, &node.remote_files) {
+        (Some(peer), Some(far_files)) if node.plan.remote_nodes.contains_key(&peer.node) => {
+            let staged = StagingDirectory::new(node).await?;
             far_files.fetch(&peer.node, &partition.name(), &staged.0).await?;
             files::read_to_string(staged.0.join(EPOCHS))?
         }
@@ -139,14 +139,14 @@ async fn last_epoch(node: &Node, broker: i32, partition: &Partition) -> Result<i
     Ok(epochs.lines().last().and_then(|line| line.split_once(' ')?.0.parse().ok()).unwrap_or(-1))
 }
 
-pub(super) fn lend_epochs(node: &Node, partition: &str) -> Result<Box<dyn Source>> {
+pub(super) fn lend_epochs(node: &Node, partition: &str) -> Result<Box<dyn SnapshotSource>> {
     if Path::new(partition).file_name() != Some(partition.as_ref()) {
         return Err(Error::forbidden("only the epochs of a partition are lent"));
     }
     let epochs = files::read(config::logs(node).join(partition).join(EPOCHS))?;
-    Ok(Box::new(Summed::new(
-        [(EPOCHS.into(), Item::Bytes(epochs))].into(),
-        || Ok(Facts::default()),
+    Ok(Box::new(ChecksummedSource::new(
+        [(EPOCHS.into(), ChecksummedItem::Bytes(epochs))].into(),
+        || Ok(BackupMetadata::default()),
     )))
 }
 

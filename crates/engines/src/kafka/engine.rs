@@ -7,45 +7,46 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{
-        Abilities, AssertionQueries, Chunking, Clients, Configured, Engine, Info, Installed,
-        NOT_THERE, Need, Node, Resource, Server, Service, Settings,
+        AssertionQueries, Capabilities, Chunking, ClientRouting, ConfigureOutcome, Engine,
+        EngineInfo, InstalledEngine, ManagedServer, NOT_THERE, Node, Resource, ResourceNeed,
+        ServiceSpec, SettingsManager,
     },
     files,
-    install::Archive,
+    install::VendorArchive,
     runtime::Runtime,
 };
 use mainstay_engine_support::{
-    arg, at_start, data_lost, host_files, jar_version, newest_first, os_user, roots, verb_and_name,
-    version_key,
+    arg, data_lost, host_files, jar_version, newest_first, os_user, roots, start_parameters,
+    verb_and_name, version_key,
 };
 use mainstay_model::{
     Error, Time,
-    amount::size,
-    cluster::Mode,
+    amount::parse_size,
+    cluster::ClusterMode,
     engine::{EngineCategory, Parameter},
-    error::shown,
-    node::Observed,
+    error::sanitize,
+    node::NodeObservation,
 };
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 #[async_trait]
 impl Engine for Kafka {
-    fn info(&self) -> Info {
-        Info {
+    fn info(&self) -> EngineInfo {
+        EngineInfo {
             name: NAME,
             title: "Kafka",
             category: EngineCategory::Messaging,
             purpose: "A durable log of events that many consumers read at their own pace.",
             default_port: 9092,
-            modes: &[Mode::Single, Mode::MultiPrimary],
+            modes: &[ClusterMode::Single, ClusterMode::MultiPrimary],
             peer_ports: Some(config::PEER_PORTS),
             partitions_data: true,
             install_hint: "download the binary .tgz of Kafka 4.1 or later from kafka.apache.org",
-            archive: Some(Archive {
+            archive: Some(VendorArchive {
                 folder: "kafka_2.13-",
                 home: "opt/kafka",
-                lacks: java::lacking,
-                ..Archive::DEFAULT
+                missing_builds: java::lacking,
+                ..VendorArchive::DEFAULT
             }),
             // Old messages go at the beginning of a partition.
             chunking: Chunking::ContentDefined,
@@ -57,14 +58,14 @@ impl Engine for Kafka {
             other_parameters: Some(
                 "`mainstay engine show kafka` lists those that can; Kafka's own clients change those of one topic",
             ),
-            clients: Clients::EveryNode,
+            clients: ClientRouting::EveryNode,
             client_family: NAME,
-            download: "one .tar.zst file with the segments and topics.json",
-            ..Info::DEFAULT
+            download_description: "one .tar.zst file with the segments and topics.json",
+            ..EngineInfo::DEFAULT
         }
     }
 
-    async fn discover(&self, _runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+    async fn discover(&self, _runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
         let homes = roots(extra).flat_map(|root| {
             host_files::read_dir(root.join("opt")).into_iter().flatten().flatten()
         });
@@ -80,7 +81,7 @@ impl Engine for Kafka {
             };
             let user = os_user(NAME).or_else(|| os_user("nobody"));
             let env = BTreeMap::from([(config::HOME.into(), arg(&home))]);
-            let with = |bin_dir| Installed {
+            let with = |bin_dir| InstalledEngine {
                 version: version.clone(),
                 bin_dir,
                 user: user.clone(),
@@ -91,63 +92,67 @@ impl Engine for Kafka {
         newest_first(found)
     }
 
-    async fn probe(&self, node: &Node, now: Time) -> Observed {
+    async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
         members::probe(node, now).await
     }
 
-    async fn started(&self, node: &Node) -> Result<()> {
+    async fn after_start(&self, node: &Node) -> Result<()> {
         accounts::let_clients_in(node).await?;
         members::spread(node).await
     }
 
-    fn abilities(&self) -> Abilities<'_> {
-        Abilities {
+    fn capabilities(&self) -> Capabilities<'_> {
+        Capabilities {
             server: Some(self),
             backups: Some(self),
             accounts: Some(self),
             assertion_queries: Some(self),
             multi_primary: Some(self),
-            ..Abilities::default()
+            ..Capabilities::default()
         }
     }
 }
 
 #[async_trait]
-impl Settings for Kafka {
+impl SettingsManager for Kafka {
     fn parameters(&self, _version: &str) -> Vec<Parameter> {
         config::parameters()
     }
 
-    fn needs(&self, _version: &str, settings: &BTreeMap<String, String>) -> Vec<Need> {
-        let heap = settings.get(config::HEAP).and_then(|heap| size(heap));
-        Vec::from_iter(heap.map(|bytes| Need {
+    fn resource_needs(
+        &self,
+        _version: &str,
+        settings: &BTreeMap<String, String>,
+    ) -> Vec<ResourceNeed> {
+        let heap = settings.get(config::HEAP).and_then(|heap| parse_size(heap));
+        Vec::from_iter(heap.map(|bytes| ResourceNeed {
             bytes,
-            of: Resource::Memory,
+            resource: Resource::Memory,
             settings: vec![config::HEAP],
         }))
     }
 
-    async fn configure(&self, node: &Node) -> Result<Configured> {
-        at_start::configure(&config::parameters(), node).await
+    async fn configure(&self, node: &Node) -> Result<ConfigureOutcome> {
+        start_parameters::configure(&config::parameters(), node).await
     }
 
-    async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
-        at_start::in_force(node).await
+    async fn current_settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+        start_parameters::in_force(node).await
     }
 }
 
 #[async_trait]
-impl Server for Kafka {
+impl ManagedServer for Kafka {
     async fn check_data(&self, node: &Node) -> Result<()> {
-        self.startable(node).await.map(drop)
+        self.prepare_start(node).await.map(drop)
     }
 
-    async fn startable(&self, node: &Node) -> Result<Node> {
+    async fn prepare_start(&self, node: &Node) -> Result<Node> {
         let identity = config::logs(node).join(config::IDENTITY);
         if files::is_file(&identity) { Ok(node.clone()) } else { Err(data_lost(node, &identity)) }
     }
 
-    fn service(&self, node: &Node) -> Service {
+    fn service(&self, node: &Node) -> ServiceSpec {
         config::service(node)
     }
 
@@ -155,18 +160,18 @@ impl Server for Kafka {
         if files::is_dir(config::logs(node)) { Ok(()) } else { config::format(node, None).await }
     }
 
-    async fn stopping(&self, node: &Node) -> Result<()> {
+    async fn before_stop(&self, node: &Node) -> Result<()> {
         members::stop_without_majority(node).await
     }
 }
 
 #[async_trait]
 impl AssertionQueries for Kafka {
-    fn form(&self) -> &'static str {
+    fn syntax(&self) -> &'static str {
         "topics, or offsets TOPIC (how many offsets its partitions span; without transactions and compaction, its messages)"
     }
 
-    async fn ask(&self, node: &Node, question: &str, _within: Duration) -> Result<String> {
+    async fn run_query(&self, node: &Node, question: &str, _within: Duration) -> Result<String> {
         let (verb, topic) = verb_and_name(question);
         let cluster = cluster::Cluster::read(node).await?;
         match &*verb {
@@ -186,7 +191,7 @@ impl AssertionQueries for Kafka {
                     )
                     .await?;
                 let missing =
-                    || Error::failed(NOT_THERE, format!("there is no topic {}", shown(topic)));
+                    || Error::failed(NOT_THERE, format!("there is no topic {}", sanitize(topic)));
                 Ok(spans
                     .values()
                     .map(|span| span.end - span.start)
@@ -194,7 +199,7 @@ impl AssertionQueries for Kafka {
                     .ok_or_else(missing)?
                     .to_string())
             }
-            _ => Err(Error::invalid("query", format!("must be {}", self.form()))),
+            _ => Err(Error::invalid("query", format!("must be {}", self.syntax()))),
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use super::{
     cluster::Cluster,
-    manifest::{Committed, Manifest},
+    manifest::{CommittedOffset, Manifest},
     resource_settings::{own_settings, settings},
     wire::{Link, check_error_code, explained, retry, text},
 };
@@ -26,7 +26,7 @@ use kafka_protocol::messages::{
     read_share_group_state_response::StateBatch,
 };
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_model::{Error, ErrorCode, error::shown};
+use mainstay_model::{Error, ErrorCode, error::sanitize};
 use std::collections::BTreeMap;
 
 /// The protocol's numbers for a kind of resource, and for where a setting comes from.
@@ -68,8 +68,8 @@ pub(super) async fn read(node: &Node, cluster: &Cluster, manifest: &mut Manifest
     Ok(())
 }
 
-async fn consumer_offsets(link: &mut Link, group: &str) -> Result<Vec<Committed>> {
-    let doing = format!("reading the offsets of the group {}", shown(group));
+async fn consumer_offsets(link: &mut Link, group: &str) -> Result<Vec<CommittedOffset>> {
+    let doing = format!("reading the offsets of the group {}", sanitize(group));
     let mut all = vec![];
     let found = link
         .ask(&OffsetFetchRequest::default().with_group_id(GroupId(text(group))).with_topics(None))
@@ -84,13 +84,13 @@ async fn consumer_offsets(link: &mut Link, group: &str) -> Result<Vec<Committed>
         let partition = one.partition_index;
         let offset = one.committed_offset;
         let metadata = one.metadata.as_deref().map(String::from);
-        all.push(Committed { topic, partition, offset, metadata });
+        all.push(CommittedOffset { topic, partition, offset, metadata });
     }
     Ok(all)
 }
 
-async fn share_offsets(node: &Node, link: &mut Link, group: &str) -> Result<Vec<Committed>> {
-    let doing = format!("reading the offsets of the share group {}", shown(group));
+async fn share_offsets(node: &Node, link: &mut Link, group: &str) -> Result<Vec<CommittedOffset>> {
+    let doing = format!("reading the offsets of the share group {}", sanitize(group));
     let mut all = vec![];
     let asked = DescribeShareGroupOffsetsRequestGroup::default()
         .with_group_id(GroupId(text(group)))
@@ -105,7 +105,7 @@ async fn share_offsets(node: &Node, link: &mut Link, group: &str) -> Result<Vec<
             for one in &topic.partitions {
                 explained(&doing, one.error_code, one.error_message.as_deref())?;
                 let offset = first_unfinished(node, group, topic, one, &doing).await?;
-                all.push(Committed {
+                all.push(CommittedOffset {
                     topic: topic.topic_name.to_string(),
                     partition: one.partition_index,
                     offset,
@@ -161,7 +161,7 @@ fn after_finished(start: i64, mut batches: Vec<StateBatch>) -> i64 {
 
 /// Into a cluster of one node that has the topics.
 pub(super) async fn restore(node: &Node, manifest: &Manifest) -> Result<()> {
-    let in_range = |offsets: &[Committed]| {
+    let in_range = |offsets: &[CommittedOffset]| {
         offsets.iter().map(|one| one.in_range(manifest)).collect::<Vec<_>>()
     };
     for (group, settings) in &manifest.group_settings {
@@ -180,7 +180,7 @@ pub(super) async fn restore(node: &Node, manifest: &Manifest) -> Result<()> {
 }
 
 async fn configure(node: &Node, group: &str, settings: &BTreeMap<String, String>) -> Result<()> {
-    let doing = format!("restoring the settings of the group {}", shown(group));
+    let doing = format!("restoring the settings of the group {}", sanitize(group));
     let settings = settings.iter().map(|(name, value)| {
         AlterableConfig::default().with_name(text(name)).with_value(Some(text(value)))
     });
@@ -205,9 +205,9 @@ async fn coordinator(node: &Node, kind: i8, key: &str, doing: &str) -> Result<Li
     Link::to(node, found.host.parse().map_err(Error::internal)?).await
 }
 
-async fn commit(node: &Node, group: &str, offsets: &[Committed]) -> Result<()> {
-    let doing = format!("restoring the offsets of the group {}", shown(group));
-    let one = |one: &Committed| {
+async fn commit(node: &Node, group: &str, offsets: &[CommittedOffset]) -> Result<()> {
+    let doing = format!("restoring the offsets of the group {}", sanitize(group));
+    let one = |one: &CommittedOffset| {
         let at = OffsetCommitRequestPartition::default()
             .with_partition_index(one.partition)
             .with_committed_offset(one.offset);
@@ -226,8 +226,8 @@ async fn commit(node: &Node, group: &str, offsets: &[Committed]) -> Result<()> {
         .try_for_each(|one| check_error_code(&doing, one.error_code))
 }
 
-async fn start_share_group(node: &Node, group: &str, offsets: &[Committed]) -> Result<()> {
-    let doing = format!("restoring the offsets of the share group {}", shown(group));
+async fn start_share_group(node: &Node, group: &str, offsets: &[CommittedOffset]) -> Result<()> {
+    let doing = format!("restoring the offsets of the share group {}", sanitize(group));
     // This request must name each topic once.
     let mut topics = BTreeMap::<_, Vec<_>>::new();
     for one in offsets {
@@ -251,10 +251,10 @@ async fn start_share_group(node: &Node, group: &str, offsets: &[Committed]) -> R
 
 /// Kafka answers before the group has recorded its partitions. Without that record, the first
 /// consumer resets them.
-async fn confirm_share_group(node: &Node, group: &str, offsets: &[Committed]) -> Result<()> {
+async fn confirm_share_group(node: &Node, group: &str, offsets: &[CommittedOffset]) -> Result<()> {
     let found = share_offsets(node, &mut Link::own(node).await?, group).await?;
     let Some(missing) = offsets.iter().find(|one| !found.contains(one)) else { return Ok(()) };
-    let group = shown(group);
+    let group = sanitize(group);
     let partition = missing.partition_name();
     Err(Error::unavailable(
         ErrorCode::EngineBusy,

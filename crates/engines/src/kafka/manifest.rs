@@ -12,9 +12,9 @@ pub(super) struct Manifest {
     pub topics: BTreeMap<String, Topic>,
     /// By their names.
     pub partitions: BTreeMap<String, Log>,
-    pub groups: BTreeMap<String, Vec<Committed>>,
+    pub groups: BTreeMap<String, Vec<CommittedOffset>>,
     #[serde(default)]
-    pub share_groups: BTreeMap<String, Vec<Committed>>,
+    pub share_groups: BTreeMap<String, Vec<CommittedOffset>>,
     #[serde(default)]
     pub group_settings: BTreeMap<String, BTreeMap<String, String>>,
 }
@@ -53,7 +53,7 @@ pub(super) struct Log {
 }
 
 #[derive(PartialEq, Serialize, Deserialize)]
-pub(super) struct Committed {
+pub(super) struct CommittedOffset {
     pub topic: String,
     pub partition: i32,
     /// Of a share group: the first message that it has not finished, or -1 where Kafka has stored
@@ -62,16 +62,16 @@ pub(super) struct Committed {
     pub metadata: Option<String>,
 }
 
-impl Committed {
+impl CommittedOffset {
     pub fn partition_name(&self) -> String {
         format!("{}-{}", self.topic, self.partition)
     }
 
     /// A consumer that is out of range, or that has no offset, skips to the end.
-    pub(crate) fn in_range(&self, manifest: &Manifest) -> Committed {
+    pub(crate) fn in_range(&self, manifest: &Manifest) -> CommittedOffset {
         let start =
             manifest.partitions.get(&self.partition_name()).map_or(0, |log| log.offsets.start);
-        Committed {
+        CommittedOffset {
             topic: self.topic.clone(),
             partition: self.partition,
             offset: self.offset.max(start),

@@ -17,21 +17,21 @@ use kafka_protocol::messages::{
 };
 use mainstay_drivers::{
     Result,
-    engine::{Exposure, Node, Upstream},
+    engine::{ClusterPeer, Exposure, Node},
     files,
-    multi_primary::{Bootstrap, Membership, MultiPrimary, StopFor},
+    multi_primary::{ClusterBootstrap, MultiPrimary, QuorumStatus, StopReason},
     progress::Progress,
     runtime::StopMode,
-    storage::Source,
+    storage::SnapshotSource,
 };
 use mainstay_engine_support::{
-    at_start, host_files, served_instance, staged::while_it_grows, without_server,
+    host_files, served_instance, staged::while_it_grows, start_parameters, without_server,
 };
 use mainstay_model::{
     Error, ErrorCode, Time,
-    engine::WaitingSetting,
-    node::{EngineState, NodeRole, Observed},
-    text::count,
+    engine::PendingSetting,
+    node::{EngineState, NodeObservation, NodeRole},
+    text::pluralize,
 };
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -54,12 +54,12 @@ async fn members(link: &mut Link, cluster: &Cluster) -> Result<Vec<i32>> {
         .collect())
 }
 
-pub(super) async fn probe(node: &Node, now: Time) -> Observed {
+pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
     let deadline = Instant::now() + Duration::from_millis(2400);
-    let alone = Observed {
+    let alone = NodeObservation {
         state: EngineState::Starting,
         link_up: Some(false),
-        ..Observed::unknown(now, NO_MAJORITY)
+        ..NodeObservation::unknown(now, NO_MAJORITY)
     };
     let read = async {
         let mut link = Link::own(node).await?;
@@ -75,8 +75,8 @@ pub(super) async fn probe(node: &Node, now: Time) -> Observed {
                 seen
             };
         }
-        Ok(Err(e)) => return Observed::unknown(now, e.message),
-        Err(_) => return Observed::unknown(now, "the server does not answer"),
+        Ok(Err(e)) => return NodeObservation::unknown(now, e.message),
+        Err(_) => return NodeObservation::unknown(now, "the server does not answer"),
     };
     let members = match has_peers(node) {
         true => timeout_at(deadline, members(&mut link, &cluster))
@@ -93,40 +93,41 @@ pub(super) async fn probe(node: &Node, now: Time) -> Observed {
     }
 }
 
-async fn serving(node: &Node, now: Time, cluster: &Cluster, members: &[i32]) -> Observed {
+async fn serving(node: &Node, now: Time, cluster: &Cluster, members: &[i32]) -> NodeObservation {
     let short = more_copies(&cluster.partitions, members, None).len();
     let unled = cluster.partitions.iter().filter(|p| p.leader < 0).count();
     let way_out = "start the nodes that do not run, or resync one that has lost its data";
     let unled = (unled > 0)
-        .then(|| format!("there is no leader for {}; {way_out}", count(unled, "partition")));
-    let mut waiting = at_start::waiting(&config::parameters(), node).await.unwrap_or_default();
+        .then(|| format!("there is no leader for {}; {way_out}", pluralize(unled, "partition")));
+    let mut pending_settings =
+        start_parameters::waiting(&config::parameters(), node).await.unwrap_or_default();
     let started_with = files::read_to_string(config::settings_file(node)).unwrap_or_default();
     let value = config::factor(node).to_string();
     let in_force =
         started_with.lines().find_map(|line| line.strip_prefix(FACTOR)?.strip_prefix('='));
     let in_force = in_force.filter(|in_force| *in_force != value).map(String::from);
-    waiting.extend(in_force.map(|in_force| WaitingSetting {
+    pending_settings.extend(in_force.map(|in_force| PendingSetting {
         name: FACTOR.into(),
         value,
         in_force,
         primary_first: false,
         replicas_first: false,
     }));
-    Observed {
+    NodeObservation {
         state: EngineState::Ready,
         role: Some(NodeRole::Primary),
         detail: None,
         blocked: unled.clone(),
-        trouble: (short > 0)
+        post_start_problem: (short > 0)
             .then(|| {
                 format!(
                     "too few nodes have {}; Mainstay is adding copies",
-                    count(short, "partition")
+                    pluralize(short, "partition")
                 )
             })
             .or(unled),
-        waiting,
-        ..Observed::unknown(now, "")
+        pending_settings,
+        ..NodeObservation::unknown(now, "")
     }
 }
 
@@ -319,12 +320,12 @@ impl MultiPrimary for Kafka {
         ]
     }
 
-    fn bootstrap(&self) -> Option<&dyn Bootstrap> {
+    fn bootstrap(&self) -> Option<&dyn ClusterBootstrap> {
         None
     }
 
-    async fn join(&self, node: &Node, member: &Upstream, progress: &Progress) -> Result<()> {
-        progress.say("adding the node to the cluster");
+    async fn join(&self, node: &Node, member: &ClusterPeer, progress: &Progress) -> Result<()> {
+        progress.start_phase("adding the node to the cluster");
         let own = broker_id(&node.plan.name);
         let cluster = retry(|| async {
             let mut link = Link::to(node, member.address).await?;
@@ -347,16 +348,16 @@ impl MultiPrimary for Kafka {
         config::format(node, Some(&cluster.id)).await
     }
 
-    async fn admit(&self, node: &Node) -> Result<()> {
+    async fn admit_member(&self, node: &Node) -> Result<()> {
         let given =
             tokio::time::timeout(Duration::from_secs(10), give_vote(node)).await.unwrap_or(Ok(()));
         given.or_else(|e| if e.is_transient() { Ok(()) } else { Err(e) })
     }
 
-    async fn may_stop(&self, node: &Node, purpose: StopFor) -> Result<()> {
+    async fn check_can_stop(&self, node: &Node, purpose: StopReason) -> Result<()> {
         let own = broker_id(&node.plan.name);
         let name = &node.plan.name;
-        if matches!(purpose, StopFor::Removal | StopFor::Move)
+        if matches!(purpose, StopReason::Removal | StopReason::Move)
             || node.plan.peers.as_ref().is_none_or(|peers| peers.len() < 2)
         {
             return Ok(());
@@ -373,7 +374,7 @@ impl MultiPrimary for Kafka {
         waited.unwrap_or_else(|_| Err(Error::conflict(ErrorCode::OnlyCopy, sentence)))
     }
 
-    async fn sole_copies(&self, node: &Node, absent: &Upstream) -> Result<Option<String>> {
+    async fn sole_copies(&self, node: &Node, absent: &ClusterPeer) -> Result<Option<String>> {
         let id = broker_id(&absent.name);
         let cluster = Cluster::read(node).await?;
         let unled: Vec<_> = cluster
@@ -384,14 +385,14 @@ impl MultiPrimary for Kafka {
         let describe = |first: &&Partition| {
             format!(
                 "messages of {} without a leader, such as {}",
-                count(unled.len(), "partition"),
+                pluralize(unled.len(), "partition"),
                 first.name()
             )
         };
         Ok(unled.first().map(describe))
     }
 
-    async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
+    async fn remove_member(&self, node: &Node, leaving: &ClusterPeer) -> Result<()> {
         let id = broker_id(&leaving.name);
         let runs = retry(|| async {
             let mut link = Link::own(node).await?;
@@ -427,12 +428,12 @@ impl MultiPrimary for Kafka {
         Ok(())
     }
 
-    async fn lend(&self, node: &Node, partition: &str) -> Result<Box<dyn Source>> {
+    async fn serve_files(&self, node: &Node, partition: &str) -> Result<Box<dyn SnapshotSource>> {
         elect::lend_epochs(node, partition)
     }
 
     /// The probe has asked for the majority already.
-    async fn membership(&self, node: &Node) -> Result<Membership> {
+    async fn membership(&self, node: &Node) -> Result<QuorumStatus> {
         let brokers = Cluster::read(node).await?.brokers;
         let others = node
             .plan
@@ -440,7 +441,7 @@ impl MultiPrimary for Kafka {
             .iter()
             .flatten()
             .filter(|peer| brokers.contains_key(&broker_id(&peer.name)));
-        Ok(Membership {
+        Ok(QuorumStatus {
             serves: true,
             others: others.map(|peer| peer.name.clone()).collect(),
             position: None,

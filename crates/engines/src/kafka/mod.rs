@@ -15,7 +15,7 @@ mod engine;
 mod groups;
 mod manifest;
 mod members;
-mod reading;
+mod partition_reader;
 mod resource_settings;
 mod restore;
 mod wire;

@@ -6,7 +6,7 @@ use kafka_protocol::messages::{
     describe_configs_response::DescribeConfigsResourceResult as Setting,
 };
 use mainstay_drivers::Result;
-use mainstay_model::{Error, error::shown};
+use mainstay_model::{Error, error::sanitize};
 use std::collections::BTreeMap;
 
 /// All that are in force for a topic or a group.
@@ -22,7 +22,7 @@ pub(super) async fn settings(link: &mut Link, kind: i8, name: &str) -> Result<Ve
         .pop();
     let found = found.ok_or_else(|| Error::internal("no settings were described"))?;
     explained(
-        &format!("reading the settings of {}", shown(name)),
+        &format!("reading the settings of {}", sanitize(name)),
         found.error_code,
         found.error_message.as_deref(),
     )?;

@@ -8,7 +8,7 @@ use super::{
     cluster::Cluster,
     config, groups,
     manifest::{Log, MANIFEST, Manifest, PARTITIONS, Topic},
-    reading::Reading,
+    partition_reader::PartitionReader,
     wire::{Link, TIMEOUT_MS, explained, retry, text},
 };
 use async_trait::async_trait;
@@ -18,18 +18,18 @@ use kafka_protocol::messages::{
 };
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Backups, Node, Target},
+    engine::{AccountManager, Backups, Node, TargetCluster},
     files::{self, unblocked},
     progress::Progress,
     runtime::{InstanceId, InstanceState, StopMode},
-    storage::Source,
+    storage::SnapshotSource,
 };
 use mainstay_engine_support::{give_to, not_newer, private_file, remove_dir, remove_file};
 use mainstay_model::{
     Error, ErrorCode,
-    backup::{Check, Facts},
-    error::shown,
-    text::count,
+    backup::{BackupMetadata, Check},
+    error::sanitize,
+    text::pluralize,
 };
 use std::{
     io::{BufReader, Read},
@@ -41,7 +41,7 @@ use tokio::runtime::Handle;
 const HOUR_MS: i64 = 3_600_000;
 
 /// Rounded up to whole hours, as milliseconds.
-fn age(facts: &Facts) -> i64 {
+fn age(facts: &BackupMetadata) -> i64 {
     facts
         .as_of
         .map_or(0, |at| (jiff::Timestamp::now().as_millisecond() - at.micros() / 1000).max(0))
@@ -50,8 +50,8 @@ fn age(facts: &Facts) -> i64 {
         + HOUR_MS
 }
 
-pub(super) fn warnings(facts: &Facts) -> Vec<String> {
-    let hours = count(age(facts) / HOUR_MS, "hour");
+pub(super) fn warnings(facts: &BackupMetadata) -> Vec<String> {
+    let hours = pluralize(age(facts) / HOUR_MS, "hour");
     let longer = format!(
         "{RETENTION} of each topic is raised by {hours}, for the age of the backup, or Kafka would delete its oldest messages at once"
     );
@@ -124,7 +124,7 @@ fn verify(node: &Node) -> Result<Check> {
     Ok(Check::new(
         "checksums",
         true,
-        format!("every batch of {} matches its checksum", count(all.len(), "partition")),
+        format!("every batch of {} matches its checksum", pluralize(all.len(), "partition")),
     ))
 }
 
@@ -150,7 +150,7 @@ async fn create_topics(
     let mut service = config::service(node);
     service.spec.restarts = 0;
     node.put_files(service.files).await?;
-    node.runtime.ensure(instance, &service.spec).await?;
+    node.runtime.ensure_running(instance, &service.spec).await?;
     let begun = tokio::time::Instant::now();
     while !Cluster::read(node).await.is_ok_and(|cluster| !cluster.brokers.is_empty()) {
         if node.runtime.inspect(instance).await?.state != InstanceState::Running
@@ -173,7 +173,7 @@ async fn create_topics(
                     .with_topics(vec![creatable(name, topic, age)]),
             )
             .await?;
-        let doing = format!("creating the topic {}", shown(name));
+        let doing = format!("creating the topic {}", sanitize(name));
         done.topics
             .iter()
             .try_for_each(|one| explained(&doing, one.error_code, one.error_message.as_deref()))?;
@@ -242,15 +242,19 @@ async fn put_segments(node: &Node, manifest: &Manifest) -> Result<()> {
 
 #[async_trait]
 impl Backups for Kafka {
-    fn check_restore_target(&self, facts: &Facts, _target: &Target<'_>) -> Result<Vec<String>> {
+    fn check_restore_target(
+        &self,
+        facts: &BackupMetadata,
+        _target: &TargetCluster<'_>,
+    ) -> Result<Vec<String>> {
         Ok(warnings(facts))
     }
 
-    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         capture::capture(node, progress).await
     }
 
-    async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         not_newer(node, facts)?;
         let own = node.clone();
         let checked =
@@ -270,15 +274,15 @@ impl Backups for Kafka {
         Ok(vec![checked])
     }
 
-    async fn check(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
+    async fn check_restore(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
         let manifest = manifest(node)?;
         self.ensure(node).await?;
         let differs = offsets_differ(node, &manifest).await?;
         groups::restore(node, &manifest).await?;
-        let partitions = count(manifest.partitions.len(), "partition");
-        let groups = count(manifest.groups.len(), "consumer group");
-        let shared = count(manifest.share_groups.len(), "share group");
-        let tuned = count(manifest.group_settings.len(), "group");
+        let partitions = pluralize(manifest.partitions.len(), "partition");
+        let groups = pluralize(manifest.groups.len(), "consumer group");
+        let shared = pluralize(manifest.share_groups.len(), "share group");
+        let tuned = pluralize(manifest.group_settings.len(), "group");
         Ok(vec![Check::new(
             "offset_counts",
             differs.is_none(),
@@ -286,7 +290,7 @@ impl Backups for Kafka {
         )])
     }
 
-    async fn prove(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
+    async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
         let cluster = Cluster::read(node).await?;
         let mut spans = cluster.spans(node, cluster.of_customers().collect()).await?;
         let mut batches = 0;
@@ -295,7 +299,7 @@ impl Backups for Kafka {
                 offsets: spans.remove(&partition.name()).unwrap_or_default(),
                 ..Log::default()
             };
-            let reading = Reading::new(
+            let reading = PartitionReader::new(
                 Handle::current(),
                 node.clone(),
                 Progress::default(),
@@ -306,7 +310,7 @@ impl Backups for Kafka {
                 .await
                 .map_err(Error::internal)??;
         }
-        let partitions = count(cluster.of_customers().count(), "partition");
+        let partitions = pluralize(cluster.of_customers().count(), "partition");
         Ok(vec![Check::new(
             "read_all",
             true,
@@ -314,13 +318,13 @@ impl Backups for Kafka {
         )])
     }
 
-    fn is_alarm(&self, line: &str) -> bool {
+    fn is_damage_report(&self, line: &str) -> bool {
         ["CorruptRecordException", "Found invalid messages", "Corruption found"]
             .iter()
             .any(|words| line.contains(words))
     }
 
-    async fn settle(&self, node: &Node) -> Result<()> {
+    async fn finish_restore(&self, node: &Node) -> Result<()> {
         remove_file(&node.paths.data.join(MANIFEST)).await
     }
 

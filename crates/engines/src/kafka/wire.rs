@@ -9,7 +9,7 @@ use kafka_protocol::{
 };
 use mainstay_drivers::{
     Result,
-    engine::{Exposure, Node, Upstream},
+    engine::{ClusterPeer, Exposure, Node},
 };
 use mainstay_engine_support::netns;
 use mainstay_model::{Error, ErrorCode};
@@ -162,7 +162,7 @@ impl Link {
 }
 
 /// Whether the process of `peer` runs, even if it is only starting.
-pub(super) async fn is_listening(node: &Node, peer: &Upstream) -> bool {
+pub(super) async fn is_listening(node: &Node, peer: &ClusterPeer) -> bool {
     /// A tunnel accepts every connection, and resets it within this time if the other side does
     /// not.
     const TUNNEL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -170,7 +170,7 @@ pub(super) async fn is_listening(node: &Node, peer: &Upstream) -> bool {
         return false;
     };
     let mut link = Link { stream, name: peer.name.clone() };
-    !node.plan.far.contains_key(&peer.node)
+    !node.plan.remote_nodes.contains_key(&peer.node)
         || !matches!(
             timeout(TUNNEL_TIMEOUT, link.ask(&ApiVersionsRequest::default())).await,
             Ok(Err(_))

@@ -8,16 +8,16 @@ use super::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Backups, Consistency, Held, Node},
-    gate::Gate,
+    engine::{Backups, Node, WriteBarrier, WriteHold},
+    gate::CaptureGate,
     progress::Progress,
-    storage::{self, Entry, Source},
-    wal_archive::{Keeper, Piece, Reach, ReplayGoal, WalArchive},
+    storage::{self, SnapshotSource, SourceEntry},
+    wal_archive::{ReplayTarget, SpoolEnd, WalArchiver, WalReceiver, WalSegment},
 };
 use mainstay_model::{
     Error, ErrorCode, Time,
-    backup::{Check, Facts},
-    text::count,
+    backup::{BackupMetadata, Check},
+    text::pluralize,
 };
 use mainstay_postgres::{as_owner, sql};
 use std::{
@@ -29,15 +29,15 @@ use std::{
 /// In the tools of the facts: the version of the database.
 const DATABASE: &str = "database";
 
-struct Renamed(Box<dyn Source>, String);
+struct RelabeledSource(Box<dyn SnapshotSource>, String);
 
-impl Source for Renamed {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for RelabeledSource {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         self.0.next()
     }
 
-    fn finish(&mut self) -> Result<Facts> {
-        let mut facts = Facts { engine: NAME.into(), ..self.0.finish()? };
+    fn finish(&mut self) -> Result<BackupMetadata> {
+        let mut facts = BackupMetadata { engine: NAME.into(), ..self.0.finish()? };
         facts
             .tools
             .insert(DATABASE.into(), std::mem::replace(&mut facts.engine_version, self.1.clone()));
@@ -48,13 +48,13 @@ impl Source for Renamed {
         self.0.expected_bytes()
     }
 
-    fn offer(&mut self, keeper: Arc<dyn storage::Keeper>) {
-        self.0.offer(keeper);
+    fn offer_reflinker(&mut self, keeper: Arc<dyn storage::Reflinker>) {
+        self.0.offer_reflinker(keeper);
     }
 }
 
-fn of_database(facts: &Facts) -> Facts {
-    Facts {
+fn of_database(facts: &BackupMetadata) -> BackupMetadata {
+    BackupMetadata {
         engine: "postgres".into(),
         engine_version: facts.tools.get(DATABASE).cloned().unwrap_or_default(),
         ..facts.clone()
@@ -63,14 +63,14 @@ fn of_database(facts: &Facts) -> Facts {
 
 #[async_trait]
 impl Backups for Keycloak {
-    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
-        Ok(Box::new(Renamed(
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
+        Ok(Box::new(RelabeledSource(
             POSTGRES.capture(&database(node), progress).await?,
             node.installed.version.clone(),
         )))
     }
 
-    async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         let made = &facts.engine_version;
         let here = &node.installed.version;
         if made != here {
@@ -80,13 +80,13 @@ impl Backups for Keycloak {
             );
             return Err(Error::conflict(ErrorCode::VersionMismatch, sentence));
         }
-        POSTGRES.prepare(&database(node), &of_database(facts)).await
+        POSTGRES.prepare_restore(&database(node), &of_database(facts)).await
     }
 
-    async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+    async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         const COUNT: &str =
             "SELECT (SELECT count(*) FROM realm), (SELECT count(*) FROM user_entity)";
-        let mut checks = POSTGRES.check(&database(node), &of_database(facts)).await?;
+        let mut checks = POSTGRES.check_restore(&database(node), &of_database(facts)).await?;
         let row = as_owner(&database(node))
             .await?
             .query_one(COUNT, &[])
@@ -97,21 +97,21 @@ impl Backups for Keycloak {
         checks.push(Check::new(
             "realms",
             realms > 0,
-            format!("{} with {}", count(realms, "realm"), count(users, "user")),
+            format!("{} with {}", pluralize(realms, "realm"), pluralize(users, "user")),
         ));
         Ok(checks)
     }
 
-    async fn prove(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
-        POSTGRES.prove(&database(node), &of_database(facts)).await
+    async fn run_test_checks(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
+        POSTGRES.run_test_checks(&database(node), &of_database(facts)).await
     }
 
-    fn is_alarm(&self, line: &str) -> bool {
-        POSTGRES.is_alarm(line)
+    fn is_damage_report(&self, line: &str) -> bool {
+        POSTGRES.is_damage_report(line)
     }
 
-    async fn settle(&self, node: &Node) -> Result<()> {
-        POSTGRES.settle(&database(node)).await
+    async fn finish_restore(&self, node: &Node) -> Result<()> {
+        POSTGRES.finish_restore(&database(node)).await
     }
 
     fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
@@ -128,64 +128,69 @@ impl Backups for Keycloak {
 }
 
 #[async_trait]
-impl Consistency for Keycloak {
+impl WriteBarrier for Keycloak {
     fn waits_for_transactions(&self) -> bool {
         POSTGRES.waits_for_transactions()
     }
 
-    async fn hold(&self, node: &Node, at_most: Duration) -> Result<Box<dyn Held>> {
-        POSTGRES.hold(&database(node), at_most).await
+    async fn hold_writes(&self, node: &Node, at_most: Duration) -> Result<Box<dyn WriteHold>> {
+        POSTGRES.hold_writes(&database(node), at_most).await
     }
 
-    async fn capture_at(
+    async fn capture_at_gate(
         &self,
         node: &Node,
-        gate: Arc<dyn Gate>,
+        gate: Arc<dyn CaptureGate>,
         progress: &Progress,
-    ) -> Result<Box<dyn Source>> {
-        Ok(Box::new(Renamed(
-            POSTGRES.capture_at(&database(node), gate, progress).await?,
+    ) -> Result<Box<dyn SnapshotSource>> {
+        Ok(Box::new(RelabeledSource(
+            POSTGRES.capture_at_gate(&database(node), gate, progress).await?,
             node.installed.version.clone(),
         )))
     }
 }
 
 #[async_trait]
-impl WalArchive for Keycloak {
-    async fn keep(&self, node: &Node, spool: &Path, fresh: bool) -> Result<Option<Keeper>> {
-        POSTGRES.keep(&database(node), spool, fresh).await
-    }
-
-    async fn reach(&self, node: &Node, spool: &Path) -> Result<Reach> {
-        POSTGRES.reach(&database(node), spool).await
-    }
-
-    fn pieces(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<Piece>> {
-        POSTGRES.pieces(spool, from, to)
-    }
-
-    async fn retain(&self, node: &Node, from: u64) -> Result<()> {
-        POSTGRES.retain(&database(node), from).await
-    }
-
-    async fn resume(
+impl WalArchiver for Keycloak {
+    async fn ensure_archiving(
         &self,
         node: &Node,
         spool: &Path,
-        after: &mainstay_drivers::wal_archive::Archived,
+        fresh: bool,
+    ) -> Result<Option<WalReceiver>> {
+        POSTGRES.ensure_archiving(&database(node), spool, fresh).await
+    }
+
+    async fn spool_end(&self, node: &Node, spool: &Path) -> Result<SpoolEnd> {
+        POSTGRES.spool_end(&database(node), spool).await
+    }
+
+    fn list_segments(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<WalSegment>> {
+        POSTGRES.list_segments(spool, from, to)
+    }
+
+    async fn retain_wal(&self, node: &Node, from: u64) -> Result<()> {
+        POSTGRES.retain_wal(&database(node), from).await
+    }
+
+    async fn resume_archiving(
+        &self,
+        node: &Node,
+        spool: &Path,
+        after: &mainstay_drivers::wal_archive::WalArchiveEnd,
     ) -> Result<Option<String>> {
-        POSTGRES.resume(&database(node), spool, after).await
+        POSTGRES.resume_archiving(&database(node), spool, after).await
     }
 
-    async fn release(&self, node: &Node) -> Result<()> {
-        POSTGRES.release(&database(node)).await
+    async fn release_wal(&self, node: &Node) -> Result<()> {
+        POSTGRES.release_wal(&database(node)).await
     }
 
-    async fn replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()> {
-        POSTGRES.replay(&database(node), fetched, until).await
+    async fn prepare_replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()> {
+        POSTGRES.prepare_replay(&database(node), fetched, until).await
     }
 
-    async fn replayed(&self, node: &Node, goal: ReplayGoal) -> Result<Check> {
-        POSTGRES.replayed(&database(node), goal).await
+    async fn finish_replay(&self, node: &Node, goal: ReplayTarget) -> Result<Check> {
+        POSTGRES.finish_replay(&database(node), goal).await
     }
 }

@@ -5,7 +5,7 @@ use super::Keycloak;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AssertionQueries, Installed, Node, Upstream},
+    engine::{AssertionQueries, ClusterPeer, InstalledEngine, Node},
     files,
     progress::Progress,
     upgrade::Upgrades,
@@ -20,15 +20,20 @@ pub(super) const POSTGRES: Postgres = Postgres::PLAIN;
 pub(super) const PORT: u16 = 25432;
 /// Of the database and of its owner.
 pub(super) const OWNER: &str = "keycloak";
-/// In [`Installed::env`].
+/// In [`InstalledEngine::env`].
 pub(super) const HOME: &str = "KEYCLOAK_HOME";
 pub(super) const JAVA: &str = "KEYCLOAK_JAVA";
 const POSTGRES_VERSION: &str = "POSTGRES_VERSION";
 const BETWEEN: &str = ".pg";
 const SCHEMA: &str = "Keycloak upgrades its schema when its server starts; a rehearsal neither tries that nor counts the time it takes";
 
-pub(super) fn pair(version: &str, home: &Path, java: &Path, postgres: &Installed) -> Installed {
-    let mut both = Installed {
+pub(super) fn pair(
+    version: &str,
+    home: &Path,
+    java: &Path,
+    postgres: &InstalledEngine,
+) -> InstalledEngine {
+    let mut both = InstalledEngine {
         version: format!("{version}{BETWEEN}{}", version_key(&postgres.version)[0]),
         ..postgres.clone()
     };
@@ -52,8 +57,8 @@ pub(super) fn database(node: &Node) -> Node {
     inner
 }
 
-pub(super) fn upstream_database(upstream: &Upstream) -> Upstream {
-    Upstream { port: PORT, ..upstream.clone() }
+pub(super) fn upstream_database(upstream: &ClusterPeer) -> ClusterPeer {
+    ClusterPeer { port: PORT, ..upstream.clone() }
 }
 
 pub(super) fn is_primary(node: &Node) -> bool {
@@ -62,12 +67,12 @@ pub(super) fn is_primary(node: &Node) -> bool {
 
 #[async_trait]
 impl AssertionQueries for Keycloak {
-    fn form(&self) -> &'static str {
+    fn syntax(&self) -> &'static str {
         "one SELECT in Keycloak's database, such as SELECT count(*) FROM user_entity"
     }
 
-    async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
-        POSTGRES.ask(&database(node), question, within).await
+    async fn run_query(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
+        POSTGRES.run_query(&database(node), question, within).await
     }
 }
 
@@ -89,6 +94,6 @@ impl Upgrades for Keycloak {
     }
 
     async fn finish(&self, _node: &Node, _progress: &Progress) -> Result<Vec<Check>> {
-        Ok(vec![Check::absent("schema", SCHEMA)])
+        Ok(vec![Check::skipped("schema", SCHEMA)])
     }
 }

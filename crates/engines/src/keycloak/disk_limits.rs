@@ -8,24 +8,28 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     disk_limits::{DiskLimits, LimitRequest},
-    engine::{Node, Paths},
+    engine::{Node, NodePaths},
 };
 
 #[async_trait]
 impl DiskLimits for Keycloak {
-    fn log_bytes(&self, paths: &Paths) -> u64 {
-        POSTGRES.log_bytes(paths)
+    fn wal_bytes(&self, paths: &NodePaths) -> u64 {
+        POSTGRES.wal_bytes(paths)
     }
 
-    fn temporary_bytes(&self, paths: &Paths) -> u64 {
+    fn temporary_bytes(&self, paths: &NodePaths) -> u64 {
         POSTGRES.temporary_bytes(paths)
     }
 
-    async fn limit(&self, node: &Node, request: &LimitRequest<'_>) -> Result<Option<String>> {
-        POSTGRES.limit(&database(node), request).await
+    async fn apply_limits(
+        &self,
+        node: &Node,
+        request: &LimitRequest<'_>,
+    ) -> Result<Option<String>> {
+        POSTGRES.apply_limits(&database(node), request).await
     }
 
-    async fn cancel_temporary(&self, node: &Node) -> Result<bool> {
-        POSTGRES.cancel_temporary(&database(node)).await
+    async fn cancel_spilling_query(&self, node: &Node) -> Result<bool> {
+        POSTGRES.cancel_spilling_query(&database(node)).await
     }
 }

@@ -12,70 +12,71 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{
-        Abilities, AccountKeeper, Clients, Configured, Engine, Exposure, Info, Installed, Need,
-        Node, Replicas, Resource, Server, Service, Settings, Upstream, WireProtocol,
+        AccountManager, Capabilities, ClientRouting, ClusterPeer, ConfigureOutcome, Engine,
+        EngineInfo, Exposure, InstalledEngine, ManagedServer, Node, Replicas, Resource,
+        ResourceNeed, ServiceSpec, SettingsManager, WireProtocol,
     },
     files,
-    install::Archive,
+    install::VendorArchive,
     peers::PeerPorts,
     progress::Progress,
     runtime::Runtime,
 };
 use mainstay_engine_support::{
-    at_start, data_lost, host_files, jar_version, newest_first, roots, version_key,
+    data_lost, host_files, jar_version, newest_first, roots, start_parameters, version_key,
 };
 use mainstay_model::{
     ClusterName, Secret, Time,
-    amount::size,
+    amount::parse_size,
     credentials::Credentials,
     engine::{EngineCategory, Parameter},
-    node::{EngineState, NodeRole, Observed},
+    node::{EngineState, NodeObservation, NodeRole},
 };
 use std::{collections::BTreeMap, path::PathBuf};
 
-fn lacks(extra: &[PathBuf]) -> Vec<&'static str> {
+fn missing_builds(extra: &[PathBuf]) -> Vec<&'static str> {
     let database = (!mainstay_postgres::is_installed(extra)).then(|| POSTGRES.info().name);
     java::lacking(extra).into_iter().chain(database).collect()
 }
 
 #[async_trait]
 impl Engine for Keycloak {
-    fn info(&self) -> Info {
+    fn info(&self) -> EngineInfo {
         let postgres = POSTGRES.info();
-        Info {
+        EngineInfo {
             name: NAME,
             title: "Keycloak",
             category: EngineCategory::Identity,
             purpose: "Single sign-on and user management with OpenID Connect and SAML, with its own PostgreSQL.",
             default_port: 8080,
             install_hint: "download the .tar.gz of Keycloak 26 or later from keycloak.org",
-            archive: Some(Archive {
+            archive: Some(VendorArchive {
                 folder: "keycloak-",
                 home: "opt/keycloak",
-                lacks,
+                missing_builds,
                 prepare: server::build,
-                ..Archive::DEFAULT
+                ..VendorArchive::DEFAULT
             }),
             tls_url: "https://{}",
             public_url_setting: Some(server::HOSTNAME),
             modes: postgres.modes,
             peer_ports: Some(PeerPorts {
-                of: |_, at| PeerPorts::at(at, [database::PORT]),
-                have_login: true,
+                addresses: |_, at| PeerPorts::on_ip_of(at, [database::PORT]),
+                require_auth: true,
             }),
             chunking: postgres.chunking,
             other_parameters: Some("realms and clients are set up in Keycloak's own admin console"),
-            is_pinned: true,
+            needs_exact_version: true,
             has_companion: true,
-            clients: Clients::PrimaryOnly,
+            clients: ClientRouting::PrimaryOnly,
             wire: WireProtocol::HTTP,
             client_family: NAME,
-            download: "one .tar.zst file of its PostgreSQL data directory",
-            ..Info::DEFAULT
+            download_description: "one .tar.zst file of its PostgreSQL data directory",
+            ..EngineInfo::DEFAULT
         }
     }
 
-    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
         let homes = roots(extra).flat_map(|root| {
             host_files::read_dir(root.join("opt")).into_iter().flatten().flatten()
         });
@@ -109,81 +110,87 @@ impl Engine for Keycloak {
 
     /// The state is that of the database, which can be backed up and promoted whatever the server
     /// does.
-    async fn probe(&self, node: &Node, now: Time) -> Observed {
+    async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
         let database = database(node);
         let is_served = node.exposure == Exposure::Served;
-        let (seen, trouble) = tokio::join!(POSTGRES.probe(&database, now), async {
+        let (seen, post_start_problem) = tokio::join!(POSTGRES.probe(&database, now), async {
             if is_served { server::trouble(node).await } else { None }
         });
         if !is_served || seen.state != EngineState::Ready || seen.role != Some(NodeRole::Primary) {
-            return Observed { waiting: vec![], ..seen };
+            return NodeObservation { pending_settings: vec![], ..seen };
         }
-        Observed {
-            trouble,
-            waiting: at_start::waiting(&server::parameters(), node).await.unwrap_or_default(),
+        NodeObservation {
+            post_start_problem,
+            pending_settings: start_parameters::waiting(&server::parameters(), node)
+                .await
+                .unwrap_or_default(),
             ..seen
         }
     }
 
-    async fn started(&self, node: &Node) -> Result<()> {
-        POSTGRES.started(&database(node)).await?;
+    async fn after_start(&self, node: &Node) -> Result<()> {
+        POSTGRES.after_start(&database(node)).await?;
         if database::is_primary(node) { server::serve(node).await } else { Ok(()) }
     }
 
-    fn abilities(&self) -> Abilities<'_> {
-        Abilities {
+    fn capabilities(&self) -> Capabilities<'_> {
+        Capabilities {
             server: Some(self),
             replicas: Some(self),
             failover: Some(self),
             synchronous: Some(self),
             backups: Some(self),
             accounts: Some(self),
-            consistency: Some(self),
+            write_barrier: Some(self),
             assertion_queries: Some(self),
             wal_archive: Some(self),
             disk_limits: Some(self),
             upgrades: Some(self),
-            ..Abilities::default()
+            ..Capabilities::default()
         }
     }
 }
 
 #[async_trait]
-impl Settings for Keycloak {
+impl SettingsManager for Keycloak {
     fn parameters(&self, _version: &str) -> Vec<Parameter> {
         server::parameters()
     }
 
-    fn needs(&self, _version: &str, settings: &BTreeMap<String, String>) -> Vec<Need> {
-        let heap = settings.get(server::HEAP).and_then(|heap| size(heap));
-        Vec::from_iter(heap.map(|bytes| Need {
+    fn resource_needs(
+        &self,
+        _version: &str,
+        settings: &BTreeMap<String, String>,
+    ) -> Vec<ResourceNeed> {
+        let heap = settings.get(server::HEAP).and_then(|heap| parse_size(heap));
+        Vec::from_iter(heap.map(|bytes| ResourceNeed {
             bytes,
-            of: Resource::Memory,
+            resource: Resource::Memory,
             settings: vec![server::HEAP],
         }))
     }
 
-    async fn configure(&self, node: &Node) -> Result<Configured> {
+    async fn configure(&self, node: &Node) -> Result<ConfigureOutcome> {
         if server::runs(node).await? {
-            at_start::configure(&server::parameters(), node).await
+            start_parameters::configure(&server::parameters(), node).await
         } else {
-            Ok(Configured::Unchanged)
+            Ok(ConfigureOutcome::Unchanged)
         }
     }
 
-    async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
-        at_start::in_force(node).await
+    async fn current_settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+        start_parameters::in_force(node).await
     }
 }
 
 #[async_trait]
-impl Server for Keycloak {
-    async fn startable(&self, node: &Node) -> Result<Node> {
+impl ManagedServer for Keycloak {
+    async fn prepare_start(&self, node: &Node) -> Result<Node> {
         let version = node.paths.data.join("PG_VERSION");
         if files::is_file(&version) { Ok(node.clone()) } else { Err(data_lost(node, &version)) }
     }
 
-    fn service(&self, node: &Node) -> Service {
+    fn service(&self, node: &Node) -> ServiceSpec {
         POSTGRES.service(&database(node))
     }
 
@@ -191,24 +198,24 @@ impl Server for Keycloak {
         POSTGRES.bootstrap(&database(node)).await
     }
 
-    async fn stopping(&self, node: &Node) -> Result<()> {
-        POSTGRES.stopping(&database(node)).await
+    async fn before_stop(&self, node: &Node) -> Result<()> {
+        POSTGRES.before_stop(&database(node)).await
     }
 }
 
 #[async_trait]
 impl Replicas for Keycloak {
-    async fn join(&self, node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()> {
+    async fn join(&self, node: &Node, upstream: &ClusterPeer, progress: &Progress) -> Result<()> {
         POSTGRES.join(&database(node), &upstream_database(upstream), progress).await
     }
 
-    async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
-        POSTGRES.leave(&database(node), &upstream_database(leaving)).await
+    async fn remove_replica(&self, node: &Node, leaving: &ClusterPeer) -> Result<()> {
+        POSTGRES.remove_replica(&database(node), &upstream_database(leaving)).await
     }
 }
 
 #[async_trait]
-impl AccountKeeper for Keycloak {
+impl AccountManager for Keycloak {
     fn credentials_for(&self, _cluster: &ClusterName, password: Secret) -> Credentials {
         Credentials { user: USER.into(), password, database: None }
     }

@@ -9,16 +9,16 @@ use super::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Failover, LogTaken, Node, Upstream, WritesStopped},
-    stored::Stored,
-    synchronous::{Synchronous, Watch},
+    disk_state::NodeDiskState,
+    engine::{ClusterPeer, FailoverControl, Node, SalvagedWal, WritesStopped},
+    synchronous::{ReplicationMonitor, SyncReplication},
 };
-use mainstay_model::node::Position;
+use mainstay_model::node::WalPosition;
 use std::{path::Path, time::Duration};
 
 #[async_trait]
-impl Failover for Keycloak {
-    async fn position(&self, node: &Node) -> Result<Position> {
+impl FailoverControl for Keycloak {
+    async fn position(&self, node: &Node) -> Result<WalPosition> {
         POSTGRES.position(&database(node)).await
     }
 
@@ -34,47 +34,56 @@ impl Failover for Keycloak {
         POSTGRES.resume_writes(&database(node)).await
     }
 
-    async fn wait_for(&self, node: &Node, position: &Position, timeout: Duration) -> Result<()> {
-        POSTGRES.wait_for(&database(node), position, timeout).await
+    async fn wait_for_position(
+        &self,
+        node: &Node,
+        position: &WalPosition,
+        timeout: Duration,
+    ) -> Result<()> {
+        POSTGRES.wait_for_position(&database(node), position, timeout).await
     }
 
-    async fn promote(&self, node: &Node, replicas: &[Upstream]) -> Result<()> {
+    async fn promote(&self, node: &Node, replicas: &[ClusterPeer]) -> Result<()> {
         POSTGRES
             .promote(&database(node), &replicas.iter().map(upstream_database).collect::<Vec<_>>())
             .await?;
         server::serve(node).await
     }
 
-    async fn follow(&self, node: &Node, upstream: &Upstream) -> Result<()> {
+    async fn follow(&self, node: &Node, upstream: &ClusterPeer) -> Result<()> {
         server::stop(node).await?;
         POSTGRES.follow(&database(node), &upstream_database(upstream)).await
     }
 
-    async fn take_log(&self, node: &Node, lost: &Path) -> Result<Option<LogTaken>> {
-        POSTGRES.take_log(&database(node), lost).await
+    async fn salvage_wal(&self, node: &Node, lost: &Path) -> Result<Option<SalvagedWal>> {
+        POSTGRES.salvage_wal(&database(node), lost).await
     }
 
-    async fn stored(&self, node: &Node) -> Result<Option<Stored>> {
-        POSTGRES.stored(&database(node)).await
+    async fn read_disk_state(&self, node: &Node) -> Result<Option<NodeDiskState>> {
+        POSTGRES.read_disk_state(&database(node)).await
     }
 }
 
 #[async_trait]
-impl Synchronous for Keycloak {
-    async fn wait_for_one_of(&self, node: &Node, replicas: &[Upstream]) -> Result<Position> {
+impl SyncReplication for Keycloak {
+    async fn set_sync_replicas(
+        &self,
+        node: &Node,
+        replicas: &[ClusterPeer],
+    ) -> Result<WalPosition> {
         POSTGRES
-            .wait_for_one_of(
+            .set_sync_replicas(
                 &database(node),
                 &replicas.iter().map(upstream_database).collect::<Vec<_>>(),
             )
             .await
     }
 
-    async fn watch(&self, node: &Node) -> Result<Box<dyn Watch>> {
-        POSTGRES.watch(&database(node)).await
+    async fn open_monitor(&self, node: &Node) -> Result<Box<dyn ReplicationMonitor>> {
+        POSTGRES.open_monitor(&database(node)).await
     }
 
-    async fn received(&self, node: &Node) -> Result<Position> {
-        POSTGRES.received(&database(node)).await
+    async fn confirmed_position(&self, node: &Node) -> Result<WalPosition> {
+        POSTGRES.confirmed_position(&database(node)).await
     }
 }

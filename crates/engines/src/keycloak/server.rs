@@ -6,18 +6,17 @@ use super::{
     database::{HOME, JAVA, OWNER, PORT, database},
 };
 use crate::{
-    http::{Api, At},
+    http::{Api, HttpTarget},
     java,
 };
 use mainstay_drivers::{
     Result,
-    engine::{Isolation, Node, Server, Service},
-    runtime::{Exec, InstanceId, InstanceSpec, InstanceState, Sandbox, StopMode},
+    engine::{Isolation, ManagedServer, Node, ServiceSpec},
+    runtime::{InstanceId, InstanceSpec, InstanceState, Sandbox, StopMode, ToolCommand},
 };
 use mainstay_engine_support::{
-    arg,
-    at_start::{self, parameter},
-    derived, private_file, remove_dir, served_instance,
+    arg, derived, private_file, remove_dir, served_instance,
+    start_parameters::{self, parameter},
 };
 use mainstay_model::{
     Error, ErrorCode,
@@ -77,13 +76,13 @@ pub(super) fn javas(home: &Path, extra: &[PathBuf]) -> Vec<PathBuf> {
 }
 
 /// A release starts only with the database that it was built for.
-pub(super) fn build(home: &Path, extra: &[PathBuf]) -> Option<Exec> {
+pub(super) fn build(home: &Path, extra: &[PathBuf]) -> Option<ToolCommand> {
     let env = [("JAVA", arg(javas(home, extra).first()?)), ("PATH", "/usr/bin:/bin".into())];
     let env = env.map(|(name, value)| (name.to_string(), value)).into();
-    Some(Exec {
+    Some(ToolCommand {
         env,
         timeout: Duration::from_secs(120),
-        ..Exec::new(home.join("bin/kc.sh"), ["build", "--db=postgres"])
+        ..ToolCommand::new(home.join("bin/kc.sh"), ["build", "--db=postgres"])
     })
 }
 
@@ -103,7 +102,7 @@ pub(super) async fn stop(node: &Node) -> Result<()> {
 pub(super) async fn trouble(node: &Node) -> Option<String> {
     let api = Api::new(
         &node.plan.name,
-        At::Tcp((node.plan.address, node.plan.port).into()),
+        HttpTarget::Tcp((node.plan.address, node.plan.port).into()),
         String::new(),
     );
     match api.within(Duration::from_millis(2500)).answer(Method::GET, "/realms/master", None).await
@@ -130,8 +129,8 @@ pub(super) async fn serve(node: &Node) -> Result<()> {
         node.runtime.put_dir(user.as_deref(), dir, 0o700).await?;
         node.runtime.put_dir(user.as_deref(), &dir.join("tmp"), 0o700).await?;
         node.runtime.put_files(user.as_deref(), service.files).await?;
-        node.put_files(vec![at_start::file(&parameters(), node)]).await?;
-        node.runtime.ensure(&instance(node), &service.spec).await?;
+        node.put_files(vec![start_parameters::file(&parameters(), node)]).await?;
+        node.runtime.ensure_running(&instance(node), &service.spec).await?;
     }
     until_it_answers(node, service.ready_within).await?;
     if password == Password::NoSchema { admin::set_password(node).await } else { Ok(()) }
@@ -170,7 +169,7 @@ async fn until_it_answers(node: &Node, still: Duration) -> Result<()> {
     Ok(())
 }
 
-fn service(node: &Node) -> Service {
+fn service(node: &Node) -> ServiceSpec {
     let plan = &node.plan;
     let all = parameters();
     let postgres = database(node);
@@ -191,8 +190,8 @@ fn service(node: &Node) -> Service {
         ("hostname-strict", "false".into()),
         ("cache", "local".into()),
     ];
-    let wanted = at_start::wanted(&all, node)
-        .map(|(parameter, value)| (&*parameter.name, at_start::plain(parameter, value)));
+    let wanted = start_parameters::wanted(&all, node)
+        .map(|(parameter, value)| (&*parameter.name, start_parameters::plain(parameter, value)));
     let (heap, others): (Vec<_>, Vec<_>) = wanted
         .filter(|(_, value)| !["", "none"].contains(&&**value))
         .partition(|(name, _)| *name == HEAP);
@@ -211,7 +210,7 @@ fn service(node: &Node) -> Service {
         grace: Duration::from_secs(30),
         restarts: 2,
         offline: false,
-        ..node.instance(
+        ..node.instance_spec(
             node.installed.env.get(JAVA).cloned().unwrap_or_default(),
             heap.iter()
                 .map(|(_, bytes)| format!("-Xmx{bytes}"))
@@ -220,7 +219,7 @@ fn service(node: &Node) -> Service {
             "",
         )
     };
-    Service { files: vec![file], spec, ready_within: Duration::from_secs(600) }
+    ServiceSpec { files: vec![file], spec, ready_within: Duration::from_secs(600) }
 }
 
 /// As `kc.sh` has them. The installation is only read, and no transaction spans two databases.

@@ -11,7 +11,7 @@ use aws_lc_rs::pbkdf2;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Node},
+    engine::{AccountManager, Node},
 };
 use mainstay_model::{ClusterName, Secret, credentials::Credentials};
 use reqwest::Method;
@@ -22,7 +22,7 @@ const PATH: &str = "/_plugins/_security/api/internalusers/app";
 const DOING: &str = "setting up its accounts";
 
 #[async_trait]
-impl AccountKeeper for OpenSearch {
+impl AccountManager for OpenSearch {
     fn credentials_for(&self, _cluster: &ClusterName, password: Secret) -> Credentials {
         Credentials { user: USER.into(), password, database: None }
     }

@@ -2,8 +2,8 @@
 
 use super::config::{ADMIN, PID_FILE};
 use crate::{
-    http::{Api, At, Enclosed},
-    signed::{ED25519, certificates, token},
+    derived_credentials::{ED25519, certificates, token},
+    http::{Api, HttpTarget, IsolatedServer},
 };
 use mainstay_drivers::{
     Result,
@@ -24,7 +24,7 @@ pub(crate) fn api(node: &Node, certificate: &str, authorization: String) -> Resu
     if node.exposure == Exposure::Served {
         return Ok(Api::new(
             &node.plan.name,
-            At::Tcp((node.plan.address, node.plan.port).into()),
+            HttpTarget::Tcp((node.plan.address, node.plan.port).into()),
             authorization,
         ));
     }
@@ -44,7 +44,7 @@ pub(crate) fn api(node: &Node, certificate: &str, authorization: String) -> Resu
         certificates(node, certificate, ED25519).map_err(Error::internal)?;
     Ok(Api::new(
         &node.plan.name,
-        At::Enclosed(Enclosed { address, pid, ca, identity: certificate + &key }),
+        HttpTarget::Enclosed(IsolatedServer { address, pid, ca, identity: certificate + &key }),
         authorization,
     ))
 }

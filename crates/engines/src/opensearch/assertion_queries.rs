@@ -7,22 +7,22 @@ use mainstay_drivers::{
     Result,
     engine::{AssertionQueries, NOT_THERE, Node},
 };
-use mainstay_model::{Error, error::shown};
+use mainstay_model::{Error, error::sanitize};
 use reqwest::Method;
 use serde_json::json;
 use std::time::Duration;
 
 #[async_trait]
 impl AssertionQueries for OpenSearch {
-    fn form(&self) -> &'static str {
+    fn syntax(&self) -> &'static str {
         "count INDEX, or count INDEX QUERY with a query string such as status:paid"
     }
 
-    async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
+    async fn run_query(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
         let (verb, rest) = mainstay_engine_support::verb_and_name(question);
         let (index, query) = rest.split_once(' ').unwrap_or((rest, "*"));
         if verb != "count" || index.trim_matches('.').is_empty() {
-            return Err(Error::invalid("query", format!("must be {}", self.form())));
+            return Err(Error::invalid("query", format!("must be {}", self.syntax())));
         }
         let api = as_user(node)?.within(within + Duration::from_secs(5));
         let limit = format!("{}ms", within.as_millis());
@@ -36,7 +36,7 @@ impl AssertionQueries for OpenSearch {
             .await?;
         match answer.status.as_u16() {
             200 => Ok(answer.body["hits"]["total"]["value"].to_string()),
-            404 => Err(Error::failed(NOT_THERE, format!("there is no index {}", shown(index)))),
+            404 => Err(Error::failed(NOT_THERE, format!("there is no index {}", sanitize(index)))),
             400 => Err(Error::invalid("query", answer.reason())),
             _ => Err(api.refused("counting documents", &answer)),
         }

@@ -13,17 +13,17 @@ use super::{
 use crate::http::{Api, each, text};
 use mainstay_drivers::{
     Result,
-    engine::{Node, Upstream},
+    engine::{ClusterPeer, Node},
     files,
     progress::Progress,
-    storage::Source,
+    storage::SnapshotSource,
 };
 use mainstay_engine_support::{
+    checksummed_source::{self, ChecksummedItem, ChecksummedSource},
     remove_dir,
-    staged::{STILL, Staged, while_it_grows},
-    summed::{self, Item, Summed},
+    staged::{STILL, StagingDirectory, while_it_grows},
 };
-use mainstay_model::{Error, ErrorCode, backup::Facts, node::NodeRole};
+use mainstay_model::{Error, ErrorCode, backup::BackupMetadata, node::NodeRole};
 use parking_lot::{Mutex, MutexGuard};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -66,8 +66,12 @@ impl Repository {
         let mut made = Repository { dir: own.join(&name), name, links: vec![] };
         node.put_dir(&made.dir).await?;
         let below_root = own.strip_prefix(&node.paths.root).map_err(Error::internal)?;
-        let near =
-            node.plan.peers.iter().flatten().filter(|peer| !node.plan.far.contains_key(&peer.node));
+        let near = node
+            .plan
+            .peers
+            .iter()
+            .flatten()
+            .filter(|peer| !node.plan.remote_nodes.contains_key(&peer.node));
         for theirs in
             near.map(|peer| node.paths.root.with_file_name(peer.node.as_str()).join(below_root))
         {
@@ -80,14 +84,14 @@ impl Repository {
     }
 
     /// Its files, named as if they were in the directory `below`.
-    async fn source(self, below: &Path, facts: Facts) -> Result<Box<dyn Source>> {
+    async fn source(self, below: &Path, facts: BackupMetadata) -> Result<Box<dyn SnapshotSource>> {
         let dir = self.dir.clone();
-        let files = tokio::task::spawn_blocking(move || summed::below(&dir))
+        let files = tokio::task::spawn_blocking(move || checksummed_source::below(&dir))
             .await
             .map_err(Error::internal)??;
         let items = files.into_iter().map(|(path, item)| (below.join(path), item));
-        let items = items.chain(below.parent().map(|_| (below.into(), Item::Dir)));
-        Ok(Box::new(Summed::new(items.collect(), move || {
+        let items = items.chain(below.parent().map(|_| (below.into(), ChecksummedItem::Dir)));
+        Ok(Box::new(ChecksummedSource::new(items.collect(), move || {
             let _until_the_source_is_dropped = &self;
             Ok(facts.clone())
         })))
@@ -113,7 +117,7 @@ fn is_leftover(name: &str) -> bool {
 
 /// What the node has written into a repository of a node on another host. It is deleted once it was
 /// read, and so is what earlier backups have left.
-pub(super) async fn lend(node: &Node, name: &str) -> Result<Box<dyn Source>> {
+pub(super) async fn lend(node: &Node, name: &str) -> Result<Box<dyn SnapshotSource>> {
     if !is_ours(name) {
         return Err(Error::forbidden("only repositories of backups are lent"));
     }
@@ -122,38 +126,39 @@ pub(super) async fn lend(node: &Node, name: &str) -> Result<Box<dyn Source>> {
         Repository { name: name.into(), dir: repositories(node).join(name), links: vec![] };
     remove_leftovers(node).await?;
     node.put_dir(&repository.dir).await?;
-    repository.source(Path::new(""), Facts::default()).await
+    repository.source(Path::new(""), BackupMetadata::default()).await
 }
 
 /// Adds the files of the nodes on other hosts.
 async fn gather(node: &Node, repository: &Repository, progress: &Progress) -> Result<()> {
-    let Some(far_files) = &node.far_files else { return Ok(()) };
+    let Some(far_files) = &node.remote_files else { return Ok(()) };
     let state =
         get(&admin(node)?, "listing the nodes", "/_cluster/state/nodes?filter_path=nodes.*.name")
             .await?;
     let is_member =
-        |peer: &&Upstream| values(&state["nodes"]).any(|member| member["name"] == peer.name);
+        |peer: &&ClusterPeer| values(&state["nodes"]).any(|member| member["name"] == peer.name);
     for peer in node
         .plan
         .peers
         .iter()
         .flatten()
-        .filter(|peer| node.plan.far.contains_key(&peer.node))
+        .filter(|peer| node.plan.remote_nodes.contains_key(&peer.node))
         .filter(is_member)
     {
-        progress.say(&format!("fetching the part of the snapshot that {} wrote", peer.name));
-        let staged = Staged::new(node).await?;
+        progress
+            .start_phase(&format!("fetching the part of the snapshot that {} wrote", peer.name));
+        let staged = StagingDirectory::new(node).await?;
         far_files.fetch(&peer.node, &repository.name, &staged.0).await?;
-        let check = summed::verify(&staged.0).await?;
+        let check = checksummed_source::verify(&staged.0).await?;
         if check.failed() {
             return Err(Error::failed(
                 ErrorCode::SnapshotFailed,
                 format!("the files of {} arrived damaged: {}", peer.name, check.detail),
             ));
         }
-        for (path, item) in summed::below(&staged.0)? {
+        for (path, item) in checksummed_source::below(&staged.0)? {
             match item {
-                Item::Dir => node.put_dir(&repository.dir.join(path)).await?,
+                ChecksummedItem::Dir => node.put_dir(&repository.dir.join(path)).await?,
                 _ => files::rename(staged.0.join(&path), repository.dir.join(&path))?,
             }
         }
@@ -164,7 +169,7 @@ async fn gather(node: &Node, repository: &Repository, progress: &Progress) -> Re
 /// A shard's own description is written after its data, and that of the snapshot after all shards.
 fn check_complete(dir: &Path, made: &Value) -> Result<()> {
     let description = format!("snap-{}.dat", text(&made["uuid"]));
-    let all = summed::below(dir)?;
+    let all = checksummed_source::below(dir)?;
     let found = all.keys().filter(|path| path.ends_with(&description)).count() as u64;
     if Some(found) == made["shards"]["total"].as_u64().map(|shards| shards + 1)
         && all.contains_key(Path::new("index.latest"))
@@ -211,7 +216,7 @@ async fn unregister(api: &Api, name: &str, may_run: bool) {
 
 /// Of the primary shards of an index.
 #[derive(Default, Clone, Copy)]
-pub(super) struct Counted {
+pub(super) struct IndexCounts {
     pub documents: u64,
     /// Sums of the numbers of the last write that has begun, and of the last before which all have
     /// ended.
@@ -219,12 +224,12 @@ pub(super) struct Counted {
     ended: i64,
 }
 
-pub(super) async fn count(api: &Api) -> Result<BTreeMap<String, Counted>> {
+pub(super) async fn count(api: &Api) -> Result<BTreeMap<String, IndexCounts>> {
     let stats =
         get(api, "counting documents", "/_stats/docs?level=shards&expand_wildcards=open,hidden")
             .await?;
     let one = |(name, index): (&String, &Value)| {
-        let mut counted = Counted::default();
+        let mut counted = IndexCounts::default();
         for shard in values(&index["shards"])
             .flat_map(each)
             .filter(|shard| shard["routing"]["primary"] == true)
@@ -246,7 +251,7 @@ pub(super) async fn refresh(api: &Api) -> Result<()> {
         .map(drop)
 }
 
-pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
+pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
     let api = admin(node)?;
     let as_of = Some(jiff::Timestamp::now().into());
     if let Some(why) = Shards::read(&api).await?.missing() {
@@ -261,7 +266,7 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
     refresh(&api).await?;
     let counts = count(&api).await?;
     let repository = Repository::new(node).await?;
-    progress.say("writing a snapshot to the disk of the node");
+    progress.start_phase("writing a snapshot to the disk of the node");
     let mut made = snapshot(node, &api, &repository, progress).await;
     // An index may be deleted just after it was listed.
     for _ in 0..10 {
@@ -274,13 +279,13 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
     unregister(&api, &repository.name, made.is_err()).await;
     let made = made?;
     let after = count(&api).await?;
-    let mut facts = Facts {
+    let mut facts = BackupMetadata {
         engine: super::NAME.into(),
         engine_version: node.installed.version.clone(),
         node: node.plan.name.clone(),
         role: Some(NodeRole::Primary),
         as_of,
-        ..Facts::default()
+        ..BackupMetadata::default()
     };
     for (index, counted) in
         each(&made["indices"]).map(text).filter_map(|index| Some((index, counts.get(index)?)))
@@ -327,7 +332,7 @@ async fn snapshot(
     };
     let name = &repository.name;
     // The server would verify that all nodes see the same files.
-    let register = format!("/_snapshot/{name}?verify={}", node.plan.far.is_empty());
+    let register = format!("/_snapshot/{name}?verify={}", node.plan.remote_nodes.is_empty());
     api.ask(
         DOING,
         Method::PUT,

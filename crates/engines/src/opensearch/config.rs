@@ -1,19 +1,19 @@
 //! The process of a node, and its parameters.
 
-use crate::signed::{P256, certificates, token_key};
+use crate::derived_credentials::{P256, certificates, token_key};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{
     Result,
-    engine::{Exposure, Need, Node, Resource, Service, Share},
+    engine::{Exposure, Node, Resource, ResourceNeed, ResourceShare, ServiceSpec},
     peers::PeerPorts,
 };
 use mainstay_engine_support::{
-    arg,
-    at_start::{self, parameter},
-    private_file, version_key,
+    arg, private_file,
+    start_parameters::{self, parameter},
+    version_key,
 };
 use mainstay_model::{
-    amount::{size, write_size},
+    amount::{format_size, parse_size},
     engine::{Parameter, ParameterKind, RecommendedSetting},
 };
 use serde_json::{Value, json};
@@ -36,7 +36,7 @@ const DISK_FREE: &str = "disk_free_limit";
 /// At each node's own address. Not 9300, which another OpenSearch may have at all addresses.
 const TRANSPORT_PORT: u16 = 29300;
 pub(super) const PEER_PORTS: PeerPorts =
-    PeerPorts { of: |_, at| PeerPorts::at(at, [TRANSPORT_PORT]), have_login: true };
+    PeerPorts { addresses: |_, at| PeerPorts::on_ip_of(at, [TRANSPORT_PORT]), require_auth: true };
 
 const LOGGING: &str = "\
 appender.console.type = Console
@@ -92,16 +92,16 @@ pub(super) fn parameters() -> Vec<Parameter> {
     ]
 }
 
-pub(super) fn needs(settings: &BTreeMap<String, String>) -> Vec<Need> {
-    Vec::from_iter(settings.get(HEAP).and_then(|heap| size(heap)).map(|bytes| Need {
+pub(super) fn needs(settings: &BTreeMap<String, String>) -> Vec<ResourceNeed> {
+    Vec::from_iter(settings.get(HEAP).and_then(|heap| parse_size(heap)).map(|bytes| ResourceNeed {
         bytes,
-        of: Resource::Memory,
+        resource: Resource::Memory,
         settings: vec![HEAP],
     }))
 }
 
-pub(super) fn recommended(share: &Share) -> Vec<RecommendedSetting> {
-    let value = write_size((share.memory_bytes >> 21).clamp(512, 31 << 10) << 20);
+pub(super) fn recommended(share: &ResourceShare) -> Vec<RecommendedSetting> {
+    let value = format_size((share.memory_bytes >> 21).clamp(512, 31 << 10) << 20);
     vec![RecommendedSetting {
         name: HEAP.into(),
         value,
@@ -111,7 +111,7 @@ pub(super) fn recommended(share: &Share) -> Vec<RecommendedSetting> {
 
 /// The limit that the node has started with.
 pub(super) async fn disk_free_limit(node: &Node) -> Option<u64> {
-    size(at_start::in_force(node).await.ok()?.get(DISK_FREE)?)
+    parse_size(start_parameters::in_force(node).await.ok()?.get(DISK_FREE)?)
 }
 
 /// The only place where the server may have repositories.
@@ -172,11 +172,11 @@ fn network(node: &Node) -> [Value; 2] {
     }
 }
 
-pub(super) fn service(node: &Node) -> Service {
+pub(super) fn service(node: &Node) -> ServiceSpec {
     let plan = &node.plan;
     let all = parameters();
     let dir = config_dir(node);
-    let mut own: BTreeMap<&str, String> = at_start::wanted(&all, node)
+    let mut own: BTreeMap<&str, String> = start_parameters::wanted(&all, node)
         .map(|(parameter, value)| (parameter.name.as_str(), with_unit(parameter, value)))
         .collect();
     let heap = own.remove(HEAP).unwrap_or_default();
@@ -218,18 +218,18 @@ pub(super) fn service(node: &Node) -> Service {
     // All nodes of a host write a snapshot into the directory of one, which may be added later.
     let nodes = node.paths.root.parent().unwrap_or(&node.paths.root);
     let spec = node
-        .instance("java", arguments(node, heap.trim_end_matches('b')), "opensearch.log")
+        .instance_spec("java", arguments(node, heap.trim_end_matches('b')), "opensearch.log")
         .with_access(nodes);
     let files = files
         .map(|(name, text)| private_file(dir.join(name), text))
         .chain(security)
-        .chain([at_start::file(&all, node)])
+        .chain([start_parameters::file(&all, node)])
         .collect();
-    Service { files, spec, ready_within: Duration::from_secs(180) }
+    ServiceSpec { files, spec, ready_within: Duration::from_secs(180) }
 }
 
 fn with_unit(parameter: &Parameter, value: &str) -> String {
-    at_start::plain(parameter, value)
+    start_parameters::plain(parameter, value)
         + if matches!(parameter.kind, ParameterKind::Size { .. }) { "b" } else { "" }
 }
 

@@ -1,26 +1,26 @@
 //! Implements `Engine` for OpenSearch: its description, its capabilities, and delegation to the
 //! other modules.
 
-use super::{NAME, OpenSearch, accounts, capture, config, members::Standing, probe};
+use super::{NAME, OpenSearch, accounts, capture, config, members::MemberPhase, probe};
 use crate::java;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{
-        Abilities, Configured, Engine, Info, Installed, Need, Node, Server, Service, Settings,
-        Share, WireProtocol,
+        Capabilities, ConfigureOutcome, Engine, EngineInfo, InstalledEngine, ManagedServer, Node,
+        ResourceNeed, ResourceShare, ServiceSpec, SettingsManager, WireProtocol,
     },
-    install::Archive,
+    install::VendorArchive,
     runtime::Runtime,
 };
 use mainstay_engine_support::{
-    arg, at_start, host_files, newest_first, os_user, roots, version_key,
+    arg, host_files, newest_first, os_user, roots, start_parameters, version_key,
 };
 use mainstay_model::{
     Time,
-    cluster::Mode,
+    cluster::ClusterMode,
     engine::{EngineCategory, Parameter, RecommendedSetting},
-    node::Observed,
+    node::NodeObservation,
 };
 use std::{
     collections::BTreeMap,
@@ -32,108 +32,116 @@ const OLDEST: [u32; 2] = [2, 19];
 
 #[async_trait]
 impl Engine for OpenSearch {
-    fn info(&self) -> Info {
-        Info {
+    fn info(&self) -> EngineInfo {
+        EngineInfo {
             name: NAME,
             title: "OpenSearch",
             category: EngineCategory::Analytics,
             purpose: "Full-text search and analysis of logs and documents, over HTTP.",
             default_port: 9200,
-            modes: &[Mode::Single, Mode::MultiPrimary],
+            modes: &[ClusterMode::Single, ClusterMode::MultiPrimary],
             peer_ports: Some(config::PEER_PORTS),
             partitions_data: true,
             install_hint: "download the Linux .tar.gz of OpenSearch 2.19 or later from opensearch.org",
-            archive: Some(Archive {
+            archive: Some(VendorArchive {
                 folder: "opensearch-",
                 home: "usr/share/opensearch",
-                ..Archive::DEFAULT
+                ..VendorArchive::DEFAULT
             }),
             tls_url: "https://{}",
             other_parameters: Some("settings of an index are set with PUT /INDEX/_settings"),
             series_numbers: 2,
             wire: WireProtocol::HTTP,
             client_family: NAME,
-            download: "one .tar.zst file with a snapshot repository",
-            ..Info::DEFAULT
+            download_description: "one .tar.zst file with a snapshot repository",
+            ..EngineInfo::DEFAULT
         }
     }
 
-    async fn discover(&self, _runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+    async fn discover(&self, _runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
         newest_first(roots(extra).filter_map(|root| installed_in(root, extra)).flatten().collect())
     }
 
-    async fn probe(&self, node: &Node, now: Time) -> Observed {
+    async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
         probe::probe(node, now).await
     }
 
-    async fn started(&self, node: &Node) -> Result<()> {
-        Standing::Member.write(node).await?;
+    async fn after_start(&self, node: &Node) -> Result<()> {
+        MemberPhase::Member.write(node).await?;
         capture::remove_leftovers(node).await?;
         accounts::let_clients_in(node).await
     }
 
-    fn abilities(&self) -> Abilities<'_> {
-        Abilities {
+    fn capabilities(&self) -> Capabilities<'_> {
+        Capabilities {
             server: Some(self),
             backups: Some(self),
             accounts: Some(self),
             assertion_queries: Some(self),
             multi_primary: Some(self),
-            ..Abilities::default()
+            ..Capabilities::default()
         }
     }
 }
 
 #[async_trait]
-impl Settings for OpenSearch {
+impl SettingsManager for OpenSearch {
     fn parameters(&self, _version: &str) -> Vec<Parameter> {
         config::parameters()
     }
 
-    fn needs(&self, _version: &str, settings: &BTreeMap<String, String>) -> Vec<Need> {
+    fn resource_needs(
+        &self,
+        _version: &str,
+        settings: &BTreeMap<String, String>,
+    ) -> Vec<ResourceNeed> {
         config::needs(settings)
     }
 
-    fn recommended(&self, _version: &str, share: &Share) -> Vec<RecommendedSetting> {
+    fn recommended(&self, _version: &str, share: &ResourceShare) -> Vec<RecommendedSetting> {
         config::recommended(share)
     }
 
-    async fn configure(&self, node: &Node) -> Result<Configured> {
-        at_start::configure(&config::parameters(), node).await
+    async fn configure(&self, node: &Node) -> Result<ConfigureOutcome> {
+        start_parameters::configure(&config::parameters(), node).await
     }
 
-    async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
-        at_start::in_force(node).await
+    async fn current_settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+        start_parameters::in_force(node).await
     }
 }
 
 #[async_trait]
-impl Server for OpenSearch {
+impl ManagedServer for OpenSearch {
     async fn check_data(&self, node: &Node) -> Result<()> {
-        Standing::read(node).await.map(drop)
+        MemberPhase::read(node).await.map(drop)
     }
 
-    async fn startable(&self, node: &Node) -> Result<Node> {
+    async fn prepare_start(&self, node: &Node) -> Result<Node> {
         let mut node = node.clone();
-        if Standing::read(&node).await? == Standing::Begins {
+        if MemberPhase::read(&node).await? == MemberPhase::Begins {
             node.plan.settings.insert(config::BEGINS.into(), String::new());
         }
         config::make_directories(&node).await.map(|()| node)
     }
 
-    fn service(&self, node: &Node) -> Service {
+    fn service(&self, node: &Node) -> ServiceSpec {
         config::service(node)
     }
 
     /// The server makes its files itself.
     async fn bootstrap(&self, node: &Node) -> Result<()> {
-        if Standing::read(node).await.is_ok() { Ok(()) } else { Standing::Begins.write(node).await }
+        if MemberPhase::read(node).await.is_ok() {
+            Ok(())
+        } else {
+            MemberPhase::Begins.write(node).await
+        }
     }
 }
 
 /// `bin_dir` is that of Java: the package's own, or the machine's. Without the security plugin
 /// anybody could read all data.
-fn installed_in(root: &Path, extra: &[PathBuf]) -> Option<Vec<Installed>> {
+fn installed_in(root: &Path, extra: &[PathBuf]) -> Option<Vec<InstalledEngine>> {
     let home = Some(root.join("usr/share/opensearch"))
         .filter(|home| host_files::is_dir(home.join("plugins/opensearch-security")))?;
     let version = host_files::read_dir(home.join("lib")).ok()?.flatten().find_map(|jar| {
@@ -150,7 +158,7 @@ fn installed_in(root: &Path, extra: &[PathBuf]) -> Option<Vec<Installed>> {
     let own = Some(home.join("jdk/bin")).filter(|dir| host_files::is_file(dir.join("java")));
     let user = os_user(NAME).or_else(|| os_user("nobody"));
     let env = BTreeMap::from([(config::HOME.into(), arg(&home))]);
-    let with = |bin_dir| Installed {
+    let with = |bin_dir| InstalledEngine {
         version: version.clone(),
         bin_dir,
         user: user.clone(),

@@ -12,11 +12,11 @@ use crate::http::{each, text};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Node, Upstream},
+    engine::{ClusterPeer, Node},
     files::{self, unblocked},
-    multi_primary::{Bootstrap, Membership, MultiPrimary, StopFor},
+    multi_primary::{ClusterBootstrap, MultiPrimary, QuorumStatus, StopReason},
     progress::Progress,
-    storage::Source,
+    storage::SnapshotSource,
 };
 use mainstay_engine_support::{data_lost, private_file};
 use mainstay_model::{Error, ErrorCode};
@@ -38,18 +38,18 @@ const EXCLUSIONS: &str = "/_cluster/voting_config_exclusions";
 /// and nothing starts.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Standing {
+pub(super) enum MemberPhase {
     Begins,
     Joins,
     Member,
 }
 
-impl Standing {
-    pub async fn read(node: &Node) -> Result<Standing> {
+impl MemberPhase {
+    pub async fn read(node: &Node) -> Result<MemberPhase> {
         let path = node.paths.data.join(FILE);
         let files = node.paths.data.join(SERVER_DIR);
         match unblocked::read(&path).await.map(|bytes| serde_json::from_slice(&bytes)) {
-            Ok(Ok(Standing::Member)) if !files::is_dir(&files) => Err(data_lost(node, &files)),
+            Ok(Ok(MemberPhase::Member)) if !files::is_dir(&files) => Err(data_lost(node, &files)),
             Ok(Ok(standing)) => Ok(standing),
             Err(e) if e.kind() != ErrorKind::NotFound => {
                 Err(Error::from(e).context(format!("reading {}", path.display())))
@@ -78,17 +78,17 @@ impl MultiPrimary for OpenSearch {
         ]
     }
 
-    fn bootstrap(&self) -> Option<&dyn Bootstrap> {
+    fn bootstrap(&self) -> Option<&dyn ClusterBootstrap> {
         None
     }
 
-    async fn join(&self, node: &Node, _member: &Upstream, _progress: &Progress) -> Result<()> {
-        Standing::Joins.write(node).await
+    async fn join(&self, node: &Node, _member: &ClusterPeer, _progress: &Progress) -> Result<()> {
+        MemberPhase::Joins.write(node).await
     }
 
-    async fn may_stop(&self, node: &Node, purpose: StopFor) -> Result<()> {
+    async fn check_can_stop(&self, node: &Node, purpose: StopReason) -> Result<()> {
         let name = &node.plan.name;
-        if matches!(purpose, StopFor::Removal | StopFor::Move)
+        if matches!(purpose, StopReason::Removal | StopReason::Move)
             || node.plan.peers.as_ref().is_none_or(Vec::is_empty)
         {
             return Ok(());
@@ -96,7 +96,7 @@ impl MultiPrimary for OpenSearch {
         let Some(indices) = wait_for_copies(node, name, true).await? else {
             let shards = Shards::read(&admin(node)?).await?;
             let alone = Some(shards.only_at(name, false))
-                .filter(|alone| purpose == StopFor::Resync && !alone.is_empty());
+                .filter(|alone| purpose == StopReason::Resync && !alone.is_empty());
             return alone.map_or(Ok(()), |alone| {
                 Err(only_copy(
                     name,
@@ -109,7 +109,7 @@ impl MultiPrimary for OpenSearch {
     }
 
     /// The cluster does not say which node had a shard, so every shard that is missing counts.
-    async fn sole_copies(&self, node: &Node, _absent: &Upstream) -> Result<Option<String>> {
+    async fn sole_copies(&self, node: &Node, _absent: &ClusterPeer) -> Result<Option<String>> {
         let shards = Shards::read(&admin(node)?).await?;
         let indices = shards.incomplete();
         Ok((!indices.is_empty()).then(|| format!("shards of the indices {}", named(&indices))))
@@ -123,7 +123,7 @@ impl MultiPrimary for OpenSearch {
         keep_shards_off(node, Value::Null).await
     }
 
-    async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
+    async fn remove_member(&self, node: &Node, leaving: &ClusterPeer) -> Result<()> {
         const DOING: &str = "taking the vote from a node";
         // One that is down loses its vote by itself.
         let Some(id) = move_shards_off(node, &leaving.name).await? else { return Ok(()) };
@@ -134,18 +134,18 @@ impl MultiPrimary for OpenSearch {
         api.ask(DOING, Method::POST, &format!("{EXCLUSIONS}?node_ids={id}"), None).await.map(drop)
     }
 
-    async fn lend(&self, node: &Node, name: &str) -> Result<Box<dyn Source>> {
+    async fn serve_files(&self, node: &Node, name: &str) -> Result<Box<dyn SnapshotSource>> {
         super::capture::lend(node, name).await
     }
 
-    async fn membership(&self, node: &Node) -> Result<Membership> {
+    async fn membership(&self, node: &Node) -> Result<QuorumStatus> {
         let path = "/_cluster/state/cluster_manager_node,nodes?local=true&filter_path=cluster_manager_node,nodes.*.name";
         let state =
             admin(node)?.within(Duration::from_secs(2)).answer(Method::GET, path, None).await?.body;
         let serves = state["cluster_manager_node"].is_string();
         let names = values(&state["nodes"]).map(|other| text(&other["name"]).to_string());
         let others = names.filter(|name| serves && *name != node.plan.name).collect();
-        Ok(Membership {
+        Ok(QuorumStatus {
             serves,
             others,
             position: None,

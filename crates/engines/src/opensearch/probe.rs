@@ -5,10 +5,10 @@ use mainstay_drivers::{
     Result,
     engine::{Exposure, Node},
 };
-use mainstay_engine_support::{at_start, without_server};
+use mainstay_engine_support::{start_parameters, without_server};
 use mainstay_model::{
     ErrorCode, Time,
-    node::{EngineState, NodeRole, Observed},
+    node::{EngineState, NodeObservation, NodeRole},
 };
 use reqwest::Method;
 use std::time::Duration;
@@ -18,18 +18,20 @@ pub(crate) const NO_MAJORITY: &str = "it is starting, or not connected to a majo
 /// Both calls of a probe fit into its three seconds.
 const GLANCE: Duration = Duration::from_millis(1400);
 
-pub(crate) async fn probe(node: &Node, now: Time) -> Observed {
+pub(crate) async fn probe(node: &Node, now: Time) -> NodeObservation {
     match look(node, now).await {
         Ok(seen) => seen,
         Err(e) if e.code == ErrorCode::NoServer => without_server(node, now).await,
-        Err(e) => Observed::unknown(now, e.message),
+        Err(e) => NodeObservation::unknown(now, e.message),
     }
 }
 
-async fn look(node: &Node, now: Time) -> Result<Observed> {
+async fn look(node: &Node, now: Time) -> Result<NodeObservation> {
     const DOING: &str = "asking for its status";
-    let starting =
-        |why: &str| Observed { state: EngineState::Starting, ..Observed::unknown(now, why) };
+    let starting = |why: &str| NodeObservation {
+        state: EngineState::Starting,
+        ..NodeObservation::unknown(now, why)
+    };
     let api = admin(node)?.within(GLANCE);
     // Mainstay's certificate gets in before the accounts are loaded.
     if node.exposure == Exposure::Isolated
@@ -39,7 +41,7 @@ async fn look(node: &Node, now: Time) -> Result<Observed> {
     }
     let health = api.answer(Method::GET, "/_cluster/health?local=true", None).await?;
     if health.status == 503 || health.body["discovered_cluster_manager"] == false {
-        return Ok(Observed { link_up: Some(false), ..starting(NO_MAJORITY) });
+        return Ok(NodeObservation { link_up: Some(false), ..starting(NO_MAJORITY) });
     }
     if !health.status.is_success() {
         return Err(api.refused(DOING, &health));
@@ -54,13 +56,15 @@ async fn look(node: &Node, now: Time) -> Result<Observed> {
         }
         blocked = blocked.or(shards.missing());
     }
-    Ok(Observed {
+    Ok(NodeObservation {
         state: EngineState::Ready,
         role: Some(NodeRole::Primary),
         detail: None,
         blocked,
-        waiting: at_start::waiting(&config::parameters(), node).await.unwrap_or_default(),
-        ..Observed::unknown(now, "")
+        pending_settings: start_parameters::waiting(&config::parameters(), node)
+            .await
+            .unwrap_or_default(),
+        ..NodeObservation::unknown(now, "")
     })
 }
 

@@ -6,26 +6,26 @@ use super::{
     assertion_queries::in_path,
     capture::{DOCUMENTS, LONG, SNAPSHOT, capture, count, refresh},
     config::SNAPSHOT_DIR,
-    members::Standing,
+    members::MemberPhase,
     shards::named,
 };
 use crate::http::{each, text};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Backups, Node},
+    engine::{AccountManager, Backups, Node},
     progress::Progress,
-    storage::Source,
+    storage::SnapshotSource,
 };
 use mainstay_engine_support::{
+    checksummed_source::{self, SUMS},
     give_to, not_newer, remove_dir,
     staged::{STILL, while_it_grows},
-    summed::{self, SUMS},
 };
 use mainstay_model::{
     Error, ErrorCode,
-    backup::{Check, Facts},
-    text::count as counted,
+    backup::{BackupMetadata, Check},
+    text::pluralize as counted,
 };
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -39,19 +39,19 @@ const DOING: &str = "restoring the snapshot";
 
 #[async_trait]
 impl Backups for OpenSearch {
-    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         capture(node, progress).await
     }
 
-    async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         not_newer(node, facts)?;
-        let checked = summed::verify(&node.paths.data).await?;
-        Standing::Begins.write(node).await?;
+        let checked = checksummed_source::verify(&node.paths.data).await?;
+        MemberPhase::Begins.write(node).await?;
         give_to(node, &node.paths.data).await?;
         Ok(vec![checked])
     }
 
-    async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+    async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         self.ensure(node).await?;
         let snapshot = restore(node).await?;
         let api = admin(node)?;
@@ -83,12 +83,12 @@ impl Backups for OpenSearch {
         Ok(vec![Check::new("document_counts", wrong.is_empty(), detail)])
     }
 
-    async fn prove(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
+    async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
         let path = "/_search?size=100&track_total_hits=true&expand_wildcards=open&allow_partial_search_results=false";
         let api = super::accounts::as_user(node)?.within(STILL);
         let found = match api.answer(Method::GET, path, None).await? {
             blocked if blocked.status == 403 => {
-                return Ok(vec![Check::absent("search", blocked.reason())]);
+                return Ok(vec![Check::skipped("search", blocked.reason())]);
             }
             failed if !failed.status.is_success() => {
                 return Err(api.refused("searching all indices", &failed));
@@ -99,14 +99,14 @@ impl Backups for OpenSearch {
         Ok(vec![Check::new("search", true, format!("a search of all indices found {documents}"))])
     }
 
-    fn is_alarm(&self, line: &str) -> bool {
+    fn is_damage_report(&self, line: &str) -> bool {
         ["CorruptIndexException", "TranslogCorruptedException", "CorruptStateException"]
             .iter()
             .any(|words| line.contains(words))
     }
 
-    async fn settle(&self, node: &Node) -> Result<()> {
-        Standing::Member.write(node).await?;
+    async fn finish_restore(&self, node: &Node) -> Result<()> {
+        MemberPhase::Member.write(node).await?;
         remove_dir(&node.paths.data.join(SNAPSHOT_DIR)).await
     }
 

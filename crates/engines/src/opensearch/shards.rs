@@ -3,7 +3,7 @@
 use super::api::get;
 use crate::http::{Api, each, text};
 use mainstay_drivers::Result;
-use mainstay_model::error::shown;
+use mainstay_model::error::sanitize;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ pub(super) fn values(object: &Value) -> impl Iterator<Item = &Value> {
 pub(super) fn named(indices: &BTreeSet<&str>) -> String {
     let more =
         if indices.len() > 5 { format!(" and {} more", indices.len() - 5) } else { String::new() };
-    indices.iter().take(5).map(|index| shown(index)).collect::<Vec<_>>().join(", ") + &more
+    indices.iter().take(5).map(|index| sanitize(index)).collect::<Vec<_>>().join(", ") + &more
 }
 
 fn serves(copy: &Value) -> bool {

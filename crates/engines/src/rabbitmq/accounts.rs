@@ -12,7 +12,7 @@ use crate::http::each;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Node},
+    engine::{AccountManager, Node},
     files,
 };
 use mainstay_engine_support::{private_file, remove_file};
@@ -25,7 +25,7 @@ const REFUSING: &str = "refuses-clients";
 const DOING: &str = "setting up its accounts";
 
 #[async_trait]
-impl AccountKeeper for RabbitMq {
+impl AccountManager for RabbitMq {
     fn credentials_for(&self, _cluster: &ClusterName, password: Secret) -> Credentials {
         Credentials { user: USER.into(), password, database: None }
     }

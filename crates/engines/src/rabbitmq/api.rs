@@ -4,17 +4,17 @@ use super::{
     config::{self, HOME, NO_EPMD, environment, management, management_socket},
     own_user::{OWN_USER, own_password},
 };
-use crate::http::{Api, At, each, text};
+use crate::http::{Api, HttpTarget, each, text};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{
     Result,
-    engine::{Exposure, Node, Upstream},
-    runtime::Exec,
+    engine::{ClusterPeer, Exposure, Node},
+    runtime::ToolCommand,
 };
-use mainstay_engine_support::{at_start, served_instance, without_server};
+use mainstay_engine_support::{served_instance, start_parameters, without_server};
 use mainstay_model::{
     Error, ErrorCode, Time,
-    node::{EngineState, NodeRole, Observed},
+    node::{EngineState, NodeObservation, NodeRole},
 };
 use reqwest::Method;
 use serde_json::Value;
@@ -22,14 +22,18 @@ use std::time::Duration;
 
 pub(super) fn api(node: &Node) -> Api {
     let at = match node.exposure {
-        Exposure::Served => At::Tcp(management(node.plan.address, node.plan.port)),
-        Exposure::Isolated => At::Socket(management_socket(node)),
+        Exposure::Served => HttpTarget::Tcp(management(node.plan.address, node.plan.port)),
+        Exposure::Isolated => HttpTarget::Socket(management_socket(node)),
     };
     Api::new(&node.plan.name, at, authorization(node))
 }
 
-pub(super) fn api_at(node: &Node, other: &Upstream) -> Api {
-    Api::new(&other.name, At::Tcp(management(other.address, other.port)), authorization(node))
+pub(super) fn api_at(node: &Node, other: &ClusterPeer) -> Api {
+    Api::new(
+        &other.name,
+        HttpTarget::Tcp(management(other.address, other.port)),
+        authorization(node),
+    )
 }
 
 fn authorization(node: &Node) -> String {
@@ -87,11 +91,11 @@ pub(super) async fn tool(node: &Node, name: &str, target: &str, args: &[&str]) -
     // Without it, the tool turns to the system's resolver, which does not know the first node.
     env.insert("RABBITMQ_NODENAME".into(), target.into());
     let script = format!("{}/escript/{name}", env.get(HOME).map_or("", String::as_str));
-    let exec = Exec {
+    let exec = ToolCommand {
         env,
         working_dir: node.paths.run.clone(),
         timeout: Duration::from_secs(15 * 60),
-        ..node.tool(
+        ..node.tool_command(
             "escript",
             [&script, "--longnames", "--node", target]
                 .iter()
@@ -119,14 +123,16 @@ pub(super) async fn tool(node: &Node, name: &str, target: &str, args: &[&str]) -
 }
 
 /// Asks nothing that the node would ask the others, one of which may hang.
-pub(super) async fn probe(node: &Node, now: Time) -> Observed {
-    let starting =
-        |why: &str| Observed { state: EngineState::Starting, ..Observed::unknown(now, why) };
+pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
+    let starting = |why: &str| NodeObservation {
+        state: EngineState::Starting,
+        ..NodeObservation::unknown(now, why)
+    };
     let api = api(node).within(mainstay_drivers::engine::PROBE_TIMEOUT);
     let answer = match api.answer(Method::GET, "/api/health/checks/local-alarms", None).await {
         Ok(answer) => answer,
         Err(e) if e.code == ErrorCode::NoServer => return without_server(node, now).await,
-        Err(e) => return Observed::unknown(now, e.message),
+        Err(e) => return NodeObservation::unknown(now, e.message),
     };
     let is_served = node.exposure == Exposure::Served;
     if is_served
@@ -142,13 +148,15 @@ pub(super) async fn probe(node: &Node, now: Time) -> Observed {
     };
     let blocked = each(&answer.body["alarms"]).next().map(alarm);
     match answer.status {
-        status if status.is_success() || blocked.is_some() => Observed {
+        status if status.is_success() || blocked.is_some() => NodeObservation {
             state: EngineState::Ready,
             role: Some(NodeRole::Primary),
             detail: None,
             blocked,
-            waiting: at_start::waiting(&config::parameters(), node).await.unwrap_or_default(),
-            ..Observed::unknown(now, "")
+            pending_settings: start_parameters::waiting(&config::parameters(), node)
+                .await
+                .unwrap_or_default(),
+            ..NodeObservation::unknown(now, "")
         },
         _ if answer.refuses_login() && (!is_served || has_just_started(node, now).await) => {
             starting("it is loading its users")
@@ -156,14 +164,14 @@ pub(super) async fn probe(node: &Node, now: Time) -> Observed {
         _ if answer.refuses_login() => {
             let cluster = &node.plan.cluster_name;
             let name = &node.plan.name;
-            Observed::unknown(
+            NodeObservation::unknown(
                 now,
                 format!(
                     "the user {OWN_USER} was changed or deleted; `mainstay node restart {cluster} {name}` restores it"
                 ),
             )
         }
-        _ => Observed::unknown(now, answer.reason()),
+        _ => NodeObservation::unknown(now, answer.reason()),
     }
 }
 

@@ -10,16 +10,16 @@ use mainstay_drivers::{
     Result,
     engine::{AssertionQueries, NOT_THERE, Node},
 };
-use mainstay_model::{Error, ErrorCode, backup::Facts, error::shown};
+use mainstay_model::{Error, ErrorCode, backup::BackupMetadata, error::sanitize};
 use std::time::Duration;
 
 #[async_trait]
 impl AssertionQueries for RabbitMq {
-    fn form(&self) -> &'static str {
+    fn syntax(&self) -> &'static str {
         "queues, or messages QUEUE (in all virtual hosts together)"
     }
 
-    async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
+    async fn run_query(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
         let (verb, name) = mainstay_engine_support::verb_and_name(question);
         let all = async || queues(&api(node).within(within)).await;
         match (&*verb, name) {
@@ -34,13 +34,13 @@ impl AssertionQueries for RabbitMq {
                 if lengths.is_empty() {
                     return Err(Error::failed(
                         NOT_THERE,
-                        format!("there is no queue {}", shown(name)),
+                        format!("there is no queue {}", sanitize(name)),
                     ));
                 }
                 let unknown = || {
                     Error::failed(
                         ErrorCode::NotReported,
-                        format!("the queue {} has not reported its length yet", shown(name)),
+                        format!("the queue {} has not reported its length yet", sanitize(name)),
                     )
                 };
                 lengths
@@ -49,11 +49,11 @@ impl AssertionQueries for RabbitMq {
                     .map(|sum| sum.to_string())
                     .ok_or_else(unknown)
             }
-            _ => Err(Error::invalid("query", format!("must be {}", self.form()))),
+            _ => Err(Error::invalid("query", format!("must be {}", self.syntax()))),
         }
     }
 
-    fn applies_to(&self, question: &str, backup: &Facts) -> bool {
+    fn applies_to(&self, question: &str, backup: &BackupMetadata) -> bool {
         has_messages(backup) || mainstay_engine_support::verb_and_name(question).0 != "messages"
     }
 }

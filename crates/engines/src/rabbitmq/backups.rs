@@ -13,22 +13,22 @@ use crate::http::each;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Backups, Node, StoppedBackups, Target},
+    engine::{AccountManager, Backups, ColdBackups, Node, TargetCluster},
     files::unblocked,
     progress::Progress,
     runtime::InstanceState,
-    storage::Source,
+    storage::SnapshotSource,
     upgrade::same_series,
 };
 use mainstay_engine_support::{
+    checksummed_source::{self, ChecksummedItem, ChecksummedSource, SUMS},
     give_to, not_newer, remove_file, served_instance,
-    summed::{self, Item, SUMS, Summed},
 };
 use mainstay_model::{
     Error, ErrorCode,
-    backup::{Check, Facts},
+    backup::{BackupMetadata, Check},
     node::NodeRole,
-    text::count,
+    text::pluralize,
 };
 use std::{
     path::{Path, PathBuf},
@@ -46,25 +46,25 @@ const STILL: Duration = Duration::from_secs(120);
 /// How long no further queue may report its length.
 const SILENT: Duration = Duration::from_secs(20);
 
-pub(super) fn has_messages(facts: &Facts) -> bool {
+pub(super) fn has_messages(facts: &BackupMetadata) -> bool {
     facts.contents.as_deref() == Some(ALL)
 }
 
-fn facts(node: &Node, contents: &str) -> Facts {
-    Facts {
+fn facts(node: &Node, contents: &str) -> BackupMetadata {
+    BackupMetadata {
         engine: NAME.into(),
         engine_version: node.installed.version.clone(),
         contents: Some(contents.into()),
         node: node.plan.name.clone(),
         role: Some(NodeRole::Primary),
         as_of: Some(jiff::Timestamp::now().into()),
-        ..Facts::default()
+        ..BackupMetadata::default()
     }
 }
 
 #[async_trait]
-impl StoppedBackups for RabbitMq {
-    async fn capture(&self, node: &Node, _progress: &Progress) -> Result<Box<dyn Source>> {
+impl ColdBackups for RabbitMq {
+    async fn capture(&self, node: &Node, _progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         if !is_first_and_alone(node).await? {
             let cluster = &node.plan.cluster_name;
             let sentence = format!(
@@ -75,7 +75,7 @@ impl StoppedBackups for RabbitMq {
         }
         let before = node.runtime.inspect(&served_instance(node)).await?;
         let data = node.paths.data.clone();
-        let mut items = tokio::task::spawn_blocking(move || summed::below(&data))
+        let mut items = tokio::task::spawn_blocking(move || checksummed_source::below(&data))
             .await
             .map_err(Error::internal)??;
         items.remove(Path::new(member::FILE));
@@ -92,44 +92,49 @@ impl StoppedBackups for RabbitMq {
                 )),
             }
         };
-        Ok(Box::new(Summed::new(items, finish)))
+        Ok(Box::new(ChecksummedSource::new(items, finish)))
     }
 }
 
 #[async_trait]
 impl Backups for RabbitMq {
-    fn check_restore_target(&self, facts: &Facts, _target: &Target<'_>) -> Result<Vec<String>> {
+    fn check_restore_target(
+        &self,
+        facts: &BackupMetadata,
+        _target: &TargetCluster<'_>,
+    ) -> Result<Vec<String>> {
         Ok(Vec::from_iter(
             (!has_messages(facts))
                 .then(|| "this backup has no messages: all queues are empty afterwards".into()),
         ))
     }
 
-    async fn capture(&self, node: &Node, _progress: &Progress) -> Result<Box<dyn Source>> {
+    async fn capture(&self, node: &Node, _progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         let mut facts = facts(node, DEFINITIONS);
         let all = definitions::export(node).await?;
         facts.exact.extend(
             definitions::KINDS
                 .map(|kind| (format!("definitions.{kind}"), each(&all[kind]).count() as u64)),
         );
-        let file = Item::Bytes(serde_json::to_vec_pretty(&all).map_err(Error::internal)?);
-        Ok(Box::new(Summed::new([(definitions::FILE.into(), file)].into(), move || {
+        let file =
+            ChecksummedItem::Bytes(serde_json::to_vec_pretty(&all).map_err(Error::internal)?);
+        Ok(Box::new(ChecksummedSource::new([(definitions::FILE.into(), file)].into(), move || {
             Ok(facts.clone())
         })))
     }
 
-    fn note(&self) -> Option<&'static str> {
+    fn caveat(&self) -> Option<&'static str> {
         Some(
             "A backup of a running RabbitMQ has its definitions (users, exchanges, queues, bindings, policies), but no messages. To back up \
              the messages too, stop the cluster first; that works for a cluster of one node.",
         )
     }
 
-    fn while_stopped(&self) -> Option<&dyn StoppedBackups> {
+    fn cold_backups(&self) -> Option<&dyn ColdBackups> {
         Some(self)
     }
 
-    async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         not_newer(node, facts)?;
         let series = |version: &str| version.split('.').take(2).collect::<Vec<_>>().join(".");
         if has_messages(facts)
@@ -141,13 +146,13 @@ impl Backups for RabbitMq {
             );
             return Err(Error::failed(ErrorCode::WrongVersion, sentence));
         }
-        let checked = summed::verify(&node.paths.data).await?;
+        let checked = checksummed_source::verify(&node.paths.data).await?;
         Member::default().write(node).await?;
         give_to(node, &node.paths.data).await?;
         Ok(vec![checked])
     }
 
-    async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+    async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         let mut checks = vec![];
         if !has_messages(facts) {
             let wanted = unblocked::read(node.paths.data.join(definitions::FILE)).await?;
@@ -161,7 +166,7 @@ impl Backups for RabbitMq {
         Ok(checks)
     }
 
-    async fn prove(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
+    async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
         let answer = api(node)
             .answer(reqwest::Method::GET, "/api/health/checks/virtual-hosts", None)
             .await?;
@@ -170,11 +175,11 @@ impl Backups for RabbitMq {
                 Check::new("virtual_hosts", true, "every virtual host has opened its message store")
             }
             Some("failed") => Check::new("virtual_hosts", false, answer.reason()),
-            _ => Check::absent("virtual_hosts", answer.reason()),
+            _ => Check::skipped("virtual_hosts", answer.reason()),
         }])
     }
 
-    fn is_alarm(&self, line: &str) -> bool {
+    fn is_damage_report(&self, line: &str) -> bool {
         [
             "checksum_validation_failure",
             "ra_log_segment_crc_check_failure",
@@ -184,7 +189,7 @@ impl Backups for RabbitMq {
         .any(|words| line.contains(words))
     }
 
-    async fn settle(&self, node: &Node) -> Result<()> {
+    async fn finish_restore(&self, node: &Node) -> Result<()> {
         remove_file(&node.paths.data.join(definitions::FILE)).await
     }
 
@@ -221,7 +226,7 @@ impl Backups for RabbitMq {
 
 /// A queue that does not come up may be slow as well as damaged, so that is an error and no failed
 /// check.
-async fn queues_run(node: &Node, facts: &Facts) -> Result<Check> {
+async fn queues_run(node: &Node, facts: &BackupMetadata) -> Result<Check> {
     let mut fewest = usize::MAX;
     let mut since = Instant::now();
     loop {
@@ -246,7 +251,7 @@ async fn queues_run(node: &Node, facts: &Facts) -> Result<Check> {
             return Ok(Check::new(
                 "queues",
                 true,
-                format!("{} running{messages}", count(all.len(), "queue")),
+                format!("{} running{messages}", pluralize(all.len(), "queue")),
             ));
         }
         if down.len() < fewest {
@@ -268,7 +273,7 @@ async fn messages(node: &Node) -> Result<String> {
     loop {
         sleep(Duration::from_millis(1500)).await;
         let all = queues(&api(node)).await?;
-        let sum = count(
+        let sum = pluralize(
             all.iter().filter_map(|queue| queue["messages"].as_u64()).sum::<u64>(),
             "message",
         );

@@ -6,17 +6,16 @@ use super::{
     queue_type::{self, CLASSIC, QUEUE_TYPE, QUORUM},
 };
 use mainstay_drivers::{
-    engine::{Exposure, Node, Service, Share},
+    engine::{Exposure, Node, ResourceShare, ServiceSpec},
     peers::PeerPorts,
     runtime::{FileSpec, InstanceSpec},
 };
 use mainstay_engine_support::{
-    arg,
-    at_start::{self, parameter},
-    derived, private_file,
+    arg, derived, private_file,
+    start_parameters::{self, parameter},
 };
 use mainstay_model::{
-    amount::write_size,
+    amount::format_size,
     engine::{Parameter, ParameterKind, RecommendedSetting},
 };
 use std::{
@@ -38,13 +37,13 @@ pub(super) const NODE_DIR: &str = "node";
 pub(super) const NO_EPMD: &str = "-start_epmd false -erl_epmd_port 25670";
 const DISTRIBUTION_PORT: u16 = 25670;
 pub(super) const PEER_PORTS: PeerPorts = PeerPorts {
-    of: |_, at| {
-        PeerPorts::at(
+    addresses: |_, at| {
+        PeerPorts::on_ip_of(
             at,
             stream_ports(at.ip()).chain([DISTRIBUTION_PORT, management(at.ip(), at.port()).port()]),
         )
     },
-    have_login: true,
+    require_auth: true,
 };
 const MEMORY: &str = "vm_memory_high_watermark.absolute";
 
@@ -97,8 +96,8 @@ pub(super) fn parameters() -> Vec<Parameter> {
     ]
 }
 
-pub(super) fn recommended(share: &Share) -> Vec<RecommendedSetting> {
-    let value = write_size(((share.memory_bytes / 10 * 6) >> 20).max(512) << 20);
+pub(super) fn recommended(share: &ResourceShare) -> Vec<RecommendedSetting> {
+    let value = format_size(((share.memory_bytes / 10 * 6) >> 20).max(512) << 20);
     vec![RecommendedSetting {
         name: MEMORY.into(),
         value,
@@ -154,7 +153,7 @@ pub(super) fn environment(node: &Node) -> BTreeMap<String, String> {
         .collect()
 }
 
-pub(super) fn service(node: &Node) -> Service {
+pub(super) fn service(node: &Node) -> ServiceSpec {
     /// Those of the package's script, without binding schedulers to processors, which other nodes
     /// use too.
     const FLAGS: &str = "-noinput -s rabbit boot -boot start_sasl +W w +pc unicode +P 1048576 +t 5000000 +Q 65536 +zdbbl 128000 +B i \
@@ -177,7 +176,7 @@ pub(super) fn service(node: &Node) -> Service {
         env,
         // A server whose data directory is gone is not started again empty.
         working_dir: node.paths.data.clone(),
-        ..node.instance(
+        ..node.instance_spec(
             "erl",
             format!("{FLAGS} {NO_EPMD} {reach} -name {name}")
                 .split_whitespace()
@@ -186,7 +185,7 @@ pub(super) fn service(node: &Node) -> Service {
             "rabbitmq.log",
         )
     };
-    Service {
+    ServiceSpec {
         files: files(node, first.unwrap_or(node.plan.address)),
         spec,
         ready_within: Duration::from_secs(120),
@@ -222,7 +221,7 @@ fn files(node: &Node, first: IpAddr) -> Vec<FileSpec> {
     ];
     all.into_iter()
         .map(|(name, text)| private_file(node.paths.run.join(name), text))
-        .chain([at_start::file(&parameters(), node)])
+        .chain([start_parameters::file(&parameters(), node)])
         .collect()
 }
 
@@ -269,8 +268,8 @@ fn configuration(node: &Node) -> String {
     });
     lines.extend(queue_type::configuration(node));
     let all = parameters();
-    let chosen = at_start::wanted(&all, node)
-        .map(|(parameter, value)| (&parameter.name, at_start::plain(parameter, value)));
+    let chosen = start_parameters::wanted(&all, node)
+        .map(|(parameter, value)| (&parameter.name, start_parameters::plain(parameter, value)));
     let chosen =
         chosen.filter(|(name, value)| *name != QUEUE_TYPE && (*name != MEMORY || value != "0"));
     lines.extend(chosen.map(|(name, value)| format!("{name} = {value}")));

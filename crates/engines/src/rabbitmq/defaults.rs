@@ -8,7 +8,7 @@ use super::{
 };
 use crate::http::{Api, each, text};
 use async_trait::async_trait;
-use mainstay_drivers::{Result, engine::Node, upkeep::Upkeep};
+use mainstay_drivers::{Result, engine::Node, maintenance::ServerMaintenance};
 use serde_json::{Value, json};
 
 /// The global parameter with the type that the virtual hosts were last given.
@@ -18,7 +18,7 @@ const PRIORITY: i64 = -1_000_000;
 const DOING: &str = "setting the defaults of its queues";
 
 #[async_trait]
-impl Upkeep for RabbitMq {
+impl ServerMaintenance for RabbitMq {
     async fn repair(&self, node: &Node) -> Result<()> {
         apply(node).await
     }

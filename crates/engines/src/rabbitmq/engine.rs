@@ -6,19 +6,20 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{
-        Abilities, Configured, Engine, Info, Installed, Node, Server, Service, Settings, Share,
+        Capabilities, ConfigureOutcome, Engine, EngineInfo, InstalledEngine, ManagedServer, Node,
+        ResourceShare, ServiceSpec, SettingsManager,
     },
-    install::{Distribution, Packages},
+    install::{Distribution, DistroPackages},
     runtime::Runtime,
 };
 use mainstay_engine_support::{
-    arg, at_start, host_files, newest_first, os_user, roots, version_key,
+    arg, host_files, newest_first, os_user, roots, start_parameters, version_key,
 };
 use mainstay_model::{
     Time,
-    cluster::Mode,
+    cluster::ClusterMode,
     engine::{EngineCategory, Parameter, RecommendedSetting},
-    node::Observed,
+    node::NodeObservation,
 };
 use std::{
     collections::BTreeMap,
@@ -27,18 +28,21 @@ use std::{
 
 #[async_trait]
 impl Engine for RabbitMq {
-    fn info(&self) -> Info {
-        Info {
+    fn info(&self) -> EngineInfo {
+        EngineInfo {
             name: NAME,
             title: "RabbitMQ",
             category: EngineCategory::Messaging,
             purpose: "A message broker: work queues, routing and publish/subscribe over AMQP.",
             default_port: 5672,
-            modes: &[Mode::Single, Mode::MultiPrimary],
+            modes: &[ClusterMode::Single, ClusterMode::MultiPrimary],
             peer_ports: Some(config::PEER_PORTS),
             partitions_data: true,
             install_hint: "install RabbitMQ 4.0 or later from the repositories of rabbitmq.com",
-            packages: Packages { names: "rabbitmq-server", on: &[Distribution::Debian13] },
+            packages: DistroPackages {
+                names: "rabbitmq-server",
+                distributions: &[Distribution::Debian13],
+            },
             url_scheme: "amqp",
             tls_url: "amqps://{}",
             other_parameters: Some(
@@ -46,65 +50,65 @@ impl Engine for RabbitMq {
             ),
             series_numbers: 2,
             client_family: NAME,
-            download: "one .tar.zst file with the definitions, or with the data directory",
-            ..Info::DEFAULT
+            download_description: "one .tar.zst file with the definitions, or with the data directory",
+            ..EngineInfo::DEFAULT
         }
     }
 
-    async fn discover(&self, _runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+    async fn discover(&self, _runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
         let mut found: Vec<_> = roots(extra).flat_map(installed_in).collect();
         found.retain(|installed| version_key(&installed.version) >= vec![4]);
         newest_first(found)
     }
 
-    async fn probe(&self, node: &Node, now: Time) -> Observed {
+    async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
         api::probe(node, now).await
     }
 
-    async fn started(&self, node: &Node) -> Result<()> {
+    async fn after_start(&self, node: &Node) -> Result<()> {
         members::announce_first(node).await?;
         defaults::apply(node).await
     }
 
-    fn abilities(&self) -> Abilities<'_> {
-        Abilities {
+    fn capabilities(&self) -> Capabilities<'_> {
+        Capabilities {
             server: Some(self),
             backups: Some(self),
             accounts: Some(self),
             assertion_queries: Some(self),
-            upkeep: Some(self),
+            maintenance: Some(self),
             multi_primary: Some(self),
-            ..Abilities::default()
+            ..Capabilities::default()
         }
     }
 }
 
 #[async_trait]
-impl Settings for RabbitMq {
+impl SettingsManager for RabbitMq {
     fn parameters(&self, _version: &str) -> Vec<Parameter> {
         config::parameters()
     }
 
-    fn recommended(&self, _version: &str, share: &Share) -> Vec<RecommendedSetting> {
+    fn recommended(&self, _version: &str, share: &ResourceShare) -> Vec<RecommendedSetting> {
         config::recommended(share)
     }
 
-    async fn configure(&self, node: &Node) -> Result<Configured> {
-        at_start::configure(&config::parameters(), node).await
+    async fn configure(&self, node: &Node) -> Result<ConfigureOutcome> {
+        start_parameters::configure(&config::parameters(), node).await
     }
 
-    async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
-        at_start::in_force(node).await
+    async fn current_settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+        start_parameters::in_force(node).await
     }
 }
 
 #[async_trait]
-impl Server for RabbitMq {
+impl ManagedServer for RabbitMq {
     async fn check_data(&self, node: &Node) -> Result<()> {
-        self.startable(node).await.map(drop)
+        self.prepare_start(node).await.map(drop)
     }
 
-    async fn startable(&self, node: &Node) -> Result<Node> {
+    async fn prepare_start(&self, node: &Node) -> Result<Node> {
         let mut node = node.clone();
         if let Some(first) = Member::read(&node).await?.first {
             node.plan.settings.insert(config::FIRST_AT.into(), first.to_string());
@@ -112,7 +116,7 @@ impl Server for RabbitMq {
         Ok(node)
     }
 
-    fn service(&self, node: &Node) -> Service {
+    fn service(&self, node: &Node) -> ServiceSpec {
         config::service(node)
     }
 
@@ -121,13 +125,13 @@ impl Server for RabbitMq {
         if Member::read(node).await.is_ok() { Ok(()) } else { Member::default().write(node).await }
     }
 
-    async fn stopping(&self, node: &Node) -> Result<()> {
+    async fn before_stop(&self, node: &Node) -> Result<()> {
         members::drain(node).await
     }
 }
 
 /// `bin_dir` is Erlang's: the package's scripts want to be root, and start `epmd`.
-fn installed_in(root: &Path) -> Vec<Installed> {
+fn installed_in(root: &Path) -> Vec<InstalledEngine> {
     let erlangs =
         ["usr/lib", "usr/lib64", "usr/local/lib"].map(|place| root.join(place).join("erlang/bin"));
     let Some(bin_dir) = erlangs.iter().find(|dir| host_files::is_file(dir.join("erl"))) else {
@@ -148,7 +152,7 @@ fn installed_in(root: &Path) -> Vec<Installed> {
         ];
         let env = env.map(|(name, value)| (name.to_string(), value)).into();
         let user = os_user(NAME).or_else(|| os_user("nobody"));
-        Some(Installed { version, bin_dir: bin_dir.clone(), user, env })
+        Some(InstalledEngine { version, bin_dir: bin_dir.clone(), user, env })
     };
     // Packages have a folder for each version, and a build is one version.
     let packaged = host_files::read_dir(root.join("usr/lib/rabbitmq/lib"))

@@ -9,8 +9,8 @@ use crate::http::{Api, each, text};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Node, Server, Upstream},
-    multi_primary::{Bootstrap, Membership, MultiPrimary, StopFor},
+    engine::{ClusterPeer, ManagedServer, Node},
+    multi_primary::{ClusterBootstrap, MultiPrimary, QuorumStatus, StopReason},
     progress::Progress,
 };
 use mainstay_model::{Error, ErrorCode, Time, node::EngineState};
@@ -39,12 +39,12 @@ impl MultiPrimary for RabbitMq {
         ]
     }
 
-    fn bootstrap(&self) -> Option<&dyn Bootstrap> {
+    fn bootstrap(&self) -> Option<&dyn ClusterBootstrap> {
         None
     }
 
-    async fn join(&self, node: &Node, member: &Upstream, progress: &Progress) -> Result<()> {
-        progress.say("adding the node to the cluster");
+    async fn join(&self, node: &Node, member: &ClusterPeer, progress: &Progress) -> Result<()> {
+        progress.start_phase("adding the node to the cluster");
         let api = api_at(node, member);
         let first = get(
             &api,
@@ -79,13 +79,13 @@ impl MultiPrimary for RabbitMq {
         for name in
             own.names_at(node, node.plan.address).iter().filter(|name| all.contains_key(*name))
         {
-            node.put_files(self.service(&self.startable(node).await?).files).await?;
+            node.put_files(self.service(&self.prepare_start(node).await?).files).await?;
             tool(node, "rabbitmqctl", &joins, &["forget_cluster_node", name]).await?;
         }
         Ok(())
     }
 
-    async fn admit(&self, node: &Node) -> Result<()> {
+    async fn admit_member(&self, node: &Node) -> Result<()> {
         let own = Member::read(node).await?;
         let Some(member) = &own.joins else { return Ok(()) };
         if probe(node, Time::default()).await.state != EngineState::Ready {
@@ -101,13 +101,13 @@ impl MultiPrimary for RabbitMq {
         Member { joins: None, ..own }.write(node).await
     }
 
-    async fn may_stop(&self, node: &Node, purpose: StopFor) -> Result<()> {
+    async fn check_can_stop(&self, node: &Node, purpose: StopReason) -> Result<()> {
         let api = api(node);
         let name = Member::read(node).await?.name(node);
-        if purpose != StopFor::Restart {
+        if purpose != StopReason::Restart {
             let all = placed_queues(&api).await?;
             let is_copied_first =
-                |queue: &Value| purpose == StopFor::Move && queue["type"] == "quorum";
+                |queue: &Value| purpose == StopReason::Move && queue["type"] == "quorum";
             let endangered: Vec<_> =
                 all.iter().filter(|queue| needs(queue, &name) && !is_copied_first(queue)).collect();
             if !endangered.is_empty() {
@@ -122,14 +122,16 @@ impl MultiPrimary for RabbitMq {
         }
         // The queues give up a node that is removed before it stops. One or two nodes cannot keep a
         // quorum.
-        if matches!(purpose, StopFor::Removal | StopFor::Move) || members(&api).await?.len() <= 2 {
+        if matches!(purpose, StopReason::Removal | StopReason::Move)
+            || members(&api).await?.len() <= 2
+        {
             Ok(())
         } else {
             keeps_quorum(node, &api, &name).await
         }
     }
 
-    async fn sole_copies(&self, node: &Node, absent: &Upstream) -> Result<Option<String>> {
+    async fn sole_copies(&self, node: &Node, absent: &ClusterPeer) -> Result<Option<String>> {
         let names = Member::read(node).await?.names_at(node, absent.address);
         let all = placed_queues(&api(node)).await?;
         // The members of a stream that run have its confirmed messages.
@@ -142,7 +144,7 @@ impl MultiPrimary for RabbitMq {
         Ok((!queues.is_empty()).then(|| format!("the messages of the queues {}", named(queues))))
     }
 
-    async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
+    async fn remove_member(&self, node: &Node, leaving: &ClusterPeer) -> Result<()> {
         let own = Member::read(node).await?;
         let all = members(&api(node)).await?;
         let name = own.name(node);
@@ -159,10 +161,10 @@ impl MultiPrimary for RabbitMq {
         Ok(())
     }
 
-    async fn membership(&self, node: &Node) -> Result<Membership> {
+    async fn membership(&self, node: &Node) -> Result<QuorumStatus> {
         let own = Member::read(node).await?;
         if own.joins.is_some() {
-            return Ok(Membership {
+            return Ok(QuorumStatus {
                 serves: false,
                 others: vec![],
                 position: None,
@@ -170,13 +172,13 @@ impl MultiPrimary for RabbitMq {
             });
         }
         let all = members(&api(node)).await?;
-        let runs = |peer: &&Upstream| {
+        let runs = |peer: &&ClusterPeer| {
             own.names_at(node, peer.address).iter().any(|name| all.get(name) == Some(&true))
         };
         let others =
             node.plan.peers.iter().flatten().filter(runs).map(|peer| peer.name.clone()).collect();
         let serves = running(&all) * 2 > all.len();
-        Ok(Membership {
+        Ok(QuorumStatus {
             serves,
             others,
             position: None,

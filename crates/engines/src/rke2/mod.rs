@@ -5,25 +5,26 @@
 use crate::{
     attached::{BackupSource, Captured, check_files, quoted, setting, text_parameter},
     etcd::restore::is_whole_snapshot,
-    http::{Api, At},
+    http::{Api, HttpTarget},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    attached::{Attached, URL},
-    engine::{Chunking, Info, Installed, Node},
+    attached::{AttachedBackups, URL_SETTING},
+    engine::{Chunking, EngineInfo, InstalledEngine, Node},
     files,
     progress::Progress,
-    runtime::{Exec, ExecOutput, Runtime},
+    runtime::{Runtime, ToolCommand, ToolOutput},
 };
 use mainstay_engine_support::{
-    arg, host_files, last_words, programs,
-    staged::{STILL, Staged, facts_now},
-    summed::{Item, below},
+    arg,
+    checksummed_source::{ChecksummedItem, below},
+    host_files, last_words, programs,
+    staged::{STILL, StagingDirectory, facts_now},
 };
 use mainstay_model::{
     Error, ErrorCode,
-    backup::{Facts, RestoreStep},
+    backup::{BackupMetadata, RestoreStep},
     engine::Parameter,
 };
 use reqwest::Method;
@@ -46,7 +47,7 @@ pub(crate) struct Rke2;
 
 #[async_trait]
 impl BackupSource for Rke2 {
-    const INFO: Info = Info {
+    const INFO: EngineInfo = EngineInfo {
         name: NAME,
         title: "rke2",
         purpose: "Backups of a Kubernetes cluster whose rke2 server runs on this host.",
@@ -54,40 +55,41 @@ impl BackupSource for Rke2 {
         install_hint: "manual installation: install Mainstay on a server of the rke2 cluster, which has rke2 in /usr/local/bin or /opt/rke2/bin",
         chunking: Chunking::Fixed(256 * 1024),
         url_scheme: "https",
-        download: "one .tar.zst file with the etcd snapshot and the server token",
-        ..Info::DEFAULT
+        download_description: "one .tar.zst file with the etcd snapshot and the server token",
+        ..EngineInfo::DEFAULT
     };
     const TESTED: &'static str = "Real rke2 was never run. Backups and the steps of a restore were tested with a real etcd behind a stub \
         of rke2's commands, on one server.";
     const NOTE: &'static str = "A backup has all Kubernetes objects and the server token, but no data of persistent volumes.";
 
     /// Its own version is in each backup: rke2 is upgraded without Mainstay.
-    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
         let found = programs(runtime, extra, (NAME, &["--version"]), |said| {
             version_in(said).map(|_| "1.x".into())
         })
         .await;
-        found.into_iter().map(|installed| Installed { user: None, ..installed }).collect()
+        found.into_iter().map(|installed| InstalledEngine { user: None, ..installed }).collect()
     }
 
     fn parameters(&self) -> Vec<Parameter> {
         vec![
             text_parameter(DATA_DIR, "/var/lib/rancher/rke2", "Data directory of the rke2 server."),
-            text_parameter(URL, DEFAULT_URL, "Address of the rke2 server on this host."),
+            text_parameter(URL_SETTING, DEFAULT_URL, "Address of the rke2 server on this host."),
         ]
     }
 
     async fn trouble(&self, node: &Node) -> Result<Option<String>> {
-        let url = setting(&self.parameters(), node, URL);
+        let url = setting(&self.parameters(), node, URL_SETTING);
         let ca = self.server_file(node, "tls/server-ca.crt")?;
-        let api = Api::new(&format!("rke2 at {url}"), At::Remote(url, Some(ca)), String::new())
-            .within(Duration::from_millis(2500));
+        let api =
+            Api::new(&format!("rke2 at {url}"), HttpTarget::Remote(url, Some(ca)), String::new())
+                .within(Duration::from_millis(2500));
         api.ask("asking for its status", Method::GET, "/ping", None).await.map(|_| None)
     }
 
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Captured> {
-        progress.say("waiting for rke2 to save a snapshot");
-        let staged = Staged::new(node).await?;
+        progress.start_phase("waiting for rke2 to save a snapshot");
+        let staged = StagingDirectory::new(node).await?;
         let mut facts = facts_now(node);
         let token = self.server_file(node, TOKEN)?;
         let said = self.run(node, &["--version".into()]).await?;
@@ -102,7 +104,7 @@ impl BackupSource for Rke2 {
             .await
             .map_err(Error::internal)??;
         let mut items = below(&staged.0)?;
-        items.insert(TOKEN.into(), Item::Bytes(token));
+        items.insert(TOKEN.into(), ChecksummedItem::Bytes(token));
         let finish = Box::new(move || {
             let _until_read = &staged;
             Ok(())
@@ -122,10 +124,13 @@ impl Rke2 {
         })
     }
 
-    async fn run(&self, node: &Node, args: &[String]) -> Result<ExecOutput> {
+    async fn run(&self, node: &Node, args: &[String]) -> Result<ToolOutput> {
         let out = node
             .runtime
-            .exec(Exec { timeout: STILL, ..Exec::new(node.installed.bin_dir.join(NAME), args) })
+            .exec(ToolCommand {
+                timeout: STILL,
+                ..ToolCommand::new(node.installed.bin_dir.join(NAME), args)
+            })
             .await?;
         if out.status == 0 {
             Ok(out)
@@ -142,8 +147,9 @@ impl Rke2 {
         node: &Node,
         verb: &str,
         more: Vec<String>,
-    ) -> Result<ExecOutput> {
-        let [data_dir, url] = [DATA_DIR, URL].map(|name| setting(&self.parameters(), node, name));
+    ) -> Result<ToolOutput> {
+        let [data_dir, url] =
+            [DATA_DIR, URL_SETTING].map(|name| setting(&self.parameters(), node, name));
         let fixed = ["etcd-snapshot", verb, &format!("--data-dir={data_dir}"), "--etcd-s3=false"]
             .map(String::from);
         // Older versions lack the flag, and need no address.
@@ -212,8 +218,8 @@ fn files_in(table: &str, prefix: &str) -> BTreeMap<String, PathBuf> {
 }
 
 #[async_trait]
-impl Attached for Rke2 {
-    async fn examine(&self, node: &Node) -> Result<()> {
+impl AttachedBackups for Rke2 {
+    async fn check_ready(&self, node: &Node) -> Result<()> {
         self.server_file(node, TOKEN)?;
         if !host_files::is_dir(
             Path::new(&setting(&self.parameters(), node, DATA_DIR)).join("server/db/etcd"),
@@ -226,7 +232,7 @@ impl Attached for Rke2 {
         self.trouble(node).await.map(drop)
     }
 
-    fn restore_steps(&self, facts: &Facts) -> Vec<RestoreStep> {
+    fn restore_steps(&self, facts: &BackupMetadata) -> Vec<RestoreStep> {
         let data = quoted(facts.names.get(DATA_DIR).map_or("", String::as_str));
         let version = &facts.engine_version;
         let start = "systemctl start rke2-server".to_string();

@@ -3,10 +3,10 @@
 use crate::host_files;
 use mainstay_drivers::{
     Result,
-    engine::{Installed, Node},
-    runtime::{Exec, Runtime},
+    engine::{InstalledEngine, Node},
+    runtime::{Runtime, ToolCommand},
 };
-use mainstay_model::{Error, ErrorCode, backup::Facts};
+use mainstay_model::{Error, ErrorCode, backup::BackupMetadata};
 use nix::unistd::User;
 use std::{
     collections::BTreeMap,
@@ -29,7 +29,7 @@ pub fn roots(extra: &[PathBuf]) -> impl Iterator<Item = &Path> {
 }
 
 /// Equal versions stay in their order, as they may be different builds.
-pub fn newest_first(mut found: Vec<Installed>) -> Vec<Installed> {
+pub fn newest_first(mut found: Vec<InstalledEngine>) -> Vec<InstalledEngine> {
     found.sort_by_key(|installed| std::cmp::Reverse(version_key(&installed.version)));
     found.dedup();
     found
@@ -42,7 +42,7 @@ pub async fn programs(
     extra: &[PathBuf],
     (program, args): (&str, &[&str]),
     read: fn(&str) -> Option<String>,
-) -> Vec<Installed> {
+) -> Vec<InstalledEngine> {
     let mut found = vec![];
     let user = os_user(program).or_else(|| os_user("nobody"));
     let own = format!("opt/{program}/bin");
@@ -51,9 +51,9 @@ pub async fn programs(
         .collect();
     for bin_dir in places {
         if host_files::is_file(bin_dir.join(program)) {
-            let asked = runtime.exec(Exec::new(bin_dir.join(program), args)).await;
+            let asked = runtime.exec(ToolCommand::new(bin_dir.join(program), args)).await;
             let version = asked.ok().and_then(|out| read(&String::from_utf8_lossy(&out.stdout)));
-            found.extend(version.map(|version| Installed {
+            found.extend(version.map(|version| InstalledEngine {
                 version,
                 bin_dir,
                 user: user.clone(),
@@ -74,7 +74,7 @@ pub fn jar_version(dir: &Path, prefix: &str) -> Option<String> {
 }
 
 /// A file's format grows with the server's version: an older server cannot read a newer one's.
-pub fn not_newer(node: &Node, facts: &Facts) -> Result<()> {
+pub fn not_newer(node: &Node, facts: &BackupMetadata) -> Result<()> {
     let theirs = version_key(&facts.engine_version);
     let ours = version_key(&node.installed.version);
     let major_minor = |v: &[u32]| [v.first().copied().unwrap_or(0), v.get(1).copied().unwrap_or(0)];

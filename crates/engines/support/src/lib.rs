@@ -1,7 +1,7 @@
 //! Code shared by all engines.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests own their files"))]
 
-pub mod at_start;
+pub mod checksummed_source;
 mod directories;
 mod discovery;
 pub mod dump_file;
@@ -11,12 +11,12 @@ pub mod netns;
 mod nodes;
 mod parameters;
 mod queries;
+pub mod restore_checksums;
 pub mod row_clauses;
 pub mod staged;
-pub mod summed;
+pub mod start_parameters;
 pub mod tables;
 mod tools;
 pub mod users;
-pub mod written;
 
 pub use {directories::*, discovery::*, nodes::*, parameters::*, queries::*, tools::*};

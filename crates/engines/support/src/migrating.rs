@@ -2,7 +2,7 @@
 
 use crate::host_files;
 use flate2::read::MultiGzDecoder;
-use mainstay_drivers::{Result, migration::Survey, progress::Progress};
+use mainstay_drivers::{Result, migration::MigrationPreflight, progress::Progress};
 use mainstay_model::{Error, ErrorCode, migration::MigrationCheck};
 use std::{
     io::{self, BufRead, BufReader, Read},
@@ -34,8 +34,8 @@ pub fn said(message: &str) -> String {
 }
 
 /// Where there is no source, or nothing is known of it.
-pub fn only(checks: Vec<MigrationCheck>) -> Survey {
-    Survey { checks, bytes: 0, tables: 0, before: None, is_live: false }
+pub fn only(checks: Vec<MigrationCheck>) -> MigrationPreflight {
+    MigrationPreflight { checks, bytes: 0, tables: 0, before: None, is_live: false }
 }
 
 pub fn silent() -> MigrationCheck {
@@ -98,7 +98,7 @@ pub async fn cancellable<T>(
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     };
-    progress.say(doing);
+    progress.start_phase(doing);
     tokio::select! {
         done = work => done,
         () = cancelled => Err(Error::conflict(ErrorCode::Cancelled, format!("{doing} was cancelled"))),
@@ -108,13 +108,13 @@ pub async fn cancellable<T>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use mainstay_model::migration::CheckResult;
+    use mainstay_model::migration::MigrationCheckResult;
 
     #[test]
     fn a_copy_needs_more_room_than_its_source() {
         assert_eq!(
             [room(10 << 30, 14 << 30).result, room(10 << 30, 13 << 30).result],
-            [CheckResult::Ok, CheckResult::Stop]
+            [MigrationCheckResult::Ok, MigrationCheckResult::Stop]
         );
     }
 }

@@ -10,7 +10,7 @@ use mainstay_drivers::{
 };
 use mainstay_model::{
     Error, ErrorCode, Time,
-    node::{EngineState, Observed},
+    node::{EngineState, NodeObservation},
 };
 use std::{
     io,
@@ -42,8 +42,9 @@ pub fn data_lost(node: &Node, missing: &Path) -> Error {
     Error::failed(ErrorCode::DataLost, sentence)
 }
 
-pub async fn without_server(node: &Node, now: Time) -> Observed {
-    by_process(node, Observed::unknown(now, "the server does not accept connections"), None).await
+pub async fn without_server(node: &Node, now: Time) -> NodeObservation {
+    by_process(node, NodeObservation::unknown(now, "the server does not accept connections"), None)
+        .await
 }
 
 /// Whether a connection to a Unix socket failed because the server listens, but has stopped
@@ -62,7 +63,11 @@ pub fn is_backlog_full(error: &dyn std::error::Error) -> bool {
 
 /// The state of a node on whose address nobody listens: the runtime knows whether there is a
 /// process. `role_file` is one without which the server does not start.
-pub async fn by_process(node: &Node, unseen: Observed, role_file: Option<PathBuf>) -> Observed {
+pub async fn by_process(
+    node: &Node,
+    unseen: NodeObservation,
+    role_file: Option<PathBuf>,
+) -> NodeObservation {
     let lost = role_file.filter(|file| !files::is_file(file)).map(|file| {
         let why = "The node does not start empty, to protect the data of its replicas";
         format!(
@@ -81,7 +86,7 @@ pub async fn by_process(node: &Node, unseen: Observed, role_file: Option<PathBuf
             Ok(InstanceState::Stopped) => (EngineState::Stopped, lost),
             Err(_) => return unseen,
         };
-    Observed { state, detail, ..unseen }
+    NodeObservation { state, detail, ..unseen }
 }
 
 /// A session with a node that may rightly be stopped: `None` where there is no process.

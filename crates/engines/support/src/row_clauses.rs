@@ -4,7 +4,7 @@
 use mainstay_drivers::Result;
 use mainstay_model::{
     Error, ErrorCode,
-    error::{nearest, shown},
+    error::{closest_name, sanitize},
     row_selection::{RowCondition, RowOperator, RowPredicate, RowSelection},
 };
 
@@ -25,11 +25,14 @@ pub fn find_column<'a, C: SqlColumn>(columns: &'a [C], typed: &str, field: &str)
     alike.iter().copied().find(|column| alike.len() == 1 || column.name() == typed).ok_or_else(
         || {
             let names: Vec<&str> = columns.iter().map(C::name).collect();
-            let hint = match nearest(typed, names.iter().copied()) {
-                Some(near) => format!("did you mean {}?", shown(near)),
-                None => format!("it has {}", shown(&names.join(", "))),
+            let hint = match closest_name(typed, names.iter().copied()) {
+                Some(near) => format!("did you mean {}?", sanitize(near)),
+                None => format!("it has {}", sanitize(&names.join(", "))),
             };
-            Error::invalid(field, format!("the table has no column \"{}\"; {hint}", shown(typed)))
+            Error::invalid(
+                field,
+                format!("the table has no column \"{}\"; {hint}", sanitize(typed)),
+            )
         },
     )
 }

@@ -1,11 +1,11 @@
 //! Backups that a server writes to its own disk first.
 
 use crate::{
+    checksummed_source::{ChecksummedSource, below},
     directories::{remove_dir, watch},
-    summed::{Summed, below},
 };
-use mainstay_drivers::{Result, engine::Node, files, progress::Progress, storage::Source};
-use mainstay_model::{Error, ErrorCode, backup::Facts};
+use mainstay_drivers::{Result, engine::Node, files, progress::Progress, storage::SnapshotSource};
+use mainstay_model::{Error, ErrorCode, backup::BackupMetadata};
 use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeSet,
@@ -24,10 +24,10 @@ fn in_use() -> MutexGuard<'static, BTreeSet<PathBuf>> {
 
 /// A directory beside the node's data. It is deleted when this is dropped, or else with the next
 /// one.
-pub struct Staged(pub PathBuf);
+pub struct StagingDirectory(pub PathBuf);
 
-impl Staged {
-    pub async fn new(node: &Node) -> Result<Staged> {
+impl StagingDirectory {
+    pub async fn new(node: &Node) -> Result<StagingDirectory> {
         for entry in files::read_dir(&node.paths.root)?.flatten() {
             if entry.file_name().to_string_lossy().starts_with(PREFIX)
                 && !in_use().contains(&entry.path())
@@ -35,7 +35,7 @@ impl Staged {
                 remove_dir(&entry.path()).await?;
             }
         }
-        let made = Staged(
+        let made = StagingDirectory(
             node.paths.root.join(format!("{PREFIX}{}", hex::encode(rand::random::<[u8; 8]>()))),
         );
         in_use().insert(made.0.clone());
@@ -43,15 +43,15 @@ impl Staged {
     }
 
     /// Its files, with a list of their checksums.
-    pub fn source(self, facts: Facts) -> Result<Box<dyn Source>> {
-        Ok(Box::new(Summed::new(below(&self.0)?, move || {
+    pub fn source(self, facts: BackupMetadata) -> Result<Box<dyn SnapshotSource>> {
+        Ok(Box::new(ChecksummedSource::new(below(&self.0)?, move || {
             let _until_read = &self;
             Ok(facts.clone())
         })))
     }
 }
 
-impl Drop for Staged {
+impl Drop for StagingDirectory {
     fn drop(&mut self) {
         let _ = files::remove_dir_all(&self.0);
         in_use().remove(&self.0);
@@ -59,14 +59,14 @@ impl Drop for Staged {
 }
 
 /// What is known of a backup of `node` that begins now.
-pub fn facts_now(node: &Node) -> Facts {
-    Facts {
+pub fn facts_now(node: &Node) -> BackupMetadata {
+    BackupMetadata {
         engine: node.plan.engine.clone(),
         engine_version: node.installed.version.clone(),
         node: node.plan.name.clone(),
         role: Some(mainstay_model::node::NodeRole::Primary),
         as_of: Some(jiff::Timestamp::now().into()),
-        ..Facts::default()
+        ..BackupMetadata::default()
     }
 }
 
@@ -82,9 +82,9 @@ pub async fn while_it_grows<T>(
         let mut moved = tokio::time::Instant::now();
         while moved.elapsed() < STILL && !progress.is_cancelled() {
             tokio::time::sleep(Duration::from_millis(250)).await;
-            if std::mem::replace(&mut last, written.look().done) != last {
+            if std::mem::replace(&mut last, written.sample().done) != last {
                 moved = tokio::time::Instant::now();
-                progress.say(&format!("the server has written {} MiB", last >> 20));
+                progress.start_phase(&format!("the server has written {} MiB", last >> 20));
             }
         }
     };

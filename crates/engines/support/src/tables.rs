@@ -4,7 +4,7 @@
 use mainstay_drivers::Result;
 use mainstay_model::{
     Error, ErrorCode,
-    error::{nearest, shown},
+    error::{closest_name, sanitize},
 };
 
 /// How many tables are named where none is near.
@@ -61,7 +61,11 @@ fn ambiguous<Id>(typed: &str, named: &[&Table<Id>]) -> Error {
     let all: Vec<String> = named.iter().map(|t| t.full()).collect();
     Error::invalid(
         "table",
-        format!("there are several tables \"{}\"; choose one of {}", shown(typed), all.join(", ")),
+        format!(
+            "there are several tables \"{}\"; choose one of {}",
+            sanitize(typed),
+            all.join(", ")
+        ),
     )
 }
 
@@ -69,10 +73,10 @@ fn missing<Id>(typed: &str, all: &[Table<Id>]) -> Error {
     let full: Vec<String> = all.iter().map(Table::full).collect();
     // The name alone may be in another schema, or be the part that was mistyped.
     let short = typed.rsplit('.').next().unwrap_or(typed);
-    let near = nearest(short, all.iter().map(|t| t.name.as_str()));
+    let near = closest_name(short, all.iter().map(|t| t.name.as_str()));
     let mut near: Vec<String> =
         all.iter().filter(|t| near == Some(t.name.as_str())).map(Table::full).collect();
-    near.extend(nearest(typed, full.iter().map(String::as_str)).map(String::from));
+    near.extend(closest_name(typed, full.iter().map(String::as_str)).map(String::from));
     near.sort();
     near.dedup();
     let hint = match (near.is_empty(), full.len()) {
@@ -89,14 +93,16 @@ fn missing<Id>(typed: &str, all: &[Table<Id>]) -> Error {
 pub fn table_exists(name: &str) -> Error {
     let why = format!(
         "the cluster has a table {} already; give the copy another name, or replace the table",
-        shown(name)
+        sanitize(name)
     );
     Error::conflict(ErrorCode::TableExists, why).with_field("table")
 }
 
 pub fn database_exists(name: &str) -> Error {
-    let why =
-        format!("the cluster has a database {} already; give the copy another name", shown(name));
+    let why = format!(
+        "the cluster has a database {} already; give the copy another name",
+        sanitize(name)
+    );
     Error::conflict(ErrorCode::DatabaseExists, why).with_field("rename")
 }
 

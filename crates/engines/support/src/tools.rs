@@ -5,13 +5,13 @@ use mainstay_drivers::{
     Result,
     engine::Node,
     progress::Progress,
-    runtime::{Exec, ExecOutput},
+    runtime::{ToolCommand, ToolOutput},
 };
-use mainstay_model::{Error, ErrorCode, Kind};
+use mainstay_model::{Error, ErrorCode, ErrorKind};
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
 /// The last three lines a tool said on stderr.
-pub fn last_words(out: &ExecOutput) -> String {
+pub fn last_words(out: &ToolOutput) -> String {
     let lines: Vec<_> = out.stderr.lines().map(str::trim).filter(|l| !l.is_empty()).collect();
     if lines.is_empty() {
         "no output".into()
@@ -31,11 +31,11 @@ pub async fn copy_data(node: &Node, to: &Path, progress: &Progress) -> Result<()
     node.put_dir(to).await?;
     let args = ["-a", "--reflink=auto", "--", &arg(&node.paths.data.join(".")), &arg(to)]
         .map(String::from);
-    let exec = Exec {
+    let exec = ToolCommand {
         // None of the engine's libraries: this is a program of the host.
         env: [("LC_ALL".to_string(), "C".to_string())].into(),
         timeout: Duration::from_secs(30 * 60),
-        ..node.tool("/bin/cp", args)
+        ..node.tool_command("/bin/cp", args)
     };
     let out = unless_cancelled(node.runtime.exec(exec), to, progress).await?;
     match out.status {
@@ -46,10 +46,10 @@ pub async fn copy_data(node: &Node, to: &Path, progress: &Progress) -> Result<()
 
 /// Ends the tool where the upgrade is cancelled, and counts what it has written.
 pub async fn unless_cancelled(
-    tool: impl Future<Output = Result<ExecOutput>>,
+    tool: impl Future<Output = Result<ToolOutput>>,
     writes: &Path,
     progress: &Progress,
-) -> Result<ExecOutput> {
+) -> Result<ToolOutput> {
     tokio::select! {
         out = tool => out,
         () = watch(writes, progress) => Err(Error::conflict(ErrorCode::Cancelled, "the upgrade was cancelled")),
@@ -58,7 +58,7 @@ pub async fn unless_cancelled(
 
 pub fn upgrade_failed(sentence: String) -> Error {
     match sentence.contains("No space left on device") {
-        true => Error::new(Kind::NoSpace, ErrorCode::NoSpace, sentence),
+        true => Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, sentence),
         false => Error::failed(ErrorCode::UpgradeFailed, sentence),
     }
 }
@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn a_full_disk_is_told_from_a_refusal() {
-        assert_eq!(upgrade_failed("cp: No space left on device".into()).kind, Kind::NoSpace);
+        assert_eq!(upgrade_failed("cp: No space left on device".into()).kind, ErrorKind::NoSpace);
         assert_eq!(
             upgrade_failed("Checking for presence of required libraries: fatal".into()).code,
             "upgrade_failed"

@@ -4,7 +4,7 @@ use mainstay_drivers::Result;
 use mainstay_model::{
     Error, ErrorCode,
     db_user::{Database, DbUser},
-    error::shown,
+    error::sanitize,
 };
 
 pub fn reserved(name: &str) -> Error {
@@ -12,7 +12,7 @@ pub fn reserved(name: &str) -> Error {
         "name",
         format!(
             "the name \"{}\" is reserved for the server or for Mainstay; choose another name",
-            shown(name)
+            sanitize(name)
         ),
     )
 }
@@ -27,14 +27,14 @@ pub fn is_mainstays(name: &str) -> bool {
 pub fn too_long(name: &str, limit: &str) -> Error {
     Error::invalid(
         "name",
-        format!("the name \"{}\" is too long; it can have at most {limit}", shown(name)),
+        format!("the name \"{}\" is too long; it can have at most {limit}", sanitize(name)),
     )
 }
 
 pub fn made_by_hand(name: &str) -> Error {
     let sentence = format!(
         "the server has a user \"{}\" that Mainstay does not manage; drop it or choose another name",
-        shown(name)
+        sanitize(name)
     );
     Error::conflict(ErrorCode::UserTaken, sentence).with_field("name")
 }
@@ -60,9 +60,13 @@ pub fn check_scope(user: &DbUser, all: &[Database]) -> Result<()> {
     else {
         return Ok(());
     };
-    let names: Vec<String> = all.iter().map(|database| shown(&database.name)).collect();
+    let names: Vec<String> = all.iter().map(|database| sanitize(&database.name)).collect();
     Err(Error::invalid(
         "databases",
-        format!("the cluster has no database \"{}\"; it has {}", shown(missing), names.join(", ")),
+        format!(
+            "the cluster has no database \"{}\"; it has {}",
+            sanitize(missing),
+            names.join(", ")
+        ),
     ))
 }

@@ -1,6 +1,6 @@
 //! Tests logins, privileges, the secrecy of passwords, and password rotation.
 
-use crate::bed::*;
+use crate::fixture::*;
 use mainstay_model::{Secret, credentials::Credentials};
 use std::os::unix::fs::PermissionsExt;
 

@@ -1,7 +1,7 @@
 //! Tests backups of a primary and a replica under write load, and their restore: to a new cluster
 //! with other names, and in place.
 
-use crate::{bed::*, load::Load};
+use crate::{fixture::*, load::Load};
 use mainstay_drivers::engine::Node;
 use mainstay_model::node::NodeRole;
 use std::collections::BTreeSet;

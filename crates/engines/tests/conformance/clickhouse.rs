@@ -1,13 +1,13 @@
 //! Cases that only this engine has.
 
-use crate::bed::{Bed, is_ready, on_voting};
+use crate::fixture::{Bed, is_ready, on_voting};
 use mainstay_drivers::{
     engine::Node,
     runtime::{InstanceId, StopMode},
 };
 use mainstay_model::{
     Secret, Time,
-    backup::{Check, Facts},
+    backup::{BackupMetadata, Check},
     credentials::Credentials,
 };
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
@@ -80,16 +80,16 @@ async fn compared(
     node: &Node,
     snapshot: &str,
     label: &str,
-    alter: impl Fn(&mut Facts),
+    alter: impl Fn(&mut BackupMetadata),
 ) -> Check {
     let beside = bed.beside(node, label).await;
     let instance = InstanceId(format!("{}.{label}", node.plan.id));
     let mut facts = bed.fetch(&beside, snapshot).await.unwrap();
     alter(&mut facts);
-    bed.backups().prepare(&beside, &facts).await.unwrap();
+    bed.backups().prepare_restore(&beside, &facts).await.unwrap();
     bed.launch(&beside, &instance, Some(0)).await;
     bed.wait(&beside, &instance, is_ready).await;
-    let check = bed.backups().check(&beside, &facts).await.unwrap().remove(0);
+    let check = bed.backups().check_restore(&beside, &facts).await.unwrap().remove(0);
     bed.runtime.stop(&instance, StopMode::Kill).await.unwrap();
     check
 }
@@ -108,14 +108,14 @@ async fn deleted_rows_and_refreshed_views_fail_no_restore() {
         let copy = bed.restored("copy", &stored.snapshot).await;
         run_all(bed, &copy, &["SELECT throwIf(count() != 9) FROM d.t"]).await;
 
-        let as_before = |facts: &mut Facts| {
+        let as_before = |facts: &mut BackupMetadata| {
             facts.names.clear();
             facts.exact = [(KEY.to_string(), 10), ("rows.`d`.`a log`".to_string(), 1)].into();
         };
         let older = compared(bed, &node, &stored.snapshot, "older", as_before).await;
         assert!(older.ok, "{older:?}");
         assert!(older.detail.ends_with("rows compared in 1"), "{older:?}");
-        let with_more = |facts: &mut Facts| {
+        let with_more = |facts: &mut BackupMetadata| {
             facts.exact.insert(KEY.into(), 10);
             facts.estimates.insert("rows.gone".into(), 0);
         };
@@ -136,7 +136,7 @@ async fn an_isolated_server_is_found_without_root() {
         let mut service = bed.engine.server().unwrap().service(&beside);
         service.spec.offline = false;
         bed.runtime.put_files(node.installed.user.as_deref(), service.files).await.unwrap();
-        let pid = bed.runtime.ensure(&instance, &service.spec).await.unwrap().pid.unwrap();
+        let pid = bed.runtime.ensure_running(&instance, &service.spec).await.unwrap().pid.unwrap();
         bed.wait(&beside, &instance, is_ready).await;
         let engine = bed.engine.clone();
         // Each thread has capabilities of its own.

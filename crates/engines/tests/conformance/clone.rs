@@ -1,7 +1,7 @@
 //! Tests that MySQL refuses backups and replicas if a clone would lack a table, as it copies only
 //! InnoDB data.
 
-use crate::bed::*;
+use crate::fixture::*;
 use mainstay_drivers::progress::Progress;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

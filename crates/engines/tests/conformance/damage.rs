@@ -1,13 +1,13 @@
 //! Tests that an interrupted backup is never stored, and that a damaged or incompatible one is
 //! never restored.
 
-use crate::bed::*;
+use crate::fixture::*;
 use mainstay_drivers::{
     engine::Exposure,
     progress::Progress,
-    storage::{Depth, Entry, EntryKind, Source},
+    storage::{ScrubDepth, SnapshotSource, SourceEntry, SourceEntryKind},
 };
-use mainstay_model::{Kind, Result, backup::Facts};
+use mainstay_model::{ErrorKind, Result, backup::BackupMetadata};
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
     io::{self, Read},
@@ -17,7 +17,7 @@ use std::{
 
 /// Kills the engine once something of a large file was read.
 struct Killing {
-    inner: Box<dyn Source>,
+    inner: Box<dyn SnapshotSource>,
     pid: Pid,
 }
 
@@ -27,17 +27,17 @@ struct KillingReader {
     pid: Pid,
 }
 
-impl Source for Killing {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for Killing {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         let mut entry = self.inner.next()?;
-        if let Ok(Entry { kind: EntryKind::File { open, .. }, .. }) = &mut entry {
+        if let Ok(SourceEntry { kind: SourceEntryKind::File { open, .. }, .. }) = &mut entry {
             let pid = self.pid;
             let inner = std::mem::replace(open, Box::new(|| Err(io::Error::other("replaced"))));
             *open = Box::new(move || Ok(Box::new(KillingReader { inner: inner()?, read: 0, pid })));
         }
         Some(entry)
     }
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         self.inner.finish()
     }
     fn expected_bytes(&self) -> Option<u64> {
@@ -109,7 +109,7 @@ async fn damaged_files_are_never_served() {
         for (label, alter) in ways {
             let outcome = bed.restore_altered(&node, &stored.snapshot, label, alter).await;
             let e = refused(outcome, label);
-            assert!(matches!(e.kind, Kind::Integrity | Kind::Failed), "{label}: {e:?}");
+            assert!(matches!(e.kind, ErrorKind::Integrity | ErrorKind::Failed), "{label}: {e:?}");
         }
         let beside = bed.beside(&node, "in-flight").await;
         if let Some(restore) = bed.backups().begin_restore(&beside) {
@@ -119,7 +119,10 @@ async fn damaged_files_are_never_served() {
                 .unwrap();
             let outcome =
                 bed.check_fetched(&node, &beside, "in-flight", &facts, Some(&*restore)).await;
-            assert_eq!(refused(outcome, "bytes that changed on their way").kind, Kind::Integrity);
+            assert_eq!(
+                refused(outcome, "bytes that changed on their way").kind,
+                ErrorKind::Integrity
+            );
         }
         bed.restore_beside(&node, &stored.snapshot, "whole").await.unwrap();
         assert_eq!(bed.numbers(&node).await.len(), 1, "the live data is as it was");
@@ -127,10 +130,10 @@ async fn damaged_files_are_never_served() {
         // Now in the storage itself.
         flip(&bed.dir.path().join("backups"));
         let e = refused(
-            bed.storage.verify(&stored.snapshot, Depth::Data, &Progress::default()).await,
+            bed.storage.verify(&stored.snapshot, ScrubDepth::Data, &Progress::default()).await,
             "a damaged repository",
         );
-        assert_eq!(e.kind, Kind::Integrity, "{e:?}");
+        assert_eq!(e.kind, ErrorKind::Integrity, "{e:?}");
         refused(
             bed.restore_beside(&node, &stored.snapshot, "rotten").await,
             "a restore of what is damaged",
@@ -163,7 +166,7 @@ async fn another_major_version_is_refused_in_words() {
         beside.installed.version = "1.0".into();
         assert_eq!(beside.exposure, Exposure::Isolated);
         let e = refused(
-            bed.backups().prepare(&beside, &facts).await,
+            bed.backups().prepare_restore(&beside, &facts).await,
             "a server of an older major version",
         );
         assert!(e.message.contains("1.0"), "{e:?}");

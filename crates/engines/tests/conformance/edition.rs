@@ -1,7 +1,7 @@
 //! Tests PostgreSQL with TimescaleDB or Hydra: the extension's objects are restored if the host has
 //! the same version of it, and a restart updates the extension to a newer package.
 
-use crate::bed::*;
+use crate::fixture::*;
 use mainstay_drivers::engine::Node;
 use std::time::Duration;
 use tokio_postgres::NoTls;
@@ -18,10 +18,10 @@ const QUESTION: &str = "SELECT count(*), count(DISTINCT time_bucket('10 days', a
 async fn is_whole(bed: &Bed, node: &Node) {
     let answer = bed
         .engine
-        .abilities()
+        .capabilities()
         .assertion_queries
         .unwrap()
-        .ask(node, QUESTION, Duration::from_secs(20))
+        .run_query(node, QUESTION, Duration::from_secs(20))
         .await;
     assert_eq!(answer.as_deref(), Ok("60\t7\ttrue\toff"));
 }
@@ -49,7 +49,7 @@ async fn hypertables_come_back_where_the_same_version_is() {
         let beside = bed.beside(&node, "newer").await;
         let mut facts = bed.fetch(&beside, &stored.snapshot).await.unwrap();
         facts.tools.insert("timescaledb".into(), "99.1".into());
-        let error = bed.backups().prepare(&beside, &facts).await.unwrap_err();
+        let error = bed.backups().prepare_restore(&beside, &facts).await.unwrap_err();
         assert_eq!(error.code, "version_mismatch");
         assert!(
             error.message.contains(&format!("needs TimescaleDB 99.1, but this host has {version}")),
@@ -110,10 +110,10 @@ async fn columnar_tables_come_back_and_can_become_plain() {
         }
         let ask = async |node: &Node, sql| {
             bed.engine
-                .abilities()
+                .capabilities()
                 .assertion_queries
                 .unwrap()
-                .ask(node, sql, Duration::from_secs(20))
+                .run_query(node, sql, Duration::from_secs(20))
                 .await
                 .unwrap()
         };
@@ -136,7 +136,7 @@ async fn columnar_tables_come_back_and_can_become_plain() {
 
         let is_damaged = async || {
             bed.backups()
-                .prove(&node, &stored.facts)
+                .run_test_checks(&node, &stored.facts)
                 .await
                 .unwrap()
                 .iter()

@@ -1,14 +1,14 @@
 //! One table, or some keys, come back from a backup into the running cluster, and nothing else
 //! changes.
 
-use crate::bed::*;
+use crate::fixture::*;
 use mainstay_drivers::{
     engine::{Exposure, Node},
-    extract::{Copied, Extract, Part, Placing},
+    extract::{CopiedItem, ExtractAction, ExtractSpec, Extractor},
     progress::Progress,
     runtime::{InstanceId, StopMode},
 };
-use mainstay_model::{Result, backup::Facts, contents::ExportFormat};
+use mainstay_model::{Result, backup::BackupMetadata, backup_contents::ExportFormat};
 use std::time::Duration;
 
 /// What the case about tables has in each dialect. All have the rows of `customers` (2),
@@ -126,30 +126,30 @@ impl<'a> Opened<'a> {
         Opened { bed, target, source, instance }
     }
 
-    pub fn engine(&self) -> &dyn Extract {
-        self.bed.engine.abilities().extract.unwrap()
+    pub fn engine(&self) -> &dyn Extractor {
+        self.bed.engine.capabilities().extract.unwrap()
     }
 
-    pub async fn copy(&self, part: &Part) -> Result<Copied> {
+    pub async fn copy(&self, part: &ExtractSpec) -> Result<CopiedItem> {
         self.engine().copy(&self.source, self.target, part, &Progress::default()).await
     }
 
-    pub async fn place(&self, part: &Part, placing: Placing) -> Result<()> {
-        self.engine().place(self.target, part, placing).await?;
+    pub async fn place(&self, part: &ExtractSpec, placing: ExtractAction) -> Result<()> {
+        self.engine().apply_action(self.target, part, placing).await?;
         // A repeated call finds its work done.
-        self.engine().place(self.target, part, placing).await
+        self.engine().apply_action(self.target, part, placing).await
     }
 
-    pub async fn all(&self, part: &Part) -> Copied {
+    pub async fn all(&self, part: &ExtractSpec) -> CopiedItem {
         let copied = self.copy(part).await.unwrap();
-        self.place(part, Placing::Publish).await.unwrap();
-        self.place(part, Placing::Finish).await.unwrap();
+        self.place(part, ExtractAction::Publish).await.unwrap();
+        self.place(part, ExtractAction::Finish).await.unwrap();
         copied
     }
 
     /// Its tables are listed, their first rows can be asked for, and a table comes as a file.
     async fn is_browsed(&self, odd: &str, sql: &Dialect) {
-        let items = self.engine().contents(&self.source).await.unwrap().items;
+        let items = self.engine().list_contents(&self.source).await.unwrap().items;
         let item = items
             .iter()
             .find(|item| item.name.ends_with("days"))
@@ -179,8 +179,8 @@ impl<'a> Opened<'a> {
     }
 }
 
-pub fn part(name: &str, stage: &str) -> Part {
-    Part {
+pub fn part(name: &str, stage: &str) -> ExtractSpec {
+    ExtractSpec {
         database: None,
         name: Some(name.into()),
         rename: None,
@@ -192,10 +192,10 @@ pub fn part(name: &str, stage: &str) -> Part {
 pub async fn said(bed: &Bed, node: &Node, question: &str) -> String {
     let asked = bed
         .engine
-        .abilities()
+        .capabilities()
         .assertion_queries
         .unwrap()
-        .ask(node, question, Duration::from_secs(20))
+        .run_query(node, question, Duration::from_secs(20))
         .await;
     asked.unwrap_or_else(|e| panic!("{question}: {e:?}"))
 }
@@ -253,7 +253,7 @@ async fn a_table_comes_back_and_everything_else_stays() {
         assert_eq!(
             opened
                 .engine()
-                .check(&node, &Facts::default(), &part("days", "mainstay_c"))
+                .check(&node, &BackupMetadata::default(), &part("days", "mainstay_c"))
                 .await
                 .unwrap_err()
                 .code,
@@ -268,8 +268,11 @@ async fn a_table_comes_back_and_everything_else_stays() {
         is(bed, &node, sql.owned.0, sql.owned.1).await;
 
         let opened = Opened::new(bed, &node, &snapshot, "whole").await;
-        let whole =
-            Part { name: None, rename: Some("shop_before".into()), ..part("", "mainstay_f") };
+        let whole = ExtractSpec {
+            name: None,
+            rename: Some("shop_before".into()),
+            ..part("", "mainstay_f")
+        };
         let copied = opened.all(&whole).await;
         assert_eq!(copied.rows, 122);
         assert!(
@@ -281,7 +284,12 @@ async fn a_table_comes_back_and_everything_else_stays() {
         is(bed, &before, sql.orders.0, sql.orders.1).await;
         is(bed, &before, sql.values, &values).await;
         assert_eq!(
-            opened.engine().check(&node, &Facts::default(), &whole).await.unwrap_err().code,
+            opened
+                .engine()
+                .check(&node, &BackupMetadata::default(), &whole)
+                .await
+                .unwrap_err()
+                .code,
             "database_exists"
         );
         is(bed, &node, sql.stages, "0").await;
@@ -293,23 +301,24 @@ async fn a_table_comes_back_and_everything_else_stays() {
 /// What is there is replaced only if that is said, and comes back if it is taken back. Of the 20
 /// days one is left.
 async fn replaced_if_said(bed: &Bed, node: &Node, snapshot: &str) {
-    let replacing = Part { replace: true, ..part("days", "mainstay_d") };
-    for (label, end, left) in [("undone", Placing::Withdraw, "1"), ("done", Placing::Finish, "20")]
+    let replacing = ExtractSpec { replace: true, ..part("days", "mainstay_d") };
+    for (label, end, left) in
+        [("undone", ExtractAction::Withdraw, "1"), ("done", ExtractAction::Finish, "20")]
     {
         let opened = Opened::new(bed, node, snapshot, label).await;
         assert_eq!(opened.copy(&replacing).await.unwrap().rows, 20);
         is(bed, node, "SELECT count(*) FROM days", "1").await;
-        opened.place(&replacing, Placing::Publish).await.unwrap();
+        opened.place(&replacing, ExtractAction::Publish).await.unwrap();
         is(bed, node, "SELECT count(*) FROM days", "20").await;
         opened.place(&replacing, end).await.unwrap();
         is(bed, node, "SELECT count(*) FROM days", left).await;
         opened.close().await;
     }
     let opened = Opened::new(bed, node, snapshot, "beside").await;
-    let needed = Part { replace: true, ..part("customers", "mainstay_g") };
+    let needed = ExtractSpec { replace: true, ..part("customers", "mainstay_g") };
     assert_eq!(
         bed.engine
-            .abilities()
+            .capabilities()
             .extract
             .unwrap()
             .check(node, &Default::default(), &needed)
@@ -319,9 +328,14 @@ async fn replaced_if_said(bed: &Bed, node: &Node, snapshot: &str) {
         "table_needed"
     );
     opened.copy(&needed).await.unwrap();
-    assert_eq!(opened.place(&needed, Placing::Publish).await.unwrap_err().code, "table_needed");
-    opened.place(&needed, Placing::Withdraw).await.unwrap();
-    opened.all(&Part { rename: Some("days_before".into()), ..part("days", "mainstay_e") }).await;
+    assert_eq!(
+        opened.place(&needed, ExtractAction::Publish).await.unwrap_err().code,
+        "table_needed"
+    );
+    opened.place(&needed, ExtractAction::Withdraw).await.unwrap();
+    opened
+        .all(&ExtractSpec { rename: Some("days_before".into()), ..part("days", "mainstay_e") })
+        .await;
     is(bed, node, "SELECT count(*) FROM days_before", "20").await;
     opened.close().await;
 }
@@ -331,17 +345,17 @@ async fn replaced_if_said(bed: &Bed, node: &Node, snapshot: &str) {
 async fn placed_after_a_failover(bed: &Bed, node: &Node, snapshot: &str) {
     let opened = Opened::new(bed, node, snapshot, "failover").await;
     let progress = Progress::default();
-    let cut = Part { replace: true, ..part("days", "mainstay_h") };
+    let cut = ExtractSpec { replace: true, ..part("days", "mainstay_h") };
     progress.cancel();
     opened.engine().copy(&opened.source, node, &cut, &progress).await.unwrap_err();
-    for placing in [Placing::Publish, Placing::Finish] {
+    for placing in [ExtractAction::Publish, ExtractAction::Finish] {
         assert_eq!(opened.place(&cut, placing).await.unwrap_err().code, "copy_incomplete");
     }
-    opened.place(&cut, Placing::Withdraw).await.unwrap();
+    opened.place(&cut, ExtractAction::Withdraw).await.unwrap();
     is(bed, node, "SELECT count(*) FROM days", "20").await;
-    let unnamed = Part { rename: Some("days_again".into()), ..part("days", "mainstay_i") };
+    let unnamed = ExtractSpec { rename: Some("days_again".into()), ..part("days", "mainstay_i") };
     opened.copy(&unnamed).await.unwrap();
-    opened.place(&unnamed, Placing::Finish).await.unwrap();
+    opened.place(&unnamed, ExtractAction::Finish).await.unwrap();
     is(bed, node, "SELECT count(*) FROM days_again", "20").await;
     opened.close().await;
 }
@@ -352,14 +366,14 @@ async fn connected_once_others_are_done(bed: &Bed, node: &Node, snapshot: &str) 
     let mut reader = bed.client(node).await;
     reader.run("START TRANSACTION").await.unwrap();
     reader.run("SELECT * FROM customers").await.unwrap();
-    let beside = Part { rename: Some("gifts_again".into()), ..part("gifts", "mainstay_j") };
+    let beside = ExtractSpec { rename: Some("gifts_again".into()), ..part("gifts", "mainstay_j") };
     let end = async {
         tokio::time::sleep(Duration::from_secs(9)).await;
         reader.run("COMMIT").await.unwrap();
     };
     let (copied, ()) = tokio::join!(opened.copy(&beside), end);
     assert_eq!(copied.unwrap().left_out, Vec::<String>::new());
-    opened.place(&beside, Placing::Withdraw).await.unwrap();
+    opened.place(&beside, ExtractAction::Withdraw).await.unwrap();
     opened.close().await;
 }
 
@@ -383,7 +397,7 @@ async fn a_hypertable_comes_as_a_file_with_all_its_rows() {
         assert!(opened.copy(&part("readings", "mainstay_a")).await.unwrap_err().message.contains("--file"));
         opened.close().await;
         let other = bed.primary("other").await;
-        bed.engine.abilities().migration.unwrap().load(&other, &file, &Progress::default()).await.unwrap();
+        bed.engine.capabilities().migration.unwrap().load_dump(&other, &file, &Progress::default()).await.unwrap();
         is(bed, &other, HELD, &held).await;
         let converted = "SELECT create_hypertable('readings', 'at', migrate_data => true); INSERT INTO readings VALUES (now(), 1)";
         bed.client(&other).await.run(converted).await.unwrap();
@@ -394,7 +408,7 @@ async fn a_hypertable_comes_as_a_file_with_all_its_rows() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_come_back_by_a_pattern() {
     on_newest(async |bed| {
-        if bed.engine.info().url_scheme != "redis" || bed.engine.abilities().extract.is_none() {
+        if bed.engine.info().url_scheme != "redis" || bed.engine.capabilities().extract.is_none() {
             return;
         }
         let node = bed.primary("cache").await;
@@ -412,17 +426,21 @@ async fn keys_come_back_by_a_pattern() {
         for (question, answer) in [("GET a:1", "old"), ("GET b:1", "new"), ("DBSIZE", "3")] {
             is(bed, &node, question, answer).await;
         }
-        let replacing = Part { replace: true, ..part("b:1", "mainstay_c") };
+        let replacing = ExtractSpec { replace: true, ..part("b:1", "mainstay_c") };
         opened.copy(&part("b:1", "mainstay_d")).await.unwrap();
         assert_eq!(
-            opened.place(&part("b:1", "mainstay_d"), Placing::Publish).await.unwrap_err().code,
+            opened
+                .place(&part("b:1", "mainstay_d"), ExtractAction::Publish)
+                .await
+                .unwrap_err()
+                .code,
             "key_exists"
         );
-        opened.place(&part("b:1", "mainstay_d"), Placing::Withdraw).await.unwrap();
+        opened.place(&part("b:1", "mainstay_d"), ExtractAction::Withdraw).await.unwrap();
         opened.copy(&replacing).await.unwrap();
-        opened.place(&replacing, Placing::Publish).await.unwrap();
+        opened.place(&replacing, ExtractAction::Publish).await.unwrap();
         is(bed, &node, "GET b:1", "old").await;
-        opened.place(&replacing, Placing::Withdraw).await.unwrap();
+        opened.place(&replacing, ExtractAction::Withdraw).await.unwrap();
         is(bed, &node, "GET b:1", "new").await;
         is(bed, &node, "DBSIZE", "3").await;
         opened.close().await;

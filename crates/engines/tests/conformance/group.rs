@@ -1,8 +1,8 @@
 //! Tests the building blocks of group backups: pausing writes, and a backup whose consistency point
 //! falls within the pause.
 
-use crate::{bed::*, load::Load};
-use mainstay_drivers::{gate::Gate, progress::Progress};
+use crate::{fixture::*, load::Load};
+use mainstay_drivers::{gate::CaptureGate, progress::Progress};
 use mainstay_model::{Error, Result};
 use std::{
     sync::{Arc, Condvar, Mutex},
@@ -16,12 +16,12 @@ const LONG: Duration = Duration::from_secs(60);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn while_held_nothing_is_written_and_nobody_gets_an_error() {
     on_newest(async |bed| {
-        let Some(consistency) = bed.engine.abilities().consistency else { return };
+        let Some(consistency) = bed.engine.capabilities().write_barrier else { return };
         let primary = bed.primary("held").await;
         let load = Load::on(bed, &primary, 4).await;
         load.more(50).await;
 
-        let mut held = consistency.hold(&primary, LONG).await.unwrap();
+        let mut held = consistency.hold_writes(&primary, LONG).await.unwrap();
         let found = bed.numbers(&primary).await;
         assert!(
             found.is_superset(&load.acknowledged()),
@@ -47,17 +47,17 @@ async fn while_held_nothing_is_written_and_nobody_gets_an_error() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hold_that_nobody_releases_ends_by_itself() {
     on_newest(async |bed| {
-        let Some(consistency) = bed.engine.abilities().consistency else { return };
+        let Some(consistency) = bed.engine.capabilities().write_barrier else { return };
         let primary = bed.primary("forgotten").await;
         let load = Load::on(bed, &primary, 2).await;
         load.more(20).await;
-        let mut held = consistency.hold(&primary, Duration::from_millis(700)).await.unwrap();
+        let mut held = consistency.hold_writes(&primary, Duration::from_millis(700)).await.unwrap();
         held.confirm().await.unwrap();
         load.more(20).await;
         assert_eq!(held.confirm().await.unwrap_err().code, "hold_lost");
         drop(held);
         // Another finds nothing in its way.
-        let again = consistency.hold(&primary, LONG).await.unwrap();
+        let again = consistency.hold_writes(&primary, LONG).await.unwrap();
         again.release().await.unwrap();
         load.more(20).await;
         load.end().await;
@@ -81,8 +81,8 @@ impl Way {
     }
 }
 
-impl Gate for Way {
-    fn pass(&self) -> Result<()> {
+impl CaptureGate for Way {
+    fn wait_until_open(&self) -> Result<()> {
         self.came.notify_one();
         let (_open, waited) = self
             .open
@@ -91,7 +91,7 @@ impl Gate for Way {
             .unwrap();
         if waited.timed_out() { Err(Error::timed_out("nobody opened")) } else { Ok(()) }
     }
-    fn passed(&self) {
+    fn report_point_fixed(&self) {
         self.passed.notify_one();
     }
 }
@@ -99,19 +99,19 @@ impl Gate for Way {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_captured_during_a_hold_is_what_was_there_then() {
     on_newest(async |bed| {
-        let Some(consistency) = bed.engine.abilities().consistency else { return };
+        let Some(consistency) = bed.engine.capabilities().write_barrier else { return };
         let primary = bed.primary("met").await;
         let load = Load::on(bed, &primary, 3).await;
         bed.client(&primary).await.fill(8).await.unwrap();
         load.more(50).await;
         let way = Arc::new(Way::default());
         let progress = Progress::default();
-        let source = consistency.capture_at(&primary, way.clone(), &progress).await.unwrap();
+        let source = consistency.capture_at_gate(&primary, way.clone(), &progress).await.unwrap();
         let meeting = async {
             way.came.notified().await;
             // All that comes before the gate is done while clients write.
             load.more(50).await;
-            let mut held = consistency.hold(&primary, LONG).await.unwrap();
+            let mut held = consistency.hold_writes(&primary, LONG).await.unwrap();
             let found = bed.numbers(&primary).await;
             way.open();
             way.passed.notified().await;

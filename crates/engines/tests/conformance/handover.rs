@@ -1,7 +1,7 @@
 //! Tests planned switchovers under write load, their cancellation, and that diverged histories are
 //! told apart.
 
-use crate::{bed::*, load::Load};
+use crate::{fixture::*, load::Load};
 use mainstay_drivers::{engine::Node, runtime::StopMode};
 use mainstay_model::Secret;
 use std::time::{Duration, Instant};
@@ -15,14 +15,14 @@ pub async fn hand_over(bed: &Bed, old: &Node, new: &Node, others: &[&Node]) {
     if stopped.stopped {
         assert_eq!(failover.position(old).await.unwrap(), stopped.position);
     }
-    failover.wait_for(new, &stopped.position, CATCH_UP).await.unwrap();
+    failover.wait_for_position(new, &stopped.position, CATCH_UP).await.unwrap();
     let replicas: Vec<_> =
         std::iter::once(old).chain(others.iter().copied()).map(upstream).collect();
     for _ in 0..2 {
         failover.promote(new, &replicas).await.unwrap();
     }
     // The step may run again after the promotion, when its reply was lost.
-    failover.wait_for(new, &stopped.position, CATCH_UP).await.unwrap();
+    failover.wait_for_position(new, &stopped.position, CATCH_UP).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -99,7 +99,10 @@ async fn a_hand_over_that_is_given_up_leaves_the_primary_as_it_was() {
             before.len(),
             "a write was acknowledged after writes were stopped"
         );
-        failover.wait_for(&replica, &stopped.position, Duration::from_secs(20)).await.unwrap();
+        failover
+            .wait_for_position(&replica, &stopped.position, Duration::from_secs(20))
+            .await
+            .unwrap();
         let there = bed.numbers(&replica).await;
         let lost: Vec<_> = before.difference(&there).collect();
         assert!(lost.is_empty(), "acknowledged, and not in the position that was named: {lost:?}");
@@ -112,7 +115,7 @@ async fn a_hand_over_that_is_given_up_leaves_the_primary_as_it_was() {
         let mut beyond = stopped.position.clone();
         beyond.bytes += 12_345_678;
         let e = refused(
-            failover.wait_for(&replica, &beyond, Duration::from_millis(50)).await,
+            failover.wait_for_position(&replica, &beyond, Duration::from_millis(50)).await,
             "waiting for what is not there",
         );
         assert!(e.is_transient(), "{e:?}");
@@ -149,12 +152,12 @@ async fn a_promoted_history_is_told_apart() {
         eventually("both have moved on", async || {
             let a = bed.look(&old).await.position.unwrap();
             let b = bed.look(&new).await.position.unwrap();
-            a.history != b.history && b.behind(&a).is_none() && a.behind(&b).is_none()
+            a.history != b.history && b.bytes_behind(&a).is_none() && a.bytes_behind(&b).is_none()
         })
         .await;
         let lost = failover.position(&old).await.unwrap();
         refused(
-            failover.wait_for(&new, &lost, Duration::from_millis(100)).await,
+            failover.wait_for_position(&new, &lost, Duration::from_millis(100)).await,
             "a position of another history",
         );
 
@@ -196,7 +199,7 @@ async fn a_hand_over_that_breaks_off_leaves_one_primary() {
             // Such a primary starts only once it follows.
             return;
         }
-        failover.wait_for(&new, &stopped.position, CATCH_UP).await.unwrap();
+        failover.wait_for_position(&new, &stopped.position, CATCH_UP).await.unwrap();
         failover.promote(&new, &[upstream(&old)]).await.unwrap();
         // Some servers are told to take writes last, and may not have been.
         if bed.admin(&new).await.run("SET GLOBAL read_only = ON").await.is_ok() {

@@ -2,15 +2,15 @@
 //! backup.
 #![allow(clippy::disallowed_methods, reason = "cp copies a directory with its times")]
 
-use crate::bed::{Bed, is_primary, on_every_version, on_newest};
+use crate::fixture::{Bed, is_primary, on_every_version, on_newest};
 use mainstay_drivers::{
-    engine::{Incremental, Node},
+    engine::{IncrementalBackups, Node},
     progress::Progress,
-    storage::{Entry, Known, SnapshotEntryKind, Source, Stored},
+    storage::{BaseBackup, SnapshotEntryKind, SnapshotSource, SourceEntry, StoredSnapshot},
 };
 use mainstay_model::{
     Result,
-    backup::{Captured, Facts},
+    backup::{BackupMetadata, IncrementalState},
 };
 use std::{fs, path::PathBuf, sync::Arc, time::Duration};
 use tokio_postgres::NoTls;
@@ -20,21 +20,21 @@ const SETTLED: Duration = Duration::from_millis(2300);
 
 /// A source for the one storage that holds the earlier backup.
 struct Built {
-    source: Box<dyn Source>,
+    source: Box<dyn SnapshotSource>,
     on: String,
 }
 
-impl Source for Built {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for Built {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         self.source.next()
     }
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         self.source.finish()
     }
     fn expected_bytes(&self) -> Option<u64> {
         self.source.expected_bytes()
     }
-    fn base(&self) -> Option<&str> {
+    fn base_snapshot(&self) -> Option<&str> {
         Some(&self.on)
     }
 }
@@ -43,31 +43,31 @@ impl Bed {
     /// The next backup, as an agent makes it where there is an earlier one.
     async fn next_on(
         &self,
-        able: &dyn Incremental,
+        able: &dyn IncrementalBackups,
         node: &Node,
-        earlier: &Stored,
-    ) -> (Stored, Captured) {
+        earlier: &StoredSnapshot,
+    ) -> (StoredSnapshot, IncrementalState) {
         let base = self
             .storage
             .bases()
             .expect("a restic repository can be built on")
-            .base(&earlier.snapshot, able.lists())
+            .load_base(&earlier.snapshot, able.manifest_paths())
             .await
             .unwrap();
-        let backup = self.storage.facts(&earlier.snapshot).await.unwrap().0.backup;
-        let known = Arc::new(Known { backup, base, everywhere: true });
+        let backup = self.storage.metadata(&earlier.snapshot).await.unwrap().0.backup;
+        let known = Arc::new(BaseBackup { backup, base, is_in_all_storages: true });
         let progress = Progress::default();
-        let source = able.capture_on(node, known, None, &progress).await.unwrap();
+        let source = able.capture_incremental(node, known, None, &progress).await.unwrap();
         let stored = self
             .put(node, Box::new(Built { source, on: earlier.snapshot.clone() }), &progress)
             .await
             .unwrap();
         assert!(stored.checks.iter().all(|c| c.ok), "{:?}", stored.checks);
         self.storage
-            .verify(&stored.snapshot, mainstay_drivers::storage::Depth::Data, &progress)
+            .verify(&stored.snapshot, mainstay_drivers::storage::ScrubDepth::Data, &progress)
             .await
             .unwrap();
-        let captured = stored.facts.captured.clone().expect("it says how it was read");
+        let captured = stored.facts.incremental.clone().expect("it says how it was read");
         (stored, captured)
     }
 }
@@ -75,7 +75,7 @@ impl Bed {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_incremental_backup_comes_back_without_the_one_before() {
     on_every_version(async |bed| {
-        let Some(able) = bed.engine.abilities().incremental else { return };
+        let Some(able) = bed.engine.capabilities().incremental else { return };
         let primary = bed.primary("next").await;
         bed.client(&primary).await.set_up().await.unwrap();
         bed.client(&primary).await.fill(8).await.unwrap();
@@ -113,7 +113,7 @@ async fn an_incremental_backup_comes_back_without_the_one_before() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_kept_across_a_forgotten_moved_or_promoted_directory() {
     on_newest(async |bed| {
-        let Some(able) = bed.engine.abilities().incremental else { return };
+        let Some(able) = bed.engine.capabilities().incremental else { return };
         let primary = bed.primary("moved").await;
         bed.client(&primary).await.set_up().await.unwrap();
         bed.client(&primary).await.write(1).await.unwrap();
@@ -121,7 +121,7 @@ async fn nothing_is_kept_across_a_forgotten_moved_or_promoted_directory() {
         tokio::time::sleep(SETTLED).await;
         let first = bed.backup(&primary).await;
         let of_replica = bed.backup(&replica).await;
-        let none = |what: &str, captured: &Captured| {
+        let none = |what: &str, captured: &IncrementalState| {
             assert_eq!(
                 (captured.kept_bytes, captured.generation, &captured.base),
                 (0, 0, &None),
@@ -151,7 +151,7 @@ async fn nothing_is_kept_across_a_forgotten_moved_or_promoted_directory() {
 
 impl Bed {
     /// The log in a backup, which is always read.
-    async fn log_bytes(&self, stored: &Stored) -> u64 {
+    async fn log_bytes(&self, stored: &StoredSnapshot) -> u64 {
         let entries = self.storage.entries(&stored.snapshot).await.unwrap();
         let size = |kind: &SnapshotEntryKind| {
             if let SnapshotEntryKind::File { size } = kind { *size } else { 0 }
@@ -230,7 +230,7 @@ async fn whatever_becomes_of_relations_in_between() {
     on_every_version(async |bed| {
         let Some(able) = bed
             .engine
-            .abilities()
+            .capabilities()
             .incremental
             .filter(|_| bed.engine.info().url_scheme == "postgresql")
         else {
@@ -272,7 +272,7 @@ async fn whatever_becomes_of_relations_in_between() {
             .await
             .unwrap();
         bed.signal(&node, rustix::process::Signal::KILL).await;
-        bed.wait(&node, &crate::bed::served(&node), is_primary).await;
+        bed.wait(&node, &crate::fixture::served(&node), is_primary).await;
         let client = sql(&node, "postgres").await;
         let (third, captured) = bed.next_on(able, &node, &second).await;
         assert_eq!(captured.generation, 2);
@@ -318,7 +318,7 @@ async fn a_file_rewritten_within_the_grain_is_read() {
     on_every_version(async |bed| {
         let Some(able) = bed
             .engine
-            .abilities()
+            .capabilities()
             .incremental
             .filter(|_| bed.engine.info().url_scheme == "postgresql")
         else {

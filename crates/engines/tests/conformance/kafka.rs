@@ -1,7 +1,7 @@
 //! Cases that only Kafka has. One backup serves all of them, because each start of a broker takes
 //! long.
 
-use crate::{bed::*, voting_probes::Script};
+use crate::{fixture::*, voting_probes::Script};
 use mainstay_drivers::{engine::Node, progress::Progress};
 use std::path::Path;
 

@@ -2,9 +2,9 @@
 //! replicate, whether a value is raised or lowered, and whatever happens before all nodes have
 //! applied it.
 
-use crate::bed::*;
+use crate::fixture::*;
 use mainstay_drivers::{engine::Node, runtime::StopMode};
-use mainstay_model::{engine::ParameterKind, node::Observed};
+use mainstay_model::{engine::ParameterKind, node::NodeObservation};
 use std::{collections::BTreeMap, time::Duration};
 
 /// All whole numbers that are read at a start, by so much above their defaults.
@@ -18,8 +18,8 @@ fn raised(bed: &Bed, by: i64) -> BTreeMap<String, String> {
     .collect()
 }
 
-fn waits(seen: &Observed) -> Vec<&str> {
-    seen.waiting.iter().map(|w| w.name.as_str()).collect()
+fn waits(seen: &NodeObservation) -> Vec<&str> {
+    seen.pending_settings.iter().map(|w| w.name.as_str()).collect()
 }
 
 /// Everything at once, as a power cut does it.
@@ -44,7 +44,7 @@ async fn limits_go_up_and_down_under_replicas() {
         for node in [&replica, &primary] {
             bed.engine.configure(node).await.unwrap();
         }
-        let waiting = bed.look(&primary).await.waiting;
+        let waiting = bed.look(&primary).await.pending_settings;
         assert_eq!(waiting.len(), primary.plan.settings.len(), "{waiting:?}");
         let second = bed.replica(&primary, 3).await;
         cut_power(bed, &[&primary, &replica, &second]).await;
@@ -58,7 +58,10 @@ async fn limits_go_up_and_down_under_replicas() {
         // Once they replayed the change the replicas can have it too.
         let position = bed.failover().position(&primary).await.unwrap();
         for node in [&replica, &second] {
-            bed.failover().wait_for(node, &position, Duration::from_secs(20)).await.unwrap();
+            bed.failover()
+                .wait_for_position(node, &position, Duration::from_secs(20))
+                .await
+                .unwrap();
             bed.stop(node).await;
             bed.run(node, is_in_step).await;
             assert_eq!(waits(&bed.look(node).await), [""; 0]);

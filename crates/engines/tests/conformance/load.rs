@@ -1,7 +1,7 @@
 //! A write load: clients insert unique numbers continuously, and record which were acknowledged.
 //! When the target node changes, they disconnect and reconnect to the new one.
 
-use crate::{bed::Bed, probes::Probe};
+use crate::{fixture::Bed, probes::Probe};
 use mainstay_drivers::engine::Node;
 use std::{
     collections::BTreeSet,
@@ -57,7 +57,7 @@ impl Load {
 
     pub async fn more(&self, writes: usize) {
         let wanted = self.shared.acknowledged.lock().unwrap().len() + writes;
-        crate::bed::eventually("writes go on", async || {
+        crate::fixture::eventually("writes go on", async || {
             self.shared.acknowledged.lock().unwrap().len() >= wanted
         })
         .await;

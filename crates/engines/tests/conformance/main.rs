@@ -10,35 +10,35 @@
 
 mod accounts;
 mod backups;
-mod bed;
-mod by_hand;
 mod clickhouse;
 mod clone;
+mod common_objects;
 mod damage;
-mod drill;
 mod edition;
 mod extract;
+mod fixture;
 mod group;
 mod handover;
 mod incremental;
 mod kafka;
-mod life;
+mod lifecycle;
 mod limits;
 mod load;
+mod manual_restore;
 mod mask;
 mod migration;
+mod multi_primary;
 mod mysql;
 mod mysql_defaults;
 mod mysql_dumps;
 mod mysql_migration;
-mod ordinary;
-mod peers;
 mod probes;
 mod rabbitmq;
 mod ranges;
 mod redis;
 mod replicas;
 mod restore;
+mod restore_test;
 mod settings;
 mod states;
 mod tripwire;
@@ -56,9 +56,9 @@ fn the_runner_knows_every_engine() {
     let listed: std::collections::BTreeSet<&str> = serde_json::from_str(line).unwrap();
     assert_eq!(
         listed,
-        bed::engines()
+        fixture::engines()
             .map(|engine| engine.info().name)
-            .chain(bed::LATER.map(|later| later.0))
+            .chain(fixture::LATER.map(|later| later.0))
             .collect(),
         "`engines` in tests/tiers.toml"
     );

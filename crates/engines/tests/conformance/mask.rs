@@ -1,7 +1,7 @@
 //! Tests that masking leaves no original values in engine-specific derived data, such as row
 //! history and statistics.
 
-use crate::bed::*;
+use crate::fixture::*;
 use std::time::Duration;
 
 /// What makes derived data, and a query for all of it.
@@ -51,10 +51,10 @@ async fn derived_data_and_other_databases_do_not_outlast_a_mask() {
         }
         let ask = async || {
             bed.engine
-                .abilities()
+                .capabilities()
                 .assertion_queries
                 .unwrap()
-                .ask(&primary, query, Duration::from_secs(20))
+                .run_query(&primary, query, Duration::from_secs(20))
                 .await
                 .unwrap()
         };
@@ -62,7 +62,7 @@ async fn derived_data_and_other_databases_do_not_outlast_a_mask() {
 
         let notes = bed
             .engine
-            .abilities()
+            .capabilities()
             .scripts
             .unwrap()
             .mask(&primary, "UPDATE people SET mail = 'hidden'", &[])

@@ -2,19 +2,19 @@
 //! dump.
 
 use crate::{
-    bed::*,
+    fixture::*,
     load::Load,
     probes::{Dump, Moving},
 };
 use mainstay_drivers::{
     engine::Node,
-    migration::{Migration, Source},
+    migration::{Migrator, SourceDatabase},
     progress::Progress,
-    runtime::Exec,
+    runtime::ToolCommand,
 };
 use mainstay_model::{
-    Kind, Secret,
-    migration::{SourceTls, obstacles},
+    ErrorKind, Secret,
+    migration::{SourceTls, describe_blockers},
 };
 use std::time::Duration;
 
@@ -23,22 +23,23 @@ const NAME: &str = "mainstay_test";
 struct Move<'a> {
     bed: &'a Bed,
     moving: &'a Moving,
-    migration: &'a dyn Migration,
+    migration: &'a dyn Migrator,
     old: Node,
     new: Node,
-    source: Source,
+    source: SourceDatabase,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_database_moves_with_every_acknowledged_write() {
     on_newest(async |bed| {
-        let (Some(moving), Some(migration)) = (&bed.probe.moving, bed.engine.abilities().migration)
+        let (Some(moving), Some(migration)) =
+            (&bed.probe.moving, bed.engine.capabilities().migration)
         else {
             return;
         };
         let old = bed.primary("old").await;
         let new = bed.primary("new").await;
-        let source = Source {
+        let source = SourceDatabase {
             host: old.plan.address.to_string(),
             address: old.plan.address,
             port: old.plan.port,
@@ -71,8 +72,8 @@ impl Move<'_> {
         }
     }
 
-    async fn obstacles(&self, source: &Source) -> Option<String> {
-        obstacles(&self.migration.check(&self.new, Some(source)).await.unwrap().checks)
+    async fn obstacles(&self, source: &SourceDatabase) -> Option<String> {
+        describe_blockers(&self.migration.check(&self.new, Some(source)).await.unwrap().checks)
     }
 
     async fn is_all_there(&self) {
@@ -80,10 +81,10 @@ impl Move<'_> {
             let asked = self
                 .bed
                 .engine
-                .abilities()
+                .capabilities()
                 .assertion_queries
                 .unwrap()
-                .ask(&self.new, question, Duration::from_secs(20))
+                .run_query(&self.new, question, Duration::from_secs(20))
                 .await;
             assert_eq!(asked.as_deref(), Ok(*answer), "{question}");
         }
@@ -93,9 +94,9 @@ impl Move<'_> {
     async fn is_checked(&self) {
         self.run(true, self.moving.user).await;
         self.run(false, self.moving.before).await;
-        let wrong = Source { password: Secret::new("wrong"), ..self.source.clone() };
+        let wrong = SourceDatabase { password: Secret::new("wrong"), ..self.source.clone() };
         assert!(self.obstacles(&wrong).await.is_some_and(|why| why.contains("logging in")));
-        let unproved = Source { tls: SourceTls::Verify, ..self.source.clone() };
+        let unproved = SourceDatabase { tls: SourceTls::Verify, ..self.source.clone() };
         assert!(
             self.obstacles(&unproved)
                 .await
@@ -107,7 +108,7 @@ impl Move<'_> {
         );
         self.run(true, self.moving.rights).await;
         let survey = self.migration.check(&self.new, Some(&self.source)).await.unwrap();
-        assert!(obstacles(&survey.checks).is_none(), "{survey:?}");
+        assert!(describe_blockers(&survey.checks).is_none(), "{survey:?}");
         assert!(survey.is_live, "{survey:?}");
     }
 
@@ -131,16 +132,16 @@ impl Move<'_> {
         }
         // A cutover that is given up.
         let verified = live.verify(new, source, NAME, &Progress::default()).await.unwrap();
-        live.hand_over(new, source, NAME, &verified.mark).await.unwrap();
+        live.cut_over(new, source, NAME, &verified.mark).await.unwrap();
         self.migration.allow_writes(new, source, None).await.unwrap();
         load.more(50).await;
         live.lag(new, source, NAME).await.unwrap();
         let verified = live.verify(new, source, NAME, &Progress::default()).await.unwrap();
         load.more(20).await;
-        let mark = live.hand_over(new, source, NAME, &verified.mark).await.unwrap();
+        let mark = live.cut_over(new, source, NAME, &verified.mark).await.unwrap();
         self.migration.compare(new, source, &mark, true).await.unwrap();
         live.detach(new, NAME).await.unwrap();
-        live.clean(new, source, NAME, None).await.unwrap();
+        live.clean_up_source(new, source, NAME, None).await.unwrap();
         assert!(load.end().await.is_subset(&self.bed.numbers(new).await));
         self.is_all_there().await;
         assert!(
@@ -150,7 +151,7 @@ impl Move<'_> {
         self.bed.client(new).await.write(u32::MAX.into()).await.unwrap();
         assert_eq!(
             refused(self.migration.compare(new, source, &mark, false).await, "one more").kind,
-            Kind::Integrity
+            ErrorKind::Integrity
         );
         assert!(self.obstacles(source).await.is_some_and(|why| why.contains("new cluster")));
     }
@@ -193,14 +194,20 @@ impl Move<'_> {
         let (dump, file) = (self.dump().await, self.bed.dir.path().join("dump"));
         std::fs::write(&file, &dump[..dump.len() - 30]).unwrap();
         assert!(
-            refused(self.migration.load(&self.new, &file, &Progress::default()).await, "cut off")
-                .message
-                .contains("complete")
+            refused(
+                self.migration.load_dump(&self.new, &file, &Progress::default()).await,
+                "cut off"
+            )
+            .message
+            .contains("complete")
         );
-        self.migration.empty(&self.new).await.unwrap();
-        assert_eq!(obstacles(&self.migration.check(&self.new, None).await.unwrap().checks), None);
+        self.migration.clear_target(&self.new).await.unwrap();
+        assert_eq!(
+            describe_blockers(&self.migration.check(&self.new, None).await.unwrap().checks),
+            None
+        );
         std::fs::write(&file, dump).unwrap();
-        self.migration.load(&self.new, &file, &Progress::default()).await.unwrap();
+        self.migration.load_dump(&self.new, &file, &Progress::default()).await.unwrap();
         self.is_all_there().await;
         assert_eq!(self.bed.runtime.list().await.unwrap().len(), 2, "nothing else runs");
     }
@@ -240,14 +247,14 @@ impl Move<'_> {
                     "--routines",
                     "--events",
                 ];
-                let exec = Exec {
+                let exec = ToolCommand {
                     program: old.installed.bin_dir.join("../bin").join(name),
                     args: flags.map(String::from).into_iter().chain(at).collect(),
                     env: old.installed.env.clone(),
                     working_dir: "/".into(),
                     user: None,
                     stdin: vec![],
-                    timeout: PATIENCE,
+                    timeout: DEFAULT_TIMEOUT,
                     background: false,
                     sandbox: None,
                 };

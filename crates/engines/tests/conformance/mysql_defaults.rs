@@ -2,7 +2,7 @@
 //! functions, and the same default collations after an upgrade.
 
 use crate::{
-    bed::*,
+    fixture::*,
     mysql_dumps::{client, is_mysql, is_of_the_family},
 };
 use mainstay_drivers::engine::Node;
@@ -65,7 +65,7 @@ async fn each_node_has_time_zones_and_hashes_without_a_transaction() {
         let before = client(&primary, logged).await;
         for _ in 0..2 {
             let begun = std::time::Instant::now();
-            bed.engine.started(&primary).await.unwrap();
+            bed.engine.after_start(&primary).await.unwrap();
             eprintln!("set up in {:?}", begun.elapsed());
         }
         for node in [&primary, &replica] {

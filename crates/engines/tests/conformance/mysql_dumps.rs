@@ -1,11 +1,11 @@
 //! Dumps of MariaDB and MySQL load as the engine's own client loads them, or are refused. The
 //! engine's dump tool is the judge.
 
-use crate::bed::*;
+use crate::fixture::*;
 use mainstay_drivers::{
     engine::Node,
     progress::Progress,
-    runtime::{Exec, ExecOutput},
+    runtime::{ToolCommand, ToolOutput},
 };
 use mainstay_model::Result;
 
@@ -46,20 +46,20 @@ pub fn is_mysql(node: &Node) -> bool {
 }
 
 /// A program of the engine, as the cluster's user.
-async fn tool(node: &Node, name: &str, args: &[&str], stdin: &[u8]) -> ExecOutput {
+async fn tool(node: &Node, name: &str, args: &[&str], stdin: &[u8]) -> ToolOutput {
     let mut env = node.installed.env.clone();
     let user = &node.plan.accounts.user;
     env.insert("MYSQL_PWD".into(), user.password.reveal().into());
     let socket = format!("--socket={}", node.paths.sockets.join("served.sock").display());
     let login = ["--no-defaults", &socket, "--user", &user.user, "--default-character-set=utf8mb4"];
-    let exec = Exec {
+    let exec = ToolCommand {
         program: node.installed.bin_dir.join("../bin").join(name),
         args: login.iter().chain(args).map(ToString::to_string).collect(),
         env,
         working_dir: "/".into(),
         user: None,
         stdin: stdin.into(),
-        timeout: PATIENCE,
+        timeout: DEFAULT_TIMEOUT,
         background: false,
         sandbox: None,
     };
@@ -107,7 +107,7 @@ pub async fn content(node: &Node) -> String {
 async fn load(bed: &Bed, node: &Node, dump: &[u8]) -> Result<Vec<String>> {
     let file = bed.dir.path().join("dump");
     std::fs::write(&file, dump).unwrap();
-    bed.engine.abilities().migration.unwrap().load(node, &file, &Progress::default()).await
+    bed.engine.capabilities().migration.unwrap().load_dump(node, &file, &Progress::default()).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -117,7 +117,7 @@ async fn a_dump_loads_as_the_client_loads_it() {
             return;
         }
         let node = bed.primary("loaded").await;
-        let migration = bed.engine.abilities().migration.unwrap();
+        let migration = bed.engine.capabilities().migration.unwrap();
         client(&node, UNTIDY).await;
         let plain = dump(&node, &["app"]).await;
         let bare = dump(&node, &["--skip-comments", "app"]).await;
@@ -133,13 +133,13 @@ async fn a_dump_loads_as_the_client_loads_it() {
                 vec![plain.clone(), bare.clone(), dump(&node, &["--databases", "app"]).await],
             ),
         ] {
-            migration.empty(&node).await.unwrap();
+            migration.clear_target(&node).await.unwrap();
             try_client(&node, for_client).await.unwrap();
             let wanted = content(&node).await;
             for form in forms {
                 load(bed, &node, &form).await.unwrap();
                 assert_eq!(content(&node).await, wanted);
-                let arrived = migration.count(&node).await.unwrap();
+                let arrived = migration.count_target(&node).await.unwrap();
                 assert_eq!((arrived.tables, arrived.rows), (2, Some(5)));
             }
             seen.push(wanted);

@@ -1,15 +1,17 @@
 //! Copies of MariaDB and MySQL have the same content as their originals, or fail. The engines' own
 //! tools judge that.
 
-use crate::{bed::*, load::Load};
+use crate::{fixture::*, load::Load};
 use mainstay_drivers::{
     engine::Node,
-    extract::{Part, Placing},
-    migration::{Arrived, Live, Migration, Source},
+    extract::{ExtractAction, ExtractSpec},
+    migration::{LiveMigration, MigratedData, Migrator, SourceDatabase},
     progress::Progress,
-    runtime::{Exec, InstanceId},
+    runtime::{InstanceId, ToolCommand},
 };
-use mainstay_model::{Kind, Result, Secret, contents::ExportFormat, migration::SourceTls};
+use mainstay_model::{
+    ErrorKind, Result, Secret, backup_contents::ExportFormat, migration::SourceTls,
+};
 use std::time::{Duration, Instant};
 
 const NAME: &str = "mainstay_test";
@@ -73,14 +75,14 @@ async fn tool(node: &Node, suffix: &str, args: &[&str], stdin: &[u8]) -> String 
         format!("--password={}", node.plan.accounts.admin.reveal()),
         "--default-character-set=utf8mb4".into(),
     ];
-    let exec = Exec {
+    let exec = ToolCommand {
         program: node.installed.bin_dir.join("../bin").join(name),
         args: login.into_iter().chain(args.iter().map(ToString::to_string)).collect(),
         env: node.installed.env.clone(),
         working_dir: "/".into(),
         user: None,
         stdin: stdin.into(),
-        timeout: PATIENCE,
+        timeout: DEFAULT_TIMEOUT,
         background: false,
         sandbox: None,
     };
@@ -132,15 +134,15 @@ fn assert_same(original: &[String], copy: &[String]) {
 struct Pair<'a> {
     old: Node,
     new: Node,
-    source: Source,
-    migration: &'a dyn Migration,
-    live: &'a dyn Live,
+    source: SourceDatabase,
+    migration: &'a dyn Migrator,
+    live: &'a dyn LiveMigration,
 }
 
 impl<'a> Pair<'a> {
     async fn new(bed: &'a Bed, old: Node) -> Self {
         sql(&old, "CREATE USER mover IDENTIFIED BY 'secret'; GRANT ALL ON *.* TO mover").await;
-        let source = Source {
+        let source = SourceDatabase {
             host: old.plan.address.to_string(),
             address: old.plan.address,
             port: old.plan.port,
@@ -151,7 +153,7 @@ impl<'a> Pair<'a> {
             ca: None,
             max_retained: None,
         };
-        let migration = bed.engine.abilities().migration.unwrap();
+        let migration = bed.engine.capabilities().migration.unwrap();
         Pair {
             old,
             new: bed.primary("new").await,
@@ -170,9 +172,9 @@ impl<'a> Pair<'a> {
     }
 
     /// The source takes writes again afterwards.
-    async fn cut_over(&self, verified: &str) -> Result<Arrived> {
+    async fn cut_over(&self, verified: &str) -> Result<MigratedData> {
         let begun = Instant::now();
-        let mark = self.live.hand_over(&self.new, &self.source, NAME, verified).await.unwrap();
+        let mark = self.live.cut_over(&self.new, &self.source, NAME, verified).await.unwrap();
         let arrived = self.migration.compare(&self.new, &self.source, &mark, true).await;
         mainstay_testkit::assert_fast("the cutover", begun.elapsed(), Duration::from_secs(2));
         self.migration.allow_writes(&self.new, &self.source, None).await.unwrap();
@@ -220,7 +222,7 @@ async fn an_untidy_database_arrives_equal_and_any_changed_value_is_noticed() {
             sql(new, &set(other)).await;
             let e = refused(compare().await, column);
             let named = format!("{table} has other values than its copy in the column {column};");
-            assert!(e.kind == Kind::Integrity, "{e:?}");
+            assert!(e.kind == ErrorKind::Integrity, "{e:?}");
             assert!(e.message.contains(&named), "{e:?}");
             sql(new, &set(back)).await;
         }
@@ -287,7 +289,7 @@ async fn a_write_that_the_log_lacks_ends_in_no_success() {
         };
         unlogged("small", 100, 5).await;
         let e = refused(pair.verify().await, "before the comparison");
-        assert!(e.kind == Kind::Integrity, "{e:?}");
+        assert!(e.kind == ErrorKind::Integrity, "{e:?}");
         assert!(e.message.contains("small"), "{e:?}");
         unlogged("small", 5, 100).await;
         let is_quiet = "SELECT UNIX_TIMESTAMP() - UNIX_TIMESTAMP(UPDATE_TIME) > 2 FROM information_schema.TABLES WHERE TABLE_NAME = 'large'";
@@ -299,7 +301,7 @@ async fn a_write_that_the_log_lacks_ends_in_no_success() {
         assert!(e.message.contains("large"), "{e:?}");
         sql(&pair.old, "INSERT INTO small VALUES (1)").await;
         unlogged("small", 100, 5).await;
-        assert_eq!(refused(pair.cut_over(&verified).await, "to a small table after the comparison").kind, Kind::Integrity);
+        assert_eq!(refused(pair.cut_over(&verified).await, "to a small table after the comparison").kind, ErrorKind::Integrity);
         is_not_followed_with_a_partial_log(bed, &pair).await;
     })
     .await;
@@ -314,7 +316,7 @@ async fn is_not_followed_with_a_partial_log(bed: &Bed, pair: &Pair<'_>) {
         .args
         .extend(["--binlog-ignore-db=app", "--log-slave-updates=OFF"].map(String::from));
     bed.runtime.put_files(old.installed.user.as_deref(), service.files).await.unwrap();
-    bed.runtime.ensure(&served(old), &service.spec).await.unwrap();
+    bed.runtime.ensure_running(&served(old), &service.spec).await.unwrap();
     bed.start(old).await;
     let change = if is_mysql(old) {
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST"
@@ -337,7 +339,7 @@ async fn extracted_and_exported_tables_are_equal_and_no_id_is_given_twice() {
             return;
         }
         let node = untidy(bed, "shop").await;
-        let extract = bed.engine.abilities().extract.unwrap();
+        let extract = bed.engine.capabilities().extract.unwrap();
         let watched = "CREATE TABLE watched (n int); CREATE TABLE seen_by (n int);
             CREATE TRIGGER plus BEFORE INSERT ON watched FOR EACH ROW SET NEW.n = NEW.n + 1;
             CREATE TRIGGER times BEFORE INSERT ON watched FOR EACH ROW SET NEW.n = NEW.n * 10;
@@ -348,16 +350,17 @@ async fn extracted_and_exported_tables_are_equal_and_no_id_is_given_twice() {
         let instance = InstanceId(format!("{}.opened", node.plan.id));
         bed.launch(&backup, &instance, Some(0)).await;
         bed.wait(&backup, &instance, is_ready).await;
-        let copy = async |part: Part| {
+        let copy = async |part: ExtractSpec| {
             let copied = extract.copy(&backup, &node, &part, &Progress::default()).await.unwrap();
-            extract.place(&node, &part, Placing::Publish).await.unwrap();
-            extract.place(&node, &part, Placing::Finish).await.unwrap();
+            extract.apply_action(&node, &part, ExtractAction::Publish).await.unwrap();
+            extract.apply_action(&node, &part, ExtractAction::Finish).await.unwrap();
             copied.left_out
         };
-        let whole = Part { database: None, name: None, rename: Some("copied".into()), replace: false, stage: "mainstay_a".into() };
+        let whole = ExtractSpec { database: None, name: None, rename: Some("copied".into()), replace: false, stage: "mainstay_a".into() };
         let reaches_back = "trigger tell: it names the database app, so writes to the copy would reach that one";
         assert_eq!(copy(whole.clone()).await, [reaches_back, "views: seen", "routines: sign_of"]);
-        let replacing = Part { name: Some("watched".into()), rename: None, replace: true, stage: "mainstay_c".into(), ..whole.clone() };
+        let replacing =
+            ExtractSpec { name: Some("watched".into()), rename: None, replace: true, stage: "mainstay_c".into(), ..whole.clone() };
         assert_eq!(copy(replacing).await, [""; 0]);
         let names = "SELECT GROUP_CONCAT(TRIGGER_NAME ORDER BY TRIGGER_NAME) FROM information_schema.TRIGGERS
             WHERE TRIGGER_SCHEMA = 'app' AND EVENT_OBJECT_TABLE = 'watched'";
@@ -374,7 +377,7 @@ async fn extracted_and_exported_tables_are_equal_and_no_id_is_given_twice() {
             assert_eq!(sql(&node, UNPRINTED).await, sql_in(&node, database, UNPRINTED).await, "{database}");
         }
         sql(&node, "INSERT INTO votes (id) VALUES (500); CREATE INDEX by_word ON votes (word)").await;
-        let replacing = Part { name: Some("votes".into()), rename: None, replace: true, stage: "mainstay_b".into(), ..whole };
+        let replacing = ExtractSpec { name: Some("votes".into()), rename: None, replace: true, stage: "mainstay_b".into(), ..whole };
         assert_eq!(copy(replacing).await, ["the index by_word of votes: only the replaced table had it"]);
         assert_eq!(sql(&node, "INSERT INTO votes () VALUES (); SELECT MAX(id), COUNT(*) FROM votes").await, "501\t7");
     })

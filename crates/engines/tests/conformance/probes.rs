@@ -1,9 +1,9 @@
-//! The suite's test clients: an entry for each URL scheme of [`Info::url_scheme`], or for an engine
-//! that needs its own, with a session that writes and reads numbers. A new engine with a known
-//! scheme needs nothing here.
+//! The suite's test clients: an entry for each URL scheme of [`EngineInfo::url_scheme`], or for an
+//! engine that needs its own, with a session that writes and reads numbers. A new engine with a
+//! known scheme needs nothing here.
 
 use async_trait::async_trait;
-use mainstay_drivers::engine::{Info, Node};
+use mainstay_drivers::engine::{EngineInfo, Node};
 use mainstay_model::{
     credentials::Credentials,
     engine::{Parameter, ParameterKind},
@@ -327,7 +327,7 @@ const ALL: [Probe; 9] = [
 ];
 
 /// The row of an engine, or else of its scheme.
-pub fn of(info: &Info) -> &'static Probe {
+pub fn of(info: &EngineInfo) -> &'static Probe {
     const ROWS: &[Probe] = &ALL;
     let row = |word: &str| ROWS.iter().find(|p| p.scheme == word);
     row(info.name)

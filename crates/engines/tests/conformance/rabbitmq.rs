@@ -1,6 +1,6 @@
 //! Cases that only RabbitMQ has: what becomes of a queue whose client asks for nothing.
 
-use crate::{bed::*, voting_probes::Script};
+use crate::{fixture::*, voting_probes::Script};
 use mainstay_drivers::engine::Node;
 use reqwest::Method;
 use serde_json::{Value, json};

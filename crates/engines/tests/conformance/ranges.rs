@@ -1,7 +1,7 @@
 //! Which engines and versions a case runs with.
 
-use crate::bed::{Bed, end_what_killed_runs_left, missing};
-use mainstay_drivers::engine::{Clients, Engine, Installed};
+use crate::fixture::{Bed, end_what_killed_runs_left, missing};
+use mainstay_drivers::engine::{ClientRouting, Engine, InstalledEngine};
 use mainstay_runtimes::{Options, ProcessRuntime};
 use std::{
     path::{Path, PathBuf},
@@ -68,7 +68,7 @@ async fn run(nodes: Nodes, range: Range, case: impl AsyncFn(&Bed)) {
         let name = only.as_deref().unwrap_or(engine.info().name);
         let info = engine.info();
         let kind =
-            if engine.abilities().failover.is_some() { Nodes::Replicate } else { Nodes::Vote };
+            if engine.capabilities().failover.is_some() { Nodes::Replicate } else { Nodes::Vote };
         let is_in_range = [Nodes::Any, kind].contains(&nodes)
             && (range == Range::All || !EDITIONS.contains(&info.name));
         if !is_in_range || engine_of(name) != info.name {
@@ -93,7 +93,8 @@ async fn run(nodes: Nodes, range: Range, case: impl AsyncFn(&Bed)) {
 /// product try them.
 pub fn engines() -> impl Iterator<Item = Arc<dyn Engine>> {
     mainstay_engines::all().into_iter().filter(|engine| {
-        engine.abilities().attached.is_none() && engine.info().clients != Clients::PrimaryOnly
+        engine.capabilities().attached.is_none()
+            && engine.info().clients != ClientRouting::PrimaryOnly
     })
 }
 
@@ -109,13 +110,14 @@ pub async fn bed_of(name: &str) -> Option<Bed> {
 }
 
 /// Those that are tried under this name, and all. Newest first.
-async fn versions(engine: &dyn Engine, name: &str) -> (Vec<Installed>, Vec<Installed>) {
+async fn versions(engine: &dyn Engine, name: &str) -> (Vec<InstalledEngine>, Vec<InstalledEngine>) {
     let scratch = tempfile::tempdir().unwrap();
     let runtime = ProcessRuntime::new(scratch.path().join("runtime"), Options::default()).unwrap();
     let all = engine.discover(runtime.as_ref(), &extra_dirs(name)).await;
     let major = LATER.iter().find(|later| later.0 == name).map(|later| later.2);
-    let is_tried =
-        |installed: &&Installed| major.is_none() || installed.version.split('.').next() == major;
+    let is_tried = |installed: &&InstalledEngine| {
+        major.is_none() || installed.version.split('.').next() == major
+    };
     let tried: Vec<_> = all.iter().filter(is_tried).cloned().collect();
     match major {
         _ if !tried.is_empty() => {}

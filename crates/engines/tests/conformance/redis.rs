@@ -1,17 +1,17 @@
 //! Copies of Redis and Valkey have the same values and expiry times, also between versions, or say
 //! that they have not.
 
-use crate::bed::*;
+use crate::fixture::*;
 use mainstay_drivers::{
     engine::Node,
-    extract::{Part, Placing},
-    migration::{Migration, Source},
+    extract::{ExtractAction, ExtractSpec},
+    migration::{Migrator, SourceDatabase},
     progress::Progress,
-    runtime::{Exec, InstanceId},
+    runtime::{InstanceId, ToolCommand},
 };
 use mainstay_model::{
-    Kind,
-    migration::{SourceTls, obstacles},
+    ErrorKind,
+    migration::{SourceTls, describe_blockers},
 };
 use redis::{
     FromRedisValue, IntoConnectionInfo, RedisResult, Value, aio::MultiplexedConnection, cmd,
@@ -57,8 +57,8 @@ impl Client {
             redis::Client::open(address.into_connection_info().unwrap().set_redis_settings(login))
                 .unwrap();
         let config = redis::AsyncConnectionConfig::new()
-            .set_response_timeout(Some(PATIENCE))
-            .set_connection_timeout(Some(PATIENCE));
+            .set_response_timeout(Some(DEFAULT_TIMEOUT))
+            .set_connection_timeout(Some(DEFAULT_TIMEOUT));
         Client(client.get_multiplexed_async_connection_with_config(&config).await.unwrap())
     }
 
@@ -163,18 +163,18 @@ impl Client {
     }
 }
 
-fn migration(bed: &Bed) -> Option<&dyn Migration> {
-    bed.engine.abilities().migration.filter(|_| bed.engine.info().url_scheme == "redis")
+fn migration(bed: &Bed) -> Option<&dyn Migrator> {
+    bed.engine.capabilities().migration.filter(|_| bed.engine.info().url_scheme == "redis")
 }
 
-fn source(node: &Node) -> Source {
+fn source(node: &Node) -> SourceDatabase {
     let address = node.plan.address;
     let port = node.plan.port;
     let password = node.plan.accounts.admin.clone();
     let host = address.to_string();
     let database = String::new();
     let user = "mainstay".into();
-    Source {
+    SourceDatabase {
         host,
         address,
         port,
@@ -187,8 +187,8 @@ fn source(node: &Node) -> Source {
     }
 }
 
-fn part(pattern: &str) -> Part {
-    Part {
+fn part(pattern: &str) -> ExtractSpec {
+    ExtractSpec {
         database: None,
         name: Some(pattern.into()),
         rename: None,
@@ -239,18 +239,23 @@ async fn a_backup_restores_after_the_last_field_of_a_hash_has_expired() {
 
         let beside = opened(bed, &node, &backup.snapshot).await;
         eventually("the restored hashes are gone", async || {
-            let checks = saw(bed.backups().check(&beside, &backup.facts).await.unwrap());
+            let checks = saw(bed.backups().check_restore(&beside, &backup.facts).await.unwrap());
             assert!(checks.iter().all(|check| check.ok), "{checks:?}");
             checks[0].detail.starts_with("13 keys")
         })
         .await;
         assert!(
-            bed.backups().prove(&beside, &backup.facts).await.unwrap().iter().all(|check| check.ok)
+            bed.backups()
+                .run_test_checks(&beside, &backup.facts)
+                .await
+                .unwrap()
+                .iter()
+                .all(|check| check.ok)
         );
         let mut lossy = backup.facts.clone();
         lossy.exact.extend([("keys.db0".into(), 14), ("keys.db3".into(), 2)]);
         assert!(
-            bed.backups().check(&beside, &lossy).await.unwrap()[0].failed(),
+            bed.backups().check_restore(&beside, &lossy).await.unwrap()[0].failed(),
             "a key that is lost has not expired"
         );
         assert_eq!(
@@ -264,7 +269,7 @@ async fn a_backup_restores_after_the_last_field_of_a_hash_has_expired() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extracted_keys_are_compared_with_the_backup() {
     on_newest(async |bed| {
-        let (Some(_), Some(extract)) = (migration(bed), bed.engine.abilities().extract) else {
+        let (Some(_), Some(extract)) = (migration(bed), bed.engine.capabilities().extract) else {
             return;
         };
         let node = bed.primary("keys").await;
@@ -285,18 +290,18 @@ async fn extracted_keys_are_compared_with_the_backup() {
         let copied = extract.copy(&beside, &node, &part("*"), &Progress::default()).await.unwrap();
         assert_eq!((copied.rows, copied.left_out), (13, vec![]));
         client.run(&[&format!("PEXPIREAT {NAME}:new:brief 1")]).await;
-        for placing in [Placing::Publish, Placing::Finish] {
-            extract.place(&node, &part("*"), placing).await.unwrap();
+        for placing in [ExtractAction::Publish, ExtractAction::Finish] {
+            extract.apply_action(&node, &part("*"), placing).await.unwrap();
         }
         assert_eq!(client.seen().await, before);
 
         // The cluster accepts each key, and evicts it.
         client.run(&["CONFIG SET maxmemory 6mb maxmemory-policy allkeys-random"]).await;
-        let large = Part { database: Some("1".into()), ..part("large") };
+        let large = ExtractSpec { database: Some("1".into()), ..part("large") };
         assert_eq!(
             refused(extract.copy(&beside, &node, &large, &Progress::default()).await, "evicted")
                 .kind,
-            Kind::Integrity
+            ErrorKind::Integrity
         );
     })
     .await;
@@ -318,14 +323,14 @@ async fn a_migration_notices_each_change_of_a_value_or_an_expiry_time() {
         for change in CHANGES.iter().chain(of_fields).filter(|change| !change.starts_with('X') || change.starts_with("XDEL")) {
             live.follow(&new, &source, NAME, None, &progress).await.unwrap();
             here.run(&[change]).await;
-            assert_eq!(refused(live.verify(&new, &source, NAME, &progress).await, change).kind, Kind::Integrity);
+            assert_eq!(refused(live.verify(&new, &source, NAME, &progress).await, change).kind, ErrorKind::Integrity);
         }
         there.run(&["ACL SETUSER reports on", "CONFIG SET notify-keyspace-events Ex"]).await;
         let mark = migration.stop_writes(&new, &source).await.unwrap();
         for change in CHANGES.iter().chain(of_fields) {
             migration.copy(&new, &source, &progress).await.unwrap();
             here.run(&[change]).await;
-            assert_eq!(refused(migration.compare(&new, &source, &mark, false).await, change).kind, Kind::Integrity);
+            assert_eq!(refused(migration.compare(&new, &source, &mark, false).await, change).kind, ErrorKind::Integrity);
         }
         migration.copy(&new, &source, &progress).await.unwrap();
         there.run(&["PFCOUNT visitors"]).await;
@@ -368,7 +373,7 @@ async fn a_source_is_compared_while_it_changes() {
             let verified = live.verify(&new, &source, NAME, &progress).await.unwrap();
             Client::of(&old).await.run(&["XREADGROUP GROUP group reader COUNT 3 STREAMS long >"]).await;
             let begun = Instant::now();
-            let mark = live.hand_over(&new, &source, NAME, &verified.mark).await.unwrap();
+            let mark = live.cut_over(&new, &source, NAME, &verified.mark).await.unwrap();
             migration.compare(&new, &source, &mark, true).await.unwrap();
             mainstay_testkit::assert_fast("the cutover", begun.elapsed(), Duration::from_secs(2));
             eprintln!("the cutover took {:?}: {mark}", begun.elapsed());
@@ -409,8 +414,9 @@ async fn another_version_is_copied_exactly_or_refused_by_the_check() {
                 .exec_async(&mut here.0)
                 .await
                 .is_ok();
-            migration.empty(&new).await.unwrap();
-            let found = obstacles(&migration.check(&new, Some(&source)).await.unwrap().checks);
+            migration.clear_target(&new).await.unwrap();
+            let found =
+                describe_blockers(&migration.check(&new, Some(&source)).await.unwrap().checks);
             assert_eq!(
                 (found.is_none(), here.ask("DBSIZE").await),
                 (is_readable, 0),
@@ -442,7 +448,7 @@ async fn a_dump_loads_as_the_server_loads_it_and_an_empty_one_is_refused() {
         let file = bed.dir.path().join("dump");
         let load = async |dump: &[u8]| {
             std::fs::write(&file, dump).unwrap();
-            migration.load(&new, &file, &Progress::default()).await
+            migration.load_dump(&new, &file, &Progress::default()).await
         };
         let mut there = Client::of(&old).await;
         let mut here = Client::of(&new).await;
@@ -451,7 +457,7 @@ async fn a_dump_loads_as_the_server_loads_it_and_an_empty_one_is_refused() {
         let expired = b"\xfc\x01\0\0\0\0\0\0\0\x00\x01a\x01b";
         let notes = load(&[head, key, expired, b"\xff"].concat()).await.unwrap();
         assert!(matches!(&notes[..], [first, second] if first.contains("no checksum") && second.contains("1 key")), "{notes:?}");
-        assert_eq!((here.ask("GET colour").await, migration.count(&new).await.unwrap().rows), ("green".to_string(), Some(1)));
+        assert_eq!((here.ask("GET colour").await, migration.count_target(&new).await.unwrap().rows), ("green".to_string(), Some(1)));
         for (dump, why) in [
             (vec![], "not a complete"),
             ([head, key].concat(), "not a complete"),
@@ -468,19 +474,19 @@ async fn a_dump_loads_as_the_server_loads_it_and_an_empty_one_is_refused() {
         there.run(&["SAVE"]).await;
         let saved = std::fs::read(old.paths.data.join("dump.rdb")).unwrap();
         assert_eq!(load(&saved).await.unwrap(), [""; 0]);
-        assert_eq!((here.seen().await, migration.count(&new).await.unwrap().rows), (there.seen().await, Some(keys)));
+        assert_eq!((here.seen().await, migration.count_target(&new).await.unwrap().rows), (there.seen().await, Some(keys)));
         // Valkey 9 may send its client an old format, which has no fields that expire.
         there.run(&["DEL pair", "HDEL hash m1"]).await;
         let at =
             ["-h", &old.plan.address.to_string(), "-p", &old.plan.port.to_string(), "--user", "mainstay", "--rdb", "-"].map(String::from);
-        let piped = Exec {
+        let piped = ToolCommand {
             program: old.installed.bin_dir.join(format!("{}-cli", old.plan.engine)),
             args: at.into(),
             env: [("REDISCLI_AUTH".into(), old.plan.accounts.admin.reveal().into())].into(),
             working_dir: "/".into(),
             user: None,
             stdin: vec![],
-            timeout: PATIENCE,
+            timeout: DEFAULT_TIMEOUT,
             background: false,
             sandbox: None,
         };

@@ -1,7 +1,7 @@
 //! Tests replicas: seeding from an empty or a filled primary, lag and catch-up, disconnection, and
 //! removal.
 
-use crate::{bed::*, load::Load};
+use crate::{fixture::*, load::Load};
 use mainstay_model::node::{EngineState, NodeRole};
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ async fn replicas_join_empty_and_full_and_under_load_and_leave() {
             eventually("it is in step", async || {
                 let p = bed.look(&primary).await.position;
                 let r = bed.look(replica).await.position;
-                p.zip(r).is_some_and(|(p, r)| r.behind(&p) == Some(0))
+                p.zip(r).is_some_and(|(p, r)| r.bytes_behind(&p) == Some(0))
             })
             .await;
             let seen = bed.look(replica).await;
@@ -43,7 +43,12 @@ async fn replicas_join_empty_and_full_and_under_load_and_leave() {
         // Removed as the control plane removes: the node first, then what it left on the primary.
         bed.stop(&second).await;
         for _ in 0..2 {
-            bed.engine.replicas().unwrap().leave(&primary, &upstream(&second)).await.unwrap();
+            bed.engine
+                .replicas()
+                .unwrap()
+                .remove_replica(&primary, &upstream(&second))
+                .await
+                .unwrap();
         }
         eventually("the primary forgot it", async || bed.look(&primary).await.replicas.len() == 1)
             .await;
@@ -77,7 +82,7 @@ async fn a_replica_that_is_cut_off_says_so_and_catches_up() {
         bed.same_numbers(&replica, &primary).await;
 
         // A stop that was prepared and then given up.
-        bed.engine.server().unwrap().stopping(&primary).await.unwrap();
+        bed.engine.server().unwrap().before_stop(&primary).await.unwrap();
         bed.start(&primary).await;
         bed.client(&primary).await.write(50).await.expect("it serves again");
         bed.same_numbers(&replica, &primary).await;
@@ -96,7 +101,7 @@ async fn a_replica_that_is_cut_off_says_so_and_catches_up() {
         let held = bed.failover().position(&replica).await.unwrap();
         bed.run(&primary, is_primary).await;
         bed.wait(&replica, &served(&replica), is_in_step).await;
-        bed.failover().wait_for(&primary, &held, Duration::ZERO).await.ok();
+        bed.failover().wait_for_position(&primary, &held, Duration::ZERO).await.ok();
 
         // Away for a while, and back.
         bed.stop(&replica).await;

@@ -1,16 +1,19 @@
 //! Test helpers that take and restore backups as the agent does, and the sink that writes the
 //! restored files.
 
-use crate::bed::{Bed, give, is_ready, served};
+use crate::fixture::{Bed, give, is_ready, served};
 use mainstay_drivers::{
-    engine::{Exposure, Node, Paths, Restore},
+    engine::{Exposure, Node, NodePaths, RestoreHooks},
     progress::Progress,
     runtime::{InstanceId, StopMode},
-    storage::{Depth, FileSink, Sink, SnapshotEntry, SnapshotLabel, Source, Stored},
+    storage::{
+        FileSink, ScrubDepth, SnapshotEntry, SnapshotLabel, SnapshotSink, SnapshotSource,
+        StoredSnapshot,
+    },
 };
 use mainstay_model::{
     BackupId, Error, ErrorCode, Result, Time,
-    backup::{Check, Facts},
+    backup::{BackupMetadata, Check},
 };
 use std::{
     fs::File,
@@ -21,7 +24,7 @@ use std::{
 };
 
 impl Bed {
-    pub async fn capture(&self, node: &Node) -> Result<Stored> {
+    pub async fn capture(&self, node: &Node) -> Result<StoredSnapshot> {
         let progress = Progress::default();
         let source = self.backups().capture(node, &progress).await?;
         self.put(node, source, &progress).await
@@ -30,9 +33,9 @@ impl Bed {
     pub async fn put(
         &self,
         node: &Node,
-        source: Box<dyn Source>,
+        source: Box<dyn SnapshotSource>,
         progress: &Progress,
-    ) -> Result<Stored> {
+    ) -> Result<StoredSnapshot> {
         let label = SnapshotLabel {
             backup: BackupId::new(),
             cluster: self.repository.cluster.clone(),
@@ -45,13 +48,16 @@ impl Bed {
     }
 
     /// A backup that was read back in full.
-    pub async fn backup(&self, node: &Node) -> Stored {
+    pub async fn backup(&self, node: &Node) -> StoredSnapshot {
         let stored = self.capture(node).await.unwrap();
         assert!(stored.checks.iter().all(|c| c.ok), "{:?}", stored.checks);
         assert_eq!(stored.facts.engine, self.engine.info().name);
         assert_eq!(stored.facts.engine_version, self.installed.version);
         assert_eq!(stored.facts.node, node.plan.name);
-        self.storage.verify(&stored.snapshot, Depth::Data, &Progress::default()).await.unwrap();
+        self.storage
+            .verify(&stored.snapshot, ScrubDepth::Data, &Progress::default())
+            .await
+            .unwrap();
         stored
     }
 
@@ -59,7 +65,7 @@ impl Bed {
     /// it.
     pub async fn beside(&self, node: &Node, label: &str) -> Node {
         let own = format!("beside-{label}");
-        let paths = Paths {
+        let paths = NodePaths {
             root: node.paths.root.clone(),
             data: node.paths.root.join(label),
             run: node.paths.run.join(&own),
@@ -72,7 +78,7 @@ impl Bed {
         Node { paths, exposure: Exposure::Isolated, ..node.clone() }
     }
 
-    pub async fn fetch(&self, beside: &Node, snapshot: &str) -> Result<Facts> {
+    pub async fn fetch(&self, beside: &Node, snapshot: &str) -> Result<BackupMetadata> {
         self.fetch_through(beside, snapshot, None, false).await
     }
 
@@ -81,14 +87,14 @@ impl Bed {
         &self,
         beside: &Node,
         snapshot: &str,
-        restore: Option<Arc<dyn Restore>>,
+        restore: Option<Arc<dyn RestoreHooks>>,
         flips: bool,
-    ) -> Result<Facts> {
-        let (_, facts) = self.storage.facts(snapshot).await?;
+    ) -> Result<BackupMetadata> {
+        let (_, facts) = self.storage.metadata(snapshot).await?;
         let engine = self.engine.clone();
         let user = self.installed.user.clone();
         let place =
-            Box::new(move |captured: &Path| engine.abilities().backups?.restored_path(captured));
+            Box::new(move |captured: &Path| engine.capabilities().backups?.restored_path(captured));
         let sink = Arc::new(Plain { root: beside.paths.data.clone(), user, place, restore, flips });
         self.storage.get(snapshot, sink, &Progress::default()).await?;
         Ok(facts)
@@ -127,14 +133,14 @@ impl Bed {
         node: &Node,
         beside: &Node,
         label: &str,
-        facts: &Facts,
-        restore: Option<&dyn Restore>,
+        facts: &BackupMetadata,
+        restore: Option<&dyn RestoreHooks>,
     ) -> Result<Vec<Check>> {
         let mut checks = good(
             restore
                 .map_or_else(
-                    || self.backups().prepare(beside, facts),
-                    |restore| restore.prepare(facts),
+                    || self.backups().prepare_restore(beside, facts),
+                    |restore| restore.prepare_restore(facts),
                 )
                 .await?,
         )?;
@@ -143,7 +149,9 @@ impl Bed {
         self.runtime.stop(&instance, StopMode::Kill).await?;
         self.runtime.remove(&instance).await?;
         checks.extend(checked?);
-        restore.map_or_else(|| self.backups().settle(beside), Restore::settle).await?;
+        restore
+            .map_or_else(|| self.backups().finish_restore(beside), RestoreHooks::finish_restore)
+            .await?;
         Ok(checks)
     }
 
@@ -151,7 +159,7 @@ impl Bed {
         &self,
         beside: &Node,
         instance: &InstanceId,
-        facts: &Facts,
+        facts: &BackupMetadata,
         node: &Node,
     ) -> Result<Vec<Check>> {
         let listened = TcpStream::connect((node.plan.address, node.plan.port)).is_ok();
@@ -165,7 +173,7 @@ impl Bed {
                 "an isolated instance can be reached"
             );
         }
-        let checks = good(self.backups().check(beside, facts).await?)?;
+        let checks = good(self.backups().check_restore(beside, facts).await?)?;
         self.runtime.stop(instance, StopMode::Graceful).await?;
         Ok(checks)
     }
@@ -211,7 +219,7 @@ struct Plain {
     root: PathBuf,
     user: Option<String>,
     place: Place,
-    restore: Option<Arc<dyn Restore>>,
+    restore: Option<Arc<dyn RestoreHooks>>,
     flips: bool,
 }
 
@@ -221,12 +229,12 @@ impl Plain {
     }
 }
 
-impl Sink for Plain {
+impl SnapshotSink for Plain {
     fn wants(&self, entry: &SnapshotEntry) -> bool {
         (self.place)(&entry.path).is_some()
     }
 
-    fn dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
+    fn create_dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
         use std::os::unix::fs::DirBuilderExt;
         let path = self.at(entry);
         match std::fs::DirBuilder::new().mode(0o700).create(&path) {
@@ -238,19 +246,18 @@ impl Sink for Plain {
         }
     }
 
-    fn symlink(&self, entry: &SnapshotEntry, _target: &Path) -> io::Result<()> {
+    fn create_symlink(&self, entry: &SnapshotEntry, _target: &Path) -> io::Result<()> {
         Err(io::Error::other(format!("{} is a link", entry.path.display())))
     }
 
-    fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
+    fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
         use std::os::unix::fs::OpenOptionsExt;
         let path = self.at(entry);
         let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
         give(&path, self.user.as_deref());
         let out: Box<dyn FileSink> = match &self.restore {
-            Some(restore) => {
-                restore.file(path.strip_prefix(&self.root).unwrap(), Box::new(Written(file)))?
-            }
+            Some(restore) => restore
+                .wrap_file(path.strip_prefix(&self.root).unwrap(), Box::new(Written(file)))?,
             None => Box::new(Written(file)),
         };
         // A log has room at its end that nothing reads.

@@ -2,10 +2,10 @@
 //! needs a restart, and the reset.
 
 use crate::{
-    bed::*,
+    fixture::*,
     probes::{number, same},
 };
-use mainstay_drivers::engine::{Configured, Node};
+use mainstay_drivers::engine::{ConfigureOutcome, Node};
 use mainstay_model::engine::{Parameter, ParameterKind, TextForm};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -16,11 +16,11 @@ async fn every_parameter_is_what_it_says() {
         // It exists only once its library is loaded. The tests of top queries use it.
         parameters.retain(|parameter| parameter.name != "pg_stat_statements.track");
         assert!(!parameters.is_empty());
-        assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Unchanged);
+        assert_eq!(bed.engine.configure(&node).await.unwrap(), ConfigureOutcome::Unchanged);
         for parameter in &parameters {
             assert_has(bed, &node, parameter, &parameter.default, "by default").await;
         }
-        let shown = bed.engine.settings(&node).await.unwrap();
+        let shown = bed.engine.current_settings(&node).await.unwrap();
         for parameter in &parameters {
             let found = &shown[&parameter.name];
             let fits =
@@ -45,21 +45,27 @@ fn plain(value: &str) -> String {
 async fn one(bed: &Bed, node: &mut Node, parameter: &Parameter) {
     let name = &parameter.name;
     let value = other(parameter);
-    let wanted =
-        if parameter.needs_restart { Configured::RestartNeeded } else { Configured::Reloaded };
+    let wanted = if parameter.needs_restart {
+        ConfigureOutcome::RestartNeeded
+    } else {
+        ConfigureOutcome::Reloaded
+    };
     node.plan.settings.insert(name.clone(), value.clone());
     assert_eq!(bed.engine.configure(node).await.unwrap(), wanted, "{name} = {value}");
     let now = if parameter.needs_restart { &parameter.default } else { &value };
     assert_has(bed, node, parameter, now, "after a change").await;
-    let again =
-        if parameter.needs_restart { Configured::RestartNeeded } else { Configured::Unchanged };
+    let again = if parameter.needs_restart {
+        ConfigureOutcome::RestartNeeded
+    } else {
+        ConfigureOutcome::Unchanged
+    };
     assert_eq!(bed.engine.configure(node).await.unwrap(), again, "{name} a second time");
     node.plan.settings.remove(name);
     bed.engine.configure(node).await.unwrap();
     assert_has(bed, node, parameter, &parameter.default, "after the way back").await;
     assert_eq!(
         bed.engine.configure(node).await.unwrap(),
-        Configured::Unchanged,
+        ConfigureOutcome::Unchanged,
         "{name} was taken back"
     );
     if !parameter.needs_restart {
@@ -85,14 +91,14 @@ async fn all_at_once(bed: &Bed, node: &mut Node, parameters: &[Parameter]) {
     let values: Vec<_> = parameters.iter().map(|p| (p, plain(&other(p)))).collect();
     node.plan.settings.extend(values.iter().map(|(p, v)| (p.name.clone(), v.clone())));
     let waits = parameters.iter().any(|p| p.needs_restart);
-    let wanted = if waits { Configured::RestartNeeded } else { Configured::Reloaded };
+    let wanted = if waits { ConfigureOutcome::RestartNeeded } else { ConfigureOutcome::Reloaded };
     assert_eq!(bed.engine.configure(node).await.unwrap(), wanted);
     bed.stop(node).await;
     bed.run(node, is_primary).await;
     for (parameter, value) in &values {
         assert_has(bed, node, parameter, value, "after a restart").await;
     }
-    assert_eq!(bed.engine.configure(node).await.unwrap(), Configured::Unchanged);
+    assert_eq!(bed.engine.configure(node).await.unwrap(), ConfigureOutcome::Unchanged);
     node.plan.settings.clear();
     assert_eq!(
         bed.engine.configure(node).await.unwrap(),

@@ -1,9 +1,9 @@
 //! Tests the probe's result in each state of an instance, and that it reports nothing that it has
 //! not observed.
 
-use crate::bed::*;
+use crate::fixture::*;
 use mainstay_drivers::engine::Node;
-use mainstay_model::node::{EngineState, NodeRole, Observed};
+use mainstay_model::node::{EngineState, NodeObservation, NodeRole};
 use rustix::process::Signal;
 use std::time::Instant;
 
@@ -53,7 +53,7 @@ async fn comes_up(bed: &Bed, node: &Node) {
             "{seen:?}"
         );
     }
-    bed.engine.started(node).await.unwrap();
+    bed.engine.after_start(node).await.unwrap();
 }
 
 async fn moves_on(bed: &Bed, node: &Node) {
@@ -63,7 +63,7 @@ async fn moves_on(bed: &Bed, node: &Node) {
     let before = bed.look(node).await.position.expect("a primary knows its position");
     client.fill(1).await.unwrap();
     let after = bed.look(node).await.position.unwrap();
-    assert_eq!((after.history == before.history, before.behind(&before)), (true, Some(0)));
+    assert_eq!((after.history == before.history, before.bytes_behind(&before)), (true, Some(0)));
     assert!(after.bytes >= before.bytes);
 }
 
@@ -104,7 +104,7 @@ async fn crashes(bed: &Bed, node: &Node) {
     assert_eq!(bed.numbers(node).await.len(), 1);
 }
 
-fn assert_nothing_good(seen: &Observed, state: EngineState) {
+fn assert_nothing_good(seen: &NodeObservation, state: EngineState) {
     assert_eq!(seen.state, state, "{seen:?}");
     assert!(seen.position.is_none(), "{seen:?}");
     assert!(seen.connections.is_none(), "{seen:?}");

@@ -1,14 +1,14 @@
 //! No function of a user runs as the administrator, whichever way its table is read.
 
 use crate::{
-    bed::*,
     extract::{Opened, part, said},
+    fixture::*,
 };
 use mainstay_drivers::{
     engine::Node,
-    extract::{Part, Placing},
+    extract::{ExtractAction, ExtractSpec},
 };
-use mainstay_model::{browse::PageRequest, contents::ExportFormat};
+use mainstay_model::{backup_contents::ExportFormat, browse::PageRequest};
 use mainstay_testkit::tripwire;
 
 /// Stands for a table that an extension stores in its own way, such as a columnar one.
@@ -45,9 +45,9 @@ async fn wired(bed: &Bed) -> Option<Node> {
 async fn not_in_restore_tests_exports_pages_or_masks() {
     on_every_version(async |bed| {
         let Some(node) = wired(bed).await else { return };
-        let abilities = bed.engine.abilities();
+        let abilities = bed.engine.capabilities();
         for name in ["wired", "wired_view"] {
-            let page = abilities.browse.unwrap().rows(&node, &PageRequest { name: name.into(), ..PageRequest::default() }).await;
+            let page = abilities.browse.unwrap().read_rows(&node, &PageRequest { name: name.into(), ..PageRequest::default() }).await;
             assert_eq!(page.unwrap().rows.len(), 2, "{name}");
         }
         if is_postgres(bed) {
@@ -60,11 +60,11 @@ async fn not_in_restore_tests_exports_pages_or_masks() {
         let stored = bed.backup(&node).await;
         let opened = Opened::new(bed, &node, &stored.snapshot, "opened").await;
         assert_eq!(said(bed, &opened.source, "SELECT sum(id) FROM wired_view").await, "3");
-        let proof = bed.backups().prove(&opened.source, &stored.facts).await.unwrap();
+        let proof = bed.backups().run_test_checks(&opened.source, &stored.facts).await.unwrap();
         assert!(proof.iter().any(|check| ["amcheck", "check_table"].contains(&check.name.as_str()) && check.ok), "{proof:?}");
 
         let file = bed.dir.path().join("file");
-        for item in opened.engine().contents(&opened.source).await.unwrap().items {
+        for item in opened.engine().list_contents(&opened.source).await.unwrap().items {
             for (format, expected) in [(ExportFormat::Csv, "\n1"), (ExportFormat::Sql, "CREATE TABLE")] {
                 let exported = opened.engine().export(&opened.source, &item.name, format, std::fs::File::create(&file).unwrap()).await;
                 exported.unwrap_or_else(|e| panic!("{}: {e:?}", item.name));
@@ -86,7 +86,11 @@ async fn not_when_tables_are_copied_into_the_cluster() {
         let snapshot = bed.backup(&node).await.snapshot;
         let opened = Opened::new(bed, &node, &snapshot, "whole").await;
         let whole = opened
-            .all(&Part { name: None, rename: Some("before".into()), ..part("", "mainstay_a") })
+            .all(&ExtractSpec {
+                name: None,
+                rename: Some("before".into()),
+                ..part("", "mainstay_a")
+            })
             .await;
         assert!(whole.rows >= 2, "{whole:?}");
         assert!(!format!("{whole:?}").contains("superuser"), "{whole:?}");
@@ -94,7 +98,10 @@ async fn not_when_tables_are_copied_into_the_cluster() {
 
         let opened = Opened::new(bed, &node, &snapshot, "tables").await;
         let renamed = opened
-            .all(&Part { rename: Some("wired_before".into()), ..part("wired", "mainstay_b") })
+            .all(&ExtractSpec {
+                rename: Some("wired_before".into()),
+                ..part("wired", "mainstay_b")
+            })
             .await;
         assert_eq!((renamed.rows, renamed.left_out), (2, vec![]));
         if is_postgres(bed) {
@@ -118,11 +125,12 @@ async fn partitions(bed: &Bed, node: &Node, opened: &Opened<'_>) {
         .unwrap();
     let low = part("wired_low", "mainstay_c");
     assert_eq!(opened.copy(&low).await.unwrap().left_out, Vec::<String>::new());
-    opened.place(&low, Placing::Publish).await.unwrap();
+    opened.place(&low, ExtractAction::Publish).await.unwrap();
     assert_eq!(rows().await, "1 11 12");
-    opened.place(&low, Placing::Withdraw).await.unwrap();
+    opened.place(&low, ExtractAction::Withdraw).await.unwrap();
     assert_eq!(rows().await, "11 12");
-    let replaced = opened.all(&Part { replace: true, ..part("wired_parts", "mainstay_d") }).await;
+    let replaced =
+        opened.all(&ExtractSpec { replace: true, ..part("wired_parts", "mainstay_d") }).await;
     assert!(!format!("{replaced:?}").contains("superuser"), "{replaced:?}");
     assert_eq!(rows().await, "11");
 }

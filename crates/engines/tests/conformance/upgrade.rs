@@ -1,18 +1,18 @@
 //! Tests upgrades from each installed version to each newer one that cannot use its data unchanged.
 
-use crate::bed::*;
+use crate::fixture::*;
 use mainstay_drivers::{
-    engine::{Installed, Node},
+    engine::{InstalledEngine, Node},
     progress::Progress,
     runtime::{InstanceId, StopMode},
-    upgrade::order,
+    upgrade::compare_versions,
 };
 use mainstay_model::backup::Check;
 use std::cmp::Ordering;
 
 impl Bed {
     /// The same node with another version.
-    pub fn with(&self, node: &Node, installed: &Installed) -> Node {
+    pub fn with(&self, node: &Node, installed: &InstalledEngine) -> Node {
         let mut node = Node { installed: installed.clone(), ..node.clone() };
         node.plan.version.clone_from(&installed.version);
         node
@@ -22,11 +22,11 @@ impl Bed {
     pub async fn upgrade_beside(
         &self,
         node: &Node,
-        to: &Installed,
+        to: &InstalledEngine,
     ) -> mainstay_model::Result<Vec<Check>> {
         let beside = self.with(&self.beside(node, "upgraded").await, to);
         std::fs::remove_dir(&beside.paths.data).unwrap();
-        let upgrades = self.engine.abilities().upgrades.unwrap();
+        let upgrades = self.engine.capabilities().upgrades.unwrap();
         let progress = Progress::default();
         upgrades.convert(node, &beside, &progress).await?;
         let instance = InstanceId(format!("{}.upgraded", node.plan.id));
@@ -42,16 +42,16 @@ impl Bed {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_go_to_a_newer_version_and_stay_with_the_old_one() {
     everywhere(async |bed| {
-        let is_upgrade = |to: &&Installed| {
+        let is_upgrade = |to: &&InstalledEngine| {
             let from = &bed.installed.version;
-            order(from, &to.version) == Ordering::Less
-                && !bed.engine.info().serves_data_of(from, &to.version)
+            compare_versions(from, &to.version) == Ordering::Less
+                && !bed.engine.info().is_data_compatible(from, &to.version)
         };
         for to in bed
             .versions
             .iter()
             .filter(is_upgrade)
-            .filter(|_| bed.engine.abilities().upgrades.is_some())
+            .filter(|_| bed.engine.capabilities().upgrades.is_some())
         {
             eprintln!("to {}", to.version);
             let node = bed.primary("upgraded").await;
@@ -62,7 +62,7 @@ async fn data_go_to_a_newer_version_and_stay_with_the_old_one() {
             let history = bed.look(&node).await.position.unwrap().history;
             let next = bed.with(&node, to);
             assert_eq!(
-                bed.engine.abilities().upgrades.unwrap().obstacles(&node, &next).await.unwrap(),
+                bed.engine.capabilities().upgrades.unwrap().obstacles(&node, &next).await.unwrap(),
                 [""; 0]
             );
             bed.stop(&node).await;

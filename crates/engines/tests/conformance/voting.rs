@@ -1,20 +1,20 @@
 //! Tests a single node of each quorum-based engine. Clusters of several nodes are tested with the
 //! whole product, which starts them.
 
-use crate::{bed::*, load::Load};
+use crate::{fixture::*, load::Load};
 use mainstay_drivers::{
-    engine::{Configured, Node},
+    engine::{ConfigureOutcome, Node},
     progress::Progress,
     runtime::StopMode,
-    storage::Stored,
+    storage::StoredSnapshot,
 };
 use mainstay_model::{Secret, node::EngineState};
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 
 /// A backup of all data, also where that takes a stop.
-async fn whole_backup(bed: &Bed, node: &Node) -> Stored {
-    let Some(stopped) = bed.backups().while_stopped() else { return bed.backup(node).await };
+async fn whole_backup(bed: &Bed, node: &Node) -> StoredSnapshot {
+    let Some(stopped) = bed.backups().cold_backups() else { return bed.backup(node).await };
     bed.stop(node).await;
     let progress = Progress::default();
     let stored =
@@ -69,8 +69,11 @@ async fn a_node_says_what_it_is_and_never_starts_empty() {
         std::fs::remove_dir_all(&node.paths.data).unwrap();
         bed.prepare(&node).await;
         assert_eq!(
-            refused(bed.engine.server().unwrap().startable(&node).await, "a start without data")
-                .code,
+            refused(
+                bed.engine.server().unwrap().prepare_start(&node).await,
+                "a start without data"
+            )
+            .code,
             "data_lost"
         );
     })
@@ -140,19 +143,19 @@ async fn settings_and_passwords_change_and_a_full_node_says_so() {
         let old = node.plan.accounts.user.clone();
         node.plan.accounts.user.password = Secret::new("n'ew \\pass\"word");
         bed.keeper().ensure(&node).await.unwrap();
-        assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Unchanged);
+        assert_eq!(bed.engine.configure(&node).await.unwrap(), ConfigureOutcome::Unchanged);
         let small =
             SMALL.iter().find(|(name, _)| *name == node.plan.engine).expect("a row in SMALL").1;
         node.plan.settings =
             small.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
-        assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::RestartNeeded);
+        assert_eq!(bed.engine.configure(&node).await.unwrap(), ConfigureOutcome::RestartNeeded);
         assert_eq!(
-            bed.look(&node).await.waiting.len(),
+            bed.look(&node).await.pending_settings.len(),
             small.iter().filter(|(_, value)| !value.is_empty()).count()
         );
         assert_eq!(small.len(), bed.engine.parameters(&bed.installed.version).len());
         bed.restart(&node).await;
-        assert_eq!(bed.engine.settings(&node).await.unwrap(), node.plan.settings);
+        assert_eq!(bed.engine.current_settings(&node).await.unwrap(), node.plan.settings);
         assert!(bed.probe.login(&node, &old).await.is_err(), "the old password is back");
 
         if !small

@@ -50,7 +50,7 @@ pub const ETCD: Probe = Probe {
         let url = format!("http://127.0.0.1:{port}");
         let peer = format!(
             "--listen-peer-urls=http://127.0.0.1:{}",
-            crate::bed::reserve_port([127, 0, 0, 1])
+            crate::fixture::reserve_port([127, 0, 0, 1])
         );
         vec![format!("--listen-client-urls={url}"), format!("--advertise-client-urls={url}"), peer]
     },

@@ -4,15 +4,15 @@
 mod mysql;
 
 use crate::{
-    bed::{Bed, eventually, give, is_ready, on_every_version, on_newest, upstream},
+    fixture::{Bed, eventually, give, is_ready, on_every_version, on_newest, upstream},
     handover::hand_over,
 };
 use mainstay_drivers::{
     engine::Node,
     runtime::{InstanceId, StopMode},
-    wal_archive::{PIECES, Reach, ReplayGoal, WalArchive},
+    wal_archive::{ReplayTarget, SEGMENTS_DIR, SpoolEnd, WalArchiver},
 };
-use mainstay_model::{Time, backup::Facts};
+use mainstay_model::{Time, backup::BackupMetadata};
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
@@ -26,10 +26,13 @@ fn keeper(node: &Node) -> InstanceId {
     InstanceId(format!("{}-log", node.plan.cluster))
 }
 
-async fn keep(bed: &Bed, segments: &dyn WalArchive, node: &Node, spool: &Path, fresh: bool) {
-    if let Some(keeper_of) = segments.keep(node, spool, fresh).await.unwrap() {
+async fn keep(bed: &Bed, segments: &dyn WalArchiver, node: &Node, spool: &Path, fresh: bool) {
+    if let Some(keeper_of) = segments.ensure_archiving(node, spool, fresh).await.unwrap() {
         bed.runtime.put_files(bed.installed.user.as_deref(), keeper_of.files).await.unwrap();
-        bed.runtime.ensure(&keeper(node), &keeper_of.spec.with_access(spool)).await.unwrap();
+        bed.runtime
+            .ensure_running(&keeper(node), &keeper_of.spec.with_access(spool))
+            .await
+            .unwrap();
     }
 }
 
@@ -39,10 +42,10 @@ fn now() -> Time {
 }
 
 /// Waits until everything until `at` is in the spool.
-async fn reached(segments: &dyn WalArchive, node: &Node, spool: &Path, at: Time) -> Reach {
+async fn reached(segments: &dyn WalArchiver, node: &Node, spool: &Path, at: Time) -> SpoolEnd {
     let mut last = None;
     eventually("the log is kept", async || {
-        let reach = segments.reach(node, spool).await.unwrap();
+        let reach = segments.spool_end(node, spool).await.unwrap();
         assert_eq!(reach.broken, None);
         last = Some(reach.clone());
         reach.at.is_some_and(|reached| reached >= at)
@@ -52,10 +55,10 @@ async fn reached(segments: &dyn WalArchive, node: &Node, spool: &Path, at: Time)
 }
 
 /// The pieces as a restore finds them: a copy, below `fetched/0`.
-fn lay(bed: &Bed, segments: &dyn WalArchive, spool: &Path, reach: &Reach, fetched: &Path) {
-    let place = fetched.join("0").join(PIECES);
+fn lay(bed: &Bed, segments: &dyn WalArchiver, spool: &Path, reach: &SpoolEnd, fetched: &Path) {
+    let place = fetched.join("0").join(SEGMENTS_DIR);
     std::fs::create_dir_all(&place).unwrap();
-    for piece in segments.pieces(spool, 0, reach.position.bytes).unwrap() {
+    for piece in segments.list_segments(spool, 0, reach.position.bytes).unwrap() {
         let path = if piece.path.exists() { piece.path } else { piece.completed.unwrap() };
         std::fs::copy(path, place.join(&piece.name)).unwrap();
         give(&place.join(&piece.name), bed.installed.user.as_deref());
@@ -65,10 +68,10 @@ fn lay(bed: &Bed, segments: &dyn WalArchive, spool: &Path, reach: &Reach, fetche
 /// What a node restored from the backup and the log holds.
 async fn replayed(
     bed: &Bed,
-    segments: &dyn WalArchive,
+    segments: &dyn WalArchiver,
     name: &str,
     snapshot: &str,
-    spool: (&PathBuf, &Reach),
+    spool: (&PathBuf, &SpoolEnd),
     until: Time,
 ) -> BTreeSet<u64> {
     let (node, _) = recovered(bed, segments, name, snapshot, spool, until).await;
@@ -80,32 +83,34 @@ async fn replayed(
 /// A running node that was restored from the backup and the log, and what its replay says.
 async fn recovered(
     bed: &Bed,
-    segments: &dyn WalArchive,
+    segments: &dyn WalArchiver,
     name: &str,
     snapshot: &str,
-    spool: (&PathBuf, &Reach),
+    spool: (&PathBuf, &SpoolEnd),
     until: Time,
 ) -> (Node, String) {
     let node = bed.node(name);
     bed.prepare(&node).await;
     let beside = bed.beside(&node, "restored").await;
     let facts = bed.fetch(&beside, snapshot).await.unwrap();
-    bed.backups().prepare(&beside, &facts).await.unwrap();
+    bed.backups().prepare_restore(&beside, &facts).await.unwrap();
     let fetched = beside.paths.data.join("fetched");
     lay(bed, segments, spool.0, spool.1, &fetched);
-    segments.replay(&beside, &fetched, until).await.unwrap();
+    segments.prepare_replay(&beside, &fetched, until).await.unwrap();
     assert!(!fetched.exists());
     let instance = InstanceId(format!("{}.restored", node.plan.id));
     bed.launch(&beside, &instance, Some(0)).await;
     bed.try_wait(&beside, &instance, is_ready).await.unwrap();
-    let check = segments.replayed(&beside, ReplayGoal { until, is_end: false }).await.unwrap();
+    let check =
+        segments.finish_replay(&beside, ReplayTarget { until, is_end: false }).await.unwrap();
     assert!(check.ok, "{check:?}");
-    let uncounted = Facts { exact: Default::default(), estimates: Default::default(), ..facts };
-    let checks = bed.backups().check(&beside, &uncounted).await.unwrap();
+    let uncounted =
+        BackupMetadata { exact: Default::default(), estimates: Default::default(), ..facts };
+    let checks = bed.backups().check_restore(&beside, &uncounted).await.unwrap();
     assert!(checks.iter().all(|c| c.ok), "{checks:?}");
     bed.runtime.stop(&instance, StopMode::Graceful).await.unwrap();
     bed.runtime.remove(&instance).await.unwrap();
-    bed.backups().settle(&beside).await.unwrap();
+    bed.backups().finish_restore(&beside).await.unwrap();
     bed.swap(&node, "restored", "before-restore");
     bed.start(&node).await;
     bed.keeper().ensure(&node).await.unwrap();
@@ -115,7 +120,7 @@ async fn recovered(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_moment_is_replayed_and_nothing_after_it() {
     on_every_version(async |bed| {
-        let Some(segments) = bed.engine.abilities().wal_archive else { return };
+        let Some(segments) = bed.engine.capabilities().wal_archive else { return };
         let node = bed.primary("shop").await;
         let spool = node.paths.root.join("spool");
         bed.own_dir(&spool).await;
@@ -144,7 +149,7 @@ async fn a_moment_is_replayed_and_nothing_after_it() {
         // Let go: nobody holds log any more, twice is once, and a fresh beginning works.
         bed.runtime.stop(&keeper(&node), StopMode::Graceful).await.unwrap();
         for _ in 0..2 {
-            segments.release(&node).await.unwrap();
+            segments.release_wal(&node).await.unwrap();
         }
         let left = bed.admin(&node).await.left_behind().await.unwrap();
         assert!(left.is_empty(), "{left:?}");
@@ -158,16 +163,16 @@ async fn a_moment_is_replayed_and_nothing_after_it() {
 }
 
 /// As the agent does once another node is the primary.
-async fn keep_from(bed: &Bed, segments: &dyn WalArchive, old: &Node, new: &Node, spool: &Path) {
+async fn keep_from(bed: &Bed, segments: &dyn WalArchiver, old: &Node, new: &Node, spool: &Path) {
     bed.runtime.stop(&keeper(old), StopMode::Graceful).await.unwrap();
-    segments.release(old).await.unwrap();
+    segments.release_wal(old).await.unwrap();
     keep(bed, segments, new, spool, false).await;
 }
 
 /// A primary whose log is kept, and its replica. Both have the number 1, as the backup has.
-async fn kept_pair(bed: &Bed, segments: &dyn WalArchive, spool: &Path) -> (Node, Node, String) {
+async fn kept_pair(bed: &Bed, segments: &dyn WalArchiver, spool: &Path) -> (Node, Node, String) {
     let mut old = bed.node("moved");
-    old.plan.keeps_log = true;
+    old.plan.archives_wal = true;
     bed.bootstrap(&old).await;
     let new = bed.replica(&old, 2).await;
     bed.own_dir(spool).await;
@@ -182,7 +187,7 @@ async fn kept_pair(bed: &Bed, segments: &dyn WalArchive, spool: &Path) -> (Node,
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_promotion_does_not_interrupt_the_log() {
     on_newest(async |bed| {
-        let Some(segments) = bed.engine.abilities().wal_archive else { return };
+        let Some(segments) = bed.engine.capabilities().wal_archive else { return };
         let spool = bed.dir.path().join("spool");
         let (old, new, snapshot) = kept_pair(bed, segments, &spool).await;
         reached(segments, &old, &spool, now()).await;
@@ -207,7 +212,7 @@ async fn a_promotion_does_not_interrupt_the_log() {
 async fn a_moment_between_two_promotions_is_replayed() {
     on_newest(async |bed| {
         let Some(segments) =
-            bed.engine.abilities().wal_archive.filter(|_| bed.engine.info().name == "mysql")
+            bed.engine.capabilities().wal_archive.filter(|_| bed.engine.info().name == "mysql")
         else {
             return;
         };
@@ -239,7 +244,7 @@ async fn a_moment_between_two_promotions_is_replayed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_histories_are_never_mixed() {
     on_newest(async |bed| {
-        let Some(segments) = bed.engine.abilities().wal_archive else { return };
+        let Some(segments) = bed.engine.capabilities().wal_archive else { return };
         let spool = bed.dir.path().join("spool");
         let (old, new, snapshot) = kept_pair(bed, segments, &spool).await;
         bed.failover().promote(&new, &[upstream(&old)]).await.unwrap();
@@ -253,7 +258,7 @@ async fn two_histories_are_never_mixed() {
         let end = now();
         let mut last = None;
         eventually("the log ends or goes on", async || {
-            let reach = segments.reach(&new, &spool).await.unwrap();
+            let reach = segments.spool_end(&new, &spool).await.unwrap();
             let is_told = reach.broken.is_some() || reach.at.is_some_and(|at| at >= end);
             last = Some(reach);
             is_told

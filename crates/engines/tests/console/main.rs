@@ -10,14 +10,14 @@ mod support;
 
 use async_trait::async_trait;
 use mainstay_drivers::{
-    console::{Conversation, Listener},
+    console::{ConsoleSession, ConsoleSink},
     engine::*,
     progress::Progress,
     runtime::{InstanceId, Runtime, StopMode},
 };
 use mainstay_model::{
-    ClusterId, ClusterName, Kind, NodeId, Result, Secret, Time,
-    console::{ConsoleDone, ConsoleError, ConsoleSaid, ConsoleValue},
+    ClusterId, ClusterName, ErrorKind, NodeId, Result, Secret, Time,
+    console::{ConsoleDone, ConsoleError, ConsoleOutput, ConsoleValue},
     credentials::Accounts,
     node::{EngineState, NodeRole},
 };
@@ -34,7 +34,7 @@ pub struct Bed {
     dir: tempfile::TempDir,
     pub runtime: Arc<TestRuntime>,
     pub engine: Arc<dyn Engine>,
-    installed: Installed,
+    installed: InstalledEngine,
 }
 
 fn extra_dirs() -> Vec<PathBuf> {
@@ -89,7 +89,7 @@ impl Bed {
             address,
             port,
             settings: Default::default(),
-            keeps_log: false,
+            archives_wal: false,
             limits: None,
             allow_list: vec![],
             server_defaults: true,
@@ -100,18 +100,18 @@ impl Bed {
                 users: vec![],
                 user: self
                     .engine
-                    .abilities()
+                    .capabilities()
                     .accounts
                     .unwrap()
                     .credentials_for(&name, Secret::new("pä'ss:w\\ord")),
                 admin: Secret::new("admin-secret"),
                 replication: Secret::new("repl-secret"),
             },
-            far: Default::default(),
+            remote_nodes: Default::default(),
             shard: None,
         };
         let root = self.dir.path().join(format!("{cluster}{number}"));
-        let paths = Paths {
+        let paths = NodePaths {
             data: root.join("data"),
             run: root.join("run"),
             log: root.join("log"),
@@ -128,7 +128,7 @@ impl Bed {
             exposure: Exposure::Served,
             runtime: self.runtime.clone(),
             isolation: Default::default(),
-            far_files: None,
+            remote_files: None,
         }
     }
 
@@ -138,14 +138,17 @@ impl Bed {
             .put_files(node.installed.user.as_deref(), service.files.clone())
             .await
             .unwrap();
-        self.runtime.ensure(&InstanceId(node.plan.id.to_string()), &service.spec).await.unwrap();
+        self.runtime
+            .ensure_running(&InstanceId(node.plan.id.to_string()), &service.spec)
+            .await
+            .unwrap();
         eventually("the node is ready", async || {
             let seen = saw(self.engine.probe(node, Time::default()).await);
             seen.state == EngineState::Ready
                 && (seen.role == Some(NodeRole::Primary) || seen.link_up == Some(true))
         })
         .await;
-        self.engine.started(node).await.unwrap();
+        self.engine.after_start(node).await.unwrap();
     }
 
     pub async fn stop(&self, node: &Node) {
@@ -156,13 +159,13 @@ impl Bed {
         let node = self.node(cluster, 1).await;
         self.engine.server().unwrap().bootstrap(&node).await.unwrap();
         self.start(&node).await;
-        self.engine.abilities().accounts.unwrap().ensure(&node).await.unwrap();
+        self.engine.capabilities().accounts.unwrap().ensure(&node).await.unwrap();
         node
     }
 
     pub async fn replica(&self, of: &Node) -> Node {
         let node = self.node(of.plan.cluster_name.as_str(), 2).await;
-        let upstream = Upstream {
+        let upstream = ClusterPeer {
             node: of.plan.id.clone(),
             name: of.plan.name.clone(),
             address: of.plan.address,
@@ -174,51 +177,51 @@ impl Bed {
     }
 
     pub async fn open(&self, node: &Node) -> Talk {
-        Talk(self.engine.abilities().console.unwrap().open(node).await.unwrap())
+        Talk(self.engine.capabilities().console.unwrap().open(node).await.unwrap())
     }
 }
 
 #[derive(Default)]
-struct Heard(Vec<ConsoleSaid>);
+struct Heard(Vec<ConsoleOutput>);
 
 /// A script that takes all there is.
 #[derive(Default)]
 struct Script(Heard, Vec<u8>);
 
 #[async_trait]
-impl Listener for Script {
-    async fn say(&mut self, said: ConsoleSaid) -> Result<()> {
-        self.0.say(said).await
+impl ConsoleSink for Script {
+    async fn send(&mut self, said: ConsoleOutput) -> Result<()> {
+        self.0.send(said).await
     }
-    async fn data(&mut self, bytes: &[u8]) -> Result<()> {
+    async fn send_raw(&mut self, bytes: &[u8]) -> Result<()> {
         self.1.extend(bytes);
         Ok(())
     }
-    fn is_full(&self) -> bool {
+    fn wants_full_output(&self) -> bool {
         true
     }
 }
 
 #[async_trait]
-impl Listener for Heard {
-    async fn say(&mut self, said: ConsoleSaid) -> Result<()> {
+impl ConsoleSink for Heard {
+    async fn send(&mut self, said: ConsoleOutput) -> Result<()> {
         self.0.push(said);
         Ok(())
     }
 }
 
-pub struct Talk(pub Box<dyn Conversation>);
+pub struct Talk(pub Box<dyn ConsoleSession>);
 
 /// What one statement came to.
 #[derive(Debug)]
 pub struct Answer {
-    pub said: Vec<ConsoleSaid>,
+    pub said: Vec<ConsoleOutput>,
 }
 
 impl Answer {
     pub fn rows(&self) -> Vec<Vec<Option<String>>> {
-        let of = |s: &ConsoleSaid| {
-            if let ConsoleSaid::Rows { rows } = s { rows.clone() } else { vec![] }
+        let of = |s: &ConsoleOutput| {
+            if let ConsoleOutput::Rows { rows } = s { rows.clone() } else { vec![] }
         };
         self.said.iter().flat_map(of).collect()
     }
@@ -231,20 +234,20 @@ impl Answer {
     }
     pub fn error(&self) -> &ConsoleError {
         match self.said.last() {
-            Some(ConsoleSaid::Error(e)) => e,
+            Some(ConsoleOutput::Error(e)) => e,
             other => panic!("no error: {other:?}"),
         }
     }
     pub fn done(&self) -> &ConsoleDone {
         match self.said.last() {
-            Some(ConsoleSaid::Done(done)) => done,
+            Some(ConsoleOutput::Done(done)) => done,
             other => panic!("not done: {other:?}"),
         }
     }
     pub fn value(&self) -> &ConsoleValue {
         self.done();
         match self.said.first() {
-            Some(ConsoleSaid::Reply { value }) => value,
+            Some(ConsoleOutput::Reply { value }) => value,
             other => panic!("no reply: {other:?}"),
         }
     }
@@ -295,12 +298,12 @@ pub async fn ends_with_its_server(bed: &Bed, node: &Node, mut talk: Talk) {
     bed.stop(node).await;
     let end = tokio::time::timeout(Duration::from_secs(10), async {
         loop {
-            if let Err(e) = talk.0.idle().await {
+            if let Err(e) = talk.0.wait_for_message().await {
                 return e;
             }
         }
     });
-    assert_eq!(end.await.expect("it is noticed").kind, Kind::Unavailable);
-    let opened = bed.engine.abilities().console.unwrap().open(node).await;
-    assert_eq!(opened.err().expect("nobody is there").kind, Kind::Unavailable);
+    assert_eq!(end.await.expect("it is noticed").kind, ErrorKind::Unavailable);
+    let opened = bed.engine.capabilities().console.unwrap().open(node).await;
+    assert_eq!(opened.err().expect("nobody is there").kind, ErrorKind::Unavailable);
 }

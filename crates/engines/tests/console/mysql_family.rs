@@ -1,5 +1,5 @@
 use crate::{beds_of, ends_with_its_server};
-use mainstay_model::console::{ConsoleSaid, SHOWN_VALUE};
+use mainstay_model::console::{ConsoleOutput, MAX_VALUE_CHARS};
 use std::time::{Duration, Instant};
 
 const ENGINES: [&str; 2] = ["mariadb", "mysql"];
@@ -9,7 +9,7 @@ async fn statements_are_answered_with_types_and_rows() {
     for bed in beds_of(&ENGINES).await {
         let node = bed.primary("shop").await;
         let mut talk = bed.open(&node).await;
-        let opened = talk.0.opened();
+        let opened = talk.0.greeting();
         assert_eq!(
             (opened.user.as_str(), opened.database.as_deref(), opened.writable),
             ("app", Some("app"), true)
@@ -30,7 +30,7 @@ async fn statements_are_answered_with_types_and_rows() {
             .await;
         assert!(inserted.done().tag.as_deref().unwrap().starts_with("Query OK, 2 rows affected"));
         let answer = talk.run("SELECT * FROM t ORDER BY id").await;
-        let ConsoleSaid::Columns { columns } = &answer.said[0] else { panic!("{answer:?}") };
+        let ConsoleOutput::Columns { columns } = &answer.said[0] else { panic!("{answer:?}") };
         let types: Vec<_> = columns.iter().map(|c| (c.name.as_str(), c.numeric)).collect();
         assert_eq!(types, [("id", true), ("name", false), ("price", true), ("at", false)]);
         let text = |s: &str| Some(s.to_string());
@@ -44,7 +44,7 @@ async fn statements_are_answered_with_types_and_rows() {
         assert_eq!(answer.done().rows, Some(2));
         let empty = talk.run("SELECT id FROM t WHERE id = 9").await;
         assert!(
-            matches!(&empty.said[0], ConsoleSaid::Columns { columns } if columns.len() == 1),
+            matches!(&empty.said[0], ConsoleOutput::Columns { columns } if columns.len() == 1),
             "{empty:?}"
         );
         assert_eq!(talk.run("SELECT * FORM t").await.error().code.as_deref(), Some("1064"));
@@ -53,7 +53,7 @@ async fn statements_are_answered_with_types_and_rows() {
             Some("refused")
         );
         let long = talk.run("SELECT REPEAT('x', 100000)").await.one();
-        assert!(long.len() < SHOWN_VALUE + 100);
+        assert!(long.len() < MAX_VALUE_CHARS + 100);
         assert!(long.ends_with("(100000 bytes in total)"));
         let whole = talk.run_in_full("SELECT REPEAT('x', 100000)").await.0;
         assert!(whole.one().len() == 100_000, "a script gets all of it");
@@ -68,14 +68,14 @@ async fn statements_are_answered_with_types_and_rows() {
             [vec![text("1")], vec![text("2"), text("3")]]
         );
         assert_eq!(talk.run("SELECT 4").await.one(), "4");
-        assert_eq!(talk.0.take("\\dt").unwrap(), ["\\dt"]);
+        assert_eq!(talk.0.push_line("\\dt").unwrap(), ["\\dt"]);
         assert_eq!(talk.run("\\dt").await.rows(), [[text("t"), text("BASE TABLE")]]);
         assert_eq!(talk.run("\\d app.t").await.done().rows, Some(4));
         assert!(talk.run("\\watch").await.error().message.contains("help"));
-        assert_eq!(talk.0.take("help").unwrap(), ["help"]);
+        assert_eq!(talk.0.push_line("help").unwrap(), ["help"]);
         let help = talk.run("help").await;
         assert!(
-            matches!(&help.said[0], ConsoleSaid::Text { text } if text.contains("SHOW TABLES")),
+            matches!(&help.said[0], ConsoleOutput::Text { text } if text.contains("SHOW TABLES")),
             "{help:?}"
         );
     }

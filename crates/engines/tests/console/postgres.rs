@@ -1,12 +1,12 @@
 use crate::{beds, ends_with_its_server};
-use mainstay_model::console::{ConsoleSaid, SHOWN_VALUE};
+use mainstay_model::console::{ConsoleOutput, MAX_VALUE_CHARS};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn statements_are_answered_with_types_and_rows() {
     for bed in beds("postgres").await {
         let node = bed.primary("my-shop").await;
         let mut talk = bed.open(&node).await;
-        let opened = talk.0.opened();
+        let opened = talk.0.greeting();
         assert_eq!(
             (opened.user.as_str(), opened.database.as_deref(), opened.writable),
             ("my_shop", Some("my_shop"), true)
@@ -33,7 +33,7 @@ async fn statements_are_answered_with_types_and_rows() {
             Some("INSERT 0 2")
         );
         let answer = talk.run("SELECT * FROM t ORDER BY id;").await;
-        let ConsoleSaid::Columns { columns } = &answer.said[0] else { panic!("{answer:?}") };
+        let ConsoleOutput::Columns { columns } = &answer.said[0] else { panic!("{answer:?}") };
         let types: Vec<_> = columns
             .iter()
             .map(|c| (c.name.as_str(), c.r#type.as_deref().unwrap(), c.numeric))
@@ -55,9 +55,9 @@ async fn statements_are_answered_with_types_and_rows() {
         let hinted = talk.run("SELECT nam FROM t;").await.error().clone();
         assert!(hinted.hint.is_some_and(|h| h.contains("name")), "a hint of the server's");
         let answer = talk.run("DO $$ BEGIN RAISE NOTICE 'hello'; END $$;").await;
-        assert_eq!(answer.said[0], ConsoleSaid::notice("NOTICE: hello"));
+        assert_eq!(answer.said[0], ConsoleOutput::notice("NOTICE: hello"));
         let copied = talk.run("COPY t (id) TO STDOUT;").await;
-        assert_eq!(copied.said[..2], ["1", "2"].map(|t| ConsoleSaid::Text { text: t.into() }));
+        assert_eq!(copied.said[..2], ["1", "2"].map(|t| ConsoleOutput::Text { text: t.into() }));
         assert_eq!(talk.run("-- nothing\n;").await.done().tag, None);
         assert!(talk.run("\\watch").await.error().message.contains("psql"));
     }
@@ -117,7 +117,10 @@ async fn a_transaction_spans_statements_and_ends_with_the_terminal() {
         assert_eq!(two.run("SELECT count(*) FROM t;").await.one(), "0");
         two.run("LISTEN news;").await.done();
         bed.open(&node).await.run("NOTIFY news, 'x';").await.done();
-        assert_eq!(two.0.idle().await.unwrap(), ConsoleSaid::notice("notification on \"news\": x"));
+        assert_eq!(
+            two.0.wait_for_message().await.unwrap(),
+            ConsoleOutput::notice("notification on \"news\": x")
+        );
     }
 }
 
@@ -140,7 +143,7 @@ async fn rows_of_any_number_and_size_are_passed_on_or_over() {
         let mut talk = bed.open(&node).await;
         let many = talk.run("SELECT g, repeat('x', 10) FROM generate_series(1, 50000) g;").await;
         assert_eq!((many.rows().len(), many.done().rows), (50_000, Some(50_000)));
-        let parts = many.said.iter().filter(|s| matches!(s, ConsoleSaid::Rows { .. })).count();
+        let parts = many.said.iter().filter(|s| matches!(s, ConsoleOutput::Rows { .. })).count();
         assert!(parts >= 500, "they come in parts: {parts}");
         let large = talk.run("SELECT repeat('y', 100000000);").await;
         assert!(large.rows().is_empty(), "{:?}", large.done());
@@ -150,7 +153,7 @@ async fn rows_of_any_number_and_size_are_passed_on_or_over() {
             large.done()
         );
         let long = talk.run("SELECT repeat('z', 100000);").await.one();
-        assert!(long.len() < SHOWN_VALUE + 50, "{}", &long[long.len() - 40..]);
+        assert!(long.len() < MAX_VALUE_CHARS + 50, "{}", &long[long.len() - 40..]);
         assert!(long.ends_with("(100000 bytes in total)"), "{}", &long[long.len() - 40..]);
         assert_eq!(talk.run("SELECT 1;").await.one(), "1", "the next answer is the next one's");
         let whole = talk.run_in_full("SELECT repeat('z', 100000);").await.0;
@@ -182,7 +185,7 @@ async fn a_replica_answers_what_the_server_says() {
         let node = bed.primary("shop").await;
         let replica = bed.replica(&node).await;
         let mut talk = bed.open(&replica).await;
-        assert!(!talk.0.opened().writable);
+        assert!(!talk.0.greeting().writable);
         assert_eq!(talk.run("SELECT 1;").await.one(), "1");
         assert_eq!(
             talk.run("CREATE TABLE t (a int);").await.error().code.as_deref(),

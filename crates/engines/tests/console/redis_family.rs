@@ -1,5 +1,5 @@
 use crate::{Bed, beds, ends_with_its_server};
-use mainstay_model::console::{ConsoleSaid, ConsoleValue::*, SHOWN_ROWS, SHOWN_VALUE};
+use mainstay_model::console::{ConsoleOutput, ConsoleValue::*, MAX_SHOWN_ROWS, MAX_VALUE_CHARS};
 
 async fn both() -> Vec<Bed> {
     let mut all = Vec::new();
@@ -19,7 +19,7 @@ async fn commands_are_answered_as_what_they_are() {
     for bed in both().await {
         let node = bed.primary("shop").await;
         let mut talk = bed.open(&node).await;
-        let opened = talk.0.opened();
+        let opened = talk.0.greeting();
         assert_eq!(
             (opened.user.as_str(), opened.database.as_deref(), opened.writable),
             ("default", None, true)
@@ -89,7 +89,7 @@ async fn answers_of_any_size_are_passed_over() {
         talk.run("EVAL \"for i=1,5000 do redis.call('RPUSH', 'l', i) end\" 0").await.value();
         let many = talk.run("LRANGE l 0 -1").await;
         assert!(
-            matches!(many.value(), List(items) if items.len() == SHOWN_ROWS - 1 || items.len() == SHOWN_ROWS),
+            matches!(many.value(), List(items) if items.len() == MAX_SHOWN_ROWS - 1 || items.len() == MAX_SHOWN_ROWS),
             "{:?}",
             many.done()
         );
@@ -101,7 +101,7 @@ async fn answers_of_any_size_are_passed_over() {
         talk.run("SETRANGE big 50000000 x").await.value();
         let big = talk.run("GET big").await;
         assert!(
-            matches!(big.value(), Text(t) if t.len() < SHOWN_VALUE + 100 && t.ends_with("(50000001 bytes in total)"))
+            matches!(big.value(), Text(t) if t.len() < MAX_VALUE_CHARS + 100 && t.ends_with("(50000001 bytes in total)"))
         );
         assert_eq!(
             talk.run("PING").await.value(),
@@ -111,7 +111,11 @@ async fn answers_of_any_size_are_passed_over() {
         let deep = "EVAL \"local t={1} for i=1,500 do t={t} end return t\" 0";
         let mut heard = crate::Heard::default();
         let ended = talk.0.run(deep, &mut heard).await;
-        assert!(ended.is_err() || heard.0.iter().any(ConsoleSaid::ends_statement), "{:?}", heard.0);
+        assert!(
+            ended.is_err() || heard.0.iter().any(ConsoleOutput::ends_statement),
+            "{:?}",
+            heard.0
+        );
     }
 }
 
@@ -121,7 +125,7 @@ async fn a_replica_answers_what_the_server_says() {
         let node = bed.primary("shop").await;
         let replica = bed.replica(&node).await;
         let mut talk = bed.open(&replica).await;
-        assert!(!talk.0.opened().writable);
+        assert!(!talk.0.greeting().writable);
         assert_eq!(talk.run("SET a 1").await.error().code.as_deref(), Some("READONLY"));
     }
 }

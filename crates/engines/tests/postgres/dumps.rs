@@ -3,7 +3,7 @@
 
 use super::*;
 use flate2::{Compression, write::GzEncoder};
-use mainstay_drivers::runtime::Exec;
+use mainstay_drivers::runtime::ToolCommand;
 use std::io::Write;
 
 /// What ordinary databases have, and what a reader of dumps could take for something else.
@@ -50,7 +50,7 @@ pub async fn tool(node: &Node, name: &str, args: &[&str], stdin: &[u8]) -> Vec<u
         ("PGUSER", "mainstay".into()),
         ("PGPASSWORD", node.plan.accounts.admin.reveal().into()),
     ];
-    let exec = Exec {
+    let exec = ToolCommand {
         program: node.installed.bin_dir.join(name),
         args: args.iter().map(ToString::to_string).collect(),
         env: node
@@ -98,10 +98,10 @@ impl Loading {
         std::fs::write(&file, dump).unwrap();
         self.bed
             .engine
-            .abilities()
+            .capabilities()
             .migration
             .unwrap()
-            .load(&self.node, &file, &Progress::default())
+            .load_dump(&self.node, &file, &Progress::default())
             .await
     }
 
@@ -159,7 +159,8 @@ async fn every_form_of_pg_dump_gives_the_database_that_was_dumped() {
         notes.contains("more statements (roles, owners and privileges are not copied"),
         "{notes}"
     );
-    let arrived = loading.bed.engine.abilities().migration.unwrap().count(node).await.unwrap();
+    let arrived =
+        loading.bed.engine.capabilities().migration.unwrap().count_target(node).await.unwrap();
     assert_eq!((arrived.tables, arrived.rows), (4, Some(114)));
     let split = [
         dump(&["--schema-only", "--no-blobs"]).await,
@@ -320,6 +321,6 @@ async fn what_is_not_loaded_is_refused_with_the_way_out() {
         let refused = loading.load(&dump).await.expect_err(said);
         assert!(refused.message.contains(said), "{said}: {refused:?}");
     }
-    loading.bed.engine.abilities().migration.unwrap().empty(&loading.node).await.unwrap();
+    loading.bed.engine.capabilities().migration.unwrap().clear_target(&loading.node).await.unwrap();
     assert_eq!(count(&loading.node, "pg_tables WHERE schemaname = 'public'").await, 0);
 }

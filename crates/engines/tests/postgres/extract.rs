@@ -5,8 +5,8 @@ use super::{
     dumps::{content, tool},
     *,
 };
-use mainstay_drivers::extract::{Copied, Part, Placing};
-use mainstay_model::contents::ExportFormat;
+use mainstay_drivers::extract::{CopiedItem, ExtractAction, ExtractSpec};
+use mainstay_model::backup_contents::ExportFormat;
 
 const SHOP: &str = "
 CREATE ROLE reader;
@@ -54,7 +54,7 @@ impl Pair {
         bed.engine.server().unwrap().bootstrap(&source).await.unwrap();
         bed.start(&source).await;
         for node in [&source, &target] {
-            bed.engine.abilities().accounts.unwrap().ensure(node).await.unwrap();
+            bed.engine.capabilities().accounts.unwrap().ensure(node).await.unwrap();
             client(node).await.batch_execute(SHOP).await.unwrap();
         }
         bed.stop(&source).await;
@@ -67,16 +67,16 @@ impl Pair {
         client(&self.target).await.batch_execute(statements).await.unwrap();
     }
 
-    async fn extract(&self, part: Part) -> mainstay_model::Result<Copied> {
-        let engine = self.bed.engine.abilities().extract.unwrap();
+    async fn extract(&self, part: ExtractSpec) -> mainstay_model::Result<CopiedItem> {
+        let engine = self.bed.engine.capabilities().extract.unwrap();
         let copied = engine.copy(&self.source, &self.target, &part, &Progress::default()).await?;
-        for placing in [Placing::Publish, Placing::Publish, Placing::Finish] {
-            engine.place(&self.target, &part, placing).await?;
+        for placing in [ExtractAction::Publish, ExtractAction::Publish, ExtractAction::Finish] {
+            engine.apply_action(&self.target, &part, placing).await?;
         }
         Ok(copied)
     }
 
-    async fn lists(&self, part: Part, wanted: &[&str]) {
+    async fn lists(&self, part: ExtractSpec, wanted: &[&str]) {
         let said = self.extract(part).await.unwrap().left_out;
         let is_listed = |what: &&str| said.iter().any(|line| line.contains(what));
         assert!(wanted.iter().all(is_listed), "{wanted:?}: {said:#?}");
@@ -84,8 +84,8 @@ impl Pair {
     }
 }
 
-fn table(name: &str) -> Part {
-    Part {
+fn table(name: &str) -> ExtractSpec {
+    ExtractSpec {
         database: None,
         name: Some(name.into()),
         rename: None,
@@ -116,7 +116,7 @@ async fn dropped_tables_come_back_with_all_that_they_had() {
 async fn a_replaced_table_stays_published_and_gives_no_number_twice() {
     let pair = Pair::new().await;
     pair.run("INSERT INTO orders (a) VALUES (5), (6); CREATE INDEX newer ON orders (b); ALTER PUBLICATION feed SET TABLE orders").await;
-    let replace = Part { replace: true, ..table("orders") };
+    let replace = ExtractSpec { replace: true, ..table("orders") };
     pair.lists(
         replace,
         &[
@@ -131,7 +131,7 @@ async fn a_replaced_table_stays_published_and_gives_no_number_twice() {
         "5/-5/{id,down,a,b}"
     );
     assert_eq!(
-        pair.extract(Part { replace: true, ..table("cats") }).await.unwrap_err().code,
+        pair.extract(ExtractSpec { replace: true, ..table("cats") }).await.unwrap_err().code,
         "table_needed"
     );
 }
@@ -149,8 +149,11 @@ async fn what_does_not_come_back_is_listed_or_refused() {
         &["would overlap", "SELECT of reader on column note", "role \"reader\" does not exist"],
     )
     .await;
-    pair.lists(Part { rename: Some("earlier".into()), ..table("part2") }, &["ATTACH PARTITION"])
-        .await;
+    pair.lists(
+        ExtractSpec { rename: Some("earlier".into()), ..table("part2") },
+        &["ATTACH PARTITION"],
+    )
+    .await;
     let lost = [
         "trigger touch",
         "disabled state",
@@ -169,7 +172,7 @@ async fn what_does_not_come_back_is_listed_or_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn files_and_whole_databases_have_all_rows() {
     let pair = Pair::new().await;
-    let engine = pair.bed.engine.abilities().extract.unwrap();
+    let engine = pair.bed.engine.capabilities().extract.unwrap();
     let file = pair.bed.dir.path().join("file");
     let export = async |name| {
         engine
@@ -198,7 +201,7 @@ async fn files_and_whole_databases_have_all_rows() {
         );
     }
     let copied = pair
-        .extract(Part { name: None, rename: Some("earlier".into()), ..table("whole") })
+        .extract(ExtractSpec { name: None, rename: Some("earlier".into()), ..table("whole") })
         .await
         .unwrap();
     let lost = [

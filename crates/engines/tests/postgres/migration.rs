@@ -7,12 +7,12 @@ mod following;
 
 use super::*;
 use mainstay_drivers::{
-    migration::{Migration, Source},
-    runtime::Exec,
+    migration::{Migrator, SourceDatabase},
+    runtime::ToolCommand,
 };
 use mainstay_model::{
-    Kind,
-    migration::{CheckResult, SourceTls, obstacles},
+    ErrorKind,
+    migration::{MigrationCheckResult, SourceTls, describe_blockers},
 };
 use tokio_postgres::error::SqlState;
 
@@ -59,9 +59,9 @@ async fn held(node: &Node) -> String {
     client(node).await.query_one(HELD, &[]).await.unwrap().get(0)
 }
 
-fn source(node: &Node) -> Source {
+fn source(node: &Node) -> SourceDatabase {
     let user = &node.plan.accounts.user;
-    Source {
+    SourceDatabase {
         host: node.plan.address.to_string(),
         address: node.plan.address,
         port: node.plan.port,
@@ -93,7 +93,7 @@ pub async fn newest(bed: &Bed, engine: &str, cluster: &str) -> Option<Node> {
     (node.plan.engine, node.plan.version) = (engine.into(), node.installed.version.clone());
     bed.engine.server().unwrap().bootstrap(&node).await.unwrap();
     bed.start(&node).await;
-    bed.engine.abilities().accounts.unwrap().ensure(&node).await.unwrap();
+    bed.engine.capabilities().accounts.unwrap().ensure(&node).await.unwrap();
     Some(node)
 }
 
@@ -111,8 +111,8 @@ async fn answer(node: &Node, question: &str) -> String {
 
 /// The rows and the values of sequences as the `pg_dump` of `tools` prints them, sorted.
 async fn dumped(node: &Node, tools: &Node) -> Vec<String> {
-    let Source { host, port, user, database, password, .. } = source(node);
-    let exec = Exec {
+    let SourceDatabase { host, port, user, database, password, .. } = source(node);
+    let exec = ToolCommand {
         program: tools.installed.bin_dir.join("pg_dump"),
         args: ["--data-only", "-h", &host, "-p", &port.to_string(), "-U", &user, &database]
             .map(String::from)
@@ -145,19 +145,19 @@ async fn dumped(node: &Node, tools: &Node) -> Vec<String> {
 
 /// The checks that stop a migration. The tools of this machine may be older than what is safe with
 /// strangers.
-async fn stops(migration: &dyn Migration, old: &Node, new: &Node) -> Option<String> {
+async fn stops(migration: &dyn Migrator, old: &Node, new: &Node) -> Option<String> {
     let mut checks = migration.check(new, Some(&source(old))).await.unwrap().checks;
     checks.retain(|check| check.name != "tools");
-    obstacles(&checks)
+    describe_blockers(&checks)
 }
 
-async fn pair(bed: &Bed) -> (Node, Node, &dyn Migration) {
+async fn pair(bed: &Bed) -> (Node, Node, &dyn Migrator) {
     let old = bed.primary("old").await;
     let new = bed.primary("new").await;
     admin(&old).await.batch_execute("ALTER ROLE old BYPASSRLS").await.unwrap();
     client(&old).await.batch_execute(SHOP).await.unwrap();
     admin_in(&old, "old").await.batch_execute(OTHER_METHOD).await.unwrap();
-    (old, new, bed.engine.abilities().migration.unwrap())
+    (old, new, bed.engine.capabilities().migration.unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -187,7 +187,7 @@ async fn a_database_is_copied_with_all_that_it_holds() {
     let stops: Vec<_> = survey
         .checks
         .iter()
-        .filter(|c| c.result == CheckResult::Stop && c.name != "tools")
+        .filter(|c| c.result == MigrationCheckResult::Stop && c.name != "tools")
         .collect();
     assert!(stops.is_empty(), "{survey:?}");
     assert!(survey.tables == 4, "{survey:?}");
@@ -205,7 +205,9 @@ async fn a_database_is_copied_with_all_that_it_holds() {
     }
     let arrived = migration.compare(&new, &from, &mark, false).await.unwrap();
     assert_eq!((arrived.tables, arrived.rows, arrived.notes), (4, Some(1015), vec![]));
-    assert!(migration.to_allow_writes(&new, &from, survey.before.as_deref()).contains("RESET"));
+    assert!(
+        migration.allow_writes_command(&new, &from, survey.before.as_deref()).contains("RESET")
+    );
     let seen: i64 =
         client(&new).await.query_one("SELECT count(*) FROM events_26", &[]).await.unwrap().get(0);
     assert_eq!(seen, 4, "the policy applies to the cluster's user");
@@ -227,11 +229,11 @@ async fn a_database_is_copied_with_all_that_it_holds() {
     client(&old).await.batch_execute("INSERT INTO carts VALUES (2)").await.unwrap();
     std::fs::write(new.paths.run.join("migration.schema"), "of a migration that was cancelled")
         .unwrap();
-    migration.empty(&new).await.unwrap();
+    migration.clear_target(&new).await.unwrap();
     assert!(!new.paths.run.join("migration.schema").exists());
     let again = migration.check(&new, None).await.unwrap();
     assert!(
-        again.checks.iter().any(|c| c.name == "target" && c.result == CheckResult::Ok),
+        again.checks.iter().any(|c| c.name == "target" && c.result == MigrationCheckResult::Ok),
         "{again:?}"
     );
 }
@@ -240,11 +242,11 @@ async fn a_database_is_copied_with_all_that_it_holds() {
 async fn what_would_be_lost_is_found_before() {
     let bed = Bed::new().await;
     let (old, new, migration) = pair(&bed).await;
-    let stops = async |from: &Source, into: &Node| -> Vec<String> {
+    let stops = async |from: &SourceDatabase, into: &Node| -> Vec<String> {
         let found = migration.check(into, Some(from)).await.unwrap().checks;
         found
             .into_iter()
-            .filter(|c| c.result == CheckResult::Stop && c.name != "tools")
+            .filter(|c| c.result == MigrationCheckResult::Stop && c.name != "tools")
             .map(|c| c.name)
             .collect()
     };
@@ -252,14 +254,17 @@ async fn what_would_be_lost_is_found_before() {
     let rights = "CREATE ROLE app LOGIN PASSWORD 'x'; GRANT SELECT ON ALL TABLES IN SCHEMA public TO app; REVOKE ALL ON carts FROM app;
         ALTER TABLE customers ENABLE ROW LEVEL SECURITY";
     owner.batch_execute(rights).await.unwrap();
-    let app = Source { user: "app".into(), password: Secret::new("x"), ..source(&old) };
+    let app = SourceDatabase { user: "app".into(), password: Secret::new("x"), ..source(&old) };
     assert_eq!(
         stops(&app, &new).await,
         ["owner", "privileges", "large objects", "row-level security"]
     );
-    assert_eq!(stops(&Source { password: Secret::new("wrong"), ..app }, &new).await, ["login"]);
     assert_eq!(
-        stops(&Source { tls: SourceTls::Verify, ..source(&old) }, &new).await,
+        stops(&SourceDatabase { password: Secret::new("wrong"), ..app }, &new).await,
+        ["login"]
+    );
+    assert_eq!(
+        stops(&SourceDatabase { tls: SourceTls::Verify, ..source(&old) }, &new).await,
         ["login"],
         "this server has no TLS"
     );
@@ -331,7 +336,7 @@ async fn a_source_is_followed_until_the_cutover_and_loses_nothing() {
     client(&old).await.batch_execute(&slot).await.unwrap();
     let verified = live.verify(&new, &from, NAME, &Progress::default()).await.unwrap();
     let begun = Instant::now();
-    let mark = live.hand_over(&new, &from, NAME, &verified.mark).await.unwrap();
+    let mark = live.cut_over(&new, &from, NAME, &verified.mark).await.unwrap();
     migration.compare(&new, &from, &mark, true).await.unwrap();
     live.detach(&new, NAME).await.unwrap();
     mainstay_testkit::assert_fast(
@@ -339,7 +344,7 @@ async fn a_source_is_followed_until_the_cutover_and_loses_nothing() {
         begun.elapsed(),
         Duration::from_secs(2),
     );
-    live.clean(&new, &from, NAME, before).await.unwrap();
+    live.clean_up_source(&new, &from, NAME, before).await.unwrap();
 
     let acked = writing.await.unwrap();
     let there: Vec<i32> = client(&new)
@@ -374,7 +379,7 @@ async fn a_source_is_followed_until_the_cutover_and_loses_nothing() {
 }
 
 /// By changed definitions, and by a session that could write after the cutover.
-async fn is_blocked_until_it_is_safe(migration: &dyn Migration, old: &Node, new: &Node) {
+async fn is_blocked_until_it_is_safe(migration: &dyn Migrator, old: &Node, new: &Node) {
     let from = source(old);
     let live = migration.live().unwrap();
     let changed = "ALTER TABLE customers ADD score int NOT NULL DEFAULT 3 CHECK (score > 0);
@@ -394,7 +399,7 @@ async fn is_blocked_until_it_is_safe(migration: &dyn Migration, old: &Node, new:
         .await
         .unwrap();
     client(new).await.batch_execute("CREATE TABLE added (n int)").await.unwrap();
-    let little = Source { max_retained: Some(1), ..from.clone() };
+    let little = SourceDatabase { max_retained: Some(1), ..from.clone() };
     assert_eq!(live.lag(new, &little, NAME).await.unwrap_err().code, "too_much_retained");
     eventually("it caught up", || async {
         live.lag(new, &from, NAME).await.is_ok_and(|bytes| bytes < 1 << 20)
@@ -405,7 +410,7 @@ async fn is_blocked_until_it_is_safe(migration: &dyn Migration, old: &Node, new:
     let at = format!("host={} port={} dbname=old user=web password=x", from.host, from.port);
     let stranger = tokio_postgres::connect(&at, NoTls).await.unwrap();
     assert!(
-        live.hand_over(new, &from, NAME, "")
+        live.cut_over(new, &from, NAME, "")
             .await
             .unwrap_err()
             .message

@@ -1,7 +1,7 @@
 //! Users of an earlier version, and users whose access changes.
 
 use super::*;
-use mainstay_model::db_user::{Account, DbAccess};
+use mainstay_model::db_user::{DbAccess, DbAccount};
 use serde_json::json;
 use tokio_postgres::error::SqlState;
 
@@ -13,7 +13,7 @@ fn plan_user(node: &mut Node, access: &str, databases: &[&str]) {
         "name": "analyst", "access": access, "databases": databases, "keys": [], "disabled": false, "created_at": "2026-01-01T00:00:00Z",
     });
     node.plan.accounts.users =
-        vec![Account::new(serde_json::from_value(user).unwrap(), Secret::new(PASSWORD))];
+        vec![DbAccount::new(serde_json::from_value(user).unwrap(), Secret::new(PASSWORD))];
 }
 
 /// In a new session. The error is that of the server.
@@ -37,7 +37,7 @@ async fn users_of_an_earlier_version_keep_the_data_and_lose_the_catalogues() {
     assert_eq!(run_as(&node, "bi", "TABLE pg_authid").await, Ok(()));
 
     for _ in 0..2 {
-        bed.engine.abilities().upkeep.unwrap().repair(&node).await.unwrap();
+        bed.engine.capabilities().maintenance.unwrap().repair(&node).await.unwrap();
     }
     owner.batch_execute("CREATE SCHEMA b; CREATE TABLE b.late ()").await.unwrap();
     for user in ["analyst", "bi"] {
@@ -66,7 +66,7 @@ async fn users_of_an_earlier_version_keep_the_data_and_lose_the_catalogues() {
 async fn a_user_with_another_access_loses_what_it_had() {
     let bed = Bed::new().await;
     let mut node = migration::newest(&bed, "postgres", "shop").await.unwrap();
-    let users = bed.engine.abilities().users.unwrap();
+    let users = bed.engine.capabilities().users.unwrap();
     plan_user(&mut node, "owner", &["shop"]);
     users.apply(&node, "analyst").await.unwrap();
     assert_eq!(
@@ -112,10 +112,10 @@ async fn a_user_with_another_access_loses_what_it_had() {
 async fn a_second_login_has_the_rights_of_its_user() {
     let bed = Bed::new().await;
     let mut node = migration::newest(&bed, "postgres", "shop").await.unwrap();
-    let users = bed.engine.abilities().users.unwrap();
+    let users = bed.engine.capabilities().users.unwrap();
     plan_user(&mut node, "read-write", &[]);
     let account = node.plan.accounts.users.remove(0);
-    node.plan.accounts.users = vec![account.with_overlap(
+    node.plan.accounts.users = vec![account.rotate_with_overlap(
         Secret::new(PASSWORD),
         Time::from_micros(0),
         Some("analyst_alt".into()),
@@ -123,7 +123,7 @@ async fn a_second_login_has_the_rights_of_its_user() {
     users.apply(&node, "analyst").await.unwrap();
 
     // A migration that is cancelled runs this statement.
-    bed.engine.abilities().upkeep.unwrap().repair(&node).await.unwrap();
+    bed.engine.capabilities().maintenance.unwrap().repair(&node).await.unwrap();
     admin_in(&node, "shop").await.batch_execute("DROP OWNED BY shop").await.unwrap();
     client(&node).await.batch_execute("CREATE SCHEMA a; CREATE TABLE a.t (n int)").await.unwrap();
     assert_eq!(run_as(&node, "analyst_alt", "INSERT INTO a.t VALUES (1)").await, Ok(()));

@@ -77,7 +77,7 @@ async fn new_passwords_leave_sessions_alone_and_outlive_a_crash() {
         let mut replica = bed.replica(&primary, 2).await;
         let mut old = client(&primary).await;
         let old_password = USER_PASSWORD;
-        let keeper = bed.engine.abilities().accounts.unwrap();
+        let keeper = bed.engine.capabilities().accounts.unwrap();
         for node in [&mut primary, &mut replica] {
             node.plan.accounts.user.password = Secret::new("new-password");
             node.plan.accounts.replication = Secret::new("new-replication");
@@ -91,7 +91,7 @@ async fn new_passwords_leave_sessions_alone_and_outlive_a_crash() {
             // The runtime brings a crashed server back without asking the engine for its files.
             bed.runtime.kill(&instance(node)).await;
             bed.runtime
-                .ensure(&instance(node), &bed.engine.server().unwrap().service(node).spec)
+                .ensure_running(&instance(node), &bed.engine.server().unwrap().service(node).spec)
                 .await
                 .unwrap();
         }

@@ -182,7 +182,7 @@ async fn a_capture_that_is_cut_is_no_backup() {
         let primary = bed.primary("cut").await;
         fill(&primary, 24).await;
         let mut source = bed.backups().capture(&primary, &Progress::default()).await.unwrap();
-        let EntryKind::File { open, .. } = source.next().unwrap().unwrap().kind else {
+        let SourceEntryKind::File { open, .. } = source.next().unwrap().unwrap().kind else {
             panic!("not a file")
         };
         let mut reader = tokio::task::spawn_blocking(open).await.unwrap().unwrap();
@@ -192,11 +192,11 @@ async fn a_capture_that_is_cut_is_no_backup() {
         let rest =
             tokio::task::spawn_blocking(move || reader.read_to_end(&mut vec![])).await.unwrap();
         assert!(rest.is_err(), "the end of a connection is not the end of a file");
-        assert_eq!(source.finish().unwrap_err().kind, Kind::Integrity);
+        assert_eq!(source.finish().unwrap_err().kind, ErrorKind::Integrity);
 
         bed.start(&primary).await;
         let mut source = bed.backups().capture(&primary, &Progress::default()).await.unwrap();
-        let EntryKind::File { open, .. } = source.next().unwrap().unwrap().kind else {
+        let SourceEntryKind::File { open, .. } = source.next().unwrap().unwrap().kind else {
             panic!("not a file")
         };
         drop(tokio::task::spawn_blocking(open).await.unwrap().unwrap());
@@ -212,7 +212,7 @@ async fn a_capture_that_is_cut_is_no_backup() {
         let cancelled = Progress::default();
         let mut source = bed.backups().capture(&primary, &cancelled).await.unwrap();
         cancelled.cancel();
-        let EntryKind::File { open, .. } = source.next().unwrap().unwrap().kind else {
+        let SourceEntryKind::File { open, .. } = source.next().unwrap().unwrap().kind else {
             panic!("not a file")
         };
         assert!(tokio::task::spawn_blocking(open).await.unwrap().is_err());
@@ -254,18 +254,29 @@ async fn damaged_files_never_reach_service() {
         .unwrap();
         std::fs::copy(good.join("dump.rdb"), node.paths.data.join("dump.rdb")).unwrap();
         assert_eq!(
-            failed(&bed.backups().prepare(&node, &facts).await.unwrap()),
+            failed(&bed.backups().prepare_restore(&node, &facts).await.unwrap()),
             Vec::<&Check>::new()
         );
         assert_eq!(std::fs::read_dir(&log).unwrap().count(), 0, "the stale log is gone");
         assert!(
-            bed.backups().settle(&node).await.unwrap_err().message.contains("without any data")
+            bed.backups()
+                .finish_restore(&node)
+                .await
+                .unwrap_err()
+                .message
+                .contains("without any data")
         );
         let mut newer = facts.clone();
         newer.engine_version = "99.0.0".into();
-        assert_eq!(bed.backups().prepare(&node, &newer).await.unwrap_err().code, "version_too_old");
+        assert_eq!(
+            bed.backups().prepare_restore(&node, &newer).await.unwrap_err().code,
+            "version_too_old"
+        );
         std::fs::remove_file(node.paths.data.join("dump.rdb")).unwrap();
-        assert_eq!(bed.backups().prepare(&node, &facts).await.unwrap_err().kind, Kind::Integrity);
+        assert_eq!(
+            bed.backups().prepare_restore(&node, &facts).await.unwrap_err().kind,
+            ErrorKind::Integrity
+        );
     }
 }
 
@@ -279,12 +290,12 @@ async fn an_isolated_instance_is_out_of_reach() {
         // Beside the served instance of the same node, in the same folders.
         let beside = Node {
             exposure: Exposure::Isolated,
-            paths: Paths { data: primary.paths.root.join("beside"), ..primary.paths.clone() },
+            paths: NodePaths { data: primary.paths.root.join("beside"), ..primary.paths.clone() },
             ..primary.clone()
         };
         std::fs::create_dir_all(&beside.paths.data).unwrap();
         std::fs::copy(taken.join("dump.rdb"), beside.paths.data.join("dump.rdb")).unwrap();
-        bed.backups().prepare(&beside, &Facts::default()).await.unwrap();
+        bed.backups().prepare_restore(&beside, &BackupMetadata::default()).await.unwrap();
         bed.start(&beside).await;
         let pid = bed.runtime.pid(&instance(&beside)).unwrap();
         let listening: Vec<_> = std::fs::read_dir(format!("/proc/{pid}/fd"))
@@ -313,12 +324,12 @@ async fn an_isolated_instance_is_out_of_reach() {
 /// Notes whether the server was rewriting its log when writes would have been paused.
 struct Watching(Node, tokio::runtime::Handle, std::sync::OnceLock<String>);
 
-impl mainstay_drivers::gate::Gate for Watching {
-    fn pass(&self) -> mainstay_model::Result<()> {
+impl mainstay_drivers::gate::CaptureGate for Watching {
+    fn wait_until_open(&self) -> mainstay_model::Result<()> {
         self.2.get_or_init(|| self.1.block_on(info(&self.0, "aof_rewrite_in_progress")));
         Ok(())
     }
-    fn passed(&self) {}
+    fn report_point_fixed(&self) {}
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -333,10 +344,10 @@ async fn writes_are_not_paused_for_the_rewrite_of_the_log() {
             Arc::new(Watching(node.clone(), tokio::runtime::Handle::current(), Default::default()));
         let source = bed
             .engine
-            .abilities()
-            .consistency
+            .capabilities()
+            .write_barrier
             .unwrap()
-            .capture_at(&node, gate.clone(), &Progress::default())
+            .capture_at_gate(&node, gate.clone(), &Progress::default())
             .await
             .unwrap();
         assert_eq!(info(&node, "aof_rewrite_in_progress").await, "1");

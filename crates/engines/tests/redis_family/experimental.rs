@@ -25,7 +25,7 @@ async fn dragonfly_is_reached_without_a_port() {
     let node = Node { exposure: Exposure::Isolated, ..bed.node("alone", 1) };
     bed.engine.server().unwrap().bootstrap(&node).await.unwrap();
     bed.start(&node).await;
-    let checks = bed.backups().check(&node, &Facts::default()).await.unwrap();
+    let checks = bed.backups().check_restore(&node, &BackupMetadata::default()).await.unwrap();
     assert!(!checks.is_empty(), "{checks:?}");
     assert!(failed(&checks).is_empty(), "{checks:?}");
 }
@@ -38,20 +38,20 @@ async fn dragonfly_shows_a_failed_snapshot_and_keeps_clients_from_pausing_it() {
         let refusal = try_run::<()>(&mut client(&node).await, words).await.expect_err(words);
         assert_eq!(refusal.code(), Some("NOPERM"), "{words}");
     }
-    assert_eq!(bed.probe(&node).await.trouble, None);
+    assert_eq!(bed.probe(&node).await.post_start_problem, None);
     let in_the_way = node.paths.data.join("part.tmp");
     std::fs::create_dir(&in_the_way).unwrap();
     assert!(bed.backups().capture(&node, &Progress::default()).await.is_err());
     assert!(
         bed.probe(&node)
             .await
-            .trouble
+            .post_start_problem
             .is_some_and(|why| why.contains("snapshot failed (Is a directory)"))
     );
     std::fs::remove_dir(in_the_way).unwrap();
     eventually("a later snapshot ends the trouble", async || {
         admin::<()>(&node, "SAVE DF dump").await;
-        bed.probe(&node).await.trouble.is_none()
+        bed.probe(&node).await.post_start_problem.is_none()
     })
     .await;
 }
@@ -80,7 +80,7 @@ async fn dragonfly_has_no_more_threads_than_its_memory_allows() {
         bed.engine
             .server()
             .unwrap()
-            .startable(&node)
+            .prepare_start(&node)
             .await
             .is_err_and(|e| e.message.contains("at least 1GB"))
     );
@@ -98,8 +98,11 @@ async fn members_that_expire_in_keydb_do_not_stay_for_ever_in_silence() {
         let mut file = [b"REDIS0009\xfe\x00\x02\x01s\x01\x01m", fields, b"\xff"].concat();
         file.extend(mainstay_checksums::crc64(0, &file).to_le_bytes());
         std::fs::write(bed.dir.path().join("dump.rdb"), file).unwrap();
-        let facts =
-            Facts { engine: "keydb".into(), engine_version: "6.3.4".into(), ..Facts::default() };
+        let facts = BackupMetadata {
+            engine: "keydb".into(),
+            engine_version: "6.3.4".into(),
+            ..BackupMetadata::default()
+        };
         let (_, checks) = bed.restore(bed.dir.path(), &facts, name).await;
         assert_eq!(
             failed(&checks).iter().map(|check| check.name.as_str()).collect::<Vec<_>>(),

@@ -8,7 +8,7 @@ use mainstay_model::{ErrorCode, shard::HashSlots};
 const SLOT: &str = "15495";
 
 fn sharding(bed: &Bed) -> &dyn Sharding {
-    bed.engine.abilities().sharding.unwrap()
+    bed.engine.capabilities().sharding.unwrap()
 }
 
 /// The source, the target, and the target's replica.
@@ -18,15 +18,15 @@ async fn two_shards(bed: &Bed) -> [Node; 3] {
     for (node, port) in nodes.iter_mut().zip([7101, 7102, 7103]) {
         node.plan.port = port;
     }
-    let all: Vec<Upstream> = nodes.iter().map(upstream).collect();
+    let all: Vec<ClusterPeer> = nodes.iter().map(upstream).collect();
     for (node, number) in nodes.iter_mut().zip([1, 2, 2]) {
         let others = all.iter().filter(|other| other.node != node.plan.id).cloned().collect();
         node.plan.shard = Some(ShardPlan { number, others });
         bed.engine.server().unwrap().bootstrap(node).await.unwrap();
         bed.start(node).await;
     }
-    sharding(bed).claim(&nodes[0], &"8192-16383".parse().unwrap()).await.unwrap();
-    sharding(bed).claim(&nodes[1], &"0-8191".parse().unwrap()).await.unwrap();
+    sharding(bed).assign_slots(&nodes[0], &"8192-16383".parse().unwrap()).await.unwrap();
+    sharding(bed).assign_slots(&nodes[1], &"0-8191".parse().unwrap()).await.unwrap();
     for node in &nodes {
         sharding(bed).meet(node).await.unwrap();
     }

@@ -91,12 +91,18 @@ async fn a_hand_over_under_writes_loses_nothing_and_copies_nothing_anew() {
         let stopped = bed.failover().stop_writes(&old).await.unwrap();
         assert!(!stopped.stopped);
         let position = bed.failover().position(&old).await.unwrap();
-        assert!(position.behind(&stopped.position) == Some(0), "{position:?} {stopped:?}");
-        bed.failover().wait_for(&new, &stopped.position, Duration::from_secs(5)).await.unwrap();
+        assert!(position.bytes_behind(&stopped.position) == Some(0), "{position:?} {stopped:?}");
+        bed.failover()
+            .wait_for_position(&new, &stopped.position, Duration::from_secs(5))
+            .await
+            .unwrap();
         bed.failover().promote(&new, &[upstream(&old), upstream(&other)]).await.unwrap();
         eprintln!("{}: writable again after {:?}", bed.engine.info().title, started.elapsed());
         // Lost replies: every verb once more.
-        bed.failover().wait_for(&new, &stopped.position, Duration::from_secs(5)).await.unwrap();
+        bed.failover()
+            .wait_for_position(&new, &stopped.position, Duration::from_secs(5))
+            .await
+            .unwrap();
         bed.failover().promote(&new, &[upstream(&old), upstream(&other)]).await.unwrap();
         for node in [&other, &old] {
             bed.failover().follow(node, &upstream(&new)).await.unwrap();
@@ -130,7 +136,7 @@ async fn a_hand_over_under_writes_loses_nothing_and_copies_nothing_anew() {
 
         roles_outlive_restarts(&bed, &new, &old).await;
         assert_eq!(run::<u64>(&new, "GET second").await, 2);
-        bed.engine.replicas().unwrap().leave(&new, &upstream(&old)).await.unwrap();
+        bed.engine.replicas().unwrap().remove_replica(&new, &upstream(&old)).await.unwrap();
     }
 }
 
@@ -170,13 +176,20 @@ async fn stopped_writes_stay_stopped_until_somebody_resumes_them() {
         assert_eq!(bed.failover().stop_writes(&replica).await.unwrap_err().code, "not_a_primary");
         let mut far = bed.failover().position(&primary).await.unwrap();
         far.bytes += 1_000_000;
-        let late =
-            bed.failover().wait_for(&replica, &far, Duration::from_millis(50)).await.unwrap_err();
-        assert!(late.kind == Kind::TimedOut, "{late}");
+        let late = bed
+            .failover()
+            .wait_for_position(&replica, &far, Duration::from_millis(50))
+            .await
+            .unwrap_err();
+        assert!(late.kind == ErrorKind::TimedOut, "{late}");
         assert!(late.message.contains("bytes"), "{late}");
         far.history = "f".repeat(40);
         assert_eq!(
-            bed.failover().wait_for(&replica, &far, Duration::from_secs(5)).await.unwrap_err().code,
+            bed.failover()
+                .wait_for_position(&replica, &far, Duration::from_secs(5))
+                .await
+                .unwrap_err()
+                .code,
             "other_history"
         );
 

@@ -6,7 +6,7 @@ use super::*;
 async fn settings_are_changed_in_place_and_kept() {
     for bed in beds().await {
         let mut node = bed.primary("tuned").await;
-        assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Unchanged);
+        assert_eq!(bed.engine.configure(&node).await.unwrap(), ConfigureOutcome::Unchanged);
         let given = [
             ("maxmemory", "64MB"),
             ("maxmemory-policy", "allkeys-lru"),
@@ -14,8 +14,8 @@ async fn settings_are_changed_in_place_and_kept() {
             ("appendfsync", "always"),
         ];
         node.plan.settings = given.map(|(k, v)| (k.to_string(), v.to_string())).into();
-        assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Reloaded);
-        assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Unchanged);
+        assert_eq!(bed.engine.configure(&node).await.unwrap(), ConfigureOutcome::Reloaded);
+        assert_eq!(bed.engine.configure(&node).await.unwrap(), ConfigureOutcome::Unchanged);
         for _ in 0..2 {
             let now: Vec<String> = admin(&node, "CONFIG GET maxmemory").await;
             assert_eq!(now[1], (64 << 20).to_string());
@@ -23,10 +23,10 @@ async fn settings_are_changed_in_place_and_kept() {
             bed.start(&node).await;
         }
         node.plan.settings.insert("io-threads".into(), "2".into());
-        assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::RestartNeeded);
+        assert_eq!(bed.engine.configure(&node).await.unwrap(), ConfigureOutcome::RestartNeeded);
         bed.stop(&node).await;
         bed.start(&node).await;
-        assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Unchanged);
+        assert_eq!(bed.engine.configure(&node).await.unwrap(), ConfigureOutcome::Unchanged);
         node.plan.settings.clear();
         bed.stop(&node).await;
         bed.start(&node).await;
@@ -38,7 +38,7 @@ async fn settings_are_changed_in_place_and_kept() {
         }
         assert_eq!(
             bed.engine.configure(&node).await.unwrap(),
-            Configured::Unchanged,
+            ConfigureOutcome::Unchanged,
             "our defaults are the server's"
         );
     }

@@ -75,7 +75,7 @@ impl Runtime for TestRuntime {
         "test"
     }
 
-    async fn ensure(&self, id: &InstanceId, spec: &InstanceSpec) -> Result<Instance> {
+    async fn ensure_running(&self, id: &InstanceId, spec: &InstanceSpec) -> Result<InstanceStatus> {
         if self.inspect(id).await?.state != InstanceState::Running {
             std::fs::create_dir_all(spec.log_file.parent().unwrap())?;
             let log = std::fs::File::options().create(true).append(true).open(&spec.log_file)?;
@@ -121,7 +121,7 @@ impl Runtime for TestRuntime {
         self.stop(id, StopMode::Graceful).await
     }
 
-    async fn inspect(&self, id: &InstanceId) -> Result<Instance> {
+    async fn inspect(&self, id: &InstanceId) -> Result<InstanceStatus> {
         let mut running = self.running.lock().unwrap();
         let ended = running.get_mut(id).and_then(|(_, child)| child.try_wait().unwrap());
         if let Some(status) = ended {
@@ -134,7 +134,7 @@ impl Runtime for TestRuntime {
             (None, Some(detail)) => InstanceState::Crashed { detail: detail.clone() },
             (None, None) => InstanceState::Stopped,
         };
-        Ok(Instance {
+        Ok(InstanceStatus {
             id: id.clone(),
             state,
             pid,
@@ -146,19 +146,19 @@ impl Runtime for TestRuntime {
         })
     }
 
-    async fn list(&self) -> Result<Vec<Instance>> {
+    async fn list(&self) -> Result<Vec<InstanceStatus>> {
         Ok(vec![])
     }
 
-    fn watch(&self) -> broadcast::Receiver<InstanceEvent> {
+    fn subscribe(&self) -> broadcast::Receiver<InstanceEvent> {
         broadcast::channel(1).1
     }
 
-    async fn exec(&self, exec: Exec) -> Result<ExecOutput> {
-        self.exec_on(exec, Streams::default()).await
+    async fn exec(&self, exec: ToolCommand) -> Result<ToolOutput> {
+        self.exec_with_streams(exec, ToolStreams::default()).await
     }
 
-    async fn exec_on(&self, exec: Exec, files: Streams) -> Result<ExecOutput> {
+    async fn exec_with_streams(&self, exec: ToolCommand, files: ToolStreams) -> Result<ToolOutput> {
         let mut c = command(&exec.program, &exec.args, exec.user.as_deref());
         c.envs(&exec.env).current_dir(&exec.working_dir).stderr(Stdio::piped());
         c.stdin(files.input.map_or_else(Stdio::piped, Stdio::from))
@@ -173,7 +173,7 @@ impl Runtime for TestRuntime {
         let out = tokio::time::timeout(exec.timeout, child.wait_with_output())
             .await
             .map_err(|_| Error::timed_out("tool"))??;
-        Ok(ExecOutput {
+        Ok(ToolOutput {
             status: out.status.code().unwrap_or(-9),
             stdout: out.stdout,
             stderr: String::from_utf8_lossy(&out.stderr).into_owned(),
@@ -208,13 +208,13 @@ impl Runtime for TestRuntime {
         Ok(vec![])
     }
 
-    async fn usage(&self, _id: &InstanceId) -> Result<Usage> {
-        Ok(Usage::default())
+    async fn usage(&self, _id: &InstanceId) -> Result<ResourceUsage> {
+        Ok(ResourceUsage::default())
     }
 
     /// With room for everything that is tested here.
-    async fn host(&self, _data_dir: &Path) -> Result<HostFacts> {
-        Ok(HostFacts {
+    async fn host_resources(&self, _data_dir: &Path) -> Result<HostResources> {
+        Ok(HostResources {
             cpus: 2,
             memory_bytes: 4 << 30,
             disk_total_bytes: 200 << 30,

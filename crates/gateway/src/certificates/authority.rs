@@ -7,7 +7,7 @@ use super::identity::{self, Role};
 use crate::system::files::{private_parent, write_atomically};
 use mainstay_model::{
     Error, ErrorCode, Result, Secret, Time,
-    fleet::{HOST_COMMON_NAME, NODE_MARK},
+    fleet::{HOST_COMMON_NAME, NODE_MARKER_NAME},
 };
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -35,7 +35,7 @@ pub struct Authority {
 }
 
 /// A certificate with its chain, and its key.
-pub struct Signed {
+pub struct SignedCertificate {
     pub chain: Vec<CertificateDer<'static>>,
     pub key: PrivateKeyDer<'static>,
     pub until: Time,
@@ -137,7 +137,8 @@ impl Authority {
     /// CA file accept only a chain that ends in a self-signed one.
     pub fn sign_node(&self, names: &[String], now: Time) -> Result<(Secret, Time)> {
         let key = KeyPair::generate().map_err(Error::internal)?;
-        let marked: Vec<String> = names.iter().cloned().chain([NODE_MARK.to_string()]).collect();
+        let marked: Vec<String> =
+            names.iter().cloned().chain([NODE_MARKER_NAME.to_string()]).collect();
         let mut params = CertificateParams::new(marked).map_err(Error::internal)?;
         params.distinguished_name.push(DnType::CommonName, "Mainstay node");
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
@@ -151,7 +152,7 @@ impl Authority {
     }
 
     /// A new key and a certificate for it, for a server with these host names and addresses.
-    pub fn sign(&self, mut names: Vec<String>, days: i64, now: Time) -> Result<Signed> {
+    pub fn sign(&self, mut names: Vec<String>, days: i64, now: Time) -> Result<SignedCertificate> {
         let mut seen = BTreeSet::new();
         names.retain(|name| seen.insert(name.clone()));
         let key = KeyPair::generate().map_err(Error::internal)?;
@@ -165,7 +166,11 @@ impl Authority {
         let until = hold(&mut params, days, now);
         let made = params.signed_by(&key, &self.issuer).map_err(Error::internal)?;
         let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
-        Ok(Signed { chain: vec![made.der().clone(), self.certificate.clone()], key, until })
+        Ok(SignedCertificate {
+            chain: vec![made.der().clone(), self.certificate.clone()],
+            key,
+            until,
+        })
     }
 }
 
@@ -240,7 +245,7 @@ mod tests {
         };
         assert!(has("10.0.0.5"));
         assert!(has("db.example"));
-        assert!(has(NODE_MARK));
+        assert!(has(NODE_MARKER_NAME));
         assert!(!has("localhost"));
         assert!(!has("127.0.0.1"));
         assert!(!has(&Role::ControlPlane.name()));

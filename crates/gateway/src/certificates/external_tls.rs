@@ -13,11 +13,11 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 #[derive(Clone)]
-pub struct Foreign(TlsConnector);
+pub struct ExternalTls(TlsConnector);
 
-impl Foreign {
+impl ExternalTls {
     /// The error says which part cannot be used.
-    pub fn new(login: &EtcdLogin) -> Result<Foreign, String> {
+    pub fn new(login: &EtcdLogin) -> Result<ExternalTls, String> {
         let certificates = |pem: &str| {
             CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect::<Vec<_>>()
         };
@@ -40,7 +40,7 @@ impl Foreign {
             }
         };
         config.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(Foreign(Arc::new(config).into()))
+        Ok(ExternalTls(Arc::new(config).into()))
     }
 
     /// `to` is a host and a port. The caller limits the time.

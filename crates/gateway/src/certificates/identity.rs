@@ -230,8 +230,9 @@ pub async fn connect_to_join(
     let config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(io::Error::other)?;
-    let config =
-        config.dangerous().with_custom_certificate_verifier(Arc::new(Pinned(fingerprint.into())));
+    let config = config
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(PinnedCaVerifier(fingerprint.into())));
     handshake(config.with_no_client_auth(), to, Role::ControlPlane).await
 }
 
@@ -270,9 +271,9 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 
 /// Trusts the CA that the server sends along, if it has this fingerprint.
 #[derive(Debug)]
-struct Pinned(String);
+struct PinnedCaVerifier(String);
 
-impl ServerCertVerifier for Pinned {
+impl ServerCertVerifier for PinnedCaVerifier {
     fn verify_server_cert(
         &self,
         own: &CertificateDer<'_>,

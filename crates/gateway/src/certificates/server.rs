@@ -67,7 +67,7 @@ impl TlsNotes {
 pub(crate) struct Certificates {
     options: Option<TlsOptions>,
     now: Mutex<Arc<Material>>,
-    signed: Mutex<HashMap<IpAddr, Shown>>,
+    signed: Mutex<HashMap<IpAddr, CachedServerConfig>>,
 }
 
 /// What was read, as it was last good.
@@ -76,16 +76,16 @@ struct Material {
     files: Vec<Option<Vec<u8>>>,
     notes: Arc<TlsNotes>,
     authority: Option<Arc<Authority>>,
-    given: Option<Given>,
+    given: Option<UserCertificate>,
 }
 
 #[derive(Clone)]
-struct Given {
+struct UserCertificate {
     certificate: CertificateDer<'static>,
     config: Arc<ServerConfig>,
 }
 
-struct Shown {
+struct CachedServerConfig {
     config: Arc<ServerConfig>,
     until: Time,
 }
@@ -151,8 +151,10 @@ impl Certificates {
         }
         let all = std::iter::once(address.to_string()).chain(names.iter().cloned()).collect();
         let made = authority.sign(all, DAYS, now)?;
-        let shown =
-            Shown { config: Arc::new(server_config(made.chain, made.key)?), until: made.until };
+        let shown = CachedServerConfig {
+            config: Arc::new(server_config(made.chain, made.key)?),
+            until: made.until,
+        };
         if signed.len() >= MOST_ADDRESSES {
             signed.clear();
         }
@@ -189,7 +191,7 @@ impl Certificates {
             tracing::error!("no new certificates for clients: {e}");
         }
         let given = notes.given.as_ref().and_then(|(cert, key)| {
-            let given = Given::read(cert, key);
+            let given = UserCertificate::read(cert, key);
             given
                 .inspect_err(|e| {
                     tracing::error!("clients are not shown the certificate of --tls-cert: {e}")
@@ -207,14 +209,14 @@ impl Certificates {
     }
 }
 
-impl Given {
+impl UserCertificate {
     fn read(cert: &Path, key: &Path) -> Result<Self> {
         let (chain, key) = read_certificate(cert, key)?;
         let certificate = chain
             .first()
             .cloned()
             .ok_or_else(|| Error::invalid("tls_cert", "the file holds no certificate"))?;
-        Ok(Given { certificate, config: Arc::new(server_config(chain, key)?) })
+        Ok(UserCertificate { certificate, config: Arc::new(server_config(chain, key)?) })
     }
 
     fn fits(&self, name: &ServerName<'_>) -> bool {
@@ -230,7 +232,7 @@ pub fn read_certificate(
 ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
     // A byte-order mark would hide the first of the certificates, which is the server's own.
     let read = |path: &Path, field: &str| {
-        let text = std::fs::read(path).map_err(Error::from).and_then(|bytes| text::read(&bytes));
+        let text = std::fs::read(path).map_err(Error::from).and_then(|bytes| text::decode(&bytes));
         text.map_err(|e| Error::invalid(field, format!("{} cannot be read: {e}", path.display())))
     };
     let bad = |e: rustls::pki_types::pem::Error, path: &Path, field: &str| {

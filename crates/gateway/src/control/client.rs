@@ -1,12 +1,12 @@
 //! The agent's side of the control socket.
 
-use super::protocol::{self, Call, Description, MAX_REPLY_BYTES, Outcome};
+use super::protocol::{self, Call, ControlResult, Description, MAX_REPLY_BYTES};
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, Kind, NodeId, Result,
+    ClusterId, Error, ErrorCode, ErrorKind, NodeId, Result,
     connection::ConnectionReport,
-    fleet::{TunnelProblems, Tunnels},
-    leader::Gate,
-    route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
+    fleet::{TunnelConfig, TunnelProblems},
+    leader::LeaseGate,
+    route::{ClusterRoute, MovedSessions, PasswordVerifiers, RouteStatus},
 };
 use serde::de::DeserializeOwned;
 use std::{
@@ -46,13 +46,13 @@ impl Client {
 
     /// Puts the table of nodes on other hosts in force. A gateway that is too old for that answers
     /// `Malformed`.
-    pub async fn set_tunnels(&self, table: &Tunnels) -> Result<TunnelProblems> {
+    pub async fn set_tunnels(&self, table: &TunnelConfig) -> Result<TunnelProblems> {
         self.call(Call::SetTunnels(table.clone())).await
     }
 
     /// In place of the gates that were set on behalf of this node. When it returns, no byte passes
     /// one that is closed.
-    pub async fn set_gates(&self, node: &NodeId, gates: &[Gate]) -> Result<()> {
+    pub async fn set_gates(&self, node: &NodeId, gates: &[LeaseGate]) -> Result<()> {
         self.call(Call::SetGates(node.clone(), gates.to_vec())).await
     }
 
@@ -60,7 +60,7 @@ impl Client {
     pub async fn pause_sessions(
         &self,
         cluster: &ClusterId,
-        verifiers: Verifiers,
+        verifiers: PasswordVerifiers,
         within_ms: u64,
     ) -> Result<()> {
         self.call(Call::PauseSessions { cluster: cluster.clone(), verifiers, within_ms }).await
@@ -93,7 +93,7 @@ impl Client {
     /// `None` from a gateway that is too old for this, and for handing its connections over.
     pub async fn describe(&self) -> Result<Option<Description>> {
         match self.call(Call::Describe).await {
-            Err(e) if e.kind == Kind::Malformed => Ok(None),
+            Err(e) if e.kind == ErrorKind::Malformed => Ok(None),
             described => described.map(Some),
         }
     }
@@ -130,8 +130,8 @@ impl Client {
             UnixStream::connect(&self.socket).await.map_err(|e| unreachable(&e))?.into_split();
         protocol::send(&mut to, call).await.map_err(|e| unreachable(&e))?;
         match protocol::receive(&mut BufReader::new(from), MAX_REPLY_BYTES).await? {
-            Some(Outcome::Ok(value)) => Ok(value),
-            Some(Outcome::Error(error)) => Err(error),
+            Some(ControlResult::Ok(value)) => Ok(value),
+            Some(ControlResult::Error(error)) => Err(error),
             None => Err(unreachable(&"it closed the connection")),
         }
     }

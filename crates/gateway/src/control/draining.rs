@@ -6,7 +6,7 @@
 
 use super::{
     client::Client,
-    protocol::{Call, Change, Description},
+    protocol::{Call, Description, RoutingChange},
 };
 use crate::{system::process::Process, transport::gates::boot_time};
 use futures::future::join_all;
@@ -96,9 +96,11 @@ impl Draining {
     }
 
     /// When it returns, each draining gateway obeys the change or has been killed.
-    pub(super) async fn mirror(&self, change: &Change) -> Result<()> {
-        let limit = if matches!(change, Change::SetGates(..)) { GATES_LIMIT } else { ANSWER_LIMIT };
-        for (gateway, understood) in self.ask::<Change>(Call::Mirror(change.clone()), limit).await?
+    pub(super) async fn mirror(&self, change: &RoutingChange) -> Result<()> {
+        let limit =
+            if matches!(change, RoutingChange::SetGates(..)) { GATES_LIMIT } else { ANSWER_LIMIT };
+        for (gateway, understood) in
+            self.ask::<RoutingChange>(Call::Mirror(change.clone()), limit).await?
         {
             if understood != *change {
                 self.end(&gateway, "its version does not know a part of a change").await?;

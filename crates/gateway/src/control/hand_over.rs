@@ -19,7 +19,7 @@ use crate::{
     },
     transport::gates::GatesInForce,
 };
-use mainstay_model::{Error, ErrorCode, Result, fleet::Tunnels, route::ClusterRoute};
+use mainstay_model::{Error, ErrorCode, Result, fleet::TunnelConfig, route::ClusterRoute};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use std::{
@@ -43,7 +43,7 @@ struct Offer {
     sender: Member,
     draining: Vec<Member>,
     routes: Vec<ClusterRoute>,
-    tunnels: Tunnels,
+    tunnels: TunnelConfig,
     gates: GatesInForce,
 }
 
@@ -62,7 +62,7 @@ enum Step {
 }
 
 /// What a gateway has after it was replaced.
-pub(super) struct Replaced {
+pub(super) struct DrainHandles {
     pub(super) socket: Socket,
     /// It is closed when no gateway serves any more.
     pub(super) lifeline: UnixStream,
@@ -74,7 +74,7 @@ pub(super) async fn give(
     hub: &Hub,
     control: &Control,
     draining: &Draining,
-) -> Result<Replaced> {
+) -> Result<DrainHandles> {
     let socket = Socket::bind(&new_socket_path(&control.socket.path))?;
     let mut successor = BufReader::new(successor);
     let offered =
@@ -91,7 +91,7 @@ pub(super) async fn give(
         return Err(e);
     }
     draining.forget_all();
-    Ok(Replaced { socket, lifeline: successor.into_inner() })
+    Ok(DrainHandles { socket, lifeline: successor.into_inner() })
 }
 
 async fn offer(

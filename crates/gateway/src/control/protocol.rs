@@ -6,10 +6,10 @@
 use crate::system::process::ProgramId;
 use mainstay_model::{
     ClusterId, Error, ErrorCode, NodeId, Result,
-    fleet::Tunnels,
+    fleet::TunnelConfig,
     gateway::DrainingGateway,
-    leader::Gate,
-    route::{ClusterRoute, Verifiers},
+    leader::LeaseGate,
+    route::{ClusterRoute, PasswordVerifiers},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::net::SocketAddr;
@@ -29,11 +29,11 @@ pub(crate) const MAX_REPLY_BYTES: u64 = 32 << 20;
 pub(crate) enum Call {
     Set(Box<ClusterRoute>),
     Remove(ClusterId),
-    SetTunnels(Tunnels),
-    SetGates(NodeId, Vec<Gate>),
+    SetTunnels(TunnelConfig),
+    SetGates(NodeId, Vec<LeaseGate>),
     PauseSessions {
         cluster: ClusterId,
-        verifiers: Verifiers,
+        verifiers: PasswordVerifiers,
         within_ms: u64,
     },
     MovedSessions(ClusterId),
@@ -50,17 +50,17 @@ pub(crate) enum Call {
     HandOver,
     /// From the serving gateway to a draining one. The reply repeats the change as far as that one
     /// has understood it.
-    Mirror(Change),
+    Mirror(RoutingChange),
 }
 
 /// The calls that decide which connections may go on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Change {
+pub(crate) enum RoutingChange {
     Set(Box<ClusterRoute>),
     Remove(ClusterId),
-    SetTunnels(Tunnels),
-    SetGates(NodeId, Vec<Gate>),
+    SetTunnels(TunnelConfig),
+    SetGates(NodeId, Vec<LeaseGate>),
 }
 
 /// What a gateway says about its own process.
@@ -75,7 +75,7 @@ pub struct Description {
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Outcome {
+pub(crate) enum ControlResult {
     Ok(serde_json::Value),
     Error(Error),
 }

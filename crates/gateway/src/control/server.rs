@@ -3,8 +3,8 @@
 use super::{
     client::Client,
     draining::Draining,
-    hand_over::{self, Replaced},
-    protocol::{self, Call, Change, Description, MAX_REQUEST_BYTES, Outcome},
+    hand_over::{self, DrainHandles},
+    protocol::{self, Call, ControlResult, Description, MAX_REQUEST_BYTES, RoutingChange},
     socket::{Control, Socket},
 };
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
     system::process::{ProgramId, own_pid},
 };
 use mainstay_model::{
-    ClusterId, Error, Kind, Result,
+    ClusterId, Error, ErrorKind, Result,
     connection::ConnectionReport,
     route::{MovedSessions, RouteStatus},
 };
@@ -83,7 +83,7 @@ impl Server {
             "process {} was replaced by a new gateway, and ends with its last connection",
             own_pid()
         );
-        let Replaced { socket, mut lifeline } = replaced;
+        let DrainHandles { socket, mut lifeline } = replaced;
         tokio::select! {
             biased;
             _ = lifeline.read_u8() => tracing::info!("process {} ends, as the serving gateway has let it go", own_pid()),
@@ -98,7 +98,7 @@ impl Server {
         &self,
         control: &Control,
         mut asking: mpsc::Receiver<UnixStream>,
-    ) -> (Replaced, RwLockWriteGuard<'_, ()>) {
+    ) -> (DrainHandles, RwLockWriteGuard<'_, ()>) {
         while let Some(successor) = asking.recv().await {
             self.hub.save_logs().await;
             let Some(no_calls) = self.until_quiet().await else {
@@ -110,7 +110,7 @@ impl Server {
             match hand_over::give(successor, &self.hub, control, &self.draining).await {
                 Ok(replaced) => return (replaced, no_calls),
                 Err(e) => tracing::warn!(
-                    inside = e.inside,
+                    inside = e.internal_detail,
                     "this gateway was not replaced, and goes on: {e}"
                 ),
             }
@@ -165,7 +165,7 @@ impl Server {
             let call = match received {
                 Ok(Ok(Some(call))) => call,
                 Ok(Err(error)) => {
-                    let _ = protocol::send(&mut stream, Outcome::Error(error)).await;
+                    let _ = protocol::send(&mut stream, ControlResult::Error(error)).await;
                     return;
                 }
                 Ok(Ok(None)) | Err(_) => return,
@@ -182,7 +182,7 @@ impl Server {
                 }
                 (call, Caller::Successor) => self.answer(call).await,
             };
-            let outcome = answered.map_or_else(Outcome::Error, Outcome::Ok);
+            let outcome = answered.map_or_else(ControlResult::Error, ControlResult::Ok);
             if !matches!(
                 timeout(IDLE_LIMIT, protocol::send(&mut stream, outcome)).await,
                 Ok(Ok(()))
@@ -204,10 +204,10 @@ impl Server {
 
     async fn answer(&self, call: Call) -> Result<Value> {
         match call {
-            Call::Set(route) => self.change(Change::Set(route)).await,
-            Call::Remove(cluster) => self.change(Change::Remove(cluster)).await,
-            Call::SetTunnels(table) => self.change(Change::SetTunnels(table)).await,
-            Call::SetGates(node, gates) => self.change(Change::SetGates(node, gates)).await,
+            Call::Set(route) => self.change(RoutingChange::Set(route)).await,
+            Call::Remove(cluster) => self.change(RoutingChange::Remove(cluster)).await,
+            Call::SetTunnels(table) => self.change(RoutingChange::SetTunnels(table)).await,
+            Call::SetGates(node, gates) => self.change(RoutingChange::SetGates(node, gates)).await,
             Call::PauseSessions { ref cluster, ref verifiers, within_ms } => {
                 let (paused, ()) = tokio::join!(
                     self.hub.pause_sessions(cluster, verifiers.clone(), within_ms),
@@ -232,23 +232,24 @@ impl Server {
         }
     }
 
-    async fn change(&self, change: Change) -> Result<Value> {
-        let _in_order = self.draining.keep_order(matches!(change, Change::SetGates(..))).await;
+    async fn change(&self, change: RoutingChange) -> Result<Value> {
+        let _in_order =
+            self.draining.keep_order(matches!(change, RoutingChange::SetGates(..))).await;
         let applied = self.apply(change.clone()).await;
         // A route is in force also if its sessions have not ended in time.
-        let is_in_force = applied.as_ref().err().is_none_or(|e| e.kind == Kind::TimedOut);
+        let is_in_force = applied.as_ref().err().is_none_or(|e| e.kind == ErrorKind::TimedOut);
         if is_in_force {
             self.draining.mirror(&change).await?;
         }
         applied
     }
 
-    async fn apply(&self, change: Change) -> Result<Value> {
+    async fn apply(&self, change: RoutingChange) -> Result<Value> {
         match change {
-            Change::Set(route) => self.hub.set(*route).await.and_then(to_json),
-            Change::Remove(cluster) => self.hub.remove(&cluster).await.and_then(to_json),
-            Change::SetTunnels(table) => self.hub.set_tunnels(table).await.and_then(to_json),
-            Change::SetGates(node, gates) => {
+            RoutingChange::Set(route) => self.hub.set(*route).await.and_then(to_json),
+            RoutingChange::Remove(cluster) => self.hub.remove(&cluster).await.and_then(to_json),
+            RoutingChange::SetTunnels(table) => self.hub.set_tunnels(table).await.and_then(to_json),
+            RoutingChange::SetGates(node, gates) => {
                 self.hub.network.gates.set(node, gates).await.and_then(to_json)
             }
         }
@@ -259,10 +260,10 @@ impl Server {
     async fn end_draining_of(&self, cluster: ClusterId, nodes: &[SocketAddr]) -> Result<()> {
         let _in_order = self.draining.keep_order(false).await;
         let mut table = self.hub.network.table();
-        table.far.retain(|far| far.cluster != cluster);
-        table.near.retain(|near| !nodes.contains(&near.address));
-        self.draining.mirror(&Change::Remove(cluster)).await?;
-        self.draining.mirror(&Change::SetTunnels(table)).await
+        table.outbound.retain(|far| far.cluster != cluster);
+        table.inbound.retain(|near| !nodes.contains(&near.address));
+        self.draining.mirror(&RoutingChange::Remove(cluster)).await?;
+        self.draining.mirror(&RoutingChange::SetTunnels(table)).await
     }
 
     async fn describe(&self) -> Result<Description> {
@@ -300,7 +301,7 @@ impl Server {
         let older =
             self.draining.replies::<Option<MovedSessions>>(Call::MovedSessions(cluster.clone()));
         let (own, older) = tokio::join!(self.hub.moved_sessions(cluster), older);
-        Ok(older?.into_iter().flatten().chain(own).reduce(MovedSessions::plus))
+        Ok(older?.into_iter().flatten().chain(own).reduce(MovedSessions::merge))
     }
 }
 

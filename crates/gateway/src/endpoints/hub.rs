@@ -4,7 +4,7 @@ use super::listeners::Listeners;
 use crate::{
     certificates::server::Certificates,
     routing::{
-        cluster::Cluster, connection_log::ConnectionLog, policy::validate, state_file::Saved,
+        cluster::Cluster, connection_log::ConnectionLog, policy::validate, state_file::SavedRoutes,
     },
     transport::tunnels::Network,
 };
@@ -12,8 +12,8 @@ use mainstay_drivers::engine::Engine;
 use mainstay_model::{
     ClusterId, Error, ErrorCode, Result, Time,
     connection::ConnectionReport,
-    fleet::{TunnelProblems, Tunnels},
-    route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
+    fleet::{TunnelConfig, TunnelProblems},
+    route::{ClusterRoute, MovedSessions, PasswordVerifiers, RouteStatus},
 };
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
@@ -27,7 +27,7 @@ const SAVE_LOGS_EVERY: Duration = Duration::from_secs(300);
 pub(crate) struct Hub {
     clusters: Mutex<BTreeMap<ClusterId, Arc<Listeners>>>,
     /// Its lock makes changes happen one after another; looking needs none of it.
-    saved: tokio::sync::Mutex<Saved>,
+    saved: tokio::sync::Mutex<SavedRoutes>,
     permits: Arc<Semaphore>,
     certificates: Arc<Certificates>,
     pub(crate) network: Arc<Network>,
@@ -38,7 +38,7 @@ pub(crate) struct Hub {
 
 impl Hub {
     pub(crate) fn new(
-        saved: Saved,
+        saved: SavedRoutes,
         max_sessions: usize,
         certificates: Arc<Certificates>,
         network: Arc<Network>,
@@ -68,7 +68,11 @@ impl Hub {
     }
 
     /// Opens what the former gateway serves.
-    pub(crate) async fn inherit(&self, routes: Vec<ClusterRoute>, tunnels: Tunnels) -> Result<()> {
+    pub(crate) async fn inherit(
+        &self,
+        routes: Vec<ClusterRoute>,
+        tunnels: TunnelConfig,
+    ) -> Result<()> {
         routes.iter().try_for_each(validate)?;
         self.saved.lock().await.inherit(&routes);
         self.network.inherit(tunnels);
@@ -128,7 +132,7 @@ impl Hub {
     }
 
     /// Also moves the listeners on the floating address.
-    pub(crate) async fn set_tunnels(&self, table: Tunnels) -> Result<TunnelProblems> {
+    pub(crate) async fn set_tunnels(&self, table: TunnelConfig) -> Result<TunnelProblems> {
         let before = self.network.floating();
         let problems = self.network.set(table).await?;
         if self.network.floating() != before {
@@ -158,7 +162,7 @@ impl Hub {
     pub(crate) async fn pause_sessions(
         &self,
         id: &ClusterId,
-        verifiers: Verifiers,
+        verifiers: PasswordVerifiers,
         within_ms: u64,
     ) -> Result<()> {
         let cluster =

@@ -2,7 +2,7 @@
 
 use super::endpoint::Endpoint;
 use crate::routing::{cluster::Cluster, policy::Side};
-use mainstay_model::{cluster::SocketAddress, route::Target};
+use mainstay_model::{cluster::SocketAddress, route::RouteTarget};
 use std::{
     collections::{BTreeMap, btree_map::Entry},
     net::IpAddr,
@@ -62,7 +62,7 @@ impl Listeners {
     /// Takes the cluster away: no listener, no session.
     pub(super) async fn close(&self) {
         let mut route = self.cluster.route();
-        route.read_write.target = Target::Closed;
+        route.read_write.target = RouteTarget::Closed;
         (route.read_only, route.nodes) = (None, vec![]);
         self.cluster.publish(route, None);
         let mut endpoints = self.open.lock().await;

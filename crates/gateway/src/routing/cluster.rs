@@ -11,12 +11,12 @@ use crate::{
 };
 use mainstay_drivers::{
     engine::Engine,
-    sessions::{Follower, Followers},
+    sessions::{SessionTracker, TrackerFactory},
 };
 use mainstay_model::{
     ClusterId, Error, ErrorCode, Result,
     connection::{ConnectionAttempt, ConnectionOutcome, OpenConnection},
-    route::{ClusterRoute, RouteStatus, Target, Verifiers},
+    route::{ClusterRoute, PasswordVerifiers, RouteStatus, RouteTarget},
 };
 use parking_lot::Mutex;
 use std::{
@@ -58,11 +58,11 @@ pub(crate) struct Cluster {
     /// When a client's failed handshake was last logged.
     complained: Mutex<Option<Instant>>,
     engines: Arc<[Arc<dyn Engine>]>,
-    followers: std::sync::OnceLock<Option<Followers>>,
-    /// See [`Follower::connected`].
+    followers: std::sync::OnceLock<Option<TrackerFactory>>,
+    /// See [`SessionTracker::connected`].
     epoch: AtomicU64,
     /// The last target of read-write sessions, except a hold that they outlive.
-    primary: Mutex<Target>,
+    primary: Mutex<RouteTarget>,
     /// Of the last pause.
     tally: Mutex<Option<Arc<Tally>>>,
 }
@@ -118,7 +118,7 @@ impl Cluster {
         RouteStatus {
             generation: policy.route.generation,
             held: policy.route.read_write.target.is_held(),
-            listens: policy.route.listens(),
+            listens: policy.route.listen_addresses(),
             read_write_sessions: [Side::ReadWrite, Side::Pooled, Side::Node(0)]
                 .iter()
                 .map(|side| self.open[side.slot()].value())
@@ -138,15 +138,15 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn follower(&self, protocol: &str) -> Option<Box<dyn Follower>> {
+    pub(crate) fn follower(&self, protocol: &str) -> Option<Box<dyn SessionTracker>> {
         let of_engine = || {
             Some(
                 self.engines
                     .iter()
                     .find(|engine| engine.info().name == protocol)?
-                    .abilities()
+                    .capabilities()
                     .sessions?
-                    .followers(),
+                    .tracker_factory(),
             )
         };
         self.followers.get_or_init(of_engine).as_ref().map(|follower| follower())
@@ -166,9 +166,9 @@ impl Cluster {
     }
 
     /// A pause that is repeated counts on with the sessions that wait already.
-    pub(crate) fn begin_pause(&self, verifiers: Verifiers) -> Result<Arc<Pause>> {
+    pub(crate) fn begin_pause(&self, verifiers: PasswordVerifiers) -> Result<Arc<Pause>> {
         let route = self.route();
-        if route.read_write.target != Target::Hold || route.protocol.is_none() {
+        if route.read_write.target != RouteTarget::Hold || route.protocol.is_none() {
             return Err(Error::conflict(
                 ErrorCode::NotPausable,
                 format!(
@@ -204,7 +204,7 @@ impl Cluster {
     /// [`Cluster::settle`] waits for them.
     pub(crate) fn publish(&self, route: ClusterRoute, pause: Option<Arc<Pause>>) {
         let target = &route.read_write.target;
-        if *target != Target::Hold
+        if *target != RouteTarget::Hold
             && std::mem::replace(&mut *self.primary.lock(), target.clone()) != *target
         {
             self.end_epoch();
@@ -266,9 +266,9 @@ impl Cluster {
     }
 
     /// Counts a session as open for as long as the result is kept.
-    pub(crate) fn from(&self, peer: IpAddr) -> From {
+    pub(crate) fn from(&self, peer: IpAddr) -> ClientCountGuard {
         *self.peers.lock().entry(peer).or_default() += 1;
-        From(self.peers.clone(), peer)
+        ClientCountGuard(self.peers.clone(), peer)
     }
 
     pub(crate) fn opened(&self, side: Side) -> Counted {
@@ -285,9 +285,9 @@ impl Cluster {
 }
 
 /// One open session of a client at this address; dropping it counts down.
-pub(crate) struct From(Arc<Mutex<BTreeMap<IpAddr, u64>>>, IpAddr);
+pub(crate) struct ClientCountGuard(Arc<Mutex<BTreeMap<IpAddr, u64>>>, IpAddr);
 
-impl Drop for From {
+impl Drop for ClientCountGuard {
     fn drop(&mut self) {
         let mut peers = self.0.lock();
         if let Some(count) = peers.get_mut(&self.1) {

@@ -1,8 +1,8 @@
 //! Pauses a cluster's sessions before a planned promotion, and counts how many were kept or closed.
 
 use super::gauge::Gauge;
-use mainstay_drivers::sessions::Obstacle;
-use mainstay_model::route::{MovedSessions, Verifiers};
+use mainstay_drivers::sessions::PinReason;
+use mainstay_model::route::{MovedSessions, PasswordVerifiers};
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
@@ -12,7 +12,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(1);
 const ARRIVAL_LIMIT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Pause {
-    pub(crate) verifiers: Verifiers,
+    pub(crate) verifiers: PasswordVerifiers,
     pub(crate) tally: Arc<Tally>,
     /// Open sessions that are not waited for.
     pub(crate) bound: Gauge,
@@ -26,7 +26,7 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    pub(crate) fn count(&self, outcome: Result<(), Obstacle>) {
+    pub(crate) fn count(&self, outcome: Result<(), PinReason>) {
         let mut counts = self.counts.lock();
         match outcome {
             Ok(()) => counts.kept += 1,

@@ -10,7 +10,7 @@ use mainstay_model::{
     allow_list::{self, MAX_ENTRIES},
     cluster::SocketAddress,
     connection::EndpointKind,
-    route::{ClusterRoute, Route, Target},
+    route::{ClusterRoute, Route, RouteTarget},
 };
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use tokio_util::sync::CancellationToken;
@@ -82,33 +82,38 @@ pub(crate) struct Policy {
     pub(crate) route: ClusterRoute,
     /// While it is set, followed sessions leave their node as soon as they can.
     pub(crate) pause: Option<Arc<Pause>>,
-    to_pooler: Target,
+    to_pooler: RouteTarget,
     gone: CancellationToken,
 }
 
 impl Policy {
     pub(crate) fn new(route: ClusterRoute, pause: Option<Arc<Pause>>) -> Self {
-        let pooled = route.pooled.as_ref().filter(|_| route.read_write.target != Target::Closed);
-        let to_pooler =
-            pooled.map_or(Target::Closed, |pooled| Target::To(vec![pooled.pooler.clone()]));
+        let pooled =
+            route.pooled.as_ref().filter(|_| route.read_write.target != RouteTarget::Closed);
+        let to_pooler = pooled
+            .map_or(RouteTarget::Closed, |pooled| RouteTarget::To(vec![pooled.pooler.clone()]));
         Policy { route, pause, to_pooler, gone: CancellationToken::new() }
     }
     /// Fires when the last holder let go.
     pub(crate) fn gone(&self) -> CancellationToken {
         self.gone.clone()
     }
-    pub(crate) fn target(&self, side: Side) -> &Target {
+    pub(crate) fn target(&self, side: Side) -> &RouteTarget {
         match side {
-            Side::FromPooler if self.route.pooled.is_none() => &Target::Closed,
+            Side::FromPooler if self.route.pooled.is_none() => &RouteTarget::Closed,
             Side::ReadWrite | Side::FromPooler => &self.route.read_write.target,
             Side::Pooled => &self.to_pooler,
-            Side::ReadOnly => self.route.read_only.as_ref().map_or(&Target::Closed, |r| &r.target),
-            Side::Node(port) => node_at(&self.route, port).map_or(&Target::Closed, |r| &r.target),
+            Side::ReadOnly => {
+                self.route.read_only.as_ref().map_or(&RouteTarget::Closed, |r| &r.target)
+            }
+            Side::Node(port) => {
+                node_at(&self.route, port).map_or(&RouteTarget::Closed, |r| &r.target)
+            }
         }
     }
     /// Whether a connection may come in, or go on waiting.
     pub(crate) fn admits(&self, side: Side, peer: IpAddr) -> bool {
-        *self.target(side) != Target::Closed
+        *self.target(side) != RouteTarget::Closed
             && (side == Side::FromPooler && peer.is_loopback()
                 || allow_list::allows(&self.route.allow_list, peer))
     }
@@ -120,9 +125,9 @@ impl Policy {
     /// Whether an open session to `backend` may go on.
     pub(crate) fn keeps(&self, side: Side, peer: IpAddr, backend: &SocketAddress) -> bool {
         let leads_there = match self.target(side) {
-            Target::To(targets) => targets.contains(backend),
-            Target::Hold => true,
-            Target::HoldAndCut | Target::Closed => false,
+            RouteTarget::To(targets) => targets.contains(backend),
+            RouteTarget::Hold => true,
+            RouteTarget::HoldAndCut | RouteTarget::Closed => false,
         };
         leads_there && self.admits(side, peer)
     }
@@ -184,7 +189,7 @@ fn validate_side(side: &str, route: &Route) -> Result<()> {
         ));
     }
     match target {
-        Target::To(targets) if targets.contains(listen) => Err(Error::invalid(
+        RouteTarget::To(targets) if targets.contains(listen) => Err(Error::invalid(
             &format!("{side}.target"),
             format!("{listen} would forward to itself"),
         )),
@@ -201,7 +206,7 @@ mod tests {
         SocketAddress { host: "127.64.0.1".into(), port }
     }
 
-    fn route(target: Target, allow: &[&str]) -> ClusterRoute {
+    fn route(target: RouteTarget, allow: &[&str]) -> ClusterRoute {
         ClusterRoute {
             cluster: ClusterId::new(),
             generation: 1,
@@ -210,7 +215,7 @@ mod tests {
             read_only: None,
             in_order: false,
             hold_ms: 8_000,
-            told_to_all: None,
+            cancel_request_code: None,
             protocol: None,
             pooled: None,
             nodes: vec![],
@@ -224,16 +229,16 @@ mod tests {
     fn every_target_has_its_row() {
         let peer: IpAddr = "10.0.0.1".parse().unwrap();
         // target, peer allowed, admitted, session to backend 5 stays
-        let to = |ports: &[u16]| Target::To(ports.iter().map(|p| at(*p)).collect());
+        let to = |ports: &[u16]| RouteTarget::To(ports.iter().map(|p| at(*p)).collect());
         for (target, allowed, admits, keeps) in [
             (to(&[5, 6]), true, true, true),
             (to(&[6]), true, true, false),
             (to(&[]), true, true, false),
-            (Target::Hold, true, true, true),
-            (Target::HoldAndCut, true, true, false),
-            (Target::Closed, true, false, false),
+            (RouteTarget::Hold, true, true, true),
+            (RouteTarget::HoldAndCut, true, true, false),
+            (RouteTarget::Closed, true, false, false),
             (to(&[5]), false, false, false),
-            (Target::Hold, false, false, false),
+            (RouteTarget::Hold, false, false, false),
         ] {
             let shown = format!("{target:?} {allowed}");
             let policy = Policy::new(
@@ -254,7 +259,7 @@ mod tests {
             back: at(4),
         });
         let policy =
-            Policy::new(ClusterRoute { pooled, ..route(Target::Hold, &["10.0.0.0/8"]) }, None);
+            Policy::new(ClusterRoute { pooled, ..route(RouteTarget::Hold, &["10.0.0.0/8"]) }, None);
         let admitted = |side| {
             ["10.0.0.1", "127.0.0.1", "192.0.2.1"]
                 .map(|peer| policy.admits(side, peer.parse().unwrap()))
@@ -267,14 +272,14 @@ mod tests {
 
     #[test]
     fn what_cannot_be_served_is_refused_by_field() {
-        let good = route(Target::Hold, &[]);
+        let good = route(RouteTarget::Hold, &[]);
         assert!(validate(&good).is_ok());
         let same = ClusterRoute { read_only: Some(good.read_write.clone()), ..good.clone() };
         let endless = ClusterRoute { hold_ms: u64::MAX, ..good.clone() };
         let mut nowhere = good.clone();
         nowhere.read_write.listen = SocketAddress { host: "db.example".into(), port: 5432 };
         let mut round = good;
-        round.read_write.target = Target::To(vec![at(1)]);
+        round.read_write.target = RouteTarget::To(vec![at(1)]);
         for (bad, field) in [
             (same, "read_only.listen"),
             (endless, "hold_ms"),

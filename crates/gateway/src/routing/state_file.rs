@@ -24,13 +24,13 @@ struct Document {
     routes: Vec<ClusterRoute>,
 }
 
-pub(crate) struct Saved {
+pub(crate) struct SavedRoutes {
     /// `None` in a gateway that was replaced: the file is that of the serving one.
     path: Option<PathBuf>,
     routes: BTreeMap<ClusterId, ClusterRoute>,
 }
 
-impl Saved {
+impl SavedRoutes {
     /// Reads what is there. A file that cannot be understood is kept aside for a person to look
     /// at; the agent tells the routes anew.
     pub(crate) fn load(path: &Path) -> Result<(Self, Vec<ClusterRoute>)> {
@@ -46,12 +46,12 @@ impl Saved {
             }
         };
         let by_id = routes.iter().map(|r| (r.cluster.clone(), r.clone())).collect();
-        Ok((Saved { path: Some(path.into()), routes: by_id }, routes))
+        Ok((SavedRoutes { path: Some(path.into()), routes: by_id }, routes))
     }
 
     /// For a gateway that gets its routes from the one that it replaces.
     pub(crate) fn empty(path: &Path) -> Self {
-        Saved { path: Some(path.into()), routes: BTreeMap::new() }
+        SavedRoutes { path: Some(path.into()), routes: BTreeMap::new() }
     }
 
     /// The former gateway has written these.

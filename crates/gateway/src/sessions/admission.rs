@@ -1,12 +1,12 @@
 //! Checks a new connection against the route and the session limit, then starts its session or
 //! refuses it.
 
-use super::{follow::Followed, refusal, session::Session};
+use super::{follow::TrackedSession, refusal, session::Session};
 use crate::{
     routing::{cluster::Cluster, policy::Side},
     system::sockets::{reset, tune},
 };
-use mainstay_model::{connection::ConnectionOutcome, route::Target};
+use mainstay_model::{connection::ConnectionOutcome, route::RouteTarget};
 use std::{net::IpAddr, sync::Arc, time::Duration};
 use tokio::{net::TcpStream, time::Instant};
 
@@ -14,7 +14,7 @@ pub(crate) fn admit(cluster: &Arc<Cluster>, client: TcpStream, peer: IpAddr, sid
     // Subscribed before judging, so that a change after the judgement is always seen.
     let mut changes = cluster.policy.subscribe();
     let policy = changes.borrow_and_update().clone();
-    if *policy.target(side) == Target::Closed {
+    if *policy.target(side) == RouteTarget::Closed {
         return turn_away(cluster, client, peer, side, ConnectionOutcome::Unavailable);
     }
     if !policy.admits(side, peer) {
@@ -52,7 +52,7 @@ async fn serve(mut session: Session, client: TcpStream) {
     let protocol =
         session.policy.route.protocol.as_ref().filter(|_| session.side.leads_to_primary());
     match protocol.and_then(|protocol| session.cluster.follower(protocol)) {
-        Some(follower) => Box::pin(Followed::carry(&mut session, client, to, follower)).await,
+        Some(follower) => Box::pin(TrackedSession::carry(&mut session, client, to, follower)).await,
         None => session.carry(client, to.0, &to.1).await,
     }
 }

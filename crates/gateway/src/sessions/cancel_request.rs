@@ -30,11 +30,11 @@ pub(super) async fn of_another(client: &TcpStream, code: u32) -> Option<Vec<u8>>
         loop {
             let there = client.peek(&mut seen).await.ok()?;
             match speaks_of_another(&seen[..there], code) {
-                Said::Other => return None,
-                Said::Part if there == 0 => return None,
-                Said::Message(length) => return Some(seen[..length].to_vec()),
+                CancelPrefix::Other => return None,
+                CancelPrefix::Part if there == 0 => return None,
+                CancelPrefix::Message(length) => return Some(seen[..length].to_vec()),
                 // Nothing wakes us when the rest comes.
-                Said::Part => sleep(FIRST_PAUSE).await,
+                CancelPrefix::Part => sleep(FIRST_PAUSE).await,
             }
         }
     };
@@ -43,21 +43,23 @@ pub(super) async fn of_another(client: &TcpStream, code: u32) -> Option<Vec<u8>>
 
 /// What a client's first bytes are, where a message about another connection begins with its length
 /// and a code.
-enum Said {
+enum CancelPrefix {
     Other,
     Part,
     /// Such a message, this long.
     Message(usize),
 }
 
-fn speaks_of_another(seen: &[u8], code: u32) -> Said {
+fn speaks_of_another(seen: &[u8], code: u32) -> CancelPrefix {
     let number =
         |at: usize| seen.get(at..at + 4).and_then(|n| n.try_into().ok()).map(u32::from_be_bytes);
     match (number(0), number(4)) {
-        (_, Some(other)) if other != code => Said::Other,
-        (Some(length), _) if length as usize > LONGEST_MESSAGE => Said::Other,
-        (Some(length), Some(_)) if length as usize <= seen.len() => Said::Message(length as usize),
-        _ => Said::Part,
+        (_, Some(other)) if other != code => CancelPrefix::Other,
+        (Some(length), _) if length as usize > LONGEST_MESSAGE => CancelPrefix::Other,
+        (Some(length), Some(_)) if length as usize <= seen.len() => {
+            CancelPrefix::Message(length as usize)
+        }
+        _ => CancelPrefix::Part,
     }
 }
 
@@ -92,9 +94,9 @@ pub(super) async fn pass_first_message(
     let message = async {
         loop {
             match speaks_of_another(&seen, code) {
-                Said::Message(length) => return io::Result::Ok(length),
-                Said::Other => return Ok(0),
-                Said::Part => {
+                CancelPrefix::Message(length) => return io::Result::Ok(length),
+                CancelPrefix::Other => return Ok(0),
+                CancelPrefix::Part => {
                     let room = (LONGEST_MESSAGE - seen.len()) as u64;
                     if (&mut *client).take(room).read_buf(&mut seen).await? == 0 {
                         return Ok(0);

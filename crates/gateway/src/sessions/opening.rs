@@ -18,7 +18,7 @@ use tokio::{
 /// A flag lies within so many bytes.
 const PEEKED_BYTES: usize = 64;
 
-pub(super) enum Opening {
+pub(super) enum SessionOpening {
     /// The client begins a handshake with the gateway.
     Tls(Arc<TlsNotes>),
     /// The client begins a handshake with the node, which has greeted it.
@@ -35,22 +35,22 @@ pub(super) async fn find(
     cancel_code: Option<u32>,
     client: &mut TcpStream,
     backend: &mut Backend,
-) -> io::Result<Opening> {
+) -> io::Result<SessionOpening> {
     if let Some(notes) = tls::wanted(certificates, client, backend).await {
-        return Ok(Opening::Tls(notes));
+        return Ok(SessionOpening::Tls(notes));
     }
     let Some(was_greeted) = pass_greeting(client, backend).await? else {
-        return Ok(Opening::NoSession);
+        return Ok(SessionOpening::NoSession);
     };
     if let Some(code) = cancel_code
         && of_another(client, code).await.is_some()
     {
-        return Ok(Opening::NoSession);
+        return Ok(SessionOpening::NoSession);
     }
     let flag = certificates.notes().and_then(|notes| notes.clients.flag);
     Ok(match flag {
-        Some(flag) if was_greeted && is_set(client, flag).await? => Opening::TlsWithNode,
-        _ => Opening::PlainText,
+        Some(flag) if was_greeted && is_set(client, flag).await? => SessionOpening::TlsWithNode,
+        _ => SessionOpening::PlainText,
     })
 }
 

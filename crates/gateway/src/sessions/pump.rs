@@ -1,8 +1,8 @@
-//! Forwards a session's bytes and shows them to its protocol tracker (`Follower`). All state is
-//! kept here, so polling can stop at any moment and resume with another node.
+//! Forwards a session's bytes and shows them to its protocol tracker (`SessionTracker`). All state
+//! is kept here, so polling can stop at any moment and resume with another node.
 
 use super::session::BUFFER_BYTES;
-use mainstay_drivers::sessions::{Duplex, Follower, Standing};
+use mainstay_drivers::sessions::{Duplex, SessionMobility, SessionTracker};
 use std::{
     io,
     pin::Pin,
@@ -11,14 +11,14 @@ use std::{
 use tokio::io::ReadBuf;
 
 pub(super) struct Pump {
-    pub(super) follower: Box<dyn Follower>,
-    to_node: Way,
-    to_client: Way,
+    pub(super) follower: Box<dyn SessionTracker>,
+    to_node: PumpBuffer,
+    to_client: PumpBuffer,
 }
 
 impl Pump {
-    pub(super) fn new(follower: Box<dyn Follower>) -> Pump {
-        Pump { follower, to_node: Way::new(), to_client: Way::new() }
+    pub(super) fn new(follower: Box<dyn SessionTracker>) -> Pump {
+        Pump { follower, to_node: PumpBuffer::new(), to_client: PumpBuffer::new() }
     }
 
     /// Ready with `None` when the session has ended. During a pause, `known` is its last standing,
@@ -28,8 +28,8 @@ impl Pump {
         cx: &mut Context<'_>,
         client: &mut dyn Duplex,
         node: &mut dyn Duplex,
-        known: Option<Standing>,
-    ) -> Poll<Option<Standing>> {
+        known: Option<SessionMobility>,
+    ) -> Poll<Option<SessionMobility>> {
         loop {
             let up = self
                 .to_node
@@ -50,10 +50,10 @@ impl Pump {
         }
     }
 
-    fn standing(&self) -> Standing {
-        match self.follower.standing() {
-            Standing::AtRest if !self.to_node.is_idle() || !self.to_client.is_idle() => {
-                Standing::Busy
+    fn standing(&self) -> SessionMobility {
+        match self.follower.mobility() {
+            SessionMobility::Idle if !self.to_node.is_idle() || !self.to_client.is_idle() => {
+                SessionMobility::Busy
             }
             standing => standing,
         }
@@ -62,7 +62,7 @@ impl Pump {
 
 /// One direction. Bytes up to `written` are passed on, those up to `cleared` may be, and the rest
 /// up to `read` is held.
-struct Way {
+struct PumpBuffer {
     buffer: Box<[u8]>,
     written: usize,
     cleared: usize,
@@ -72,9 +72,9 @@ struct Way {
     is_shut: bool,
 }
 
-impl Way {
-    fn new() -> Way {
-        Way {
+impl PumpBuffer {
+    fn new() -> PumpBuffer {
+        PumpBuffer {
             buffer: vec![0; BUFFER_BYTES].into(),
             written: 0,
             cleared: 0,

@@ -6,7 +6,7 @@
 
 use super::{
     cancel_request::{ToldToo, of_another, pass_first_message, tell},
-    opening::{self, Opening},
+    opening::{self, SessionOpening},
     refusal,
 };
 use crate::{
@@ -21,13 +21,13 @@ use crate::{
     },
     transport::{
         backend::{self, Backend, connect},
-        tls::{self, Failed, Lenient},
+        tls::{self, HandshakeFailure, Lenient},
     },
 };
 use mainstay_model::{
     cluster::SocketAddress,
     connection::{ConnectionOutcome, OpenConnection},
-    route::Target,
+    route::RouteTarget,
 };
 use std::{io, net::IpAddr, sync::Arc, time::Duration};
 use tokio::{
@@ -58,7 +58,7 @@ pub(super) struct Session {
 }
 
 /// The session ends with a reset.
-pub(super) struct Cut;
+pub(super) struct SessionReset;
 
 /// The client's end of a session.
 pub(super) enum Channel<'a> {
@@ -127,7 +127,7 @@ impl Session {
         client: &mut TcpStream,
         backend: &mut Backend,
         at: &SocketAddress,
-    ) -> Result<(), Cut> {
+    ) -> Result<(), SessionReset> {
         let too = self.told_too(at);
         match self.negotiate(client, backend, at).await? {
             Channel::Direct(client) => self
@@ -150,21 +150,27 @@ impl Session {
         client: &'a mut TcpStream,
         backend: &mut Backend,
         at: &SocketAddress,
-    ) -> Result<Channel<'a>, Cut> {
+    ) -> Result<Channel<'a>, SessionReset> {
         let certificates = self.cluster.certificates.clone();
-        let found =
-            Box::pin(opening::find(&certificates, self.policy.route.told_to_all, client, backend));
+        let found = Box::pin(opening::find(
+            &certificates,
+            self.policy.route.cancel_request_code,
+            client,
+            backend,
+        ));
         let Ok(opening) = self.finish(at, found).await? else { return Ok(Channel::Ended) };
         let (channel, has_tls) = match opening {
-            Opening::NoSession => return Ok(Channel::Direct(client)),
-            Opening::PlainText if self.policy.refuses_plain_text(self.side) => {
+            SessionOpening::NoSession => return Ok(Channel::Direct(client)),
+            SessionOpening::PlainText if self.policy.refuses_plain_text(self.side) => {
                 return Box::pin(self.refuse_plain_text(client, backend, at))
                     .await
                     .map(|()| Channel::Ended);
             }
-            Opening::PlainText => (Channel::Direct(client), false),
-            Opening::TlsWithNode => (Channel::Direct(client), true),
-            Opening::Tls(notes) => (Box::pin(self.shake_hands(client, &notes, at)).await?, true),
+            SessionOpening::PlainText => (Channel::Direct(client), false),
+            SessionOpening::TlsWithNode => (Channel::Direct(client), true),
+            SessionOpening::Tls(notes) => {
+                (Box::pin(self.shake_hands(client, &notes, at)).await?, true)
+            }
         };
         if !matches!(channel, Channel::Ended) {
             self.tls = Some(has_tls);
@@ -179,12 +185,12 @@ impl Session {
         client: &'a mut TcpStream,
         notes: &TlsNotes,
         at: &SocketAddress,
-    ) -> Result<Channel<'a>, Cut> {
+    ) -> Result<Channel<'a>, SessionReset> {
         let certificates = self.cluster.certificates.clone();
         let (why, ended) = match self.finish(at, tls::accept(client, &certificates, notes)).await? {
             Ok(stream) => return Ok(Channel::Decrypted(Box::new(stream))),
-            Err(Failed::Told(why)) => (why, Ok(Channel::Ended)),
-            Err(Failed::Silent(why)) => (why, Err(Cut)),
+            Err(HandshakeFailure::Told(why)) => (why, Ok(Channel::Ended)),
+            Err(HandshakeFailure::Silent(why)) => (why, Err(SessionReset)),
         };
         self.cluster.count_failed_handshake(self.side, self.peer, &why);
         ended
@@ -195,7 +201,7 @@ impl Session {
         client: &mut TcpStream,
         backend: &mut Backend,
         at: &SocketAddress,
-    ) -> Result<(), Cut> {
+    ) -> Result<(), SessionReset> {
         self.cluster.record(self.side, self.peer, Some(false), ConnectionOutcome::TlsRequired);
         let message = self.policy.route.plain_text_refusal.clone();
         let told = async {
@@ -231,18 +237,18 @@ impl Session {
         &mut self,
         at: &SocketAddress,
         work: impl Future<Output = T>,
-    ) -> Result<Option<T>, Cut> {
+    ) -> Result<Option<T>, SessionReset> {
         tokio::select! {
             biased;
             changed = self.changes.changed() => {
                 let next = self.changes.borrow_and_update().clone();
                 if changed.is_err() || !next.keeps(self.side, self.peer, at) || self.lacks_tls_for(&next) {
-                    return Err(Cut);
+                    return Err(SessionReset);
                 }
                 self.policy = next;
                 Ok(None)
             }
-            () = backend::fenced(&self.cluster.network, at) => Err(Cut),
+            () = backend::fenced(&self.cluster.network, at) => Err(SessionReset),
             done = work => Ok(Some(done)),
         }
     }
@@ -251,7 +257,7 @@ impl Session {
         &mut self,
         at: &SocketAddress,
         work: impl Future<Output = T>,
-    ) -> Result<T, Cut> {
+    ) -> Result<T, SessionReset> {
         tokio::pin!(work);
         loop {
             if let Some(done) = self.watch(at, &mut work).await? {
@@ -263,8 +269,8 @@ impl Session {
     /// Who else is told of a message about another connection that comes inside TLS, where it
     /// cannot be peeked at.
     fn told_too(&self, at: &SocketAddress) -> ToldToo {
-        let (Some(code), Target::To(targets)) =
-            (self.policy.route.told_to_all, self.policy.target(self.side))
+        let (Some(code), RouteTarget::To(targets)) =
+            (self.policy.route.cancel_request_code, self.policy.target(self.side))
         else {
             return None;
         };
@@ -282,12 +288,12 @@ async fn seek(
     client: Option<&TcpStream>,
     deadline: Instant,
 ) -> Option<(Backend, SocketAddress)> {
-    let Target::To(targets) = policy.target(side) else {
+    let RouteTarget::To(targets) = policy.target(side) else {
         stays_until(client, deadline).await;
         return None;
     };
     if let (Some(code), Some(client), [_, _, ..]) =
-        (policy.route.told_to_all, client, targets.as_slice())
+        (policy.route.cancel_request_code, client, targets.as_slice())
         && let Some(message) = of_another(client, code).await
     {
         return tell(&cluster.network, targets, &message).await;

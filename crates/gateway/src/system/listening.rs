@@ -18,7 +18,7 @@ use std::{
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) struct Listening {
+pub(crate) struct ListeningSockets {
     inherited: Mutex<HashMap<SocketAddr, std::net::TcpListener>>,
     open: Registry<Arc<TcpListener>>,
     started: CancellationToken,
@@ -32,9 +32,9 @@ pub(crate) struct Listener {
     _listed: Registration<Arc<TcpListener>>,
 }
 
-impl Listening {
+impl ListeningSockets {
     pub(crate) fn new() -> Self {
-        Listening {
+        ListeningSockets {
             inherited: Mutex::default(),
             open: Registry::new(),
             started: CancellationToken::new(),
@@ -43,7 +43,7 @@ impl Listening {
     }
 
     /// Keeps the TCP sockets of the former gateway for those who open their addresses before
-    /// [`Listening::start`].
+    /// [`ListeningSockets::start`].
     pub(crate) fn inherit(&self, sockets: Vec<OwnedFd>) {
         let sockets = sockets.into_iter().map(std::net::TcpListener::from);
         self.inherited

@@ -10,7 +10,7 @@ use crate::system::{
     files::write_atomically,
     freeze::{Processes, listeners, signal_each, signal_trees},
 };
-use mainstay_model::{Error, NodeId, Result, leader::Gate};
+use mainstay_model::{Error, NodeId, Result, leader::LeaseGate};
 use parking_lot::Mutex;
 use rustix::{
     process::Signal,
@@ -47,7 +47,7 @@ pub fn boot_time() -> u64 {
 pub(crate) struct Gates {
     file: Option<PathBuf>,
     /// By the node on whose behalf they were set.
-    set: tokio::sync::Mutex<BTreeMap<NodeId, Vec<Gate>>>,
+    set: tokio::sync::Mutex<BTreeMap<NodeId, Vec<LeaseGate>>>,
     until: Mutex<HashMap<SocketAddr, watch::Sender<u64>>>,
     /// Nodes that may be frozen. Their processes are unknown if that was before a restart.
     frozen: Mutex<BTreeMap<SocketAddr, Option<Processes>>>,
@@ -60,7 +60,7 @@ pub(crate) struct Gates {
 /// The gates with their times, for the gateway that replaces this one.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct GatesInForce {
-    set: BTreeMap<NodeId, Vec<Gate>>,
+    set: BTreeMap<NodeId, Vec<LeaseGate>>,
     started: u64,
 }
 
@@ -73,7 +73,8 @@ impl Gates {
                 file.display()
             ))
         };
-        let set: BTreeMap<NodeId, Vec<Gate>> = match file.as_ref().filter(|file| file.exists()) {
+        let set: BTreeMap<NodeId, Vec<LeaseGate>> = match file.as_ref().filter(|file| file.exists())
+        {
             Some(file) => {
                 serde_json::from_slice(&std::fs::read(file)?).map_err(|_| damaged(file))?
             }
@@ -142,9 +143,9 @@ impl Gates {
         }
     }
 
-    fn due(&self, set: &BTreeMap<NodeId, Vec<Gate>>) -> BTreeSet<SocketAddr> {
+    fn due(&self, set: &BTreeMap<NodeId, Vec<LeaseGate>>) -> BTreeSet<SocketAddr> {
         let is_active = !self.is_passive.load(SeqCst);
-        let is_due = |gate: &&Gate| {
+        let is_due = |gate: &&LeaseGate| {
             is_active && gate.freezes && boot_time() >= gate.until.saturating_add(FREEZE_AFTER)
         };
         let due = set.values().flatten().filter(is_due).map(|gate| gate.address);
@@ -173,7 +174,7 @@ impl Gates {
     }
 
     /// Lets the nodes go on that these gates do not keep frozen.
-    async fn thaw(&self, set: &BTreeMap<NodeId, Vec<Gate>>) {
+    async fn thaw(&self, set: &BTreeMap<NodeId, Vec<LeaseGate>>) {
         let stays = |address: &SocketAddr| {
             set.values()
                 .flatten()
@@ -199,7 +200,7 @@ impl Gates {
 
     /// In place of those that were set for this node. Where several are for one address, the
     /// earliest counts.
-    pub(crate) async fn set(&self, node: NodeId, gates: Vec<Gate>) -> Result<()> {
+    pub(crate) async fn set(&self, node: NodeId, gates: Vec<LeaseGate>) -> Result<()> {
         let mut set = self.set.lock().await;
         let mut next = set.clone();
         let before = next.insert(node, gates.clone()).unwrap_or_default();
@@ -209,8 +210,8 @@ impl Gates {
             // Before the gate is forgotten on disk, or a crash would leave its node frozen.
             self.thaw(&next).await;
         }
-        let closed = |gates: &Vec<Gate>| {
-            gates.iter().map(|gate| Gate { until: 0, ..*gate }).collect::<Vec<_>>()
+        let closed = |gates: &Vec<LeaseGate>| {
+            gates.iter().map(|gate| LeaseGate { until: 0, ..*gate }).collect::<Vec<_>>()
         };
         if let Some(file) =
             self.file.clone().filter(|_| is_active && closed(&before) != closed(&gates))

@@ -1,6 +1,6 @@
 //! Counts the traffic of each node, and remembers which nodes did not answer.
 
-use mainstay_model::{cluster::SocketAddress, route::Traffic};
+use mainstay_model::{cluster::SocketAddress, route::NodeTraffic};
 use parking_lot::Mutex;
 use std::{
     collections::HashMap,
@@ -36,8 +36,8 @@ impl Meters {
         self.get(node).silent_at.lock().is_some_and(|at| at.elapsed() < AVOIDED_FOR)
     }
 
-    pub(crate) fn traffic(&self, node: &SocketAddress) -> Traffic {
+    pub(crate) fn traffic(&self, node: &SocketAddress) -> NodeTraffic {
         let meter = self.get(node);
-        Traffic { received: meter.received.load(Relaxed), sent: meter.sent.load(Relaxed) }
+        NodeTraffic { received: meter.received.load(Relaxed), sent: meter.sent.load(Relaxed) }
     }
 }

@@ -33,26 +33,26 @@ const RECORD: [u8; 2] = [0x16, 0x03];
 const LONGEST_REQUEST: usize = 64;
 
 /// What a client's first bytes are.
-enum First<'a> {
+enum FirstBytes<'a> {
     Record,
     Request(&'a EncryptionRequest),
     Part,
     Other,
 }
 
-fn first<'a>(seen: &[u8], requests: &'a [EncryptionRequest]) -> First<'a> {
+fn first<'a>(seen: &[u8], requests: &'a [EncryptionRequest]) -> FirstBytes<'a> {
     if seen.starts_with(&RECORD) {
-        return First::Record;
+        return FirstBytes::Record;
     }
     match requests.iter().find(|r| seen.starts_with(&r.message) && !r.message.is_empty()) {
-        Some(request) => First::Request(request),
+        Some(request) => FirstBytes::Request(request),
         None if !seen.is_empty()
             && (RECORD.starts_with(seen)
                 || requests.iter().any(|r| r.message.starts_with(seen))) =>
         {
-            First::Part
+            FirstBytes::Part
         }
-        None => First::Other,
+        None => FirstBytes::Other,
     }
 }
 
@@ -78,9 +78,9 @@ pub(crate) async fn begins(
             () = spoken => return Ok(false),
         };
         match first(&seen[..there], requests) {
-            First::Record => return Ok(true),
-            First::Other => return Ok(false),
-            First::Request(request) => {
+            FirstBytes::Record => return Ok(true),
+            FirstBytes::Other => return Ok(false),
+            FirstBytes::Request(request) => {
                 // No byte more: what follows the request unasked is part of the handshake, and
                 // breaks it.
                 client.read_exact(&mut seen[..request.message.len()]).await?;
@@ -89,19 +89,19 @@ pub(crate) async fn begins(
                     return Ok(true);
                 }
             }
-            First::Part
+            FirstBytes::Part
                 if since.get_or_insert_with(Instant::now).elapsed() > FIRST_MESSAGE_LIMIT =>
             {
                 return Ok(false);
             }
             // Nothing wakes us when the rest comes.
-            First::Part => sleep(FIRST_PAUSE).await,
+            FirstBytes::Part => sleep(FIRST_PAUSE).await,
         }
     }
 }
 
 /// Why there was no TLS session.
-pub(crate) enum Failed {
+pub(crate) enum HandshakeFailure {
     /// The client has been told, or has left.
     Told(String),
     /// It is still there and says nothing.
@@ -124,16 +124,16 @@ pub(crate) async fn accept<'a>(
     client: &'a mut TcpStream,
     certificates: &Certificates,
     notes: &TlsNotes,
-) -> Result<Lenient<TlsStream<&'a mut TcpStream>>, Failed> {
+) -> Result<Lenient<TlsStream<&'a mut TcpStream>>, HandshakeFailure> {
     let late = |_| {
-        Failed::Silent(format!(
+        HandshakeFailure::Silent(format!(
             "it did not finish the handshake within {} s",
             HANDSHAKE_LIMIT.as_secs()
         ))
     };
     let stream =
         timeout(HANDSHAKE_LIMIT, shake_hands(client, certificates, notes)).await.map_err(late)?;
-    stream.map(Lenient).map_err(|e| Failed::Told(reason(&e)))
+    stream.map(Lenient).map_err(|e| HandshakeFailure::Told(reason(&e)))
 }
 
 pub(crate) async fn shake_hands<'a>(
@@ -224,10 +224,10 @@ mod tests {
         };
         let requests = [request(&[0, 0, 0, 8, 4, 210, 22, 47])];
         let shown = |seen: &[u8]| match first(seen, &requests) {
-            First::Record => "record",
-            First::Request(_) => "request",
-            First::Part => "part",
-            First::Other => "other",
+            FirstBytes::Record => "record",
+            FirstBytes::Request(_) => "request",
+            FirstBytes::Part => "part",
+            FirstBytes::Other => "other",
         };
         for (seen, expected) in [
             (&[0x16, 3, 1, 2][..], "record"),

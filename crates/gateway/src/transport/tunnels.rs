@@ -10,7 +10,7 @@ use crate::{
     certificates::identity::{Identity, Peer, Role},
     system::{
         files::write_atomically,
-        listening::{Listener, Listening},
+        listening::{Listener, ListeningSockets},
         port_holder::holder_of,
         registry::Registry,
         sockets::{self, CONNECT_LIMIT},
@@ -20,7 +20,7 @@ use crate::{
 use mainstay_model::{
     Error, Result,
     connection::{TunnelEnd, TunnelId},
-    fleet::{FarNode, TunnelProblems, Tunnels},
+    fleet::{OutboundTunnel, TunnelConfig, TunnelProblems},
 };
 use parking_lot::Mutex;
 use rustls::ConnectionCommon;
@@ -52,14 +52,14 @@ pub struct TunnelOptions {
 
 pub(crate) struct Network {
     options: Option<TunnelOptions>,
-    table: watch::Sender<Arc<Tunnels>>,
+    table: watch::Sender<Arc<TunnelConfig>>,
     listeners: Mutex<BTreeMap<SocketAddr, JoinHandle<()>>>,
     /// Makes changes happen one after another.
     changing: tokio::sync::Mutex<()>,
     strangers: Semaphore,
     pub(crate) gates: Gates,
     pub(crate) threads: Threads,
-    pub(crate) listening: Listening,
+    pub(crate) listening: ListeningSockets,
     pub(crate) meters: Meters,
     /// The open tunnels from other hosts.
     pub(crate) ends: Registry<TunnelEnd>,
@@ -84,7 +84,7 @@ impl Network {
             ends: Registry::new(),
             gates,
             threads: Threads::start()?,
-            listening: Listening::new(),
+            listening: ListeningSockets::new(),
         }))
     }
 
@@ -95,12 +95,12 @@ impl Network {
     }
 
     /// Puts the table in force. Connections that it does not have any more are ended.
-    pub(crate) async fn set(self: &Arc<Self>, table: Tunnels) -> Result<TunnelProblems> {
+    pub(crate) async fn set(self: &Arc<Self>, table: TunnelConfig) -> Result<TunnelProblems> {
         if !table
-            .far
+            .outbound
             .iter()
             .map(|far| far.address)
-            .chain(table.near.iter().map(|near| near.address))
+            .chain(table.inbound.iter().map(|near| near.address))
             .all(|a| a.ip().is_loopback())
         {
             return Err(Error::invalid("tunnels", "nodes have loopback addresses"));
@@ -119,12 +119,12 @@ impl Network {
         Ok(self.listen().await)
     }
 
-    pub(crate) fn table(&self) -> Tunnels {
-        Tunnels::clone(&self.table.borrow())
+    pub(crate) fn table(&self) -> TunnelConfig {
+        TunnelConfig::clone(&self.table.borrow())
     }
 
     /// Takes the table of the former gateway, which has saved it.
-    pub(crate) fn inherit(&self, table: Tunnels) {
+    pub(crate) fn inherit(&self, table: TunnelConfig) {
         self.table.send_replace(Arc::new(table));
     }
 
@@ -150,7 +150,7 @@ impl Network {
     async fn listen(self: &Arc<Self>) -> TunnelProblems {
         let table = self.table.borrow().clone();
         let wanted: Vec<SocketAddr> = table
-            .far
+            .outbound
             .iter()
             .map(|far| far.address)
             .chain(table.listen)
@@ -215,12 +215,12 @@ impl Network {
         self.table.borrow().floating
     }
 
-    pub(crate) fn far(&self, address: SocketAddr) -> Option<FarNode> {
-        self.table.borrow().far.iter().find(|far| far.address == address).cloned()
+    pub(crate) fn far(&self, address: SocketAddr) -> Option<OutboundTunnel> {
+        self.table.borrow().outbound.iter().find(|far| far.address == address).cloned()
     }
 
     /// Returns when the node itself has taken the connection.
-    pub(crate) async fn dial(&self, far: &FarNode) -> io::Result<TlsStream<TcpStream>> {
+    pub(crate) async fn dial(&self, far: &OutboundTunnel) -> io::Result<TlsStream<TcpStream>> {
         if !self.gates.is_open(far.address) {
             return Err(closed());
         }
@@ -233,11 +233,11 @@ impl Network {
         Ok(stream)
     }
 
-    async fn carry_out(&self, mut here: TcpStream, far: &FarNode) -> io::Result<()> {
+    async fn carry_out(&self, mut here: TcpStream, far: &OutboundTunnel) -> io::Result<()> {
         sockets::tune(&here);
         let carried = async {
             self.carry(far.address, &mut here, &mut self.dial(far).await?, |table| {
-                table.far.contains(far)
+                table.outbound.contains(far)
             })
             .await
         };
@@ -273,7 +273,7 @@ impl Network {
         node: SocketAddr,
         here: &mut TcpStream,
         there: &mut S,
-        lasts: impl Fn(&Tunnels) -> bool,
+        lasts: impl Fn(&TunnelConfig) -> bool,
     ) -> io::Result<()>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -307,9 +307,9 @@ async fn named(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<SocketAddr> 
     String::from_utf8_lossy(&text).parse().map_err(io::Error::other)
 }
 
-fn admits(table: &Tunnels, peer: &Peer, address: SocketAddr) -> bool {
+fn admits(table: &TunnelConfig, peer: &Peer, address: SocketAddr) -> bool {
     table
-        .near
+        .inbound
         .iter()
         .filter(|near| near.address == address)
         .flat_map(|near| &near.from)

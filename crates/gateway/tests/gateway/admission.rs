@@ -1,7 +1,7 @@
 //! Admission of clients: the allow-list, changes to it, and the session limit.
 
 use crate::world::*;
-use mainstay_model::route::{Route, Target};
+use mainstay_model::route::{Route, RouteTarget};
 use std::{
     net::SocketAddr,
     sync::{
@@ -121,7 +121,7 @@ async fn a_change_of_the_list_cuts_exactly_those_who_left_it() {
 #[tokio::test]
 async fn those_who_wait_are_judged_again_too() {
     let world = World::new().await;
-    let mut route = route(fresh(), Target::Hold);
+    let mut route = route(fresh(), RouteTarget::Hold);
     world.client.set(&route).await.unwrap();
     let mut leaver = connect_from(2, &route.read_write.listen).await.unwrap();
     let mut stayer = connect_from(3, &route.read_write.listen).await.unwrap();

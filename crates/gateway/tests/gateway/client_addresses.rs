@@ -5,8 +5,8 @@ use mainstay_gateway::{Authority, Role};
 use mainstay_model::{
     HostId, NodeId,
     connection::NodeLink,
-    fleet::{FarNode, NearNode, Tunnels},
-    route::Target,
+    fleet::{InboundTunnel, OutboundTunnel, TunnelConfig},
+    route::RouteTarget,
 };
 use std::net::SocketAddr;
 use tokio::{
@@ -18,8 +18,9 @@ use tokio::{
 /// The node's end of the client's session, and the address that the node sees.
 async fn arrives(client: &mut TcpStream, node: &TcpListener) -> (TcpStream, SocketAddr) {
     client.write_all(b"?").await.unwrap();
-    let (mut stream, seen) = timeout(PATIENCE, node.accept()).await.expect("a connection").unwrap();
-    assert_eq!(timeout(PATIENCE, stream.read_u8()).await.expect("a byte").unwrap(), b'?');
+    let (mut stream, seen) =
+        timeout(DEFAULT_TIMEOUT, node.accept()).await.expect("a connection").unwrap();
+    assert_eq!(timeout(DEFAULT_TIMEOUT, stream.read_u8()).await.expect("a byte").unwrap(), b'?');
     (stream, seen)
 }
 
@@ -35,14 +36,14 @@ async fn on_the_same_host_and_through_a_tunnel() {
     let at = fresh();
     let gateway = addr(&fresh());
     let node = TcpListener::bind(addr(&at)).await.unwrap();
-    let here = route(fresh(), Target::To(vec![at.clone()]));
-    let there = route(fresh(), Target::To(vec![at.clone()]));
-    let inward = Tunnels {
+    let here = route(fresh(), RouteTarget::To(vec![at.clone()]));
+    let there = route(fresh(), RouteTarget::To(vec![at.clone()]));
+    let inward = TunnelConfig {
         listen: Some(gateway),
-        near: vec![NearNode { address: addr(&at), from: vec![far_id] }],
-        ..Tunnels::default()
+        inbound: vec![InboundTunnel { address: addr(&at), from: vec![far_id] }],
+        ..TunnelConfig::default()
     };
-    let far_node = FarNode {
+    let far_node = OutboundTunnel {
         cluster: there.cluster.clone(),
         node: NodeId::new(),
         address: addr(&at),
@@ -52,7 +53,10 @@ async fn on_the_same_host_and_through_a_tunnel() {
     near.client.set_tunnels(&inward).await.unwrap();
     // On one machine the far gateway cannot also listen at the node's address. Its endpoint does
     // not need that.
-    far.client.set_tunnels(&Tunnels { far: vec![far_node], ..Tunnels::default() }).await.unwrap();
+    far.client
+        .set_tunnels(&TunnelConfig { outbound: vec![far_node], ..TunnelConfig::default() })
+        .await
+        .unwrap();
     near.client.set(&here).await.unwrap();
     far.client.set(&there).await.unwrap();
 

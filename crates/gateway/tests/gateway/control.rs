@@ -2,7 +2,7 @@
 
 use crate::world::*;
 use mainstay_gateway::{Client, run};
-use mainstay_model::{Kind, route::Target};
+use mainstay_model::{ErrorKind, route::RouteTarget};
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -27,9 +27,9 @@ async fn an_older_generation_is_refused_and_the_same_one_is_done_already() {
 
     let mut older = route.clone();
     older.generation = 4;
-    older.read_write.target = Target::Closed;
+    older.read_write.target = RouteTarget::Closed;
     let error = world.client.set(&older).await.unwrap_err();
-    assert_eq!((error.kind, error.code.as_str()), (Kind::Conflict, "stale_generation"));
+    assert_eq!((error.kind, error.code.as_str()), (ErrorKind::Conflict, "stale_generation"));
     assert!(error.message.contains('4'), "{error}");
     assert!(error.message.contains('5'), "{error}");
     assert!(echoes(&mut session, "untouched").await);
@@ -121,7 +121,8 @@ async fn an_address_of_another_machine_is_a_problem_and_no_failure() {
     let world = World::new().await;
     let mut listen = fresh();
     listen.host = "192.0.2.77".into();
-    let problem = world.client.set(&route(listen, Target::Hold)).await.unwrap().problem.unwrap();
+    let problem =
+        world.client.set(&route(listen, RouteTarget::Hold)).await.unwrap().problem.unwrap();
     assert!(problem.contains("192.0.2.77"), "{problem}");
     assert!(problem.contains("cannot be opened"), "{problem}");
 }
@@ -133,7 +134,7 @@ async fn the_socket_is_private_and_has_one_owner() {
     assert_eq!(mode(&options.socket), 0o600);
     assert_eq!(mode(options.socket.parent().unwrap()), 0o700);
     let second = run(options.clone(), CancellationToken::new()).await.unwrap_err();
-    assert_eq!(second.kind, Kind::Conflict);
+    assert_eq!(second.kind, ErrorKind::Conflict);
     assert!(second.message.contains(&format!("process {}", std::process::id())), "{second}");
     world.client.ping().await.expect("the first is unharmed");
 
@@ -145,7 +146,7 @@ async fn the_socket_is_private_and_has_one_owner() {
 
     world.stop().await;
     let _other = UnixListener::bind(&options.socket).unwrap();
-    assert_eq!(run(options, CancellationToken::new()).await.unwrap_err().kind, Kind::Conflict);
+    assert_eq!(run(options, CancellationToken::new()).await.unwrap_err().kind, ErrorKind::Conflict);
 }
 
 #[tokio::test]
@@ -175,7 +176,10 @@ async fn what_cannot_be_served_is_refused_with_its_field() {
     let world = World::new().await;
     let mut listen = fresh();
     listen.port = 0;
-    let error = world.client.set(&route(listen, Target::Hold)).await.unwrap_err();
-    assert_eq!((error.kind, error.field.as_deref()), (Kind::Invalid, Some("read_write.listen")));
+    let error = world.client.set(&route(listen, RouteTarget::Hold)).await.unwrap_err();
+    assert_eq!(
+        (error.kind, error.field.as_deref()),
+        (ErrorKind::Invalid, Some("read_write.listen"))
+    );
     assert!(world.client.status().await.unwrap().is_empty());
 }

@@ -8,9 +8,9 @@ use crate::{
 use mainstay_gateway::{Authority, Role, boot_time};
 use mainstay_model::{
     ClusterId, HostId, NodeId, Result,
-    fleet::{NearNode, Tunnels},
-    leader::Gate,
-    route::{ClusterRoute, Target},
+    fleet::{InboundTunnel, TunnelConfig},
+    leader::LeaseGate,
+    route::{ClusterRoute, RouteTarget},
 };
 use std::time::Duration;
 use tokio::{
@@ -28,7 +28,7 @@ async fn session(route: &ClusterRoute) -> TcpStream {
 }
 
 async fn ends(gateway: JoinHandle<Result<()>>) {
-    timeout(PATIENCE, gateway).await.expect("the former gateway ends").unwrap().unwrap();
+    timeout(DEFAULT_TIMEOUT, gateway).await.expect("the former gateway ends").unwrap().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -79,7 +79,7 @@ async fn a_draining_gateway_obeys_every_change() {
     let new = Backend::new("new").await;
     let changes: [&dyn Fn(&mut ClusterRoute); 4] = [
         &|route| route.read_write.target = led_to(&new),
-        &|route| route.read_write.target = Target::HoldAndCut,
+        &|route| route.read_write.target = RouteTarget::HoldAndCut,
         &|route| route.allow_list = allow(&["127.0.0.9"]),
         &|route| route.require_tls = true,
     ];
@@ -119,7 +119,7 @@ async fn a_lease_is_taken_over_and_renewed_and_ends_in_both_gateways() {
     let id = NodeId::new();
     let route = ClusterRoute { hold_ms: 0, ..route(fresh(), led_to(&node)) };
     let gate =
-        |ms: u64| [Gate { address: addr(&node.at), until: boot_time() + ms, freezes: false }];
+        |ms: u64| [LeaseGate { address: addr(&node.at), until: boot_time() + ms, freezes: false }];
     world.client.set(&route).await.unwrap();
     world.client.set_gates(&id, &gate(60_000)).await.unwrap();
     let mut before = session(&route).await;
@@ -146,10 +146,10 @@ async fn tunnels_stay_until_they_are_ended() {
     let at = addr(&node.at);
     host(world.dir.path(), &ca, &[Role::Host(&own)], now());
     let caller = host(&world.dir.path().join("friend"), &ca, &[Role::Host(&friend)], now());
-    let near = vec![NearNode { address: at, from: vec![friend.clone()] }];
+    let inbound = vec![InboundTunnel { address: at, from: vec![friend.clone()] }];
     world
         .client
-        .set_tunnels(&Tunnels { listen: Some(gateway), near, ..Tunnels::default() })
+        .set_tunnels(&TunnelConfig { listen: Some(gateway), inbound, ..TunnelConfig::default() })
         .await
         .unwrap();
     let mut before = through(caller.connect(gateway, Role::Host(&own)).await, at).await.unwrap();

@@ -9,7 +9,7 @@ use mainstay_model::{
     cluster::SocketAddress,
     connection::{ConnectionOutcome, EndpointKind},
     pooling::PooledRoute,
-    route::{ClientTls, ClusterRoute, Route, Target, TlsFlag},
+    route::{ClientTls, ClusterRoute, Route, RouteTarget, TlsFlag},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -38,7 +38,7 @@ async fn answer(mut stream: TcpStream, message: &[u8]) -> String {
     stream.write_all(message).await.unwrap();
     stream.shutdown().await.unwrap();
     let mut all = String::new();
-    timeout(PATIENCE, stream.read_to_string(&mut all)).await.expect("an end").unwrap();
+    timeout(DEFAULT_TIMEOUT, stream.read_to_string(&mut all)).await.expect("an end").unwrap();
     all
 }
 
@@ -50,7 +50,7 @@ async fn answer_at(at: &SocketAddress, message: &[u8]) -> String {
 async fn every_endpoint_refuses_plain_text_but_the_pooler_may_use_it() {
     let world = world().await;
     let node = echoing().await;
-    let side = || Route { listen: fresh(), target: Target::To(vec![node.clone()]) };
+    let side = || Route { listen: fresh(), target: RouteTarget::To(vec![node.clone()]) };
     let read_write = side();
     let read_only = side();
     let own = side();
@@ -100,7 +100,7 @@ async fn every_endpoint_refuses_plain_text_but_the_pooler_may_use_it() {
 #[tokio::test]
 async fn the_switch_closes_sessions_without_tls_and_judges_silent_ones_later() {
     let world = world().await;
-    let route = route(fresh(), Target::To(vec![echoing().await]));
+    let route = route(fresh(), RouteTarget::To(vec![echoing().await]));
     assert!(!world.client.set(&route).await.unwrap().require_tls);
     let at = route.read_write.listen.clone();
     let silent = connect_from(4, &at).await.unwrap();
@@ -144,8 +144,8 @@ async fn only_a_cancel_request_reaches_the_node_in_plain_text() {
     let world = world().await;
     let node = Hearer::new().await;
     let route = requiring(ClusterRoute {
-        told_to_all: Some(CODE),
-        ..route(fresh(), Target::To(vec![node.at.clone()]))
+        cancel_request_code: Some(CODE),
+        ..route(fresh(), RouteTarget::To(vec![node.at.clone()]))
     });
     world.client.set(&route).await.unwrap();
     let cancel = [&16u32.to_be_bytes()[..], &CODE.to_be_bytes(), b"pid.", b"key."].concat();
@@ -166,7 +166,7 @@ async fn the_setting_and_the_log_outlive_a_restart_but_not_the_cluster() {
     let mut world = world().await;
     let route = requiring(ClusterRoute {
         allow_list: allow(&["127.0.0.2"]),
-        ..route(fresh(), Target::To(vec![echoing().await]))
+        ..route(fresh(), RouteTarget::To(vec![echoing().await]))
     });
     world.client.set(&route).await.unwrap();
     assert_eq!(reached(9, &route.read_write.listen).await, None);

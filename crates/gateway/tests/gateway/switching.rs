@@ -1,7 +1,7 @@
 //! Where connections lead: a new primary, a hold, a stop, replicas in turn.
 
 use crate::world::*;
-use mainstay_model::route::{ClusterRoute, Route, Target};
+use mainstay_model::route::{ClusterRoute, Route, RouteTarget};
 use std::time::{Duration, Instant};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -36,7 +36,7 @@ async fn a_hold_is_a_pause_and_early_bytes_arrive() {
     let mut before = connect_from(2, &route.read_write.listen).await.unwrap();
     assert_eq!(greeting(&mut before).await.as_deref(), Some("old"));
 
-    route.read_write.target = Target::Hold;
+    route.read_write.target = RouteTarget::Hold;
     assert_eq!(world.client.set(&route).await.unwrap().read_write_sessions, 1);
     assert!(echoes(&mut before, "open sessions stay").await);
     let mut early = connect_from(2, &route.read_write.listen).await.unwrap();
@@ -46,7 +46,7 @@ async fn a_hold_is_a_pause_and_early_bytes_arrive() {
     eventually("one waits", async || world.status(&route).await.waiting == 1).await;
     sleep(Duration::from_millis(100)).await;
 
-    route.read_write.target = Target::HoldAndCut;
+    route.read_write.target = RouteTarget::HoldAndCut;
     let status = world.client.set(&route).await.unwrap();
     assert_eq!((status.read_write_sessions, status.waiting), (0, 1));
     assert!(is_cut(&mut before).await);
@@ -62,14 +62,14 @@ async fn a_hold_is_a_pause_and_early_bytes_arrive() {
 #[tokio::test]
 async fn the_hold_limit_counts_from_acceptance() {
     let world = World::new().await;
-    let mut route = route(fresh(), Target::Hold);
+    let mut route = route(fresh(), RouteTarget::Hold);
     route.hold_ms = 4_000;
     world.client.set(&route).await.unwrap();
     let mut stream = connect_from(2, &route.read_write.listen).await.unwrap();
     let since = Instant::now();
     sleep(Duration::from_millis(3_000)).await;
     // Another route does not start the clock again, nor do targets that refuse.
-    route.read_write.target = Target::To(vec![fresh()]);
+    route.read_write.target = RouteTarget::To(vec![fresh()]);
     world.client.set(&route).await.unwrap();
     assert_eq!(greeting(&mut stream).await, None);
     let waited = since.elapsed();
@@ -82,7 +82,7 @@ async fn the_hold_limit_counts_from_acceptance() {
 async fn a_backend_that_comes_up_within_the_hold_is_reached() {
     let world = World::new().await;
     let late = fresh();
-    let route = route(fresh(), Target::To(vec![late.clone()]));
+    let route = route(fresh(), RouteTarget::To(vec![late.clone()]));
     world.client.set(&route).await.unwrap();
     let mut stream = connect_from(2, &route.read_write.listen).await.unwrap();
     eventually("it waits", async || world.status(&route).await.waiting == 1).await;
@@ -104,7 +104,7 @@ async fn without_a_hold_a_connection_still_connects() {
 async fn a_client_that_leaves_while_it_waits_is_not_led_anywhere() {
     let world = World::new().await;
     let backend = Backend::new("one").await;
-    let mut route = route(fresh(), Target::Hold);
+    let mut route = route(fresh(), RouteTarget::Hold);
     world.client.set(&route).await.unwrap();
     let silent = connect_from(2, &route.read_write.listen).await.unwrap();
     let mut writer = connect_from(2, &route.read_write.listen).await.unwrap();
@@ -127,7 +127,7 @@ async fn a_stopped_cluster_closes_at_once() {
     world.client.set(&route).await.unwrap();
     let mut open = connect_from(2, &route.read_write.listen).await.unwrap();
     assert!(greeting(&mut open).await.is_some());
-    route.read_write.target = Target::Closed;
+    route.read_write.target = RouteTarget::Closed;
     world.client.set(&route).await.unwrap();
     assert!(is_cut(&mut open).await);
     let since = Instant::now();
@@ -144,7 +144,7 @@ async fn replicas_take_turns_and_one_that_refuses_is_passed_over() {
     let two = Backend::new("two").await;
     let mut route = route(fresh(), led_to(&primary));
     let listen = fresh();
-    let target = Target::To(vec![one.at.clone(), fresh(), two.at.clone()]);
+    let target = RouteTarget::To(vec![one.at.clone(), fresh(), two.at.clone()]);
     route.read_only = Some(Route { listen: listen.clone(), target });
     world.client.set(&route).await.unwrap();
 
@@ -179,7 +179,7 @@ async fn of_several_primaries_the_first_that_accepts_gets_all() {
     let two = Backend::new("two").await;
     let route = ClusterRoute {
         in_order: true,
-        ..route(fresh(), Target::To(vec![one.at.clone(), two.at.clone()]))
+        ..route(fresh(), RouteTarget::To(vec![one.at.clone(), two.at.clone()]))
     };
     world.client.set(&route).await.unwrap();
     for _ in 0..3 {
@@ -242,8 +242,8 @@ async fn what_speaks_of_another_connection_is_told_to_every_target() {
     const CODE: u32 = 80_877_102;
     let world = World::new().await;
     let servers = [Hearer::new().await, Hearer::new().await, Hearer::new().await];
-    let all = Target::To(servers.iter().map(|s| s.at.clone()).collect());
-    let route = ClusterRoute { told_to_all: Some(CODE), ..route(fresh(), all) };
+    let all = RouteTarget::To(servers.iter().map(|s| s.at.clone()).collect());
+    let route = ClusterRoute { cancel_request_code: Some(CODE), ..route(fresh(), all) };
     world.client.set(&route).await.unwrap();
     let cancel = [&16u32.to_be_bytes()[..], &CODE.to_be_bytes(), b"pid.", b"key."].concat();
     let login = [&16u32.to_be_bytes()[..], &196_608u32.to_be_bytes(), b"user", b"shop"].concat();

@@ -4,7 +4,7 @@ use crate::world::*;
 use mainstay_gateway::{Authority, TlsNotes, TlsOptions};
 use mainstay_model::{
     Time,
-    route::{ClientTls, ClusterRoute, EncryptionRequest, Target},
+    route::{ClientTls, ClusterRoute, EncryptionRequest, RouteTarget},
 };
 use rustls::{
     ClientConfig, RootCertStore,
@@ -78,7 +78,7 @@ pub async fn secured(
     stream: TcpStream,
 ) -> io::Result<TlsStream<TcpStream>> {
     let address: IpAddr = stream.peer_addr()?.ip();
-    timeout(PATIENCE, connector.connect(ServerName::from(address), stream))
+    timeout(DEFAULT_TIMEOUT, connector.connect(ServerName::from(address), stream))
         .await
         .expect("a handshake or an end")
 }
@@ -88,7 +88,7 @@ async fn asks(stream: &mut TcpStream, request: &[u8]) -> u8 {
     stream.write_all(&request[..3]).await.unwrap();
     stream.flush().await.unwrap();
     stream.write_all(&request[3..]).await.unwrap();
-    timeout(PATIENCE, stream.read_u8()).await.expect("an answer").unwrap()
+    timeout(DEFAULT_TIMEOUT, stream.read_u8()).await.expect("an answer").unwrap()
 }
 
 #[tokio::test]
@@ -97,7 +97,7 @@ async fn tls_and_plain_text_reach_the_backend_at_the_same_address() {
     let backend = Backend::new("one").await;
     // It says nothing until it is told something, as a database does.
     let quiet = Hearer::new().await;
-    let mut route = route(fresh(), Target::To(vec![quiet.at.clone()]));
+    let mut route = route(fresh(), RouteTarget::To(vec![quiet.at.clone()]));
     assert!(world.client.set(&route).await.unwrap().tls);
     let at = route.read_write.listen.clone();
     let connector = trusting(&ca(world.dir.path()), Some("shop"));
@@ -133,7 +133,7 @@ async fn tls_and_plain_text_reach_the_backend_at_the_same_address() {
 #[tokio::test]
 async fn a_peer_outside_the_list_is_told_why_inside_tls() {
     let world = world(now).await;
-    let mut route = route(fresh(), Target::Hold);
+    let mut route = route(fresh(), RouteTarget::Hold);
     route.allow_list = allow(&["127.0.0.7"]);
     route.refusal = b"not allowed".into();
     world.client.set(&route).await.unwrap();
@@ -165,14 +165,14 @@ pub async fn echoing() -> mainstay_model::cluster::SocketAddress {
 #[tokio::test]
 async fn tls_sessions_are_held_cut_and_half_closed_like_others() {
     let world = world(now).await;
-    let mut route = route(fresh(), Target::Hold);
+    let mut route = route(fresh(), RouteTarget::Hold);
     world.client.set(&route).await.unwrap();
     let connector = trusting(&ca(world.dir.path()), None);
     let waiting = connect_from(2, &route.read_write.listen).await.unwrap();
     let early = tokio::spawn(async move { secured(&connector, waiting).await });
     eventually("it waits", async || world.status(&route).await.waiting == 1).await;
     let backend = echoing().await;
-    route.read_write.target = Target::To(vec![backend]);
+    route.read_write.target = RouteTarget::To(vec![backend]);
     world.client.set(&route).await.unwrap();
     let mut stream = early.await.unwrap().unwrap();
     assert!(echoes(&mut stream, "hello").await);
@@ -184,7 +184,7 @@ async fn tls_sessions_are_held_cut_and_half_closed_like_others() {
     half.write_all(&vec![b'x'; 1 << 20]).await.unwrap();
     half.shutdown().await.unwrap();
     let mut rest = Vec::new();
-    timeout(PATIENCE, half.read_to_end(&mut rest)).await.unwrap().unwrap();
+    timeout(DEFAULT_TIMEOUT, half.read_to_end(&mut rest)).await.unwrap().unwrap();
     assert_eq!((rest.len(), &rest[1 << 20..]), ((1 << 20) + 3, &b"bye"[..]));
 
     route.allow_list = allow(&["127.0.0.3"]);
@@ -195,7 +195,7 @@ async fn tls_sessions_are_held_cut_and_half_closed_like_others() {
 #[tokio::test]
 async fn a_client_that_trusts_another_ca_fails_with_its_own_error() {
     let world = world(now).await;
-    let route = route(fresh(), Target::To(vec![echoing().await]));
+    let route = route(fresh(), RouteTarget::To(vec![echoing().await]));
     world.client.set(&route).await.unwrap();
     let other = tempfile::tempdir().unwrap();
     let stranger = Authority::open(&other.path().join("tls"), now()).unwrap().certificate().clone();
@@ -212,13 +212,14 @@ async fn a_client_that_trusts_another_ca_fails_with_its_own_error() {
 #[tokio::test]
 async fn a_handshake_that_never_ends_has_an_end() {
     let world = world(now).await;
-    let route = route(fresh(), Target::To(vec![echoing().await]));
+    let route = route(fresh(), RouteTarget::To(vec![echoing().await]));
     world.client.set(&route).await.unwrap();
     let mut stuck = connect_from(2, &route.read_write.listen).await.unwrap();
     assert_eq!(asks(&mut stuck, ASKS).await, b'S');
     let mut quick = connect_from(2, &route.read_write.listen).await.unwrap();
     assert!(echoes(&mut quick, "no waiting").await);
-    let end = timeout(PATIENCE + Duration::from_secs(5), stuck.read_u8()).await.expect("an end");
+    let end =
+        timeout(DEFAULT_TIMEOUT + Duration::from_secs(5), stuck.read_u8()).await.expect("an end");
     assert_eq!(end.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
     assert_eq!(world.status(&route).await.refused, 1);
 }
@@ -232,7 +233,7 @@ fn behind() -> Time {
 #[tokio::test]
 async fn a_renewed_certificate_cuts_nobody() {
     let world = world(behind).await;
-    let route = route(fresh(), Target::To(vec![echoing().await]));
+    let route = route(fresh(), RouteTarget::To(vec![echoing().await]));
     world.client.set(&route).await.unwrap();
     let connector = trusting(&ca(world.dir.path()), None);
     let connect = async || {
@@ -255,7 +256,7 @@ async fn without_the_ca_key_plain_text_goes_on_and_tls_ends_at_once() {
     world.stop().await;
     fs::remove_file(world.dir.path().join("tls/ca.key")).unwrap();
     world.start(100).await;
-    let route = route(fresh(), Target::To(vec![echoing().await]));
+    let route = route(fresh(), RouteTarget::To(vec![echoing().await]));
     assert!(!world.client.set(&route).await.unwrap().tls);
     let mut plain = connect_from(2, &route.read_write.listen).await.unwrap();
     assert!(echoes(&mut plain, "as ever").await);
@@ -273,8 +274,8 @@ async fn what_speaks_of_another_connection_inside_tls_is_told_to_every_target() 
     const CODE: u32 = 80_877_102;
     let world = world(now).await;
     let servers = [Hearer::new().await, Hearer::new().await, Hearer::new().await];
-    let all = Target::To(servers.iter().map(|s| s.at.clone()).collect());
-    let route = ClusterRoute { told_to_all: Some(CODE), ..route(fresh(), all) };
+    let all = RouteTarget::To(servers.iter().map(|s| s.at.clone()).collect());
+    let route = ClusterRoute { cancel_request_code: Some(CODE), ..route(fresh(), all) };
     world.client.set(&route).await.unwrap();
     let connector = trusting(&ca(world.dir.path()), None);
     let cancel = [&16u32.to_be_bytes()[..], &CODE.to_be_bytes(), b"pid.", b"key."].concat();

@@ -4,8 +4,8 @@ use crate::world::{Backend, World, addr, echoes, fresh, greeting, is_cut, led_to
 use mainstay_gateway::{Authority, Identity, Role, boot_time, connect_to_join};
 use mainstay_model::{
     HostId, NodeId, Time,
-    fleet::{NearNode, Tunnels},
-    leader::Gate,
+    fleet::{InboundTunnel, TunnelConfig},
+    leader::LeaseGate,
 };
 use std::{net::SocketAddr, path::Path};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -53,10 +53,10 @@ async fn only_the_hosts_and_nodes_of_the_table() {
     let gateway = addr(&fresh());
     let at = addr(&node.at);
     host(world.dir.path(), &ca, &[Role::Host(&own), Role::ControlPlane], now());
-    let table = Tunnels {
+    let table = TunnelConfig {
         listen: Some(gateway),
-        far: vec![],
-        near: vec![NearNode { address: at, from: vec![friend.clone()] }],
+        outbound: vec![],
+        inbound: vec![InboundTunnel { address: at, from: vec![friend.clone()] }],
         floating: None,
         peers: vec![],
     };
@@ -90,7 +90,7 @@ async fn only_the_hosts_and_nodes_of_the_table() {
     assert!(through(nameless, at).await.is_none());
     assert_eq!((node.seen(), other_node.seen()), (1, 0));
 
-    world.client.set_tunnels(&Tunnels { near: vec![], ..table }).await.unwrap();
+    world.client.set_tunnels(&TunnelConfig { inbound: vec![], ..table }).await.unwrap();
     assert!(open.read_u8().await.is_err(), "the connection of a removed host goes on");
 }
 
@@ -132,7 +132,7 @@ async fn a_gate_closes_by_itself_and_stays_closed_through_a_restart() {
     let mut session = tokio::net::TcpStream::connect(addr(&listen)).await.unwrap();
     greeting(&mut session).await.unwrap();
     let gate =
-        |ms: u64| [Gate { address: addr(&node.at), until: boot_time() + ms, freezes: false }];
+        |ms: u64| [LeaseGate { address: addr(&node.at), until: boot_time() + ms, freezes: false }];
     world.client.set_gates(&id, &gate(60_000)).await.unwrap();
     assert!(echoes(&mut session, "leased").await);
     world.client.set_gates(&id, &gate(100)).await.unwrap();
@@ -170,7 +170,7 @@ async fn a_node_is_frozen_while_its_own_gate_is_closed() {
         procfs::process::Process::new(engine.0.id().cast_signed()).unwrap().stat().unwrap().state
             == 'T'
     };
-    let gate = |ms: u64, freezes| [Gate { address, until: boot_time() + ms, freezes }];
+    let gate = |ms: u64, freezes| [LeaseGate { address, until: boot_time() + ms, freezes }];
 
     world.client.set_gates(&id, &gate(0, false)).await.unwrap();
     tokio::time::sleep(std::time::Duration::from_millis(2500)).await;

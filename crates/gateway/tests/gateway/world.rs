@@ -5,7 +5,7 @@ use mainstay_gateway::{Client, Options, TlsOptions, replace, run};
 use mainstay_model::{
     AllowEntry, ClusterId, Result, Time,
     cluster::SocketAddress,
-    route::{ClusterRoute, Route, RouteStatus, Target},
+    route::{ClusterRoute, Route, RouteStatus, RouteTarget},
 };
 pub use mainstay_testkit::{eventually, saw};
 use rand::RngExt;
@@ -26,7 +26,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-pub const PATIENCE: Duration = Duration::from_secs(10);
+pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A loopback address nobody else uses, with a port below the ephemeral range.
 pub fn fresh() -> SocketAddress {
@@ -105,7 +105,7 @@ impl World {
 
     pub async fn stop(&mut self) {
         self.stop.cancel();
-        timeout(PATIENCE, self.task.take().unwrap())
+        timeout(DEFAULT_TIMEOUT, self.task.take().unwrap())
             .await
             .expect("the gateway stops")
             .unwrap()
@@ -123,7 +123,7 @@ impl Drop for World {
     }
 }
 
-pub fn route(listen: SocketAddress, target: Target) -> ClusterRoute {
+pub fn route(listen: SocketAddress, target: RouteTarget) -> ClusterRoute {
     ClusterRoute {
         cluster: ClusterId::new(),
         generation: 1,
@@ -132,7 +132,7 @@ pub fn route(listen: SocketAddress, target: Target) -> ClusterRoute {
         read_only: None,
         in_order: false,
         hold_ms: 5_000,
-        told_to_all: None,
+        cancel_request_code: None,
         protocol: None,
         pooled: None,
         nodes: vec![],
@@ -142,8 +142,8 @@ pub fn route(listen: SocketAddress, target: Target) -> ClusterRoute {
     }
 }
 
-pub fn led_to(backend: &Backend) -> Target {
-    Target::To(vec![backend.at.clone()])
+pub fn led_to(backend: &Backend) -> RouteTarget {
+    RouteTarget::To(vec![backend.at.clone()])
 }
 
 /// Says its name and a newline to each connection, then echoes until the client's half closes,
@@ -238,14 +238,14 @@ async fn serve(listener: TcpListener, name: &'static str, count: &AtomicUsize) {
 pub async fn connect_from(last: u8, to: &SocketAddress) -> std::io::Result<TcpStream> {
     let socket = TcpSocket::new_v4()?;
     socket.bind(SocketAddr::from(([127, 0, 0, last], 0)))?;
-    timeout(PATIENCE, socket.connect(addr(to))).await?
+    timeout(DEFAULT_TIMEOUT, socket.connect(addr(to))).await?
 }
 
 /// The line a backend greets with, or `None` where the connection ended without a byte.
 pub async fn greeting(stream: &mut (impl AsyncRead + Unpin)) -> Option<String> {
     let mut name = Vec::new();
     loop {
-        match timeout(PATIENCE, stream.read_u8()).await.expect("a greeting or an end") {
+        match timeout(DEFAULT_TIMEOUT, stream.read_u8()).await.expect("a greeting or an end") {
             Ok(b'\n') => return Some(String::from_utf8(name).unwrap()),
             Ok(byte) => name.push(byte),
             Err(_) => {
@@ -268,7 +268,8 @@ pub async fn echoes(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), text: &s
         stream.write_all(text.as_bytes()).await?;
         stream.read_exact(&mut back).await.map(drop)
     };
-    timeout(PATIENCE, exchange).await.expect("an echo or an end").is_ok() && back == text.as_bytes()
+    timeout(DEFAULT_TIMEOUT, exchange).await.expect("an echo or an end").is_ok()
+        && back == text.as_bytes()
 }
 
 /// Whether the connection was reset already: no waiting, `set` has promised it.

@@ -26,13 +26,13 @@ type AnyError = Box<dyn std::error::Error + Send + Sync>;
 pub struct Certificates {
     name: String,
     own: Arc<dyn ResolvesServerCert>,
-    public: Mutex<Option<Public>>,
+    public: Mutex<Option<AcmeKey>>,
     challenge: Mutex<Option<Arc<CertifiedKey>>>,
     clock: fn() -> Time,
 }
 
 #[derive(Debug)]
-pub(super) struct Public {
+pub(super) struct AcmeKey {
     key: Arc<CertifiedKey>,
     pub(super) until: Time,
 }
@@ -52,13 +52,13 @@ impl Certificates {
         Ok(())
     }
 
-    pub(super) fn read(&self, chain: &str, key: &Secret) -> Result<Public, Failure> {
+    pub(super) fn read(&self, chain: &str, key: &Secret) -> Result<AcmeKey, Failure> {
         parse(&self.name, chain, key).map_err(|e| {
             Failure::new(format!("the certificate of the CA cannot be used ({e}); check the CA"))
         })
     }
 
-    pub(super) fn serve(&self, public: Public) {
+    pub(super) fn serve(&self, public: AcmeKey) {
         *self.public.lock() = Some(public);
     }
 
@@ -105,7 +105,7 @@ impl ResolvesServerCert for Certificates {
 }
 
 /// Checks that the chain is for this name and this key.
-fn parse(name: &str, chain: &str, key: &Secret) -> Result<Public, AnyError> {
+fn parse(name: &str, chain: &str, key: &Secret) -> Result<AcmeKey, AnyError> {
     let chain = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<Vec<_>, _>>()?;
     let key = PrivateKeyDer::from_pem_slice(key.reveal().as_bytes())?;
     let key = Arc::new(CertifiedKey::from_der(chain, key, &default_provider())?);
@@ -115,7 +115,7 @@ fn parse(name: &str, chain: &str, key: &Secret) -> Result<Public, AnyError> {
         &ServerName::try_from(name)?,
     )?;
     let until = expiry(certificate)?;
-    Ok(Public { key, until })
+    Ok(AcmeKey { key, until })
 }
 
 fn expiry(certificate: &CertificateDer<'_>) -> Result<Time, AnyError> {

@@ -17,12 +17,12 @@ pub struct Record {
     pub settings: Settings,
     /// The account's URL and key, as JSON.
     pub account: Option<Secret>,
-    pub issued: Option<Issued>,
+    pub issued: Option<IssuedCertificate>,
     retry: Option<Retry>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Issued {
+pub struct IssuedCertificate {
     pub directory: String,
     pub chain: String,
     pub key: Secret,
@@ -38,7 +38,7 @@ struct Retry {
     after_restart: Time,
 }
 
-impl Issued {
+impl IssuedCertificate {
     /// After two thirds of its lifetime.
     fn renewal(&self) -> Time {
         let lifetime = self.until.micros() - self.at.micros();
@@ -70,7 +70,7 @@ impl Record {
         let current =
             self.issued.as_ref().filter(|issued| issued.directory == self.settings.directory);
         let retry = self.retry.as_ref().map(|retry| retry.at);
-        retry.or(current.map(Issued::renewal)).unwrap_or(now)
+        retry.or(current.map(IssuedCertificate::renewal)).unwrap_or(now)
     }
 
     /// Why the last order failed, and what to do.
@@ -88,7 +88,7 @@ impl Record {
         self.retry = Some(Retry { attempts, reason, at, after_restart: at });
     }
 
-    pub fn end_order(&mut self, result: Result<Issued, Failure>, now: Time) {
+    pub fn end_order(&mut self, result: Result<IssuedCertificate, Failure>, now: Time) {
         match result {
             Ok(issued) => {
                 self.issued = Some(issued);
@@ -140,7 +140,7 @@ mod tests {
         let mut record = Record::resume(None, settings(), START);
         record.account = Some(Secret::new("{}"));
         record.begin_order(START);
-        let issued = Issued {
+        let issued = IssuedCertificate {
             directory: settings().directory,
             chain: String::new(),
             key: Secret::new(""),

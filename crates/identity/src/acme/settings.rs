@@ -1,7 +1,7 @@
 //! Checks the flags for a public certificate, and chooses the challenge.
 
 use instant_acme::LetsEncrypt;
-use mainstay_model::{Error, Result, error::shown, host};
+use mainstay_model::{Error, Result, error::sanitize, host_name};
 use openidconnect::http::Uri;
 use reqwest::{Certificate, Url};
 use serde::{Deserialize, Serialize};
@@ -77,7 +77,7 @@ impl Settings {
 
     /// The host and port of the directory.
     pub fn ca(&self) -> &str {
-        host::of_url(&self.directory)
+        host_name::url_authority(&self.directory)
     }
 }
 
@@ -92,7 +92,7 @@ fn public_name(public_url: Option<&str>) -> Result<(String, u16)> {
     if !url.starts_with("https://") {
         return Err(invalid("a public URL that begins with https://"));
     }
-    let (name, port) = host::with_port("public_url", host::of_url(url))?;
+    let (name, port) = host_name::parse_with_port("public_url", host_name::url_authority(url))?;
     // Clients send no name when they connect to an address, and so get the certificate of
     // Mainstay's own CA.
     if name.parse::<IpAddr>().is_ok() {
@@ -150,13 +150,13 @@ fn check_email(email: &str) -> Result<String> {
     };
     match email.split_once('@') {
         Some((user, domain))
-            if is_local_part(user) && host::parse("acme_email", domain).is_ok() =>
+            if is_local_part(user) && host_name::parse("acme_email", domain).is_ok() =>
         {
             Ok(email.into())
         }
         _ => Err(Error::invalid(
             "acme_email",
-            format!("\"{}\" is not an e-mail address such as ops@example.com", shown(email)),
+            format!("\"{}\" is not an e-mail address such as ops@example.com", sanitize(email)),
         )),
     }
 }

@@ -2,10 +2,10 @@
 //! size.
 
 use mainstay_drivers::{
-    outgoing::{Outgoing, Route},
+    egress::{EgressPolicy, EgressRoute},
     proxy,
 };
-use mainstay_model::{Error, ErrorCode, Result, error::shown};
+use mainstay_model::{Error, ErrorCode, Result, error::sanitize};
 use openidconnect::{AsyncHttpClient, HttpRequest, HttpResponse};
 use parking_lot::Mutex;
 use reqwest::{Certificate, Client, Proxy, Request, Url, redirect::Policy};
@@ -15,14 +15,14 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const REPLY_MAX: usize = 1 << 20;
 
 pub(super) struct ProviderHttp {
-    outgoing: Outgoing,
+    outgoing: EgressPolicy,
     certificates: Vec<Certificate>,
     /// By origin. Each connects only to the addresses that were judged for its origin.
     clients: Mutex<HashMap<String, Client>>,
 }
 
 impl ProviderHttp {
-    pub fn new(outgoing: Outgoing, ca: Option<&str>) -> Result<Self> {
+    pub fn new(outgoing: EgressPolicy, ca: Option<&str>) -> Result<Self> {
         let certificates = match ca.map(|pem| Certificate::from_pem_bundle(pem.as_bytes())) {
             None => vec![],
             Some(Ok(all)) if !all.is_empty() => all,
@@ -74,7 +74,7 @@ impl ProviderHttp {
         Ok(client)
     }
 
-    fn build_client(&self, url: &Url, route: Route) -> Result<Client> {
+    fn build_client(&self, url: &Url, route: EgressRoute) -> Result<Client> {
         let agent = concat!("Mainstay/", env!("CARGO_PKG_VERSION"));
         let builder = Client::builder()
             .redirect(Policy::none())
@@ -82,10 +82,10 @@ impl ProviderHttp {
             .timeout(TIMEOUT)
             .user_agent(agent);
         let builder = match route {
-            Route::Direct(addresses) => builder.resolve_to_addrs(host(url), &addresses),
-            Route::Proxy(at) => {
-                builder.proxy(Proxy::all(at.reveal()).map_err(|_| proxy::unusable(url.scheme()))?)
-            }
+            EgressRoute::Direct(addresses) => builder.resolve_to_addrs(host(url), &addresses),
+            EgressRoute::Proxy(at) => builder.proxy(
+                Proxy::all(at.reveal()).map_err(|_| proxy::invalid_url_error(url.scheme()))?,
+            ),
         };
         let builder = match url.scheme() {
             "https" => mainstay_https::trust(builder, self.certificates.iter().cloned()),
@@ -120,7 +120,7 @@ pub(super) fn require_tls(url: &Url) -> Result<()> {
         "issuer",
         format!(
             "the identity provider must use https, but has the address {}",
-            shown(url.as_str())
+            sanitize(url.as_str())
         ),
     ))
 }

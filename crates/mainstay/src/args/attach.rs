@@ -35,7 +35,7 @@ pub struct Attach {
 fn engine_help() -> String {
     let names: Vec<&str> = mainstay_engines::all()
         .iter()
-        .filter(|e| e.abilities().attached.is_some())
+        .filter(|e| e.capabilities().attached.is_some())
         .map(|e| e.info().name)
         .collect();
     format!("Engine of the cluster: {}", names.join(", "))

@@ -139,7 +139,7 @@ pub fn copies_days(text: &str) -> Result<List<(String, i64)>, String> {
     let by_sign: Result<List<_>, _> =
         text.split([',', ';', '\n']).map(str::trim).map(copy_days).collect();
     let by_space = || {
-        text::list(text)
+        text::split_list(text)
             .map(copy_days)
             .collect::<Result<List<_>, _>>()
             .ok()

@@ -5,7 +5,7 @@ use clap::{
     ArgGroup, Args, Subcommand, ValueEnum,
     builder::{PossibleValuesParser, TypedValueParser},
 };
-use mainstay_model::{backup::ReadFrom, cluster::Mode, schedule::TimeOfDay};
+use mainstay_model::{backup::ReadPreference, cluster::ClusterMode, schedule::TimeOfDay};
 use std::collections::BTreeSet;
 
 #[derive(Debug, Args)]
@@ -235,20 +235,25 @@ impl Pitr {
 
 fn modes() -> PossibleValuesParser {
     PossibleValuesParser::new(
-        Mode::ALL.map(Mode::as_str).into_iter().chain([Mode::MultiPrimary.label(true)]),
+        ClusterMode::ALL
+            .map(ClusterMode::as_str)
+            .into_iter()
+            .chain([ClusterMode::MultiPrimary.label(true)]),
     )
 }
 
-fn read_from() -> impl TypedValueParser<Value = ReadFrom> {
+fn read_from() -> impl TypedValueParser<Value = ReadPreference> {
     let named = |name: String| {
-        if name.eq_ignore_ascii_case(ReadFrom::Primary.as_str()) {
-            ReadFrom::Primary
+        if name.eq_ignore_ascii_case(ReadPreference::Primary.as_str()) {
+            ReadPreference::Primary
         } else {
-            ReadFrom::Replica
+            ReadPreference::Replica
         }
     };
-    PossibleValuesParser::new([ReadFrom::Replica, ReadFrom::Primary].map(ReadFrom::as_str))
-        .map(named)
+    PossibleValuesParser::new(
+        [ReadPreference::Replica, ReadPreference::Primary].map(ReadPreference::as_str),
+    )
+    .map(named)
 }
 
 /// Create a cluster
@@ -334,7 +339,7 @@ pub struct FirstSchedule {
 fn engine_help() -> String {
     let names: Vec<&str> = mainstay_engines::all()
         .iter()
-        .filter(|e| e.abilities().attached.is_none())
+        .filter(|e| e.capabilities().attached.is_none())
         .map(|e| e.info().name)
         .collect();
     format!(
@@ -345,8 +350,9 @@ fn engine_help() -> String {
 
 fn create_help() -> String {
     let engines = mainstay_engines::all();
-    let notes =
-        engines.iter().filter_map(|e| Some((e.info().title, e.abilities().multi_primary?.notes())));
+    let notes = engines
+        .iter()
+        .filter_map(|e| Some((e.info().title, e.capabilities().multi_primary?.notes())));
     let notes: String = notes
         .map(|(title, notes)| {
             format!("Mode multi-primary with {title}:\n  {}\n\n", notes.join("\n  "))
@@ -452,7 +458,7 @@ pub struct BackupPolicy {
     pub min_keep: Option<u32>,
     /// Node to back up from: a replica if one is in sync, or always the primary
     #[arg(long, value_name = "replica|primary", value_parser = read_from(), group = "change")]
-    pub from: Option<ReadFrom>,
+    pub from: Option<ReadPreference>,
     /// Apply the policy now, overriding the deletion limit
     #[arg(long, conflicts_with = "change")]
     pub apply: bool,

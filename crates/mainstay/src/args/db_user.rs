@@ -215,7 +215,7 @@ fn statement_timeout(text: &str) -> Result<u32, String> {
     if ["none", "0"].contains(&text) {
         return Ok(0);
     }
-    let milliseconds = amount::duration(text).filter(|_| text.contains(char::is_alphabetic));
+    let milliseconds = amount::parse_duration(text).filter(|_| text.contains(char::is_alphabetic));
     milliseconds
         .and_then(|ms| u32::try_from(ms).ok())
         .ok_or_else(|| "expected a duration with a unit, such as 30s or 500ms, or none".into())

@@ -125,7 +125,7 @@ pub struct Access {
 }
 
 fn size(text: &str) -> Result<u64, String> {
-    amount::size(text).ok_or_else(|| "expected a size such as 50GB".into())
+    amount::parse_size(text).ok_or_else(|| "expected a size such as 50GB".into())
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]

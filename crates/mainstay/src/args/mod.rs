@@ -47,7 +47,7 @@ pub type List<T = String> = Vec<T>;
 
 /// At least one name, and any sign between several.
 pub fn names(text: &str) -> Result<List, String> {
-    let names: List = text::list(text).map(String::from).collect();
+    let names: List = text::split_list(text).map(String::from).collect();
     if names.is_empty() { Err("the name is missing".into()) } else { Ok(names) }
 }
 
@@ -355,7 +355,8 @@ fn duration(text: &str) -> Result<Duration, String> {
     } else {
         text.to_string()
     };
-    let milliseconds = amount::duration(&seconds).filter(|ms| (1000..=31_536_000_000).contains(ms));
+    let milliseconds =
+        amount::parse_duration(&seconds).filter(|ms| (1000..=31_536_000_000).contains(ms));
     milliseconds.map(Duration::from_millis).ok_or_else(|| {
         "expected seconds or a duration such as 90s, 15m or 2h, at most one year".into()
     })

@@ -109,7 +109,7 @@ pub struct AddStorage {
 }
 
 fn yes_or_no(text: &str) -> Result<bool, &'static str> {
-    mainstay_model::amount::switch(text).ok_or("use yes or no")
+    mainstay_model::amount::parse_bool(text).ok_or("use yes or no")
 }
 
 /// Where backups go: a kind, and what its kind needs.
@@ -398,7 +398,7 @@ fn whole_days(text: &str) -> std::result::Result<Lifetime, &'static str> {
     if text.trim().eq_ignore_ascii_case("never") {
         return Ok(None);
     }
-    let with_unit = mainstay_model::amount::duration(text)
+    let with_unit = mainstay_model::amount::parse_duration(text)
         .filter(|ms| ms.is_multiple_of(DAY_MS))
         .map(|ms| (ms / DAY_MS) as i64);
     text.trim()

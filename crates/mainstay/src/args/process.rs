@@ -163,7 +163,7 @@ fn spool(text: &str) -> Result<u64, String> {
     } else {
         text.to_string()
     };
-    amount::size(&size)
+    amount::parse_size(&size)
         .filter(|bytes| *bytes >= 32 << 20)
         .ok_or_else(|| "expected a size such as 4GB, at least 32MB".into())
 }

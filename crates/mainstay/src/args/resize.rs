@@ -71,7 +71,7 @@ impl Size {
 }
 
 fn bytes(text: &str) -> Result<u64, String> {
-    amount::size(text).ok_or_else(|| "expected a size such as 512MB or 8GB".into())
+    amount::parse_size(text).ok_or_else(|| "expected a size such as 512MB or 8GB".into())
 }
 
 #[derive(Debug, Args)]

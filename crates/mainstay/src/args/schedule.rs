@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 use mainstay_model::{
     amount,
     retention::Gfs,
-    schedule::{Overlap, TimeOfDay, Weekday},
+    schedule::{OverlapPolicy, TimeOfDay, Weekday},
     text, timing,
 };
 use std::collections::BTreeSet;
@@ -119,7 +119,7 @@ pub struct Set {
     pub no_copy_retention: bool,
     /// If the previous backup is still running: skip this run, or queue it [default: skip]
     #[arg(long, value_name = "skip|queue", value_parser = overlap)]
-    pub overlap: Option<Overlap>,
+    pub overlap: Option<OverlapPolicy>,
 }
 
 /// Rules of retention. A backup stays as long as any of them keeps it; one that is not named stays
@@ -166,7 +166,7 @@ fn some_days(text: &str) -> Result<Rule<i64>, String> {
 pub fn days_long(text: &str) -> Result<i64, String> {
     const DAY: u64 = 86_400_000;
     let long = || {
-        amount::duration(text)
+        amount::parse_duration(text)
             .filter(|long| *long > 0 && long.is_multiple_of(DAY))
             .map(|long| (long / DAY) as i64)
     };
@@ -179,7 +179,7 @@ pub fn days_long(text: &str) -> Result<i64, String> {
 
 fn size(text: &str) -> Result<Rule<u64>, String> {
     named(text, |text| {
-        amount::size(text).ok_or_else(|| "expected a size such as 200GB, or \"none\"".into())
+        amount::parse_size(text).ok_or_else(|| "expected a size such as 200GB, or \"none\"".into())
     })
 }
 
@@ -188,7 +188,7 @@ fn gfs(text: &str) -> Result<Rule<Gfs>, String> {
         "expected one or more of hourly=N,daily=N,weekly=N,monthly=N,yearly=N, or \"none\"";
     let read = |text: &str| {
         let mut gfs = Gfs::default();
-        for one in text::list(text) {
+        for one in text::split_list(text) {
             let (name, count) = one.split_once('=').ok_or(KNOWN)?;
             let count = count.parse().map_err(|_| KNOWN)?;
             let rule = match name {
@@ -206,17 +206,18 @@ fn gfs(text: &str) -> Result<Rule<Gfs>, String> {
     named(text, read)
 }
 
-fn overlap(text: &str) -> Result<Overlap, String> {
-    let found = [Overlap::Skip, Overlap::Queue].into_iter().find(|o| o.as_str() == text);
+fn overlap(text: &str) -> Result<OverlapPolicy, String> {
+    let found =
+        [OverlapPolicy::Skip, OverlapPolicy::Queue].into_iter().find(|o| o.as_str() == text);
     found.ok_or_else(|| "expected skip or queue".into())
 }
 
 fn days(text: &str) -> Result<BTreeSet<Weekday>, String> {
-    timing::days(text).map_err(|e| e.message)
+    timing::parse_days(text).map_err(|e| e.message)
 }
 
 pub fn times(text: &str) -> Result<BTreeSet<TimeOfDay>, String> {
-    timing::times(text).map_err(|e| e.message)
+    timing::parse_times(text).map_err(|e| e.message)
 }
 
 #[cfg(test)]
@@ -264,7 +265,10 @@ mod tests {
 
     #[test]
     fn what_overlaps_is_left_out_or_waits() {
-        assert_eq!((overlap("skip"), overlap("queue")), (Ok(Overlap::Skip), Ok(Overlap::Queue)));
+        assert_eq!(
+            (overlap("skip"), overlap("queue")),
+            (Ok(OverlapPolicy::Skip), Ok(OverlapPolicy::Queue))
+        );
         assert!(["", "Queue", "both"].into_iter().all(|bad| overlap(bad).is_err()));
     }
 }

@@ -131,7 +131,8 @@ async fn changed(s: &Session, a: &Allow) -> Outcome<Option<Vec<AllowListEntry>>>
 /// `192.0.2.7` and `192.0.2.7/32` are one entry.
 fn same(kept: &str, typed: &str) -> bool {
     kept == typed
-        || allow_list::network(kept).is_some_and(|kept| allow_list::network(typed) == Some(kept))
+        || allow_list::parse_network(kept)
+            .is_some_and(|kept| allow_list::parse_network(typed) == Some(kept))
 }
 
 impl Show for Credentials {
@@ -178,7 +179,7 @@ impl Show for AllowList {
         );
         [list]
             .into_iter()
-            .chain(allow_list::notes(&self.allow_list).into_iter().map(String::from))
+            .chain(allow_list::warnings(&self.allow_list).into_iter().map(String::from))
             .collect::<Vec<_>>()
             .join("\n\n")
     }

@@ -9,10 +9,10 @@ use crate::{
     session::Session,
 };
 use mainstay_api_types::{
-    DbSession, DbSessionState, LargeItem, Largest, PreparedTransaction, QueryStats, TopQueries,
-    routes,
+    DbSession, DbSessionState, LargeItem, LargestItems, PreparedTransaction, QueryStats,
+    TopQueries, routes,
 };
-use mainstay_model::{browse::cut, text::count};
+use mainstay_model::{browse::truncate_chars, text::pluralize};
 use serde::Serialize;
 
 /// Rows of top queries and of the largest tables, for people.
@@ -24,7 +24,7 @@ struct Report {
     prepared_transactions: Vec<PreparedTransaction>,
     /// `None` if that part could not be read.
     top_queries: Option<TopQueries>,
-    largest: Option<Largest>,
+    largest: Option<LargestItems>,
     #[serde(skip)]
     with_idle: bool,
 }
@@ -85,7 +85,9 @@ fn node_of(sessions: &[DbSession], id: u64) -> Outcome<String> {
 }
 
 fn query(text: &Option<String>) -> String {
-    or_dash(text.as_ref(), |text| cut(&text.split_whitespace().collect::<Vec<_>>().join(" "), 70))
+    or_dash(text.as_ref(), |text| {
+        truncate_chars(&text.split_whitespace().collect::<Vec<_>>().join(" "), 70)
+    })
 }
 
 /// A session of the pooler serves several clients in turn, so it has no address.
@@ -156,8 +158,8 @@ impl Report {
             };
             let database = or_dash(one.database.clone(), String::from);
             let blocking = Some(blocked_by(one)).filter(|n| *n > 0);
-            let blocking = or_dash(blocking, |n| count(n, "session"));
-            let application = or_dash(one.application.as_deref(), |name| cut(name, 30));
+            let blocking = or_dash(blocking, |n| pluralize(n, "session"));
+            let application = or_dash(one.application.as_deref(), |name| truncate_chars(name, 30));
             vec![
                 one.id.to_string(),
                 one.node.clone(),
@@ -212,7 +214,7 @@ fn top_queries(top: &TopQueries) -> String {
     )
 }
 
-fn largest(found: &Largest) -> String {
+fn largest(found: &LargestItems) -> String {
     let title =
         found.note.as_ref().map_or("largest".into(), |note| format!("largest ({})", cell(note)));
     section(

@@ -11,7 +11,7 @@ use mainstay_model::{
     ErrorCode,
     node::{EngineState, NodeRole},
 };
-use mainstay_rpc::verbs::{HostReport, LocalStatus, ReportedNode, ReportedPrimary};
+use mainstay_rpc::verbs::{GetLocalStatus, HostReport, ReportedNode, ReportedPrimary};
 use std::{path::PathBuf, time::Duration};
 
 /// The control plane calls every second, unless it waits for another host.
@@ -30,11 +30,11 @@ pub fn is_meant(common: &Common) -> bool {
 }
 
 pub(crate) async fn run(common: &Common) -> Outcome {
-    let agent = mainstay_rpc::Agent::on_socket(data_dir::socket(
+    let agent = mainstay_rpc::AgentClient::local(data_dir::socket(
         &data_dir::resolve(&dir(common))?,
         "agent.sock",
     )?)?;
-    let report = tokio::time::timeout(TIMEOUT, agent.look(&LocalStatus {})).await.ok().and_then(Result::ok).ok_or_else(|| {
+    let report = tokio::time::timeout(TIMEOUT, agent.call(&GetLocalStatus {})).await.ok().and_then(Result::ok).ok_or_else(|| {
         let why = "the agent of this host does not answer; start it with `mainstay agent run`, or run this as the user that runs it";
         Failure::from(mainstay_model::Error::unavailable(ErrorCode::AgentUnreachable, why))
     })?;

@@ -9,7 +9,7 @@ use crate::{
 use mainstay_api_types::{
     Assertion, Assertions, SetAssertions, TriedAssertions, TryAssertions, routes,
 };
-use mainstay_model::assertion::CHECK;
+use mainstay_model::assertion::CHECK_PREFIX;
 
 pub(crate) async fn run(s: &Session, a: Wanted) -> Outcome {
     if a.try_now {
@@ -130,7 +130,7 @@ impl Show for TriedAssertions {
         }
         let row = |c: &mainstay_model::backup::Check| {
             vec![
-                c.name.strip_prefix(CHECK).unwrap_or(&c.name).to_string(),
+                c.name.strip_prefix(CHECK_PREFIX).unwrap_or(&c.name).to_string(),
                 passed(c),
                 c.detail.clone(),
             ]

@@ -16,7 +16,7 @@ use mainstay_api_types::{
 };
 use mainstay_model::{
     BackupId,
-    backup::{BackupKind, BackupStatus, Proof},
+    backup::{BackupKind, BackupStatus, Verification},
 };
 use serde::de::DeserializeOwned;
 
@@ -33,7 +33,7 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Drill(a) => {
             show_after(s, routes::drill_backup(&resolve(s, a).await?), |done| done.backup).await
         }
-        Verb::Drills { cluster } => super::drill::list(s, &cluster).await,
+        Verb::Drills { cluster } => super::restore_tests::list(s, &cluster).await,
         Verb::Download(a) => download::run(s, a).await,
         Verb::Delete(a) => delete(s, &a.backup).await,
         Verb::Undelete(a) => change(s, routes::undelete_backup, &a.backup, "undelete").await,
@@ -162,7 +162,7 @@ fn kind(backup: &Backup) -> String {
 }
 
 /// How far a backup was checked, for people.
-pub fn verification(proof: &Proof) -> String {
+pub fn verification(proof: &Verification) -> String {
     let word = word(proof);
     if word == "drilled" { "restore tested".into() } else { word }
 }

@@ -8,7 +8,7 @@ use crate::{
     session::Session,
 };
 use mainstay_api_types::{DataItem, DataItems, DataRows, routes};
-use mainstay_model::browse::cut;
+use mainstay_model::browse::truncate_chars;
 
 pub(crate) async fn run(s: &Session, a: Browse) -> Outcome {
     let filter = (!a.filter.is_empty()).then(|| a.filter.join(" and "));
@@ -69,7 +69,9 @@ impl Show for DataRows {
         }
         let header: Vec<String> = self.columns.iter().map(|name| escaped(name)).collect();
         let cells = |row: &Vec<Option<String>>| {
-            row.iter().map(|value| escaped(&cut(&nullable(value.as_deref()), 60))).collect()
+            row.iter()
+                .map(|value| escaped(&truncate_chars(&nullable(value.as_deref()), 60)))
+                .collect()
         };
         verbatim_grid(
             &header.iter().map(String::as_str).collect::<Vec<_>>(),

@@ -11,7 +11,7 @@ use mainstay_api_types::{
     BuildCheck, BuildOnHosts, BuildState, DumpPart, EngineBuild, InstallEngines, UpdateEngines,
     output::EnginesUpdated, routes,
 };
-use mainstay_model::{amount::about, build, text::count};
+use mainstay_model::{amount::approximate_size, build, text::pluralize};
 use std::path::Path;
 use tokio::io::AsyncReadExt;
 
@@ -46,7 +46,7 @@ pub(crate) async fn update(s: &Session, engine: Option<String>) -> Outcome<()> {
     if !done.removed.is_empty() {
         note(format!(
             "removed {} that nothing needs",
-            count(done.removed.len() as u64, "old build")
+            pluralize(done.removed.len() as u64, "old build")
         ));
     }
     if !done.builds.is_empty() {
@@ -63,14 +63,14 @@ pub fn specs(engines: &[Vec<String>], with: &With, known: &[EngineBuild]) -> Vec
         match specs.last_mut().filter(|last| {
             !last.contains('@')
                 && word.bytes().all(|b| b.is_ascii_digit() || b == b'.')
-                && !build::is_id(word)
+                && !build::is_build_id(word)
         }) {
             Some(last) => *last += &format!("@{word}"),
             None => specs.push(word.clone()),
         }
     }
     let takes_extensions = |spec: &String| {
-        build::matching(spec, known).iter().any(|build| !build.extensions.is_empty())
+        build::matching_builds(spec, known).iter().any(|build| !build.extensions.is_empty())
     };
     let to_all = !specs.iter().any(takes_extensions);
     specs
@@ -94,7 +94,7 @@ pub(crate) async fn install(s: &Session, a: Install) -> Outcome<()> {
             let Some(found) = upload(s, file).await? else { return Ok(()) };
             let named = specs(&a.engines, &a.with, &found)
                 .iter()
-                .map(|spec| build::choose(spec, &found))
+                .map(|spec| build::choose_build(spec, &found))
                 .collect::<Result<Vec<_>, _>>();
             let has = || found.iter().map(EngineBuild::label).collect::<Vec<_>>().join(", ");
             let named = named.map_err(|_| {
@@ -118,7 +118,7 @@ pub(crate) async fn install(s: &Session, a: Install) -> Outcome<()> {
     if done.repaired > 0 {
         note(format!(
             "repaired {}; restart the clusters that run on the build",
-            count(done.repaired, "file")
+            pluralize(done.repaired, "file")
         ));
     }
     let mut installed = s.list(routes::list_engine_builds()).await?;
@@ -143,7 +143,11 @@ async fn upload(s: &Session, file: &Path) -> Outcome<Option<Vec<EngineBuild>>> {
     if s.is_dry_run() {
         s.unchecked(
             import,
-            &format!("upload {} ({}) and install its builds", file.display(), about(found.len())),
+            &format!(
+                "upload {} ({}) and install its builds",
+                file.display(),
+                approximate_size(found.len())
+            ),
         )
         .await?;
         return Ok(None);
@@ -159,7 +163,7 @@ async fn upload(s: &Session, file: &Path) -> Outcome<Option<Vec<EngineBuild>>> {
         bar.iter().for_each(|bar| bar.set_position(offset));
         if length < PART {
             drop(bar);
-            note(format!("{} uploaded", about(offset)));
+            note(format!("{} uploaded", approximate_size(offset)));
             return Ok(Some(s.send(&import).await?.items));
         }
     }
@@ -175,7 +179,7 @@ pub(crate) async fn verify(s: &Session, engines: Vec<String>) -> Outcome {
         vec![]
     };
     for spec in specs(&[engines], &With::default(), &[]) {
-        let found = build::matching(&spec, &installed);
+        let found = build::matching_builds(&spec, &installed);
         // The server says why there is none.
         ids.extend(if found.is_empty() {
             vec![spec]
@@ -238,15 +242,18 @@ impl Row for BuildOnHosts {
             .cloned()
             .chain(self.unknown_hosts.iter().map(|host| format!("{host} (unknown)")))
             .collect();
-        let download =
-            if self.download_bytes == 0 { String::new() } else { about(self.download_bytes) };
+        let download = if self.download_bytes == 0 {
+            String::new()
+        } else {
+            approximate_size(self.download_bytes)
+        };
         [
             self.name.clone(),
             self.version.clone(),
             self.extensions.join(", "),
             self.id.clone(),
             download,
-            about(self.disk_bytes),
+            approximate_size(self.disk_bytes),
             self.replaced_by.clone().unwrap_or_default(),
             hosts.join(", "),
         ]

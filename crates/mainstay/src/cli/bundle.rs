@@ -20,7 +20,7 @@ use mainstay_builds::{
 use mainstay_drivers::progress::Progress;
 use mainstay_model::{
     Error,
-    amount::about,
+    amount::approximate_size,
     build::{self, Build, EngineBuild},
 };
 use std::{io::BufWriter, os::unix::fs::PermissionsExt, path::Path, time::Duration};
@@ -95,18 +95,18 @@ async fn newest(catalogue: &Catalogue, builds: Vec<Build>) -> Outcome<Vec<Build>
     note("searching the channel for newer builds");
     let searches = Channel::new(catalogue, &installs, &progress)?.search(&builds, true).await?;
     if let Some(failed) = searches.iter().find(|search| search.is_failed()) {
-        return Err(Failure::new(Exit::Failed, failed.sentence()));
+        return Err(Failure::new(Exit::Failed, failed.describe()));
     }
-    searches.iter().for_each(|search| note(search.sentence()));
+    searches.iter().for_each(|search| note(search.describe()));
     Ok(searches
         .iter()
         .zip(builds)
-        .map(|(search, build)| search.found().cloned().unwrap_or(build))
+        .map(|(search, build)| search.newer_build().cloned().unwrap_or(build))
         .collect())
 }
 
 fn entry(build: &Build) -> EngineBuild {
-    build.entry(false, build.files.iter().map(|file| file.size).sum())
+    build.to_engine_build(false, build.files.iter().map(|file| file.size).sum())
 }
 
 fn choose(
@@ -119,7 +119,7 @@ fn choose(
         catalogue.builds.iter().filter(|build| build.arch == arch).map(entry).collect();
     let chosen = specs(engines, with, &known)
         .iter()
-        .map(|spec| build::choose(spec, &known))
+        .map(|spec| build::choose_build(spec, &known))
         .collect::<Result<Vec<_>, _>>()?;
     Ok(catalogue
         .builds
@@ -151,14 +151,14 @@ async fn fetch(
         note(format!(
             "downloading {} ({})",
             entry(build).label(),
-            about(cache.missing_bytes(build))
+            approximate_size(cache.missing_bytes(build))
         ));
         let progress = Progress::default();
         let bar = byte_bar(Some(cache.missing_bytes(build)));
         let shown = async {
             loop {
                 tokio::time::sleep(BAR_INTERVAL).await;
-                bar.iter().for_each(|bar| bar.set_position(progress.look().done));
+                bar.iter().for_each(|bar| bar.set_position(progress.sample().done));
             }
         };
         tokio::select! {

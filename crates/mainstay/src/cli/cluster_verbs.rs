@@ -1,9 +1,10 @@
 //! `mainstay cluster …`
 
 use super::{
-    access, assertions, bin,
+    access, assertions,
     cluster::{first_schedule, get},
-    connect, coordination, extensions, log, node, settings, shards, staging, upgrade,
+    connect, coordination, extensions, node, pitr, recycle_bin, settings, shards, test_copies,
+    upgrade,
 };
 use crate::{
     args::cluster::{Create, Delete, Switch, Switched, Verb},
@@ -17,11 +18,11 @@ use crate::{
 use mainstay_api_types::{
     AllowListEntry, Cluster, ClusterEvents, CreateCluster, DeleteCluster, Operation, PatchCluster,
     Resync, SetPointInTime,
-    output::{NodeRebuilt, OfCluster, RebuildMethod},
+    output::{ClusterOutput, NodeRebuilt, RebuildMethod},
     request::Request,
     routes,
 };
-use mainstay_model::{Kind, alert::AlertKind, cluster::Mode, role::Role};
+use mainstay_model::{ErrorKind, alert::AlertKind, cluster::ClusterMode, role::Role};
 use serde::Serialize;
 
 pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
@@ -47,8 +48,8 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
             changed.map_or(Ok(Exit::Done), |c| shown(s, &c))
         }
         Verb::Delete(a) => delete(s, a).await,
-        Verb::Undelete(a) => bin::undelete(s, a).await,
-        Verb::BackupPolicy(a) => bin::policy(s, a).await,
+        Verb::Undelete(a) => recycle_bin::undelete(s, a).await,
+        Verb::BackupPolicy(a) => recycle_bin::policy(s, a).await,
         Verb::Assertions(a) => assertions::run(s, a).await,
         Verb::Stop(a) => stop(s, &a.name).await,
         Verb::Start(a) if a.empty => start_empty(s, &a.named.name).await,
@@ -78,7 +79,7 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
             )
             .await
         }
-        Verb::Pitr(a) => log::set(s, a).await,
+        Verb::Pitr(a) => pitr::set(s, a).await,
         Verb::Failover(a) => {
             let on = a.state == Switch::On;
             switch(
@@ -94,9 +95,9 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Settings(a) => settings::run(s, a).await,
         Verb::Extensions(a) => extensions::run(s, a).await,
         Verb::Upgrade(a) => upgrade::run(s, a).await,
-        Verb::Copy(a) => staging::copy(s, a).await,
-        Verb::Refresh(a) => staging::refresh(s, a).await,
-        Verb::Expire(a) => staging::expire(s, a).await,
+        Verb::Copy(a) => test_copies::copy(s, a).await,
+        Verb::Refresh(a) => test_copies::refresh(s, a).await,
+        Verb::Expire(a) => test_copies::expire(s, a).await,
         Verb::Allow(a) => access::allow(s, a).await,
         Verb::Tls(a) => super::connections::tls(s, a).await,
         Verb::Connections(a) => super::connections::log(s, a).await,
@@ -145,10 +146,10 @@ async fn list(s: &Session, deleted: bool) -> Outcome {
         if deleted { c.in_recycle_bin || c.deleted_until.is_some() } else { c.deleted_at.is_none() }
     });
     if deleted {
-        s.show(&found.into_iter().map(bin::Deleted).collect::<Vec<_>>())?;
+        s.show(&found.into_iter().map(recycle_bin::DeletedClusterRow).collect::<Vec<_>>())?;
     } else if found.is_empty()
         && s.format() == Format::Table
-        && let Some(used) = crate::searched::used_project(s).await
+        && let Some(used) = crate::project_hint::used_project(s).await
     {
         // A token that is limited to copies counts as a viewer.
         let create = if used.role == Role::Viewer {
@@ -170,7 +171,7 @@ async fn create(s: &Session, mut a: Create) -> Outcome {
         engine: a.engine,
         version: a.with.version(a.version),
         install: false,
-        mode: a.mode.as_deref().and_then(Mode::parse),
+        mode: a.mode.as_deref().and_then(ClusterMode::parse),
         replicas: a.replicas,
         shards: a.shards,
         auto_failover: a.no_auto_failover.then_some(false),
@@ -204,7 +205,7 @@ async fn create(s: &Session, mut a: Create) -> Outcome {
 }
 
 /// Runs an operation, and shows its cluster.
-async fn show_after(s: &Session, ask: Request<Operation, OfCluster>) -> Outcome {
+async fn show_after(s: &Session, ask: Request<Operation, ClusterOutput>) -> Outcome {
     let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
     shown(s, &get(s, done.cluster.as_str()).await?)
 }
@@ -258,7 +259,7 @@ async fn stop(s: &Session, name: &str) -> Outcome {
 
 async fn delete(s: &Session, a: Delete) -> Outcome {
     if a.now {
-        return bin::purge(s, &a.name).await;
+        return recycle_bin::purge(s, &a.name).await;
     }
     let cluster = get(s, &a.name).await?;
     let body = DeleteCluster {
@@ -290,7 +291,7 @@ async fn resync(s: &Session, name: &str, nodes: Vec<String>, rewind: bool) -> Ou
     // A refusal comes before the request for --yes.
     if !s.common.yes
         && let Err(refusal) = s.try_plan(&ask).await
-        && matches!(refusal.kind, Kind::Conflict | Kind::NotFound | Kind::Forbidden)
+        && matches!(refusal.kind, ErrorKind::Conflict | ErrorKind::NotFound | ErrorKind::Forbidden)
     {
         return Err(refusal.into());
     }
@@ -454,16 +455,18 @@ impl Show for Cluster {
                 format!("{}: {}", n.name, super::resize::in_words(n.size.as_ref()?)),
             ))
         }));
-        let receiver =
-            self.nodes.iter().find(|n| n.receives_clients && self.mode == Mode::MultiPrimary);
+        let receiver = self
+            .nodes
+            .iter()
+            .find(|n| n.receives_clients && self.mode == ClusterMode::MultiPrimary);
         fields.extend(receiver.map(|n| ("clients are sent to", n.name.clone())));
         fields.extend(super::node_limits::fields(&self.nodes));
         fields.extend(
-            self.copy.iter().filter(|_| self.deleted_at.is_none()).flat_map(staging::fields),
+            self.copy.iter().filter(|_| self.deleted_at.is_none()).flat_map(test_copies::fields),
         );
         fields.extend(super::maintenance::fields(self));
         fields
-            .extend(self.point_in_time.as_ref().map(|p| ("point-in-time recovery", log::line(p))));
+            .extend(self.point_in_time.as_ref().map(|p| ("point-in-time recovery", pitr::line(p))));
         fields.extend(
             self.recoverability.last_drill_seconds.map(|d| ("last restore test", seconds(d))),
         );
@@ -503,8 +506,8 @@ fn mode(cluster: &Cluster) -> String {
 
 fn host_failure(cluster: &Cluster, failover: &mainstay_api_types::HostFailover) -> String {
     match cluster.mode {
-        Mode::MultiPrimary | Mode::Sharded => failover.sentence.clone(),
-        Mode::Single | Mode::PrimaryReplica => {
+        ClusterMode::MultiPrimary | ClusterMode::Sharded => failover.sentence.clone(),
+        ClusterMode::Single | ClusterMode::PrimaryReplica => {
             format!("{} (replication: {})", failover.sentence, replication(failover))
         }
     }

@@ -3,8 +3,8 @@
 use super::{
     cluster,
     console::{
-        keyboard::{Keyboard, Typed},
-        paper::Paper,
+        keyboard::{Keyboard, KeyboardInput},
+        renderer::ConsoleRenderer,
         statement::Statement,
     },
 };
@@ -16,10 +16,10 @@ use crate::{
     session::Session,
 };
 use mainstay_api_types::{
-    ConsoleAsked, ConsoleEnded, ConsoleError, ConsoleOpened, ConsolePrompt, ConsoleSaid, routes,
+    ConsoleEnded, ConsoleError, ConsoleInput, ConsoleOpened, ConsoleOutput, ConsolePrompt, routes,
 };
 use mainstay_client::Terminal;
-use mainstay_model::{Error, ErrorCode, Kind, node::NodeRole};
+use mainstay_model::{Error, ErrorCode, ErrorKind, node::NodeRole};
 use std::io::IsTerminal;
 use tokio::{
     io::BufReader,
@@ -56,7 +56,7 @@ pub(crate) async fn run(s: &Session, a: Connect) -> Outcome {
     );
     let mut terminal =
         s.client.terminal(&routes::open_terminal(&a.name, &node).with_query(&query)).await?;
-    let ConsoleSaid::Opened(opened) = terminal.next().await?.ok_or_else(cut)? else {
+    let ConsoleOutput::Opened(opened) = terminal.next().await?.ok_or_else(cut)? else {
         return Err(cut().into());
     };
     let interrupts = signal(SignalKind::interrupt()).map_err(Error::from)?;
@@ -74,8 +74,8 @@ fn cut() -> Error {
     )
 }
 
-fn line(text: String) -> ConsoleAsked {
-    ConsoleAsked::Line { text }
+fn line(text: String) -> ConsoleInput {
+    ConsoleInput::Line { text }
 }
 
 /// How it ended, as an exit code. Leaving is no failure, and neither is being sent away for the
@@ -108,18 +108,18 @@ async fn by_hand(
 ) -> Outcome {
     note(greeting(opened));
     let mut keyboard = Keyboard::open()?;
-    let mut paper = Paper::default();
+    let mut paper = ConsoleRenderer::default();
     let mut types = false;
     loop {
         tokio::select! {
             said = terminal.next() => match said {
-                Ok(Some(ConsoleSaid::Prompt(prompt))) => {
+                Ok(Some(ConsoleOutput::Prompt(prompt))) => {
                     if !types {
                         keyboard.ask(prompt.text);
                     }
                     types = true;
                 }
-                Ok(Some(ConsoleSaid::Ended(ended))) => {
+                Ok(Some(ConsoleOutput::Ended(ended))) => {
                     keyboard.leave(types);
                     return over(&ended);
                 }
@@ -136,15 +136,15 @@ async fn by_hand(
             typed = keyboard.typed(), if types => {
                 types = false;
                 match typed {
-                    Typed::Line(text) => terminal.tell(&line(text)).await?,
-                    Typed::Interrupted => terminal.tell(&ConsoleAsked::Cancel).await?,
-                    Typed::Ended => {
+                    KeyboardInput::Line(text) => terminal.tell(&line(text)).await?,
+                    KeyboardInput::Interrupted => terminal.tell(&ConsoleInput::Cancel).await?,
+                    KeyboardInput::Ended => {
                         keyboard.leave(false);
                         return Ok(Exit::Done);
                     }
                 }
             }
-            _ = interrupts.recv(), if !types => terminal.tell(&ConsoleAsked::Cancel).await?,
+            _ = interrupts.recv(), if !types => terminal.tell(&ConsoleInput::Cancel).await?,
         }
     }
 }
@@ -152,7 +152,7 @@ async fn by_hand(
 // ---- a script ----
 
 /// What one line, or the end of the input, came to.
-enum Came {
+enum LineOutcome {
     Prompt(ConsolePrompt),
     Failed(ConsoleError),
     Ended(ConsoleEnded),
@@ -161,12 +161,16 @@ enum Came {
 async fn script(mut terminal: Terminal, format: Format, mut interrupts: Signal) -> Outcome {
     let mut lines = Lines::new(BufReader::new(tokio::io::stdin()));
     let is_shown = std::io::stdout().is_terminal();
-    let mut out =
-        Out { format, is_shown, paper: Paper::default(), statement: Statement::default() };
+    let mut out = ConsolePrinter {
+        format,
+        is_shown,
+        paper: ConsoleRenderer::default(),
+        statement: Statement::default(),
+    };
     let mut at = match out.until_prompt(&mut terminal, &mut interrupts).await? {
-        Came::Prompt(prompt) => prompt,
-        Came::Failed(e) => return Err(failed(&e)),
-        Came::Ended(ended) => return over(&ended),
+        LineOutcome::Prompt(prompt) => prompt,
+        LineOutcome::Failed(e) => return Err(failed(&e)),
+        LineOutcome::Ended(ended) => return over(&ended),
     };
     let unread = |e: Error| Failure::usage(format!("standard input: {}", e.message));
     loop {
@@ -183,55 +187,55 @@ async fn script(mut terminal: Terminal, format: Format, mut interrupts: Signal) 
         let was_end = text == ";" && at.more;
         terminal.tell(&line(text)).await?;
         match out.until_prompt(&mut terminal, &mut interrupts).await? {
-            Came::Prompt(prompt) if was_end && prompt.more => {
+            LineOutcome::Prompt(prompt) if was_end && prompt.more => {
                 return Err(Failure::usage(
                     "the last statement is incomplete: a quote, comment or parenthesis is not closed",
                 ));
             }
-            Came::Prompt(prompt) => at = prompt,
-            Came::Failed(e) => return Err(failed(&e)),
-            Came::Ended(ended) => return over(&ended),
+            LineOutcome::Prompt(prompt) => at = prompt,
+            LineOutcome::Failed(e) => return Err(failed(&e)),
+            LineOutcome::Ended(ended) => return over(&ended),
         }
     }
 }
 
 fn failed(e: &ConsoleError) -> Failure {
     let exit = if e.code.as_deref() == Some("refused") {
-        Exit::of(&Error::new(Kind::Conflict, ErrorCode::Refused, ""))
+        Exit::of(&Error::new(ErrorKind::Conflict, ErrorCode::Refused, ""))
     } else {
         Exit::Failed
     };
     Failure::new(exit, String::new())
 }
 
-struct Out {
+struct ConsolePrinter {
     format: Format,
     /// Whether standard output is a terminal.
     is_shown: bool,
-    paper: Paper,
+    paper: ConsoleRenderer,
     statement: Statement,
 }
 
-impl Out {
+impl ConsolePrinter {
     async fn until_prompt(
         &mut self,
         terminal: &mut Terminal,
         interrupts: &mut Signal,
-    ) -> Outcome<Came> {
+    ) -> Outcome<LineOutcome> {
         let mut error = None;
         loop {
             let said = tokio::select! {
                 said = terminal.next() => said?,
                 _ = interrupts.recv() => {
-                    terminal.tell(&ConsoleAsked::Cancel).await?;
+                    terminal.tell(&ConsoleInput::Cancel).await?;
                     continue;
                 }
             };
             match said {
-                Some(ConsoleSaid::Prompt(prompt)) => {
-                    return Ok(error.map_or(Came::Prompt(prompt), Came::Failed));
+                Some(ConsoleOutput::Prompt(prompt)) => {
+                    return Ok(error.map_or(LineOutcome::Prompt(prompt), LineOutcome::Failed));
                 }
-                Some(ConsoleSaid::Ended(ended)) => return Ok(Came::Ended(ended)),
+                Some(ConsoleOutput::Ended(ended)) => return Ok(LineOutcome::Ended(ended)),
                 None => {
                     return Err(Error::unavailable(
                         ErrorCode::ServerUnreachable,
@@ -255,7 +259,7 @@ impl Out {
 
     /// What belongs on standard output and what on standard error, so that the file of an export
     /// has nothing else in it.
-    fn printed(&mut self, said: ConsoleSaid) -> (Vec<u8>, String) {
+    fn printed(&mut self, said: ConsoleOutput) -> (Vec<u8>, String) {
         if self.format != Format::Table {
             let beside =
                 if failure(&said).is_some() { self.paper.of(&said) } else { String::new() };
@@ -268,12 +272,14 @@ impl Out {
             );
         }
         match said {
-            ConsoleSaid::Data { bytes } if !self.is_shown => (bytes, String::new()),
-            ConsoleSaid::Error(_) | ConsoleSaid::Notice { .. } => (vec![], self.paper.of(&said)),
-            ConsoleSaid::Done(mut done) => {
+            ConsoleOutput::Data { bytes } if !self.is_shown => (bytes, String::new()),
+            ConsoleOutput::Error(_) | ConsoleOutput::Notice { .. } => {
+                (vec![], self.paper.of(&said))
+            }
+            ConsoleOutput::Done(mut done) => {
                 let cut = done.cut.take().unwrap_or_default();
                 let is_export = done.tag.as_deref().is_some_and(|tag| tag.starts_with("COPY "));
-                let end = self.paper.of(&ConsoleSaid::Done(done));
+                let end = self.paper.of(&ConsoleOutput::Done(done));
                 if is_export { (vec![], end + &cut) } else { (end.into(), cut) }
             }
             said => (self.paper.of(&said).into(), String::new()),
@@ -282,10 +288,10 @@ impl Out {
 }
 
 /// An incomplete result is a failure too: a script would take it for the whole.
-fn failure(said: &ConsoleSaid) -> Option<ConsoleError> {
+fn failure(said: &ConsoleOutput) -> Option<ConsoleError> {
     match said {
-        ConsoleSaid::Error(e) => Some(e.clone()),
-        ConsoleSaid::Done(done) => {
+        ConsoleOutput::Error(e) => Some(e.clone()),
+        ConsoleOutput::Done(done) => {
             done.cut.clone().map(|message| ConsoleError { message, ..ConsoleError::default() })
         }
         _ => None,
@@ -297,12 +303,17 @@ mod tests {
     use super::*;
     use mainstay_api_types::{ConsoleColumn, ConsoleDone};
 
-    fn out(format: Format, is_shown: bool) -> Out {
-        Out { format, is_shown, paper: Paper::default(), statement: Statement::default() }
+    fn out(format: Format, is_shown: bool) -> ConsolePrinter {
+        ConsolePrinter {
+            format,
+            is_shown,
+            paper: ConsoleRenderer::default(),
+            statement: Statement::default(),
+        }
     }
 
-    fn done(tag: &str, cut: Option<&str>) -> ConsoleSaid {
-        ConsoleSaid::Done(ConsoleDone {
+    fn done(tag: &str, cut: Option<&str>) -> ConsoleOutput {
+        ConsoleOutput::Done(ConsoleDone {
             tag: Some(tag.into()),
             cut: cut.map(Into::into),
             ..ConsoleDone::default()
@@ -312,11 +323,11 @@ mod tests {
     #[test]
     fn an_export_has_its_bytes_and_nothing_else() {
         let row = b"1\t\xff\x1b\n";
-        let copied = || ConsoleSaid::Data { bytes: row.into() };
+        let copied = || ConsoleOutput::Data { bytes: row.into() };
         let mut file = out(Format::Table, false);
         assert_eq!(file.printed(done("INSERT 0 1", None)), ("INSERT 0 1\n".into(), String::new()));
         assert_eq!(file.printed(copied()), (row.into(), String::new()));
-        assert_eq!(file.printed(ConsoleSaid::notice("careful")), (vec![], "careful\n".into()));
+        assert_eq!(file.printed(ConsoleOutput::notice("careful")), (vec![], "careful\n".into()));
         assert_eq!(file.printed(done("COPY 1", None)), (vec![], "COPY 1\n".into()));
         assert_eq!(
             out(Format::Table, true).printed(copied()).0,
@@ -329,7 +340,7 @@ mod tests {
     fn an_incomplete_result_is_a_failure() {
         for format in [Format::Table, Format::Json] {
             let mut out = out(format, false);
-            out.printed(ConsoleSaid::Columns {
+            out.printed(ConsoleOutput::Columns {
                 columns: vec![ConsoleColumn { name: "a".into(), r#type: None, numeric: true }],
             });
             let end = done("SELECT 1", Some("truncated: a row is too large"));

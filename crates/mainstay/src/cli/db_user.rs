@@ -12,7 +12,7 @@ use mainstay_api_types::{
     Confirm, CreateDatabase, CreateDbUser, Database, DbUser, PatchDbUser, ReplicationSlot,
     RotateDbUser, routes,
 };
-use mainstay_model::{Time, amount::write_duration};
+use mainstay_model::{Time, amount::format_duration};
 
 pub(crate) async fn database(s: &Session, verb: DatabaseVerb) -> Outcome {
     let shown = match verb {
@@ -155,7 +155,7 @@ async fn rotate(s: &Session, Rotate { one, overlap }: Rotate) -> Outcome<()> {
     let Some(_) = s.perform(ask).await? else { return Ok(()) };
     credentials(s, &one).await?;
     if let Some(seconds) = overlap {
-        let time = write_duration(u64::from(seconds) * 1000);
+        let time = format_duration(u64::from(seconds) * 1000);
         note(format!(
             "the old password works for {time}; `mainstay db-user end-overlap` ends it earlier"
         ));
@@ -215,7 +215,7 @@ fn user_notes(user: &DbUser, now: Time) -> Option<String> {
         user.connection_limit.map(|limit| format!("connection limit {limit}")),
         user.statement_timeout_ms
             .filter(|ms| *ms > 0)
-            .map(|ms| format!("statement timeout {}", write_duration(ms.into()))),
+            .map(|ms| format!("statement timeout {}", format_duration(ms.into()))),
     ];
     Some(Vec::from_iter(notes.into_iter().flatten()).join("; ")).filter(|notes| !notes.is_empty())
 }

@@ -9,7 +9,7 @@ use crate::{
 use mainstay_api_types::{
     Disk, DiskUse, DiskUseKind, FreeDiskSpace, FreedDiskSpace, ReleasedReserve, routes,
 };
-use mainstay_model::text::count;
+use mainstay_model::text::pluralize;
 
 pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
@@ -150,7 +150,7 @@ impl Row for Disk {
                 if days < 1.0 {
                     "less than a day".into()
                 } else {
-                    count(days.round() as u64, "day")
+                    pluralize(days.round() as u64, "day")
                 }
             }),
             bytes(self.reserve_bytes),

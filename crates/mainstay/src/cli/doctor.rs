@@ -9,7 +9,7 @@ use crate::{
 use mainstay_api_types::{
     AcceptFinding, DoctorReport, Finding, FindingObject, FindingState, ReopenFinding, routes,
 };
-use mainstay_model::{project, text::count};
+use mainstay_model::{project, text::pluralize};
 
 /// How many objects a row of the table names.
 const NAMES_SHOWN: usize = 3;
@@ -89,7 +89,7 @@ fn row(finding: &Finding) -> Vec<String> {
 
 fn label(finding: &Finding, object: &FindingObject) -> String {
     match (finding.object_kind.as_str(), object.project.as_deref()) {
-        ("cluster", Some(project)) if project != project::DEFAULT => {
+        ("cluster", Some(project)) if project != project::DEFAULT_NAME => {
             format!("{project}/{}", object.name)
         }
         ("cluster" | "installation", _) => object.name.clone(),
@@ -129,7 +129,7 @@ fn summary(report: &DoctorReport) -> String {
     let with = |state: FindingState| {
         report.findings.iter().filter(|finding| finding.state == state).count()
     };
-    let open = count(with(FindingState::Open), "open finding");
+    let open = pluralize(with(FindingState::Open), "open finding");
     let mut lines = vec![format!(
         "{open}, {} not checked, {} accepted",
         with(FindingState::Unknown),

@@ -21,7 +21,7 @@ use std::{
 use tempfile::NamedTempFile;
 
 #[derive(Serialize)]
-struct Downloaded {
+struct DownloadReport {
     backup: String,
     file: PathBuf,
     bytes: u64,
@@ -36,7 +36,7 @@ pub(crate) async fn run(s: &Session, a: Download) -> Outcome {
         return Ok(Exit::Done);
     }
     let written = save(s, &routes::download_backup(&backup), &a.file).await?;
-    s.show(&Downloaded { backup, file: a.file, bytes: written, encrypted: false })?;
+    s.show(&DownloadReport { backup, file: a.file, bytes: written, encrypted: false })?;
     Ok(Exit::Done)
 }
 
@@ -102,7 +102,7 @@ async fn fetch(
     Ok(written)
 }
 
-impl Show for Downloaded {
+impl Show for DownloadReport {
     fn people(&self) -> String {
         card(&[
             ("file", self.file.display().to_string()),

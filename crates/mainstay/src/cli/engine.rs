@@ -9,7 +9,7 @@ use crate::{
 };
 use mainstay_api_types::{Engine, routes};
 use mainstay_model::{
-    amount::{write_duration, write_size},
+    amount::{format_duration, format_size},
     engine::{Parameter, ParameterKind},
 };
 
@@ -33,9 +33,9 @@ pub(crate) async fn run(s: &Session, verb: EngineVerb) -> Outcome {
                 );
             }
         }
-        EngineVerb::Show { engine } => {
-            s.show(&s.get(routes::show_engine(mainstay_model::build::read_spec(&engine).0)).await?)?
-        }
+        EngineVerb::Show { engine } => s.show(
+            &s.get(routes::show_engine(mainstay_model::build::parse_spec(&engine).0)).await?,
+        )?,
     }
     Ok(Exit::Done)
 }
@@ -80,7 +80,7 @@ impl Show for Engine {
             ("purpose", self.purpose.clone()),
             ("available", yes_no(self.available)),
             ("versions", self.versions.join(", ")),
-            ("builds", mainstay_model::build::summary(&self.builds)),
+            ("builds", mainstay_model::build::describe_builds(&self.builds)),
             ("to install", self.install_hint.clone()),
             ("modes", modes(self)),
             ("capabilities", self.capabilities.join(", ")),
@@ -118,9 +118,11 @@ fn range(kind: &ParameterKind) -> String {
     match kind {
         ParameterKind::Integer { min, max, .. } => format!("{min} to {max}"),
         ParameterKind::Decimal { min, max } => format!("{min} to {max}"),
-        ParameterKind::Size { min, max } => format!("{} to {}", write_size(*min), write_size(*max)),
+        ParameterKind::Size { min, max } => {
+            format!("{} to {}", format_size(*min), format_size(*max))
+        }
         ParameterKind::Duration { min, max } => {
-            format!("{} to {}", write_duration(*min), write_duration(*max))
+            format!("{} to {}", format_duration(*min), format_duration(*max))
         }
         ParameterKind::Text { .. } => "text".into(),
         ParameterKind::Boolean => "on, off".into(),

@@ -10,10 +10,10 @@ use crate::{
 };
 use mainstay_api_types::{
     ExtractRequest, OpenBackup,
-    output::{Copied, RestoredFiles},
+    output::{CopiedItem, RestoredFiles},
     routes,
 };
-use mainstay_model::{Error, ErrorCode, Kind};
+use mainstay_model::{Error, ErrorCode, ErrorKind};
 use serde::Serialize;
 use std::{
     path::{Path, PathBuf},
@@ -104,7 +104,7 @@ async fn to_file(s: &Session, source: OpenBackup, name: &str, file: &Path) -> Ou
     let closed = s.send(&close).await;
     let (bytes, partial) = written?;
     closed?;
-    s.show(&Written { table: name.into(), file: file.into(), bytes, partial })
+    s.show(&ExportReport { table: name.into(), file: file.into(), bytes, partial })
 }
 
 /// Waits until the backup is open, and returns whether only a part of it was restored.
@@ -113,7 +113,7 @@ async fn opened(s: &Session, operation: &str) -> Outcome<bool> {
     loop {
         match s.client.send(&routes::show_backup_contents(operation)).await {
             Ok(contents) => return Ok(contents.partial),
-            Err(e) if e.code == ErrorCode::NotOpen || e.kind == Kind::Unavailable => {}
+            Err(e) if e.code == ErrorCode::NotOpen || e.kind == ErrorKind::Unavailable => {}
             Err(e) => return Err(e.into()),
         }
         let now = s.get(routes::show_operation(operation)).await?;
@@ -130,7 +130,7 @@ const FULL: &str = "the whole backup";
 #[derive(Serialize)]
 struct CopyResult {
     #[serde(flatten)]
-    copied: Copied,
+    copied: CopiedItem,
     restored: Option<RestoredFiles>,
 }
 
@@ -151,14 +151,14 @@ impl Show for CopyResult {
 }
 
 #[derive(Serialize)]
-struct Written {
+struct ExportReport {
     table: String,
     file: PathBuf,
     bytes: u64,
     partial: bool,
 }
 
-impl Show for Written {
+impl Show for ExportReport {
     fn people(&self) -> String {
         let restored = if self.partial { PARTIAL } else { FULL };
         card(&[

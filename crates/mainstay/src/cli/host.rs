@@ -12,7 +12,7 @@ use mainstay_api_types::{
     ChangeHost, CreateHostToken, Host, HostDrain, HostMove, HostRemoved, HostReplacement,
     HostToken, OperationStatus, Price, RemoveHost, ReplaceHost, request::Request, routes,
 };
-use mainstay_model::text::count;
+use mainstay_model::text::pluralize;
 
 pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
@@ -99,7 +99,7 @@ async fn drain(s: &Session, host: &str) -> Outcome<()> {
     let names = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
     let would = format!(
         "move {}{names} from host {} to other hosts",
-        count(host.node_count, "node"),
+        pluralize(host.node_count, "node"),
         host.name
     );
     if host.node_count > 0 && !s.is_dry_run() {
@@ -197,7 +197,7 @@ pub(super) async fn offer_to_destroy(s: &Session, host: &Host) -> Outcome<bool> 
     session::is_agreed(&format!(
         "The machine of host {} costs {}. Destroy it?",
         host.name,
-        Price::in_words(machine.price.as_ref(), 1)
+        Price::format_total(machine.price.as_ref(), 1)
     ))
     .await
 }
@@ -314,7 +314,7 @@ impl Show for Host {
                         "{} at {}, {}",
                         m.plan,
                         m.provider,
-                        Price::in_words(m.price.as_ref(), 1)
+                        Price::format_total(m.price.as_ref(), 1)
                     )
                 }),
             ),

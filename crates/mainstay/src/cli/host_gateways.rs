@@ -6,7 +6,7 @@ use crate::{
     session::Session,
 };
 use mainstay_api_types::{Host, routes};
-use mainstay_model::text::count;
+use mainstay_model::text::pluralize;
 
 /// A host that fails does not keep the others from being done.
 pub(super) async fn replace(s: &Session, names: &[String]) -> Outcome<()> {
@@ -41,7 +41,7 @@ fn effect(host: &Host) -> Option<String> {
             "replace the gateway on host {name} if it is outdated, which closes all connections through that host"
         ));
     };
-    let connections = count(gateway.draining_connections(), "connection");
+    let connections = pluralize(gateway.draining_connections(), "connection");
     (!gateway.draining.is_empty())
         .then(|| format!("close {connections} of replaced gateways on host {name}"))
 }

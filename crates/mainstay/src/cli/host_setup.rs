@@ -12,7 +12,7 @@ use crate::{
     session::{self, Session},
 };
 use mainstay_api_types::{AddHost, SshAccess, SshKey, UpgradeHosts, request::Request, routes};
-use mainstay_model::{ErrorCode, Secret, fleet::SshLogin, host};
+use mainstay_model::{ErrorCode, Secret, fleet::SshLogin, host_name};
 use std::path::PathBuf;
 
 const USUAL_KEYS: [&str; 3] = ["id_ed25519", "id_ecdsa", "id_rsa"];
@@ -97,7 +97,7 @@ pub(super) async fn access<R, O>(
 
 /// A private key is sent unasked only to a server on this machine.
 fn usual_keys(s: &Session) -> Vec<PathBuf> {
-    let server = host::with_port("server", host::of_url(s.client.server()))
+    let server = host_name::parse_with_port("server", host_name::url_authority(s.client.server()))
         .ok()
         .and_then(|(host, _)| host.parse::<std::net::IpAddr>().ok());
     let dir = std::env::home_dir()

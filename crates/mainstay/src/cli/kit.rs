@@ -5,7 +5,7 @@ use crate::{
     input,
     output::note,
 };
-use mainstay_api_types::{AddStorage, Found, FoundBackup, KIT_FORMAT, RecoveryKit};
+use mainstay_api_types::{AddStorage, FoundBackup, FoundRepositoryView, KIT_FORMAT, RecoveryKit};
 use mainstay_model::{Secret, secret};
 use std::path::Path;
 
@@ -25,7 +25,7 @@ pub fn read(file: &Path) -> Outcome<Key> {
         return of_kit(&text)
             .map_err(|why| Failure::usage(format!("the recovery kit {} {why}", file.display())));
     }
-    let key = secret::recovery_key(&text).map_err(|e| input::about(file, &e))?;
+    let key = secret::parse_recovery_key(&text).map_err(|e| input::about(file, &e))?;
     Ok(Key { key, made_at: None, storages: vec![], engines: vec![] })
 }
 
@@ -57,16 +57,16 @@ fn of_kit(text: &str) -> Result<Key, String> {
 }
 
 /// What is to come back, where several storages may have it.
-pub enum Wanted<'a> {
+pub enum KitTarget<'a> {
     ControlPlane,
     Cluster(&'a str),
 }
 
-impl Wanted<'_> {
-    fn is(&self, found: &Found) -> bool {
+impl KitTarget<'_> {
+    fn is(&self, found: &FoundRepositoryView) -> bool {
         match self {
-            Wanted::ControlPlane => found.holds == "control_plane",
-            Wanted::Cluster(name) => {
+            KitTarget::ControlPlane => found.holds == "control_plane",
+            KitTarget::Cluster(name) => {
                 found.holds == "cluster"
                     && (found.cluster.as_deref() == Some(name) || found.cluster_id == *name)
             }
@@ -78,12 +78,12 @@ impl Wanted<'_> {
 /// or with the one that was named. Whether that backup is the right one is decided when it is
 /// taken.
 pub fn newest(
-    looked: &[(usize, Vec<Found>)],
-    wanted: &Wanted<'_>,
+    looked: &[(usize, Vec<FoundRepositoryView>)],
+    wanted: &KitTarget<'_>,
     backup: Option<&str>,
 ) -> Outcome<usize> {
     let fits = |b: &&FoundBackup| b.error.is_none() && backup.is_none_or(|id| b.id == id);
-    let best = |found: &[Found]| {
+    let best = |found: &[FoundRepositoryView]| {
         let backups = found.iter().filter(|f| f.opens && wanted.is(f)).flat_map(|f| &f.backups);
         backups.filter(fits).map(|b| b.created_at).max()
     };
@@ -105,9 +105,9 @@ pub fn newest(
     }
     chosen.map(|(at, _)| at).ok_or_else(|| {
         let what = match wanted {
-            Wanted::ControlPlane => "a backup of Mainstay itself".to_string(),
-            Wanted::Cluster(name) => {
-                format!("a backup of a cluster {}", mainstay_model::error::shown(name))
+            KitTarget::ControlPlane => "a backup of Mainstay itself".to_string(),
+            KitTarget::Cluster(name) => {
+                format!("a backup of a cluster {}", mainstay_model::error::sanitize(name))
             }
         };
         Failure::new(
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
     use mainstay_model::Time;
 
-    fn found(holds: &str, cluster: &str, made: &[(i64, bool)]) -> Found {
+    fn found(holds: &str, cluster: &str, made: &[(i64, bool)]) -> FoundRepositoryView {
         let backup = |(at, good): &(i64, bool)| FoundBackup {
             id: format!("bk_{at}"),
             kind: "manual".into(),
@@ -139,7 +139,7 @@ mod tests {
             error: (!good).then(|| "torn".into()),
             doubt: None,
         };
-        Found {
+        FoundRepositoryView {
             holds: holds.into(),
             cluster: Some(cluster.into()),
             cluster_id: format!("cl_{cluster}"),
@@ -173,14 +173,14 @@ mod tests {
                 ],
             ),
         ];
-        let of = |wanted: Wanted<'_>, backup| {
+        let of = |wanted: KitTarget<'_>, backup| {
             newest(&looked, &wanted, backup).map_err(|f| f.exit as i32)
         };
-        assert_eq!(of(Wanted::Cluster("shop"), None), Ok(2));
-        assert_eq!(of(Wanted::Cluster("cl_shop"), Some("bk_5")), Ok(0));
-        assert_eq!(of(Wanted::ControlPlane, None), Ok(0));
-        assert_eq!(of(Wanted::Cluster("other"), None), Err(Exit::NotFound as i32));
-        assert_eq!(of(Wanted::Cluster("shop"), Some("bk_8")), Err(Exit::NotFound as i32));
+        assert_eq!(of(KitTarget::Cluster("shop"), None), Ok(2));
+        assert_eq!(of(KitTarget::Cluster("cl_shop"), Some("bk_5")), Ok(0));
+        assert_eq!(of(KitTarget::ControlPlane, None), Ok(0));
+        assert_eq!(of(KitTarget::Cluster("other"), None), Err(Exit::NotFound as i32));
+        assert_eq!(of(KitTarget::Cluster("shop"), Some("bk_8")), Err(Exit::NotFound as i32));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::{
 };
 use mainstay_api_types::{CliLoginStarted, CliSession, PollCliLogin, StartCliLogin, routes};
 use mainstay_client::Client;
-use mainstay_model::{Error, ErrorCode, Kind, Result, Secret};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result, Secret};
 use std::{
     io::IsTerminal,
     path::PathBuf,
@@ -108,7 +108,7 @@ async fn wait_for_approval(client: &Client, started: &CliLoginStarted) -> Result
             Ok(None) => {
                 Error::timed_out("nobody approved the login in time; run `mainstay login` again")
             }
-            Err(e) if e.kind == Kind::Unavailable => e,
+            Err(e) if e.kind == ErrorKind::Unavailable => e,
             Err(e) => return Err(e),
         };
         if Instant::now() >= deadline {
@@ -120,7 +120,7 @@ async fn wait_for_approval(client: &Client, started: &CliLoginStarted) -> Result
 /// A session that has ended already is no failure.
 async fn end_session(client: &Client, login: &Login) -> Result<()> {
     match client.with_token(Some(login.token.reveal())).send(&routes::sign_out()).await {
-        Err(e) if e.kind != Kind::Unauthenticated => Err(e),
+        Err(e) if e.kind != ErrorKind::Unauthenticated => Err(e),
         _ => Ok(()),
     }
 }

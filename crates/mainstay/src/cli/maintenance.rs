@@ -9,9 +9,9 @@ use crate::{
 use mainstay_api_types::{Cluster, LastMaintenance, MaintenanceWindow, routes};
 use mainstay_model::{
     Time,
-    amount::write_duration,
+    amount::format_duration,
     maintenance::{PendingUpdate, PendingUpdateKind},
-    timing::Window,
+    timing::RecurringWindow,
 };
 use serde::Serialize;
 
@@ -84,9 +84,9 @@ fn on_off(is_on: bool) -> &'static str {
 }
 
 fn when(window: &MaintenanceWindow) -> String {
-    let parsed = Window::parse(&window.window, &window.time_zone);
+    let parsed = RecurringWindow::parse(&window.window, &window.time_zone);
     let length = parsed
-        .map(|parsed| format!(", {} long", write_duration(parsed.minutes.unsigned_abs() * 60_000)))
+        .map(|parsed| format!(", {} long", format_duration(parsed.minutes.unsigned_abs() * 60_000)))
         .unwrap_or_default();
     format!("{} ({}){length}", window.window, window.time_zone)
 }

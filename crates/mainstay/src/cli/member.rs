@@ -7,7 +7,7 @@ use crate::{
     session::Session,
 };
 use mainstay_api_types::{AddMember, Invitation, Invite, LinkMade, Member, SetRole, routes};
-use mainstay_model::{role::Role, user::key};
+use mainstay_model::{role::Role, user::lookup_key};
 
 pub(crate) async fn run(s: &Session, verb: MemberVerb) -> Outcome {
     match verb {
@@ -23,7 +23,7 @@ pub(crate) async fn run(s: &Session, verb: MemberVerb) -> Outcome {
 }
 
 fn project(s: &Session) -> &str {
-    s.common.project.as_deref().unwrap_or(mainstay_model::project::DEFAULT)
+    s.common.project.as_deref().unwrap_or(mainstay_model::project::DEFAULT_NAME)
 }
 
 fn parsed(role: &str) -> Outcome<Role> {
@@ -79,7 +79,9 @@ async fn remove(s: &Session, user: &str) -> Outcome<()> {
 async fn note_mapped_role(s: &Session, user: &str) {
     let members = s.list(routes::list_members(project(s))).await.unwrap_or_default();
     let is_user = |member: &&Member| {
-        [&member.id, &member.name, &member.email].into_iter().any(|name| key(name) == key(user))
+        [&member.id, &member.name, &member.email]
+            .into_iter()
+            .any(|name| lookup_key(name) == lookup_key(user))
     };
     if let Some(role) = members.iter().find(is_user).and_then(|member| member.sso_role) {
         note(format!(

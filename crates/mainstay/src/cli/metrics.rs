@@ -12,24 +12,24 @@ use serde::Serialize;
 
 /// The curves of one node.
 #[derive(Serialize)]
-pub struct History {
+pub struct MetricsHistory {
     step_seconds: i64,
     times: Vec<i64>,
     #[serde(flatten)]
     node: NodeCurves,
 }
 
-pub(crate) async fn of(s: &Session, a: &One, query: &[(&str, &str)]) -> Outcome<History> {
+pub(crate) async fn of(s: &Session, a: &One, query: &[(&str, &str)]) -> Outcome<MetricsHistory> {
     let Curves { step_seconds, times, nodes, .. } =
         s.get(routes::show_curves(&a.cluster).with_query(query)).await?;
     let node = nodes
         .into_iter()
         .find(|n| n.name == a.node || n.id == a.node)
         .ok_or_else(|| Error::not_found("node", &a.node))?;
-    Ok(History { step_seconds, times, node })
+    Ok(MetricsHistory { step_seconds, times, node })
 }
 
-impl Show for History {
+impl Show for MetricsHistory {
     fn people(&self) -> String {
         let rows = self.node.series.iter().map(|(metric, values)| {
             let known: Vec<f64> = values.iter().copied().flatten().collect();

@@ -10,12 +10,12 @@ use crate::{
 };
 use mainstay_api_types::{
     DumpPart, MigrationPlan, MigrationRequest, MigrationSource, Operation, OperationStatus,
-    output::{Migrated, MigrationSummary},
+    output::{ClusterMigrated, MigrationSummary},
     routes,
 };
 use mainstay_model::{
-    host,
-    migration::{CheckResult, MigrationMethod, SourceTls},
+    host_name,
+    migration::{MigrationCheckResult, MigrationMethod, SourceTls},
 };
 use std::path::Path;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -55,7 +55,7 @@ async fn show(s: &Session, cluster: &str, follows: bool) -> Outcome {
     let found = if follows { follow::to_the_end(&s.client, found).await? } else { found };
     s.show(&found)?;
     if found.status == OperationStatus::Succeeded {
-        note(found.result::<Migrated>()?.summary.people());
+        note(found.result::<ClusterMigrated>()?.summary.people());
     }
     Ok(Exit::Done)
 }
@@ -97,10 +97,13 @@ async fn start(s: &Session, a: Start) -> Outcome {
     if s.is_dry_run() {
         for check in plan.checks.iter_mut().filter(|check| check.name == "dump" && a.file.is_some())
         {
-            (check.result, check.detail, check.fix) =
-                (CheckResult::Warning, "not checked, as a dry run does not upload it".into(), None);
+            (check.result, check.detail, check.fix) = (
+                MigrationCheckResult::Warning,
+                "not checked, as a dry run does not upload it".into(),
+                None,
+            );
         }
-        plan.possible = plan.checks.iter().all(|check| check.result != CheckResult::Stop);
+        plan.possible = plan.checks.iter().all(|check| check.result != MigrationCheckResult::Stop);
         s.show(&plan)?;
         return if plan.possible { Ok(Exit::Done) } else { Err(impossible()) };
     }
@@ -161,7 +164,7 @@ async fn cut_over(s: &Session, cluster: &str) -> Outcome {
 /// Nothing is to be shown where the end was not waited for.
 fn ended(s: &Session, done: Option<Operation>, cluster: &str) -> Outcome {
     let Some(done) = done else { return Ok(Exit::Done) };
-    s.show(&done.result::<Migrated>()?.summary)?;
+    s.show(&done.result::<ClusterMigrated>()?.summary)?;
     note(format!("next: mainstay cluster credentials {cluster}"));
     Ok(Exit::Done)
 }
@@ -226,7 +229,7 @@ fn source(from: &str, access: Access) -> Outcome<MigrationSource> {
     }
     let user = decoded(login).ok_or_else(form)?;
     let database = decoded(database).ok_or_else(form)?;
-    let (host, port) = host::with_port("--from", host)?;
+    let (host, port) = host_name::parse_with_port("--from", host)?;
     let tls = match access.tls {
         None | Some(Tls::Verify) => SourceTls::Verify,
         Some(Tls::Require) => SourceTls::Require,

@@ -183,7 +183,7 @@ impl Row for Node {
 
 fn lag(node: &Node) -> String {
     or_dash(node.lag_bytes, |lag| {
-        if node.lag_unit.is_bytes() { bytes(lag) } else { node.lag_unit.amount(lag) }
+        if node.lag_unit.is_bytes() { bytes(lag) } else { node.lag_unit.format_amount(lag) }
     })
 }
 

@@ -2,7 +2,7 @@
 
 use crate::output::bytes;
 use mainstay_api_types::{LimitEffect, LimitName, Node, NodeLimit};
-use mainstay_model::{node::NodeRole, text::count};
+use mainstay_model::{node::NodeRole, text::pluralize};
 
 /// One field for each kind of limit, of the primary that is nearest to it.
 pub fn fields(nodes: &[Node]) -> Vec<(&'static str, String)> {
@@ -41,7 +41,7 @@ fn usage(limit: &NodeLimit) -> String {
     };
     match limit.days_to_full {
         Some(days) if days < 1.0 => format!("{used}; full in less than a day"),
-        Some(days) => format!("{used}; full in {}", count(days.round() as u64, "day")),
+        Some(days) => format!("{used}; full in {}", pluralize(days.round() as u64, "day")),
         None if limit.effect == LimitEffect::Evicts => {
             format!("{used}; keys are evicted at the limit")
         }

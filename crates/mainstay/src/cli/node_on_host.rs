@@ -9,7 +9,7 @@ use crate::{
 use mainstay_control::plan::clusters::urls::encoded;
 use mainstay_model::node::NodeRole;
 use mainstay_rpc::{
-    Agent,
+    AgentClient,
     verbs::{CloseNode, OpenNode},
 };
 use serde::Serialize;
@@ -24,16 +24,16 @@ struct Login {
     password: String,
 }
 
-fn agent(common: &Common, asked: &LocalNode) -> Outcome<Agent> {
+fn agent(common: &Common, asked: &LocalNode) -> Outcome<AgentClient> {
     let dir =
         asked.data_dir.clone().or(common.data_dir.clone()).unwrap_or_else(data_dir::default_path);
     let silent = "Mainstay does not answer on this machine; start it with `mainstay up`, or run this as the user that runs it";
-    Ok(Agent::on_socket(data_dir::socket(&data_dir::resolve(&dir)?, "agent.sock")?)?
-        .when_silent(silent))
+    Ok(AgentClient::local(data_dir::socket(&data_dir::resolve(&dir)?, "agent.sock")?)?
+        .with_unreachable_message(silent))
 }
 
 pub(crate) async fn open(common: &Common, asked: &LocalNode) -> Outcome<()> {
-    let node = agent(common, asked)?.look(&OpenNode { name: asked.node.clone() }).await?;
+    let node = agent(common, asked)?.call(&OpenNode { name: asked.node.clone() }).await?;
     let database = node.database.map(|name| format!("/{}", encoded(&name))).unwrap_or_default();
     let url = format!("{}://{}@{}{database}", node.url_scheme, encoded(&node.user), node.address);
     let login = Login {
@@ -47,7 +47,7 @@ pub(crate) async fn open(common: &Common, asked: &LocalNode) -> Outcome<()> {
 }
 
 pub(crate) async fn stop(common: &Common, asked: &LocalNode) -> Outcome<()> {
-    agent(common, asked)?.look(&CloseNode { name: asked.node.clone() }).await?;
+    agent(common, asked)?.call(&CloseNode { name: asked.node.clone() }).await?;
     note(format!("node {} is stopped and keeps its data", asked.node));
     Ok(())
 }

@@ -30,7 +30,7 @@ fn secret(file: &Option<PathBuf>) -> Outcome<Option<String>> {
 
 /// What was added, and the secret that was drawn for it here: the server never shows one.
 #[derive(Serialize)]
-struct Added {
+struct AddedNotifier {
     #[serde(flatten)]
     notifier: Notifier,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -59,7 +59,7 @@ async fn add(s: &Session, a: Add) -> Outcome<()> {
     let Some(notifier) = s.at_once(routes::add_notifier(&body), &would).await? else {
         return Ok(());
     };
-    let added = Added { notifier, secret: drawn };
+    let added = AddedNotifier { notifier, secret: drawn };
     s.show(&added)?;
     if added.secret.is_some() {
         note("the secret is shown only once; the receiver needs it to check the signatures");
@@ -186,7 +186,7 @@ impl Show for Notifier {
     }
 }
 
-impl Show for Added {
+impl Show for AddedNotifier {
     fn people(&self) -> String {
         let secret =
             self.secret.as_ref().map(|s| format!("\n\n{}", card(&[("secret", s.clone())])));

@@ -10,7 +10,7 @@ use crate::{
 use mainstay_api_types::{
     self as dto, Backup, Cluster, Confirm, OffsiteRestorePoint, PatchCluster, routes,
 };
-use mainstay_model::{backup::BackupStatus, text::count};
+use mainstay_model::{backup::BackupStatus, text::pluralize};
 use serde::Serialize;
 
 #[derive(Serialize)]
@@ -120,7 +120,7 @@ pub(super) async fn use_storage(s: &Session, a: UseStorage) -> Outcome {
         0 => Ok(Exit::Done),
         failed => Err(Failure::new(
             Exit::Failed,
-            format!("storage {} got no backup of {}", storage.name, count(failed, "cluster")),
+            format!("storage {} got no backup of {}", storage.name, pluralize(failed, "cluster")),
         )),
     }
 }

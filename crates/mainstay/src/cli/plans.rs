@@ -7,7 +7,7 @@ use crate::{
     session::Session,
 };
 use mainstay_api_types::{SizePlan, routes};
-use mainstay_model::amount::about;
+use mainstay_model::amount::approximate_size;
 
 pub(crate) async fn run(s: &Session, verb: PlanVerb) -> Outcome {
     match verb {
@@ -25,8 +25,8 @@ impl Row for SizePlan {
         vec![
             self.name.clone(),
             self.cpus.to_string(),
-            about(self.memory_bytes),
-            about(self.storage_bytes),
+            approximate_size(self.memory_bytes),
+            approximate_size(self.storage_bytes),
             or_dash(self.price_per_month, |price| price.to_string()),
             self.unavailable.clone().or(shared).unwrap_or_default(),
         ]

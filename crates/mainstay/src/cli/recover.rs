@@ -3,7 +3,7 @@
 use super::{
     cluster, kit,
     recover_list::listed,
-    recover_sources::{Looking, Source, data_dir_of, sources, spec},
+    recover_sources::{RepositoryFinder, Source, data_dir_of, sources, spec},
 };
 use crate::{
     args::{Common, named_dirs, recover::Recover},
@@ -13,7 +13,7 @@ use crate::{
     process::{
         data_dir,
         own_backup::Kit,
-        recover::{self, Rebuilt, Server},
+        recover::{self, RebuiltControlPlane, Server},
         recover_advice, up,
     },
     session::{Begun, Session, choose},
@@ -24,7 +24,7 @@ use mainstay_api_types::{
     routes,
 };
 use mainstay_control::requests::storages::deleted;
-use mainstay_model::{Error, ErrorCode, Secret, Time, amount::about, control_plane_key};
+use mainstay_model::{Error, ErrorCode, Secret, Time, amount::approximate_size, control_plane_key};
 use serde::Serialize;
 use std::path::PathBuf;
 
@@ -49,14 +49,14 @@ pub(crate) async fn run(common: Common, a: Recover) -> Outcome {
         .map(|time| deleted::past_time(&time, up::now()))
         .transpose()?;
     let backup = a.backup.filter(|backup| !mainstay_model::restore::is_latest(backup));
-    let wanted = Wanted { cluster: a.cluster, backup, name: a.name, as_of };
-    let looking = Looking { server: server.as_ref(), key: &key.key, as_of };
+    let wanted = RecoverSelection { cluster: a.cluster, backup, name: a.name, as_of };
+    let looking = RepositoryFinder { server: server.as_ref(), key: &key.key, as_of };
     for source in &sources {
         looking.warn_of_deletions(source, sources.len() > 1).await;
     }
     let what = match &wanted.cluster {
-        _ if a.control_plane => kit::Wanted::ControlPlane,
-        Some(name) => kit::Wanted::Cluster(name),
+        _ if a.control_plane => kit::KitTarget::ControlPlane,
+        Some(name) => kit::KitTarget::Cluster(name),
         None => {
             return listed(
                 &looking.all(&sources).await?,
@@ -66,7 +66,7 @@ pub(crate) async fn run(common: Common, a: Recover) -> Outcome {
         }
     };
     if server.is_none()
-        && let kit::Wanted::Cluster(name) = &what
+        && let kit::KitTarget::Cluster(name) = &what
     {
         // Reading may take minutes, and is in vain without the engine.
         let known = key.engines.iter().find(|(cluster, ..)| cluster == name);
@@ -89,7 +89,7 @@ pub(crate) async fn run(common: Common, a: Recover) -> Outcome {
 }
 
 /// What is to come back.
-struct Wanted {
+struct RecoverSelection {
     cluster: Option<String>,
     backup: Option<String>,
     name: Option<String>,
@@ -107,7 +107,7 @@ fn asked(common: &Common) -> Outcome<Option<Session>> {
     Ok(Some(Session::open(common.clone(), Begun::default())?))
 }
 
-async fn at_server(s: &Session, from: Source, wanted: &Wanted, key: &Secret) -> Outcome {
+async fn at_server(s: &Session, from: Source, wanted: &RecoverSelection, key: &Secret) -> Outcome {
     let (storage, place) = from.parts();
     let key = key.reveal().to_string();
     let cluster = wanted.cluster.as_deref().unwrap_or_default();
@@ -154,7 +154,11 @@ async fn begin(s: &Session, mut body: mainstay_api_types::Recover) -> Outcome<Op
                 installed.clone_from(&e.install);
                 // `engine install` needs a server, which may not run here.
                 let needs = e.install.iter().map(|offer| {
-                    format!("{} ({} to download)", offer.label(), about(offer.download_bytes()))
+                    format!(
+                        "{} ({} to download)",
+                        offer.label(),
+                        approximate_size(offer.download_bytes())
+                    )
                 });
                 s.install(Error {
                     message: format!(
@@ -175,7 +179,7 @@ async fn begin(s: &Session, mut body: mainstay_api_types::Recover) -> Outcome<Op
 async fn here(
     common: Common,
     from: Source,
-    wanted: &Wanted,
+    wanted: &RecoverSelection,
     key: &Secret,
     mut config: up::Config,
 ) -> Outcome {
@@ -209,7 +213,7 @@ async fn here(
 async fn served(
     common: Common,
     from: Source,
-    wanted: &Wanted,
+    wanted: &RecoverSelection,
     key: &Secret,
     config: up::Config,
 ) -> Outcome {
@@ -259,7 +263,7 @@ async fn control_plane(common: &Common, kit: Kit, backup: Option<&str>) -> Outco
     }
     let hosts = rebuilt.settled.hosts.join(", ");
     let has_ca = rebuilt.has_ca;
-    let back = Back::from(rebuilt);
+    let back = ControlPlaneReport::from(rebuilt);
     output::show(&back, common.output.unwrap_or_default())?;
     for name in &back.unseen {
         note(format!("could not check storage {name}"));
@@ -299,7 +303,7 @@ async fn control_plane(common: &Common, kit: Kit, backup: Option<&str>) -> Outco
 
 /// What came back of a control plane.
 #[derive(Serialize)]
-struct Back {
+struct ControlPlaneReport {
     data_dir: PathBuf,
     backup: String,
     made_at: mainstay_model::Time,
@@ -312,9 +316,9 @@ struct Back {
     to_old_folders: Vec<String>,
 }
 
-impl From<Rebuilt> for Back {
-    fn from(r: Rebuilt) -> Back {
-        Back {
+impl From<RebuiltControlPlane> for ControlPlaneReport {
+    fn from(r: RebuiltControlPlane) -> ControlPlaneReport {
+        ControlPlaneReport {
             data_dir: r.data_dir,
             backup: r.backup.backup.to_string(),
             made_at: r.backup.created_at,
@@ -329,7 +333,7 @@ impl From<Rebuilt> for Back {
     }
 }
 
-impl Show for Back {
+impl Show for ControlPlaneReport {
     fn people(&self) -> String {
         card(&[
             ("data directory", self.data_dir.display().to_string()),

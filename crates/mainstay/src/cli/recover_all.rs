@@ -11,7 +11,7 @@ use crate::{
     },
     process::{
         self, data_dir,
-        disaster::{self, Planned, Recovered},
+        disaster::{self, PlannedRecovery, RecoveryReport},
         external_etcd,
         own_backup::Kit,
         recover_advice, up,
@@ -22,10 +22,10 @@ use crate::{
 use mainstay_control::requests::restores::disaster::{
     Options, Watcher,
     plan::{Action, ClusterPlan},
-    restore::{ClusterResult, Outcome as Result},
+    restore::{ClusterResult, RecoveryOutcome as Result},
 };
-use mainstay_model::{Time, control_plane_key, text::count};
-use mainstay_operations::View;
+use mainstay_model::{Time, control_plane_key, text::pluralize};
+use mainstay_operations::OperationView;
 use parking_lot::Mutex;
 use serde::Serialize;
 use std::{path::PathBuf, time::Instant};
@@ -103,7 +103,7 @@ async fn recover_all(common: &Common, request: disaster::Request) -> Outcome {
     let format = common.output.unwrap_or_default();
     let began = Instant::now();
     let planned = disaster::plan(request).await?;
-    let plan = Plan::from(&planned);
+    let plan = RecoverAllPlan::from(&planned);
     if common.dry_run {
         return output::show(&plan, format).map(|()| Exit::Done);
     }
@@ -125,7 +125,7 @@ async fn recover_all(common: &Common, request: disaster::Request) -> Outcome {
     match report.clusters.iter().filter(|cluster| cluster.result == Result::Failed).count() {
         0 => Ok(Exit::Done),
         failed => {
-            let of = count(report.clusters.len(), "cluster");
+            let of = pluralize(report.clusters.len(), "cluster");
             Err(Failure::new(
                 Exit::Failed,
                 format!("{failed} of {of} did not come back; the report says what to do for each"),
@@ -178,7 +178,7 @@ impl Watcher for Terminal {
         note(in_local_time(&clean(text)));
     }
 
-    fn progress(&self, operation: View) {
+    fn progress(&self, operation: OperationView) {
         let mut progress = self.0.lock();
         let is_active = operation.status.is_active();
         progress.get_or_insert_with(Progress::new).show(&mainstay_api::operation(operation));
@@ -189,7 +189,7 @@ impl Watcher for Terminal {
 }
 
 #[derive(Serialize)]
-struct Plan {
+struct RecoverAllPlan {
     summary: Vec<String>,
     clusters: Vec<PlannedCluster>,
     warnings: Vec<String>,
@@ -207,8 +207,8 @@ struct PlannedCluster {
     notes: Vec<String>,
 }
 
-impl From<&Planned> for Plan {
-    fn from(planned: &Planned) -> Plan {
+impl From<&PlannedRecovery> for RecoverAllPlan {
+    fn from(planned: &PlannedRecovery) -> RecoverAllPlan {
         let mut summary = planned.steps.clone();
         summary.extend(
             planned
@@ -226,7 +226,7 @@ impl From<&Planned> for Plan {
         warnings.extend(
             keeps_data.then(|| "--until does not change clusters that have data; for those, use `mainstay restore run --until`".into()),
         );
-        Plan {
+        RecoverAllPlan {
             summary,
             clusters: planned.clusters.iter().map(PlannedCluster::from).collect(),
             warnings,
@@ -271,7 +271,7 @@ impl Row for PlannedCluster {
     }
 }
 
-impl Show for Plan {
+impl Show for RecoverAllPlan {
     fn people(&self) -> String {
         let notes = self
             .clusters
@@ -296,7 +296,7 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    fn new(recovered: Recovered, data_dir: PathBuf, began: Instant) -> Report {
+    fn new(recovered: RecoveryReport, data_dir: PathBuf, began: Instant) -> Report {
         let address = recovered
             .endpoint_address
             .map(|address| format!(" --endpoint-address {address}"))

@@ -5,10 +5,14 @@ use crate::{
     output::{self, Row, bytes, clean, local, note, or_dash, yes_no},
     process::recover_advice,
 };
-use mainstay_api_types::Found;
+use mainstay_api_types::FoundRepositoryView;
 use mainstay_model::{Secret, control_plane_key};
 
-pub(super) fn listed(found: &[Found], key: &Secret, format: output::Format) -> Outcome {
+pub(super) fn listed(
+    found: &[FoundRepositoryView],
+    key: &Secret,
+    format: output::Format,
+) -> Outcome {
     let mut rows = found.to_vec();
     for row in rows
         .iter_mut()
@@ -51,7 +55,7 @@ pub(super) fn listed(found: &[Found], key: &Secret, format: output::Format) -> O
     Ok(Exit::Done)
 }
 
-fn key_fits(found: &Found) -> String {
+fn key_fits(found: &FoundRepositoryView) -> String {
     match found.error.as_deref() {
         Some(why) if found.unchecked => format!("unknown: {}", clean(why)),
         Some(why) if found.opens => clean(why),
@@ -59,7 +63,7 @@ fn key_fits(found: &Found) -> String {
     }
 }
 
-impl Row for Found {
+impl Row for FoundRepositoryView {
     const NONE: &'static str = "no backups found";
     const HEADER: &'static [&'static str] =
         &["content", "cluster", "engine", "backups", "newest", "size", "key fits", "id", "storage"];

@@ -10,7 +10,9 @@ use crate::{
     process::{data_dir, recover, recover_advice, up},
     session::Session,
 };
-use mainstay_api_types::{AddStorage, Found, LookForBackups, LookForDeletions, routes};
+use mainstay_api_types::{
+    AddStorage, FoundRepositoryView, LookForBackups, LookForDeletions, routes,
+};
 use mainstay_control::{
     plan::storages::deletions::{self, Incident},
     requests::storages::{self, deleted},
@@ -20,13 +22,13 @@ use mainstay_model::{Error, Secret, Time};
 use std::path::{Path, PathBuf};
 
 /// Who looks: the server that is meant, else this process.
-pub(super) struct Looking<'a> {
+pub(super) struct RepositoryFinder<'a> {
     pub server: Option<&'a Session>,
     pub key: &'a Secret,
     pub as_of: Option<Time>,
 }
 
-impl Looking<'_> {
+impl RepositoryFinder<'_> {
     async fn incidents(&self, from: Source) -> Outcome<Vec<Incident>> {
         let Some(s) = self.server else { return Ok(recover::incidents(&spec(from, None)?).await?) };
         let (storage, place) = from.parts();
@@ -63,7 +65,7 @@ impl Looking<'_> {
         }
     }
 
-    async fn at(&self, from: Source) -> Outcome<Vec<Found>> {
+    async fn at(&self, from: Source) -> Outcome<Vec<FoundRepositoryView>> {
         let Some(s) = self.server else {
             return Ok(recover::look(&spec(from, self.as_of)?, self.key)
                 .await?
@@ -82,7 +84,7 @@ impl Looking<'_> {
     }
 
     /// Of several, those that can be looked into; with none of them the last one's trouble.
-    async fn each(&self, sources: &[Source]) -> Outcome<Vec<(usize, Vec<Found>)>> {
+    async fn each(&self, sources: &[Source]) -> Outcome<Vec<(usize, Vec<FoundRepositoryView>)>> {
         let mut all = vec![];
         let mut trouble = None;
         for (at, source) in sources.iter().enumerate() {
@@ -101,11 +103,13 @@ impl Looking<'_> {
         }
     }
 
-    pub async fn all(&self, sources: &[Source]) -> Outcome<Vec<Found>> {
+    pub async fn all(&self, sources: &[Source]) -> Outcome<Vec<FoundRepositoryView>> {
         let mut all = vec![];
         for (at, found) in self.each(sources).await? {
             let storage = (sources.len() > 1).then(|| sources[at].name().to_string());
-            all.extend(found.into_iter().map(|f| Found { storage: storage.clone(), ..f }));
+            all.extend(
+                found.into_iter().map(|f| FoundRepositoryView { storage: storage.clone(), ..f }),
+            );
         }
         Ok(all)
     }
@@ -114,14 +118,14 @@ impl Looking<'_> {
     pub async fn choose(
         &self,
         mut sources: Vec<Source>,
-        what: &kit::Wanted<'_>,
+        what: &kit::KitTarget<'_>,
         backup: Option<&str>,
     ) -> Outcome<Source> {
         if sources.len() > 1 {
             let at =
                 kit::newest(&self.each(&sources).await?, what, backup).map_err(
                     |none| match what {
-                        kit::Wanted::ControlPlane => Failure::new(
+                        kit::KitTarget::ControlPlane => Failure::new(
                             none.exit,
                             format!(
                                 "{}; {}",
@@ -129,7 +133,7 @@ impl Looking<'_> {
                                 recover_advice::for_control_plane(self.key)
                             ),
                         ),
-                        kit::Wanted::Cluster(_) => none,
+                        kit::KitTarget::Cluster(_) => none,
                     },
                 )?;
             sources = vec![sources.swap_remove(at)];
@@ -204,12 +208,14 @@ pub(super) async fn specs(
         }
         let spec = spec(source.clone(), as_of)?;
         let is_offsite = is_named
-            || place
-                .offsite
-                .unwrap_or_else(|| mainstay_control::plan::storages::place::is_remote(&spec.place));
+            || place.offsite.unwrap_or_else(|| {
+                mainstay_control::plan::storages::location::is_remote(&spec.place)
+            });
         // The kit also names the storages on the lost disk.
         if is_offsite || spec.place.directory().is_none_or(Path::exists) {
-            Looking { server: None, key, as_of }.warn_of_deletions(source, sources.len() > 1).await;
+            RepositoryFinder { server: None, key, as_of }
+                .warn_of_deletions(source, sources.len() > 1)
+                .await;
             specs.push((spec, is_offsite));
         }
     }
@@ -240,7 +246,7 @@ pub(super) fn spec(from: Source, as_of: Option<Time>) -> Outcome<StorageSpec> {
     match from {
         Source::Place(place) => {
             let spec = storages::unlisted(&mainstay_api::new_storage(*place)?)?;
-            Ok(StorageSpec { place: spec.place.at(as_of)?, ..spec })
+            Ok(StorageSpec { place: spec.place.with_as_of(as_of)?, ..spec })
         }
         Source::Storage(name) => Err(Failure::usage(format!(
             "{name} is not a directory on this machine; if it is a storage of a server, use --server"

@@ -10,7 +10,7 @@ use crate::{
 use mainstay_api_types::{
     Rehearsal, RehearsalResult, Rehearsals, RehearsedCluster, SetRehearsalSchedule, routes,
 };
-use mainstay_model::text::count;
+use mainstay_model::text::pluralize;
 use std::{io::Write, path::Path, time::Duration};
 
 const POLL: Duration = Duration::from_secs(1);
@@ -189,7 +189,7 @@ impl Show for Rehearsals {
         let schedule = match self.every_days.zip(self.next_at) {
             Some((days, at)) => format!(
                 "A rehearsal runs every {}; the next one begins at {}.",
-                count(days, "day"),
+                pluralize(days, "day"),
                 local(at)
             ),
             None => {

@@ -86,7 +86,7 @@ async fn wait(s: &Session, name: &str, remedy: &Remedy) -> Outcome<bool> {
     loop {
         tokio::time::sleep(POLL).await;
         let repair = s.get(routes::show_repair(name)).await?;
-        if !repair.remedies.iter().any(|offered| offered.repeats(remedy)) {
+        if !repair.remedies.iter().any(|offered| offered.is_same_as(remedy)) {
             return Ok(false);
         }
         if remedy.until.is_none_or(|until| until < Time::from(jiff::Timestamp::now())) {
@@ -97,7 +97,7 @@ async fn wait(s: &Session, name: &str, remedy: &Remedy) -> Outcome<bool> {
 
 impl Show for Repair {
     fn people(&self) -> String {
-        let hint = format!("; {}", remedy::hint(&self.cluster));
+        let hint = format!("; {}", remedy::repair_hint(&self.cluster));
         let reason = self
             .status_reason
             .as_ref()
@@ -125,7 +125,7 @@ pub(super) fn steps(remedies: &[Remedy]) -> String {
             .as_ref()
             .map(|command| format!("\n     {}", clean(command)))
             .unwrap_or_default();
-        let sentence = format!("{} ({}): {}", remedy.title, remedy.loss_in_words(), remedy.reason);
+        let sentence = format!("{} ({}): {}", remedy.title, remedy.describe_loss(), remedy.reason);
         format!("\n  {}. {}{command}", n + 1, in_local_time(&clean(&sentence)))
     };
     let list: String = remedies.iter().enumerate().map(step).collect();

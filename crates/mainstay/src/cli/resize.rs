@@ -59,6 +59,6 @@ pub fn in_words(size: &SizePlan) -> String {
     format!(
         "{} ({}, {memory} of memory, {disk} of disk space)",
         size.name,
-        mainstay_model::text::count(size.cpus, "CPU")
+        mainstay_model::text::pluralize(size.cpus, "CPU")
     )
 }

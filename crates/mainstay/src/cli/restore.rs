@@ -126,20 +126,20 @@ async fn undo(s: &Session, id: &str) -> Outcome<()> {
     let started = Instant::now();
     let Some(done) = s.result(ask).await? else { return Ok(()) };
     let duration = started.elapsed();
-    s.show(&Undone { restore: get(s, done.restore.as_str()).await?, duration })
+    s.show(&UndoReport { restore: get(s, done.restore.as_str()).await?, duration })
 }
 
 /// Scripts get the restore that was undone. People see the duration of the undo in place of its
 /// times.
 #[derive(Serialize)]
-struct Undone {
+struct UndoReport {
     #[serde(flatten)]
     restore: Restore,
     #[serde(skip)]
     duration: Duration,
 }
 
-impl Show for Undone {
+impl Show for UndoReport {
     fn people(&self) -> String {
         card(&[
             ("restore", self.restore.id.clone()),

@@ -13,7 +13,7 @@ use mainstay_model::{
     Error, ScheduleId,
     retention::Retention,
     schedule::{TimeOfDay, Timing},
-    text::count,
+    text::pluralize,
 };
 
 const DEFAULT: &str = "default";
@@ -122,7 +122,7 @@ async fn body(s: &Session, a: &Set) -> Outcome<SetSchedule> {
     let mut r = there
         .into_iter()
         .find(|x| x.name == name)
-        .map_or_else(|| Retention::days(7), |x| x.retention);
+        .map_or_else(|| Retention::from_days(7), |x| x.retention);
     r.days = k.retention_days.map_or(r.days, |rule| rule.0);
     r.keep_last = k.keep_last.map_or(r.keep_last, |rule| rule.0);
     r.gfs = k.gfs.map_or(r.gfs, |rule| rule.0);
@@ -198,8 +198,8 @@ async fn remove(s: &Session, a: &One) -> Outcome<()> {
 
 fn timing(s: &Schedule) -> String {
     // A server that knows no minutes names hours alone.
-    let hours = s.hours.iter().filter_map(|hour| TimeOfDay::of_hour(*hour));
-    let timing = Timing::at(
+    let hours = s.hours.iter().filter_map(|hour| TimeOfDay::from_hour(*hour));
+    let timing = Timing::from_times(
         s.days.iter().copied().collect(),
         s.times.iter().copied().chain(hours).collect(),
         &s.time_zone,
@@ -210,7 +210,7 @@ fn timing(s: &Schedule) -> String {
 /// What is set of it, in words.
 fn kept(r: &Retention) -> String {
     let mut rules = Vec::new();
-    rules.extend(r.days.map(|d| count(d, "day")));
+    rules.extend(r.days.map(|d| pluralize(d, "day")));
     rules.extend(r.keep_last.map(|n| format!("the newest {n}")));
     rules.extend(r.gfs.map(|g| {
         format!(
@@ -225,7 +225,7 @@ fn kept(r: &Retention) -> String {
 /// `local (7 days), far`: where copies are kept for less than their backup, how long.
 fn places(s: &Schedule) -> String {
     let place = |name: &String| match s.copy_retention.get(name) {
-        Some(days) => format!("{name} ({})", count(*days, "day")),
+        Some(days) => format!("{name} ({})", pluralize(*days, "day")),
         None => name.clone(),
     };
     s.storages.iter().map(place).collect::<Vec<_>>().join(", ")
@@ -327,8 +327,8 @@ impl Show for SchedulePreview {
                 "after one year",
                 format!(
                     "{}, the oldest {} old",
-                    count(y.backups, "backup"),
-                    count(y.oldest_days, "day")
+                    pluralize(y.backups, "backup"),
+                    pluralize(y.oldest_days, "day")
                 ),
             )
         }));

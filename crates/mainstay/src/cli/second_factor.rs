@@ -10,7 +10,7 @@ use mainstay_api_types::{
     ChangeSecondFactor, ConfirmSecondFactor, SecondFactor, SecondFactorPolicy, SecondFactorSetup,
     SetSecondFactorPolicy, routes,
 };
-use mainstay_model::{Error, ErrorCode, text::count};
+use mainstay_model::{Error, ErrorCode, text::pluralize};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use std::io::stdin;
 
@@ -54,7 +54,7 @@ pub(crate) async fn run(s: &Session, verb: SecondFactorVerb) -> Outcome {
                 note(format!(
                     "user {} has no second factor now; {} ended",
                     a.user,
-                    count(done.ended, "session")
+                    pluralize(done.ended, "session")
                 ));
             }
         }
@@ -82,7 +82,7 @@ async fn enable(s: &Session) -> Outcome<()> {
             answer => {
                 note(format!(
                     "the second factor is enabled; {} ended",
-                    count(s.heard(answer)?.ended, "other session")
+                    pluralize(s.heard(answer)?.ended, "other session")
                 ));
                 return Ok(());
             }

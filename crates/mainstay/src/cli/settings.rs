@@ -42,7 +42,7 @@ pub(crate) async fn run(s: &Session, a: Wanted) -> Outcome {
         changes.contains_key(&p.name) || before.settings.get(&p.name) != now.settings.get(&p.name)
     };
     let names = now.parameters.iter().filter(|p| asked(p)).map(|p| p.name.clone()).collect();
-    s.show(&Changed { now, names })?;
+    s.show(&ChangedSettings { now, names })?;
     Ok(Exit::Done)
 }
 
@@ -53,7 +53,7 @@ async fn recommended(s: &Session, name: &str, alone: bool) -> Outcome {
     }
     let now = s.get(routes::show_settings(name)).await?;
     let any = !now.recommended.is_empty();
-    s.show(&Recommended(now))?;
+    s.show(&RecommendedView(now))?;
     if any {
         note(format!(
             "to apply the recommended settings: mainstay cluster settings {name} --recommended --yes"
@@ -63,18 +63,18 @@ async fn recommended(s: &Session, name: &str, alone: bool) -> Outcome {
 }
 
 /// What was asked to change. Scripts get all there is, as they do without a change.
-struct Changed {
+struct ChangedSettings {
     now: Settings,
     names: Vec<String>,
 }
 
-impl Serialize for Changed {
+impl Serialize for ChangedSettings {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.now.serialize(serializer)
     }
 }
 
-impl Show for Changed {
+impl Show for ChangedSettings {
     fn people(&self) -> String {
         let row = |name: &String| match self.now.waiting.iter().find(|w| &w.name == name) {
             Some(w) => vec![
@@ -88,15 +88,15 @@ impl Show for Changed {
     }
 }
 
-struct Recommended(Settings);
+struct RecommendedView(Settings);
 
-impl Serialize for Recommended {
+impl Serialize for RecommendedView {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.0.recommended.serialize(serializer)
     }
 }
 
-impl Show for Recommended {
+impl Show for RecommendedView {
     fn people(&self) -> String {
         if self.0.recommended.is_empty() {
             return "no recommendations: the settings are suitable for this machine".into();

@@ -67,7 +67,7 @@ fn read_options(options: ProviderOptions) -> Outcome<SetSso> {
 }
 
 fn mapping(s: &Session, group: String, administrator: bool) -> MapGroup {
-    let name = s.common.project.as_deref().unwrap_or(project::DEFAULT);
+    let name = s.common.project.as_deref().unwrap_or(project::DEFAULT_NAME);
     MapGroup {
         group,
         project: (!administrator).then(|| name.to_string()),

@@ -13,8 +13,8 @@ use mainstay_api_types::{
 };
 use mainstay_model::{
     Secret, amount,
-    backup::{Check, LastCheck},
-    limits, text,
+    backup::{Check, LastHealthCheck},
+    storage_limits, text,
 };
 use std::path::PathBuf;
 
@@ -68,12 +68,15 @@ pub fn body(name: String, place: Place) -> Result<AddStorage, Failure> {
 }
 
 fn rate(text: &str) -> Result<u64, Failure> {
-    amount::rate(text).map_err(|e| Failure::usage(format!("--bandwidth: {}", e.message)))
+    amount::parse_rate(text).map_err(|e| Failure::usage(format!("--bandwidth: {}", e.message)))
 }
 
 fn number(text: &str) -> Result<u32, Failure> {
     text.parse().map_err(|_| {
-        Failure::usage(format!("--parallel: \"{text}\" is neither a number nor {}", limits::NONE))
+        Failure::usage(format!(
+            "--parallel: \"{text}\" is neither a number nor {}",
+            storage_limits::NO_LIMIT
+        ))
     })
 }
 
@@ -88,7 +91,7 @@ fn read_budget(text: Option<&str>) -> Result<Option<Option<u32>>, Failure> {
 
 /// A limit, or that there is none any more.
 fn limit<T>(text: &str, read: impl Fn(&str) -> Result<T, Failure>) -> Result<Option<T>, Failure> {
-    if text == limits::NONE { Ok(None) } else { read(text).map(Some) }
+    if text == storage_limits::NO_LIMIT { Ok(None) } else { read(text).map(Some) }
 }
 
 async fn set(s: &Session, a: SetStorage) -> Outcome<()> {
@@ -103,7 +106,7 @@ async fn set(s: &Session, a: SetStorage) -> Outcome<()> {
         host_key: a.host_key,
         ssh_key: input::optional(a.ssh_key_file)?.map(Secret::new),
         password: input::secret(a.password_file.as_deref())?,
-        region: a.region.map(|label| Some(label).filter(|l| l != limits::NONE)),
+        region: a.region.map(|label| Some(label).filter(|l| l != storage_limits::NO_LIMIT)),
         offsite: a.offsite,
     };
     if serde_json::to_value(&body).is_ok_and(|b| b == serde_json::json!({})) {
@@ -142,7 +145,7 @@ async fn set(s: &Session, a: SetStorage) -> Outcome<()> {
 fn word(file: Option<PathBuf>) -> Result<Option<Secret>, Failure> {
     let Some(file) = file else { return Ok(None) };
     let text = input::read(&file)?;
-    let line = text::one_line(&text).map_err(|e| input::about(&file, &e))?;
+    let line = text::single_line(&text).map_err(|e| input::about(&file, &e))?;
     Ok(Some(Secret::new(line.trim())))
 }
 
@@ -156,11 +159,11 @@ fn verdict(check: &Check) -> String {
 }
 
 /// For a table: `show` has the reason.
-fn checked(last: Option<&LastCheck>) -> String {
+fn checked(last: Option<&LastHealthCheck>) -> String {
     last.map_or("-".into(), |l| if l.ok { "healthy".into() } else { "unhealthy".into() })
 }
 
-fn looked(last: Option<&LastCheck>) -> String {
+fn looked(last: Option<&LastHealthCheck>) -> String {
     match last {
         None => "not checked yet".into(),
         Some(l) if l.ok => format!("healthy at {}", local(l.at)),
@@ -272,7 +275,7 @@ async fn undelete(s: &Session, name: &str, as_of: Option<String>) -> Outcome {
         ),
         objects => note(format!(
             "{} came back; next: mainstay backup verify BACKUP",
-            text::count(objects as usize, "object")
+            text::pluralize(objects as usize, "object")
         )),
     }
     check(s, name).await
@@ -321,12 +324,12 @@ impl Show for Storage {
             ("location", self.location.clone()),
             ("off-site", yes_no(self.offsite)),
             ("new backups", takes_backups(self)),
-            ("bandwidth", self.bandwidth.map_or("no limit".into(), amount::write_rate)),
+            ("bandwidth", self.bandwidth.map_or("no limit".into(), amount::format_rate)),
             ("parallel backups", self.parallel.map_or("no limit".into(), |n| n.to_string())),
             (
                 "read budget",
                 self.read_budget.map_or("no limit".into(), |n| {
-                    format!("{} a month", text::count(n as usize, "full read"))
+                    format!("{} a month", text::pluralize(n as usize, "full read"))
                 }),
             ),
             ("added", local(self.created_at)),
@@ -368,8 +371,8 @@ fn traffic(t: &StorageTraffic) -> Vec<(&'static str, String)> {
 }
 
 fn reads(r: &StorageReads) -> Vec<(&'static str, String)> {
-    let scrubs = text::count(r.scrubs as usize, "scrub");
-    let tests = text::count(r.restore_tests as usize, "restore test");
+    let scrubs = text::pluralize(r.scrubs as usize, "scrub");
+    let tests = text::pluralize(r.restore_tests as usize, "restore test");
     let mut rows = vec![
         (
             "expected reads",

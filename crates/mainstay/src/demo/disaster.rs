@@ -4,9 +4,8 @@
 use super::{
     CLUSTERS, compare, credentials,
     data::Data,
-    open_session,
-    place::{Place, Server},
-    say,
+    open_session, say,
+    workspace::{DemoWorkspace, Server},
 };
 use crate::{
     cli::recover_all::Terminal,
@@ -29,7 +28,7 @@ const OFFSITE_WITHIN: Duration = Duration::from_secs(120);
 
 /// Adds the off-site storage and saves the kit. A directory beside the data directory stands in for
 /// a bucket.
-pub(super) async fn prepare(s: &Session, place: &Place) -> Outcome<Kit> {
+pub(super) async fn prepare(s: &Session, place: &DemoWorkspace) -> Outcome<Kit> {
     let path = Some(place.dir().join("offsite").to_string_lossy().into_owned());
     let storage = AddStorage {
         name: "offsite".into(),
@@ -52,7 +51,7 @@ pub(super) async fn prepare(s: &Session, place: &Place) -> Outcome<Kit> {
 /// Returns the server of the recovered machine, what differs from before the loss, and the result
 /// in words.
 pub(super) async fn play(
-    place: &Place,
+    place: &DemoWorkspace,
     server: Server,
     kit: Kit,
     engine_dirs: Vec<PathBuf>,

@@ -4,7 +4,7 @@
 
 mod data;
 mod disaster;
-mod place;
+mod workspace;
 
 use crate::{
     args::{Common, process::Demo},
@@ -18,16 +18,16 @@ use mainstay_api_types::{
     RestoreRequest, output::RestoredInPlace, request::Request, routes,
 };
 use mainstay_model::Error;
-use place::{Place, Server};
 use serde::de::DeserializeOwned;
 use std::{io::IsTerminal, time::Instant};
+use workspace::{DemoWorkspace, Server};
 
 /// What is deployed: the first engine of each line that is installed.
 const CLUSTERS: [(&str, &[&str]); 2] = [("shop", &["postgres"]), ("cache", &["valkey", "redis"])];
 
 /// What was seen of one cluster.
 #[derive(Default)]
-struct Measured {
+struct DemoTimings {
     cluster: String,
     engine: String,
     deploy: f64,
@@ -41,10 +41,10 @@ struct Measured {
 }
 
 pub(crate) async fn run(a: Demo) -> Outcome {
-    let place = Place::choose(a.data_dir.clone())?;
+    let place = DemoWorkspace::choose(a.data_dir.clone())?;
     let played = tokio::select! {
         played = play(&place, &a) => played,
-        () = place::told_to_stop() => Err(Failure::new(Exit::Interrupted, "interrupted; deleting everything that the demo created")),
+        () = workspace::told_to_stop() => Err(Failure::new(Exit::Interrupted, "interrupted; deleting everything that the demo created")),
     };
     let outcome = match played {
         Ok((server, result)) => farewell(&place, &server, result).await,
@@ -72,7 +72,7 @@ fn open_session(server: &Server) -> Outcome<Session> {
 }
 
 /// Returns the server of the recovered machine, and the result in words.
-async fn play(place: &Place, a: &Demo) -> Outcome<(Server, String)> {
+async fn play(place: &DemoWorkspace, a: &Demo) -> Outcome<(Server, String)> {
     say(&format!(
         "Mainstay demo in {}: it starts its own server and databases, and deletes them at the end.",
         place.dir().display()
@@ -104,7 +104,7 @@ async fn play(place: &Place, a: &Demo) -> Outcome<(Server, String)> {
     ))
 }
 
-async fn farewell(place: &Place, server: &Server, result: String) -> Outcome<String> {
+async fn farewell(place: &DemoWorkspace, server: &Server, result: String) -> Outcome<String> {
     linger(place, &server.address, &result).await?;
     for (name, _) in CLUSTERS {
         remove(server, name).await?;
@@ -128,7 +128,7 @@ async fn remove(server: &Server, cluster: &str) -> Outcome<()> {
 }
 
 /// On a terminal everything stays until the person has seen enough.
-async fn linger(place: &Place, address: &str, result: &str) -> Outcome<()> {
+async fn linger(place: &DemoWorkspace, address: &str, result: &str) -> Outcome<()> {
     if !std::io::stdout().is_terminal() || !std::io::stdin().is_terminal() {
         return Ok(());
     }
@@ -138,7 +138,7 @@ async fn linger(place: &Place, address: &str, result: &str) -> Outcome<()> {
     ))?;
     say(&format!("  mainstay cluster list --data-dir {}", place.data_dir().display()))?;
     say("To stop the demo and delete everything, press Ctrl-C here.")?;
-    place::told_to_stop().await;
+    workspace::told_to_stop().await;
     Ok(())
 }
 
@@ -164,9 +164,12 @@ fn installed<'a>(engines: &'a [Engine], wanted: &[&str]) -> Outcome<&'a Engine> 
 }
 
 /// One cluster's whole story.
-async fn story(s: &Session, cluster: &str, engine: &Engine, rows: u32) -> Outcome<Measured> {
-    let mut m =
-        Measured { cluster: cluster.into(), engine: engine.title.clone(), ..Measured::default() };
+async fn story(s: &Session, cluster: &str, engine: &Engine, rows: u32) -> Outcome<DemoTimings> {
+    let mut m = DemoTimings {
+        cluster: cluster.into(),
+        engine: engine.title.clone(),
+        ..DemoTimings::default()
+    };
     say(&format!(
         "\n{cluster}: creating a {} {} cluster with one replica",
         engine.title,
@@ -210,7 +213,7 @@ async fn story(s: &Session, cluster: &str, engine: &Engine, rows: u32) -> Outcom
     Ok(m)
 }
 
-async fn back_up(s: &Session, cluster: &str, m: &mut Measured) -> Outcome<Backup> {
+async fn back_up(s: &Session, cluster: &str, m: &mut DemoTimings) -> Outcome<Backup> {
     let body = CreateBackup { description: "before the damage".into(), ..CreateBackup::default() };
     let (took, done) = timed(s, routes::create_backup(cluster, &body)).await?;
     let backup = s.get(routes::show_backup(done.backup.as_str())).await?;
@@ -229,7 +232,7 @@ async fn restore_in_place(
     s: &Session,
     cluster: &str,
     backup: &Backup,
-    m: &mut Measured,
+    m: &mut DemoTimings,
 ) -> Outcome<()> {
     let request = RestoreRequest {
         backup: Some(backup.id.clone()),
@@ -273,7 +276,7 @@ async fn timed<O: DeserializeOwned>(s: &Session, ask: Request<Operation, O>) -> 
     Ok((began.elapsed().as_secs_f64(), result))
 }
 
-fn table(all: &[Measured]) -> String {
+fn table(all: &[DemoTimings]) -> String {
     let header = [
         "cluster",
         "engine",
@@ -285,7 +288,7 @@ fn table(all: &[Measured]) -> String {
         "unavailable",
         "restore to new",
     ];
-    let row = |m: &Measured| {
+    let row = |m: &DemoTimings| {
         vec![
             m.cluster.clone(),
             m.engine.clone(),

@@ -7,7 +7,9 @@ use mainstay_control::{
     App, plan::monitoring::public_certificate::PublicCertificate,
     requests::monitoring::public_certificate, tasks::supervisor,
 };
-use mainstay_identity::acme::{self, Certificates, Failure, Flags, Issued, Record, Settings};
+use mainstay_identity::acme::{
+    self, Certificates, Failure, Flags, IssuedCertificate, Record, Settings,
+};
 use mainstay_model::{Error, Result, text};
 use std::{
     io::ErrorKind,
@@ -28,7 +30,8 @@ pub fn settings(up: &Up) -> Result<Option<Settings>> {
         return Ok(None);
     }
     let read = |file: &Path| {
-        let content = std::fs::read(file).map_err(Error::from).and_then(|bytes| text::read(&bytes));
+        let content =
+            std::fs::read(file).map_err(Error::from).and_then(|bytes| text::decode(&bytes));
         content.map_err(|e| {
             Error::invalid("acme_directory_ca", format!("{} cannot be read: {e}", file.display()))
         })
@@ -50,7 +53,7 @@ pub fn settings(up: &Up) -> Result<Option<Settings>> {
 pub(super) fn start(
     app: &Arc<App>,
     config: &up::Config,
-    served: Option<&tls::Served>,
+    served: Option<&tls::HttpsConfig>,
     data_dir: &Path,
     shutdown: &CancellationToken,
 ) {
@@ -126,7 +129,7 @@ impl Renewal {
     }
 
     /// The CA is not asked unless a restart would know of the attempt.
-    async fn order(&mut self) -> Result<Issued, Failure> {
+    async fn order(&mut self) -> Result<IssuedCertificate, Failure> {
         self.save()
             .map_err(|e| Failure::new(format!("{e}; check the disk of the data directory")))?;
         acme::order(&mut self.record, &self.certificates, self.address, up::now).await

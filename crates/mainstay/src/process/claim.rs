@@ -1,16 +1,16 @@
 //! Checks the control plane's claim for `mainstay up`: it either leads, or was replaced and then
 //! serves without changing anything.
 
-use super::{clones, data_dir, network, serving::Serving};
-use mainstay_control::{App, requests::hosts::claims, state::hosts};
-use mainstay_model::{Result, claim::Replaced};
+use super::{clones, data_dir, network, serving::ServedAgent};
+use mainstay_control::{App, requests::hosts::claims, services::hosts};
+use mainstay_model::{Result, claim::ReplacementCause};
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
 };
 use tokio_util::sync::CancellationToken;
 
-pub(super) enum Standing {
+pub(super) enum ClaimStatus {
     Leads,
     Replaced,
     /// It was replaced, and its agent has already begun to take part in failover.
@@ -28,17 +28,17 @@ pub(super) fn is_marked_replaced(data_dir: &Path) -> bool {
 
 pub(super) async fn settle(
     app: &Arc<App>,
-    serving: &Serving,
+    serving: &ServedAgent,
     data_dir: &Path,
     shutdown: &CancellationToken,
-) -> Result<Standing> {
+) -> Result<ClaimStatus> {
     let first = hosts::first(app).await?;
     let missing =
         first.address.filter(|_| first.local_address().is_some_and(mainstay_agent::lacks_address));
     if let Some(address) = claims::former_address(app).await?.or(missing)
         && clones::is_original_at(data_dir, address).await
     {
-        app.leadership.step_down(Replaced::CloneOf { address });
+        app.leadership.step_down(ReplacementCause::CloneOf { address });
     }
     // A host decides once for each connection whether the caller is a control plane. A former
     // standby has only a host's certificate.
@@ -59,31 +59,31 @@ pub(super) async fn settle(
                 std::fs::remove_file(marker(data_dir))?;
                 serving.start_failover();
             }
-            Ok(Standing::Leads)
+            Ok(ClaimStatus::Leads)
         }
     }
 }
 
 async fn step_down(
     app: &App,
-    replaced: &Replaced,
-    serving: &Serving,
+    replaced: &ReplacementCause,
+    serving: &ServedAgent,
     data_dir: &Path,
-) -> Result<Standing> {
+) -> Result<ClaimStatus> {
     claims::record_replacement(app, replaced).await?;
     if !is_marked_replaced(data_dir) {
         data_dir::write_secret(&marker(data_dir), b"")?;
-        return Ok(Standing::MustRestart);
+        return Ok(ClaimStatus::MustRestart);
     }
     tracing::error!(
         "{}; `mainstay status` says how to save its data and stop it",
-        replaced.refusal()
+        replaced.to_error()
     );
     if let Err(e) = serving.agent.retire().await {
         tracing::error!(
-            inside = e.inside,
+            inside = e.internal_detail,
             "nodes of this machine may still reach other hosts; run `mainstay down --engines`: {e}"
         );
     }
-    Ok(Standing::Replaced)
+    Ok(ClaimStatus::Replaced)
 }

@@ -4,10 +4,10 @@
 use mainstay_agent::lacks_address;
 use mainstay_control::App;
 use mainstay_model::{
-    claim::Replaced,
+    claim::ReplacementCause,
     fleet::{AGENT_PORT, Host},
 };
-use mainstay_rpc::{Agent, verbs::peers::ReportMissingAddress};
+use mainstay_rpc::{AgentClient, verbs::peers::ReportMissingAddress};
 use std::{
     net::IpAddr,
     path::{Path, PathBuf},
@@ -20,10 +20,10 @@ const REPORT_EVERY: Duration = Duration::from_secs(10);
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 
 /// For a host that joined. Returns when the machine has the address.
-pub(super) async fn watch_as_member(first: Agent, name: String, address: IpAddr) {
+pub(super) async fn watch_as_member(first: AgentClient, name: String, address: IpAddr) {
     let mut is_logged = false;
     while lacks_address(address) {
-        if matches!(timeout(REPORT_EVERY, first.look(&ReportMissingAddress {})).await, Ok(Ok(true)))
+        if matches!(timeout(REPORT_EVERY, first.call(&ReportMissingAddress {})).await, Ok(Ok(true)))
             && !is_logged
         {
             is_logged = true;
@@ -37,11 +37,11 @@ pub(super) async fn watch_as_member(first: Agent, name: String, address: IpAddr)
 
 /// Whether a control plane of this installation answers at the address.
 pub(super) async fn is_original_at(data_dir: &Path, address: IpAddr) -> bool {
-    let original = Agent::dialing(
+    let original = AgentClient::remote(
         mainstay_agent::dial(data_dir, (address, AGENT_PORT).into(), None),
         "no answer",
     );
-    matches!(timeout(ANSWERS_WITHIN, original.look(&ReportMissingAddress {})).await, Ok(Ok(true)))
+    matches!(timeout(ANSWERS_WITHIN, original.call(&ReportMissingAddress {})).await, Ok(Ok(true)))
 }
 
 /// Returns when the machine has the address.
@@ -50,7 +50,7 @@ pub(super) async fn watch_as_first_host(app: Arc<App>, first: Host, data_dir: Pa
     while lacks_address(local) {
         // If the address has come meanwhile, the answer is this machine's own.
         if is_original_at(&data_dir, address).await && lacks_address(local) {
-            app.leadership.step_down(Replaced::CloneOf { address });
+            app.leadership.step_down(ReplacementCause::CloneOf { address });
         }
         sleep(REPORT_EVERY).await;
     }

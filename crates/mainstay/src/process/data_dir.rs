@@ -1,6 +1,6 @@
 //! The data directory: its lock, the key that encrypts secrets, and the paths of its sockets.
 
-use mainstay_model::{Error, ErrorCode, Kind, Result};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use mainstay_store::Sealer;
 use rustix::{
     fs::{FlockOperation, flock},
@@ -8,7 +8,7 @@ use rustix::{
 };
 use std::{
     fs::{File, Metadata, OpenOptions},
-    io::{ErrorKind, Read, Write},
+    io::{self, Read, Write},
     os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
     time::{Duration, Instant},
@@ -134,7 +134,7 @@ impl Lock {
                 tokio::time::sleep(LOST_EVERY).await;
                 match std::fs::metadata(&path) {
                     Ok(there) if ours.is_none_or(|ours| ours == inode(&there)) => {}
-                    Err(e) if e.kind() != ErrorKind::NotFound => {}
+                    Err(e) if e.kind() != io::ErrorKind::NotFound => {}
                     _ => return Error::failed(ErrorCode::DataDirLost, why),
                 }
             }
@@ -164,12 +164,12 @@ impl Lock {
     }
 }
 
-struct Held {
+struct LockOwner {
     pid: i32,
     meanwhile: bool,
 }
 
-impl Held {
+impl LockOwner {
     fn ask_to_leave(&self) {
         if let Some(pid) = Pid::from_raw(self.pid) {
             // Who is gone by now has left.
@@ -183,7 +183,7 @@ pub fn holder(data_dir: &Path) -> Option<i32> {
     held_by(data_dir).map(|held| held.pid)
 }
 
-fn held_by(data_dir: &Path) -> Option<Held> {
+fn held_by(data_dir: &Path) -> Option<LockOwner> {
     let mut file = File::open(lock_path(data_dir)).ok()?;
     if flock(&file, FlockOperation::NonBlockingLockShared).is_ok() {
         return None;
@@ -192,7 +192,7 @@ fn held_by(data_dir: &Path) -> Option<Held> {
     file.read_to_string(&mut text).ok()?;
     let mut words = text.split_whitespace();
     let pid = words.next()?.parse().ok().filter(|p| *p > 1)?;
-    Some(Held { pid, meanwhile: words.next() == Some(MEANWHILE) })
+    Some(LockOwner { pid, meanwhile: words.next() == Some(MEANWHILE) })
 }
 
 /// The key that encrypts secrets: 32 random bytes that only Mainstay's user can read. If it is
@@ -222,7 +222,7 @@ pub fn sealer(data_dir: &Path) -> Result<Sealer> {
             })?;
             Ok(Sealer::from_key(key))
         }
-        Err(e) if e.kind() == ErrorKind::NotFound => new_key(data_dir, &path),
+        Err(e) if e.kind() == io::ErrorKind::NotFound => new_key(data_dir, &path),
         Err(e) => Err(e.into()),
     }
 }
@@ -249,7 +249,7 @@ pub fn write_secret(path: &Path, content: &[u8]) -> Result<()> {
     file.sync_all()?;
     std::fs::rename(&tmp, path)?;
     let parent = path.parent().ok_or_else(|| {
-        Error::new(Kind::Internal, ErrorCode::Internal, "a file without a directory")
+        Error::new(ErrorKind::Internal, ErrorCode::Internal, "a file without a directory")
     })?;
     File::open(parent)?.sync_all()?;
     Ok(())
@@ -302,7 +302,7 @@ mod tests {
         let lock = Lock::take(&dir).unwrap();
         assert_eq!(holder(&dir), Some(std::process::id() as i32));
         let e = Lock::take(&dir).err().unwrap();
-        assert!(e.kind == Kind::Conflict, "{e}");
+        assert!(e.kind == ErrorKind::Conflict, "{e}");
         assert!(e.message.contains(&std::process::id().to_string()), "{e}");
         drop(lock);
         assert_eq!(holder(&dir), None);

@@ -72,7 +72,7 @@ fn read_mount_points(file: &str) -> Option<Vec<PathBuf>> {
     std::fs::read(file).ok().map(|bytes| mount_points(&String::from_utf8_lossy(&bytes)))
 }
 
-struct Facts {
+struct DataDiskFacts {
     has_installation: bool,
     /// The mount point in the marker, if the marker is about this directory.
     marked: Option<PathBuf>,
@@ -83,7 +83,7 @@ struct Facts {
 }
 
 #[derive(Debug, PartialEq)]
-enum Missing {
+enum MissingData {
     FstabMount(PathBuf),
     MarkedMount(PathBuf),
     Installation,
@@ -91,18 +91,18 @@ enum Missing {
 
 /// An installation below a mount point that is not mounted is an old copy, or the empty one that
 /// the package started with.
-fn judge(facts: &Facts) -> Option<Missing> {
+fn judge(facts: &DataDiskFacts) -> Option<MissingData> {
     let is_missing = |point: &&PathBuf| {
         point.parent().is_some()
             && facts.mounted.as_ref().is_some_and(|mounted| !mounted.contains(point))
     };
     if let Some(point) = facts.expected.iter().find(is_missing) {
-        return Some(Missing::FstabMount(point.clone()));
+        return Some(MissingData::FstabMount(point.clone()));
     }
     if let Some(point) = facts.marked.as_ref().filter(is_missing) {
-        return Some(Missing::MarkedMount(point.clone()));
+        return Some(MissingData::MarkedMount(point.clone()));
     }
-    (facts.marked.is_some() && !facts.has_installation).then_some(Missing::Installation)
+    (facts.marked.is_some() && !facts.has_installation).then_some(MissingData::Installation)
 }
 
 /// Why Mainstay must not start in this directory, and what to do.
@@ -117,7 +117,7 @@ pub fn why_missing(dir: &Path) -> Option<String> {
     let above = fstab.into_iter().filter(|point| {
         point.is_absolute() && (given.starts_with(point) || real.starts_with(point))
     });
-    let facts = Facts {
+    let facts = DataDiskFacts {
         has_installation,
         marked: marker.map(|marker| marker.mount_point),
         expected: above.filter_map(|point| data_dir::resolve(&point).ok()).collect(),
@@ -126,22 +126,22 @@ pub fn why_missing(dir: &Path) -> Option<String> {
     judge(&facts).map(|missing| describe(&missing, &given))
 }
 
-fn describe(missing: &Missing, dir: &Path) -> String {
+fn describe(missing: &MissingData, dir: &Path) -> String {
     let file = marker_file();
     let dir = dir.display();
     let marker = file.display();
     match missing {
-        Missing::FstabMount(point) => format!(
+        MissingData::FstabMount(point) => format!(
             "the data directory {dir} is on a disk that /etc/fstab mounts at {}, and that disk is not mounted. Mount it; if the disk is \
              gone for good, remove its line from /etc/fstab",
             point.display()
         ),
-        Missing::MarkedMount(point) => format!(
+        MissingData::MarkedMount(point) => format!(
             "the data directory {dir} was on a disk at {}, and that disk is not mounted. Mount it; to go on without the disk, with what \
              is in the directory now, delete {marker}",
             point.display()
         ),
-        Missing::Installation => format!(
+        MissingData::Installation => format!(
             "the data directory {dir} had an installation of Mainstay, and its {DATABASE} is missing now. Mount the right disk, or use \
              `mainstay recover --control-plane`; to start an empty installation, delete {marker}"
         ),
@@ -204,15 +204,27 @@ mod tests {
         let paths = |paths: &[&str]| paths.iter().map(PathBuf::from).collect::<Vec<_>>();
         for (has_installation, marked, expected, mounted, missing) in [
             (false, None, vec!["/"], vec![], None),
-            (false, None, vec!["/", "/srv"], vec!["/"], Some(Missing::FstabMount("/srv".into()))),
+            (
+                false,
+                None,
+                vec!["/", "/srv"],
+                vec!["/"],
+                Some(MissingData::FstabMount("/srv".into())),
+            ),
             (false, None, vec!["/srv"], vec!["/", "/srv"], None),
-            (true, Some("/"), vec!["/srv"], vec!["/"], Some(Missing::FstabMount("/srv".into()))),
-            (true, Some("/srv"), vec![], vec!["/"], Some(Missing::MarkedMount("/srv".into()))),
-            (false, Some("/srv"), vec![], vec!["/", "/srv"], Some(Missing::Installation)),
+            (
+                true,
+                Some("/"),
+                vec!["/srv"],
+                vec!["/"],
+                Some(MissingData::FstabMount("/srv".into())),
+            ),
+            (true, Some("/srv"), vec![], vec!["/"], Some(MissingData::MarkedMount("/srv".into()))),
+            (false, Some("/srv"), vec![], vec!["/", "/srv"], Some(MissingData::Installation)),
             // The data was moved to a disk of its own.
             (true, Some("/"), vec![], vec!["/", "/srv"], None),
         ] {
-            let facts = Facts {
+            let facts = DataDiskFacts {
                 has_installation,
                 marked: marked.map(PathBuf::from),
                 expected: paths(&expected),

@@ -6,9 +6,9 @@
 
 use super::{
     data_dir,
-    new_machine::{self, Given, Moves},
+    new_machine::{self, GivenAddresses, Moves},
     orphans,
-    own_backup::{self, Kit, Staged},
+    own_backup::{self, Kit, StagedSelfBackup},
     recover::{self, STAGING, Server},
     up,
 };
@@ -19,16 +19,17 @@ use mainstay_control::{
             Options, Watcher,
             plan::{self, ClusterPlan},
             prepare,
-            restore::{self, ClusterResult, Outcome},
+            restore::{self, ClusterResult, RecoveryOutcome},
         },
         reconcile,
     },
-    state::backups::control_plane_key,
+    services::backups::control_plane_key,
     tasks::backups::self_backup,
 };
 use mainstay_drivers::storage::Storages;
 use mainstay_model::{
-    Error, ErrorCode, OptionalExtension, Result, Time, amount::about, fleet::Host, node::Node,
+    Error, ErrorCode, OptionalExtension, Result, Time, amount::approximate_size, fleet::Host,
+    node::Node,
 };
 use mainstay_storages::ReadOnly;
 use mainstay_store::{self as store, Store};
@@ -71,7 +72,7 @@ pub struct Request {
     pub config: up::Config,
 }
 
-pub struct Planned {
+pub struct PlannedRecovery {
     pub data_dir: PathBuf,
     /// What happens besides the restores, a sentence each.
     pub steps: Vec<String>,
@@ -98,14 +99,14 @@ impl Drop for Staging {
     }
 }
 
-pub struct Recovered {
+pub struct RecoveryReport {
     pub clusters: Vec<ClusterResult>,
     pub warnings: Vec<String>,
     /// For `mainstay up`, so that new clusters get it too.
     pub endpoint_address: Option<IpAddr>,
 }
 
-pub(crate) async fn plan(request: Request) -> Result<Planned> {
+pub(crate) async fn plan(request: Request) -> Result<PlannedRecovery> {
     let opened = recover::open_storages(ReadOnly::default())?;
     let is_continued = request.config.data_dir.join(DATABASE).exists();
     let mut planned = if is_continued {
@@ -118,7 +119,7 @@ pub(crate) async fn plan(request: Request) -> Result<Planned> {
     Ok(planned)
 }
 
-async fn staged(request: Request, storages: &dyn Storages) -> Result<Planned> {
+async fn staged(request: Request, storages: &dyn Storages) -> Result<PlannedRecovery> {
     recover::refuse_another(&request.config.data_dir)?;
     let candidates = own_backup::find(storages, &request.kit, request.backup.as_deref()).await?;
     let (dir, lock, staging) = if request.is_dry_run {
@@ -156,16 +157,16 @@ async fn staged(request: Request, storages: &dyn Storages) -> Result<Planned> {
         .into_iter()
         .chain(unknown.iter().filter_map(|cluster| cluster.reason.clone()))
         .collect();
-    Ok(Planned {
+    Ok(PlannedRecovery {
         steps,
         warnings,
         staging: Some(staging),
         unknown,
-        ..Planned::new(request, dir, staged.store, lock)
+        ..PlannedRecovery::new(request, dir, staged.store, lock)
     })
 }
 
-async fn continued(request: Request, storages: &dyn Storages) -> Result<Planned> {
+async fn continued(request: Request, storages: &dyn Storages) -> Result<PlannedRecovery> {
     let dir = data_dir::resolve(&request.config.data_dir)?;
     if data_dir::holder(&dir).is_some() {
         let why = format!(
@@ -191,12 +192,12 @@ async fn continued(request: Request, storages: &dyn Storages) -> Result<Planned>
         reconcile::search_again(&store, storages, &local, recovery::backup, up::now()).await?;
         steps.extend(prepare::retire_lost_storages(&store, &local, up::now()).await?);
     }
-    Ok(Planned { steps, ..Planned::new(request, dir, store, Some(lock)) })
+    Ok(PlannedRecovery { steps, ..PlannedRecovery::new(request, dir, store, Some(lock)) })
 }
 
 /// The repositories of clusters that were created after Mainstay's own backup. The key of their
 /// project opens them.
-pub(super) async fn unknown_clusters(staged: &Staged) -> Result<Vec<ClusterResult>> {
+pub(super) async fn unknown_clusters(staged: &StagedSelfBackup) -> Result<Vec<ClusterResult>> {
     let mut conn = staged.store.read().await?;
     let mut unknown: Vec<ClusterResult> = vec![];
     for found in
@@ -220,7 +221,7 @@ pub(super) async fn unknown_clusters(staged: &Staged) -> Result<Vec<ClusterResul
         let project = name.to_string();
         let engine = String::new();
         let endpoint = String::new();
-        let result = Outcome::Failed;
+        let result = RecoveryOutcome::Failed;
         let reason = Some(reason);
         unknown.push(ClusterResult {
             project,
@@ -236,16 +237,16 @@ pub(super) async fn unknown_clusters(staged: &Staged) -> Result<Vec<ClusterResul
     Ok(unknown)
 }
 
-impl Planned {
+impl PlannedRecovery {
     fn new(
         request: Request,
         data_dir: PathBuf,
         store: Store,
         lock: Option<data_dir::Lock>,
-    ) -> Planned {
+    ) -> PlannedRecovery {
         let (steps, warnings, clusters, moves, lost_hosts, silent_hosts, unknown) =
             Default::default();
-        Planned {
+        PlannedRecovery {
             data_dir,
             steps,
             warnings,
@@ -279,7 +280,7 @@ impl Planned {
                 .iter()
                 .filter(|plan| plan.is_lost())
                 .flat_map(|plan| &plan.nodes)
-                .any(|node| node.host == host.key());
+                .any(|node| node.host == host.id_unless_first());
             if is_needed {
                 self.warnings.push(format!(
                     "host {name} does not answer. It will be removed, and newer data on it will not be used. If it is only down, start it \
@@ -321,15 +322,15 @@ impl Planned {
         if let Some(free) = new_machine::free_bytes(&self.data_dir).filter(|free| *free < needed) {
             self.warnings.push(format!(
                 "the clusters need about {}, and the disk has {} free; those that do not fit fail. Enlarge the disk, and repeat this command",
-                about(needed),
-                about(free)
+                approximate_size(needed),
+                approximate_size(free)
             ));
         }
         Ok(())
     }
 
     async fn plan_addresses(&mut self) -> Result<()> {
-        let given = Given {
+        let given = GivenAddresses {
             host: self.request.config.host_address,
             endpoints: self.request.config.endpoint_address,
         };
@@ -369,7 +370,7 @@ impl Planned {
     }
 
     /// Databases and their endpoints keep running afterwards, and Mainstay does not.
-    pub async fn run(mut self, watcher: &dyn Watcher) -> Result<Recovered> {
+    pub async fn run(mut self, watcher: &dyn Watcher) -> Result<RecoveryReport> {
         for (from, to) in &self.moves.endpoints {
             prepare::move_endpoints(&self.store, *from, *to).await?;
         }
@@ -412,6 +413,6 @@ impl Planned {
         let stopped = server.stop().await;
         let clusters = [restored?, self.unknown].concat();
         let endpoint_address = self.moves.endpoints.first().map(|(_, to)| *to);
-        stopped.map(|()| Recovered { clusters, warnings, endpoint_address })
+        stopped.map(|()| RecoveryReport { clusters, warnings, endpoint_address })
     }
 }

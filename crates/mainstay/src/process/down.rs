@@ -3,12 +3,12 @@
 
 use super::{data_dir, hand_over, member, orphans, up};
 use crate::output::note;
-use mainstay_drivers::runtime::{Instance, InstanceState, StopMode};
+use mainstay_drivers::runtime::{InstanceState, InstanceStatus, StopMode};
 use mainstay_model::{Error, NodeId, Result};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use std::{path::Path, time::Duration};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) async fn run(data_dir: &Path, engines: bool, hands_over: bool) -> Result<()> {
     let data_dir = data_dir::resolve(data_dir)?;
@@ -81,12 +81,12 @@ pub(super) async fn stop_up(data_dir: &Path, pid: i32) -> Result<()> {
 
 async fn wait_for_end(data_dir: &Path, pid: i32) -> Result<()> {
     let target = Pid::from_raw(pid).ok_or_else(|| Error::internal("a lock without a pid"))?;
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + STOP_TIMEOUT;
     while data_dir::holder(data_dir) == Some(pid) && test_kill_process(target).is_ok() {
         if tokio::time::Instant::now() > deadline {
             return Err(Error::timed_out(format!(
                 "process {pid} did not stop within {} s",
-                PATIENCE.as_secs()
+                STOP_TIMEOUT.as_secs()
             )));
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -97,7 +97,7 @@ async fn wait_for_end(data_dir: &Path, pid: i32) -> Result<()> {
 
 /// What ran and does no more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stopped {
+pub struct StoppedCounts {
     /// The nodes' own servers.
     pub nodes: usize,
     /// With the nodes' helpers, such as those that receive WAL.
@@ -107,11 +107,11 @@ pub struct Stopped {
 
 /// Engines first, all at once; the gateway last, so that clients see their database end and not
 /// only their connection.
-pub(crate) async fn stop_engines(data_dir: &Path) -> Result<Stopped> {
+pub(crate) async fn stop_engines(data_dir: &Path) -> Result<StoppedCounts> {
     let _lock = data_dir::Lock::take(data_dir)?;
     let runtime = up::open_runtime(data_dir)?;
     let all = runtime.list().await?;
-    let is_no_engine = |i: &&Instance| {
+    let is_no_engine = |i: &&InstanceStatus| {
         mainstay_agent::is_gateway(&i.id)
             || i.id.0 == "etcd"
             || i.id.0.starts_with(mainstay_agent::POOLER)
@@ -132,8 +132,14 @@ pub(crate) async fn stop_engines(data_dir: &Path) -> Result<Stopped> {
             "warning: could not remove the firewall rules for the ports of the nodes: {e}"
         ));
     }
-    let running =
-        |list: &[&Instance]| list.iter().filter(|i| i.state == InstanceState::Running).count();
-    let nodes: Vec<&Instance> = all.iter().filter(|i| NodeId::parse(&i.id.0).is_some()).collect();
-    Ok(Stopped { nodes: running(&nodes), engines: running(&engines), gateways: running(&gateways) })
+    let running = |list: &[&InstanceStatus]| {
+        list.iter().filter(|i| i.state == InstanceState::Running).count()
+    };
+    let nodes: Vec<&InstanceStatus> =
+        all.iter().filter(|i| NodeId::parse(&i.id.0).is_some()).collect();
+    Ok(StoppedCounts {
+        nodes: running(&nodes),
+        engines: running(&engines),
+        gateways: running(&gateways),
+    })
 }

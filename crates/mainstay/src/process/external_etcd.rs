@@ -1,7 +1,7 @@
 //! `mainstay up --etcd`: the user's own etcd in place of the managed one.
 
 use crate::args::process::EtcdFlags;
-use mainstay_gateway::Foreign;
+use mainstay_gateway::ExternalTls;
 use mainstay_model::{Error, Result, Secret, leader::EtcdLogin, text};
 use std::path::Path;
 
@@ -11,7 +11,7 @@ const USUAL_PORT: u16 = 2379;
 pub fn read(flags: &EtcdFlags) -> Result<Option<(Vec<String>, EtcdLogin)>> {
     let Some(ca) = &flags.etcd_ca else { return Ok(None) };
     let file = |path: &Path| {
-        let text = std::fs::read(path).map_err(Error::from).and_then(|bytes| text::read(&bytes));
+        let text = std::fs::read(path).map_err(Error::from).and_then(|bytes| text::decode(&bytes));
         text.map_err(|e| Error::invalid("etcd", format!("{} cannot be read: {e}", path.display())))
     };
     let client = match flags.etcd_cert.as_deref().zip(flags.etcd_key.as_deref()) {
@@ -19,7 +19,7 @@ pub fn read(flags: &EtcdFlags) -> Result<Option<(Vec<String>, EtcdLogin)>> {
         None => None,
     };
     let login = EtcdLogin { ca: file(ca)?, client };
-    Foreign::new(&login).map_err(|why| {
+    ExternalTls::new(&login).map_err(|why| {
         Error::invalid("etcd", format!("the login for etcd cannot be used: {why}"))
     })?;
     let mut members = flags

@@ -33,7 +33,7 @@ const PLACES: [&str; 4] = ["HOME", "PATH", "TMPDIR", "XDG_RUNTIME_DIR"];
 
 /// How `mainstay up` was started last, as far as it matters here.
 #[derive(Debug, Serialize, Deserialize)]
-struct Started {
+struct LastStartOptions {
     program: PathBuf,
     env: BTreeMap<String, String>,
     endpoint_address: Option<IpAddr>,
@@ -55,7 +55,7 @@ fn file(data_dir: &Path) -> PathBuf {
 
 /// Noted by `up`: the gateway may have been started by an older program.
 pub fn note(config: &up::Config, data_dir: &Path) -> Result<()> {
-    let started = Started {
+    let started = LastStartOptions {
         program: std::env::current_exe()?,
         env: PLACES
             .iter()
@@ -81,7 +81,7 @@ pub fn had_host_address(config: &up::Config, data_dir: &Path) -> bool {
     })
 }
 
-fn started(data_dir: &Path) -> Result<Started> {
+fn started(data_dir: &Path) -> Result<LastStartOptions> {
     serde_json::from_slice(&std::fs::read(file(data_dir))?).map_err(Error::internal)
 }
 
@@ -106,7 +106,7 @@ pub(crate) async fn run(data_dir: &Path) -> Result<()> {
     .await?;
     let app =
         up::open_app(&config, &data_dir, config.listen, None, store.clone(), &agent, None).await?;
-    app.leadership.require()?;
+    app.leadership.require_active()?;
     super::network::open(app.clone(), agent.agent.clone(), data_dir.clone(), shutdown.clone())
         .await?;
     tracing::info!(
@@ -121,14 +121,14 @@ pub(crate) async fn run(data_dir: &Path) -> Result<()> {
 /// When the next try is due. Only tries after which clients still wait count: once they are let in,
 /// all starts anew.
 #[derive(Default)]
-struct Tries {
+struct RetrySchedule {
     /// Since when clients wait and nobody leads.
     since: Option<Instant>,
     /// The last try, and the pause after it.
     last: Option<(Instant, Duration)>,
 }
 
-impl Tries {
+impl RetrySchedule {
     fn is_due(&mut self, now: Instant, is_led: bool, is_held: bool) -> bool {
         if !is_held {
             self.last = None;
@@ -154,7 +154,7 @@ pub(crate) async fn watch(data_dir: PathBuf, socket: PathBuf) {
     let client = Client::new(&socket);
     let is_serving =
         || mainstay_gateway::serving_pid(&socket) == Some(std::process::id().cast_signed());
-    let mut tries = Tries::default();
+    let mut tries = RetrySchedule::default();
     // Kept, so that what it started is noticed when it ends.
     let mut runtime = None;
     loop {
@@ -168,7 +168,7 @@ pub(crate) async fn watch(data_dir: PathBuf, socket: PathBuf) {
             && let Err(e) = start(&data_dir, &mut runtime).await
         {
             tracing::error!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "clients are waiting and Mainstay is not running; the process that lets them connect could not be started: {e}"
             );
         }
@@ -204,7 +204,7 @@ async fn start(data_dir: &Path, runtime: &mut Option<Arc<dyn Runtime>>) -> Resul
         sandbox: None,
     };
     if runtime.inspect(&id).await?.state != InstanceState::Running {
-        runtime.ensure(&id, &spec).await?;
+        runtime.ensure_running(&id, &spec).await?;
     }
     Ok(())
 }
@@ -217,7 +217,7 @@ mod tests {
     /// clients wait.
     fn tried(seconds: u64, sees: impl Fn(u64) -> (bool, bool)) -> Vec<u64> {
         let begun = Instant::now();
-        let mut tries = Tries::default();
+        let mut tries = RetrySchedule::default();
         (0..seconds)
             .filter(|&s| tries.is_due(begun + Duration::from_secs(s), sees(s).0, sees(s).1))
             .collect()

@@ -9,8 +9,8 @@ use mainstay_control::{App, requests::hosts::shutdown};
 use mainstay_drivers::progress::Progress;
 use mainstay_model::{Error, ErrorCode, HostId, Result};
 use mainstay_rpc::{
-    Agent, Call, Out, Performer, Verb,
-    verbs::{CoversFirstHost, peers::HandOver},
+    AgentClient, CallStreams, IncomingCall, Verb, VerbHandler,
+    verbs::{CoversFirstHost, peers::HandOverPrimaries},
 };
 use std::{path::Path, sync::Arc, time::Duration};
 use tokio::time::timeout;
@@ -40,10 +40,10 @@ async fn ask(data_dir: &Path) -> Result<Vec<String>> {
     let control = if is_agent {
         member::first_host(data_dir, silent)?
     } else {
-        Agent::on_socket(data_dir::socket(data_dir, SOCKET)?)?
+        AgentClient::local(data_dir::socket(data_dir, SOCKET)?)?
     };
     // Any reply will do, a refusal too.
-    let reply = timeout(ANSWERS_WITHIN, control.look(&CoversFirstHost {})).await;
+    let reply = timeout(ANSWERS_WITHIN, control.call(&CoversFirstHost {})).await;
     if reply.ok().is_none_or(|reply| reply.is_err_and(|e| e.code == ErrorCode::AgentUnreachable)) {
         return Err(Error::unavailable(ErrorCode::AgentUnreachable, silent));
     }
@@ -53,10 +53,10 @@ async fn ask(data_dir: &Path) -> Result<Vec<String>> {
             shutdown::LONGEST.as_secs()
         ))
     };
-    timeout(shutdown::LONGEST, control.look(&HandOver {})).await.map_err(late)?
+    timeout(shutdown::LONGEST, control.call(&HandOverPrimaries {})).await.map_err(late)?
 }
 
-/// The reply to [`HandOver`] from this host. `None` is the first host.
+/// The reply to [`HandOverPrimaries`] from this host. `None` is the first host.
 pub(super) async fn perform(app: &App, host: Option<HostId>) -> Result<String> {
     let sentences = Box::pin(shutdown::hand_over(app, host)).await?;
     serde_json::to_string(&sentences).map_err(Error::internal)
@@ -77,12 +77,12 @@ pub(super) fn serve(app: Arc<App>, data_dir: &Path, stop: &CancellationToken) ->
 struct ForFirstHost(Arc<App>);
 
 #[async_trait]
-impl Performer for ForFirstHost {
-    fn admits(&self, verb: &str) -> bool {
-        verb == HandOver::NAME
+impl VerbHandler for ForFirstHost {
+    fn allows(&self, verb: &str) -> bool {
+        verb == HandOverPrimaries::NAME
     }
 
-    async fn perform(&self, _: Call, _: Progress, _: Out) -> Result<String> {
+    async fn perform(&self, _: IncomingCall, _: Progress, _: CallStreams) -> Result<String> {
         perform(&self.0, None).await
     }
 }

@@ -8,8 +8,9 @@ use tokio::net::TcpListener;
 /// A new address is stored and told to all hosts, so only one that has worked may be missing.
 pub(crate) async fn check_host_address(config: &Config, may_be_missing: bool) -> Result<()> {
     let Some(address) = config.host_address else { return Ok(()) };
-    let local = config.host_listen_address.unwrap_or(fleet::reachable("host_address", address)?);
-    let local = fleet::reachable("host_listen_address", local)?;
+    let local =
+        config.host_listen_address.unwrap_or(fleet::check_reachable("host_address", address)?);
+    let local = fleet::check_reachable("host_listen_address", local)?;
     if may_be_missing && late_address::is_missing(local) {
         return Ok(());
     }

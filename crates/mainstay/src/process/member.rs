@@ -11,10 +11,10 @@ use mainstay_drivers::progress::Progress;
 use mainstay_gateway::{Identity, Peer, Role, TlsNotes};
 use mainstay_model::{
     Error, ErrorCode, HostId, Result,
-    fleet::{self, AGENT_PORT, JoinToken, Standby},
-    host,
+    fleet::{self, AGENT_PORT, JoinToken, StandbyConfig},
+    host_name,
 };
-use mainstay_rpc::{Call, Dial, Io, Out, Performer, verbs::peers};
+use mainstay_rpc::{CallStreams, Dialer, IncomingCall, PeerStream, VerbHandler, verbs::peers};
 use mainstay_store as store;
 use mainstay_store::Store;
 use serde::{Deserialize, Serialize};
@@ -50,7 +50,7 @@ pub(crate) async fn join(asked: Join, data_dir: &Path) -> Result<()> {
     let data_dir = data_dir::prepare(data_dir)?;
     refuse_installation(&data_dir).await?;
     let (dial, own) = connect(server, &token).await?;
-    let address = fleet::reachable("address", asked.address.unwrap_or(own))?;
+    let address = fleet::check_reachable("address", asked.address.unwrap_or(own))?;
     let running = data_dir::holder(&data_dir);
     let is_elsewhere = || {
         std::net::UdpSocket::bind((address, 0))
@@ -67,18 +67,18 @@ pub(crate) async fn join(asked: Join, data_dir: &Path) -> Result<()> {
         .unwrap_or_else(|| rustix::system::uname().nodename().to_string_lossy().into_owned());
     let has_nodes = std::fs::read_dir(data_dir.join("agent/nodes"))
         .is_ok_and(|mut nodes| nodes.next().is_some());
-    let verb = peers::Join {
+    let verb = peers::JoinInstallation {
         secret: token.secret,
         public_key: identity.public_key()?,
         name,
         address,
         listen_address,
         has_nodes,
-        protocol: mainstay_rpc::PROTOCOL,
+        protocol: mainstay_rpc::PROTOCOL_VERSION,
     };
     let joined =
-        mainstay_rpc::Agent::dialing(dial, "the connection was lost; run this command again")
-            .look(&verb)
+        mainstay_rpc::AgentClient::remote(dial, "the connection was lost; run this command again")
+            .call(&verb)
             .await?;
     identity.install(&joined.chain)?;
     // It may be of another installation. A standby gets it again.
@@ -111,7 +111,7 @@ pub(crate) async fn join(asked: Join, data_dir: &Path) -> Result<()> {
 
 /// A URL of the dashboard is taken for its machine.
 async fn resolve(server: &str) -> Result<SocketAddr> {
-    let (name, _) = host::with_port("server", host::of_url(server.trim()))?;
+    let (name, _) = host_name::parse_with_port("server", host_name::url_authority(server.trim()))?;
     let found = tokio::net::lookup_host((name.as_str(), AGENT_PORT))
         .await
         .ok()
@@ -122,7 +122,7 @@ async fn resolve(server: &str) -> Result<SocketAddr> {
             format!("the name {name} is unknown; use the IP address of the first host"),
         )
     })?;
-    fleet::reachable("server", found.ip()).map(|_| found)
+    fleet::check_reachable("server", found.ip()).map(|_| found)
 }
 
 /// The package starts an empty installation on every machine. One that was used does not become an
@@ -148,13 +148,13 @@ async fn refuse_installation(data_dir: &Path) -> Result<()> {
 
 /// The connection, and this machine's address in it. The token is not sent to a server that it is
 /// not from.
-async fn connect(server: SocketAddr, token: &JoinToken) -> Result<(Dial, IpAddr)> {
+async fn connect(server: SocketAddr, token: &JoinToken) -> Result<(Dialer, IpAddr)> {
     let stream = mainstay_gateway::connect_to_join(server, &token.fingerprint).await.map_err(|e| {
         let hint = "check the address, that Mainstay runs there, that no firewall blocks the port, and that both clocks are right";
         Error::unavailable(ErrorCode::ServerUnreachable, format!("cannot connect to {server}: {e}; {hint}"))
     })?;
     let own = stream.get_ref().0.local_addr()?.ip();
-    let once = parking_lot::Mutex::new(Some(Box::new(stream) as Box<dyn Io>));
+    let once = parking_lot::Mutex::new(Some(Box::new(stream) as Box<dyn PeerStream>));
     let take = move || once.lock().take().ok_or_else(|| std::io::Error::other("closed"));
     Ok((Arc::new(move || Box::pin(std::future::ready(take()))), own))
 }
@@ -168,7 +168,7 @@ pub fn require_joined(data_dir: &Path) -> Result<()> {
 }
 
 /// A connection to the control plane. `silent` is the error if it cannot be reached.
-pub(super) fn first_host(data_dir: &Path, silent: &str) -> Result<mainstay_rpc::Agent> {
+pub(super) fn first_host(data_dir: &Path, silent: &str) -> Result<mainstay_rpc::AgentClient> {
     let membership: Membership =
         serde_json::from_slice(&std::fs::read(file(data_dir))?).map_err(Error::internal)?;
     let address = membership.listen_address.unwrap_or(membership.address);
@@ -179,14 +179,14 @@ pub(super) fn first_host(data_dir: &Path, silent: &str) -> Result<mainstay_rpc::
         );
         return Err(Error::conflict(ErrorCode::OtherHost, why));
     }
-    Ok(mainstay_rpc::Agent::dialing(
+    Ok(mainstay_rpc::AgentClient::remote(
         mainstay_agent::dial_first(data_dir, (membership.first_host, AGENT_PORT).into()),
         silent,
     ))
 }
 
 /// For a host that may have been the first one. It is told where the first host is now.
-pub(super) fn step_back(data_dir: &Path, own: &Standby) -> Result<()> {
+pub(super) fn step_back(data_dir: &Path, own: &StandbyConfig) -> Result<()> {
     let _ = std::fs::remove_file(data_dir.join("server.json"));
     if has_joined(data_dir) {
         return Ok(());
@@ -233,7 +233,7 @@ pub(super) async fn run(
     TlsNotes { names: vec![], given: Some((chain, key)), clients: tls::of_clients() }
         .write(&tls::authority_dir(&data_dir))?;
     let silent = format!("host {name} cannot reach the first host on port {AGENT_PORT}");
-    let first = mainstay_rpc::Agent::dialing(
+    let first = mainstay_rpc::AgentClient::remote(
         mainstay_agent::dial_first(&data_dir, (first_host, AGENT_PORT).into()),
         &silent,
     );
@@ -252,7 +252,7 @@ pub(super) async fn run(
                 .find(|id| peer.is(Role::Host(id)))
                 .map(|host| Arc::new(ForHost(agent.clone(), host)) as _)
         };
-        let performer: Option<Arc<dyn Performer>> = if peer.is(Role::ControlPlane) {
+        let performer: Option<Arc<dyn VerbHandler>> = if peer.is(Role::ControlPlane) {
             Some(Arc::new(ForControlPlane(agent.clone())))
         } else {
             other()
@@ -275,8 +275,13 @@ pub(super) async fn run(
 struct ForControlPlane(Arc<mainstay_agent::Agent>);
 
 #[async_trait]
-impl Performer for ForControlPlane {
-    async fn perform(&self, call: Call, progress: Progress, out: Out) -> Result<String> {
+impl VerbHandler for ForControlPlane {
+    async fn perform(
+        &self,
+        call: IncomingCall,
+        progress: Progress,
+        out: CallStreams,
+    ) -> Result<String> {
         self.0.check_claim(&call).await?;
         self.0.perform(call, progress, out).await
     }
@@ -286,12 +291,17 @@ impl Performer for ForControlPlane {
 struct ForHost(Arc<mainstay_agent::Agent>, HostId);
 
 #[async_trait]
-impl Performer for ForHost {
-    fn admits(&self, verb: &str) -> bool {
-        peers::OF_EVERY_HOST.contains(&verb) && self.0.peers().contains(&self.1)
+impl VerbHandler for ForHost {
+    fn allows(&self, verb: &str) -> bool {
+        peers::HOST_TO_HOST.contains(&verb) && self.0.peers().contains(&self.1)
     }
 
-    async fn perform(&self, call: Call, progress: Progress, out: Out) -> Result<String> {
+    async fn perform(
+        &self,
+        call: IncomingCall,
+        progress: Progress,
+        out: CallStreams,
+    ) -> Result<String> {
         self.0.perform_for(&self.1, call, progress, out).await
     }
 }

@@ -4,6 +4,7 @@
 pub mod acme;
 mod claim;
 mod clones;
+mod control_plane_config;
 pub mod data_dir;
 pub mod data_disk;
 pub mod disaster;
@@ -23,12 +24,11 @@ pub mod recover;
 pub mod recover_advice;
 pub mod rehearsal;
 pub mod role;
-mod seat;
 mod serving;
 pub mod tls;
 pub mod up;
 
-use mainstay_model::{Error, Result, error::shown};
+use mainstay_model::{Error, Result, error::sanitize};
 use std::{io::IsTerminal, sync::Arc};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -89,6 +89,6 @@ const QUIET: &str = "rustic_core=error";
 
 fn parsed(filter: &str) -> Result<tracing_subscriber::EnvFilter> {
     tracing_subscriber::EnvFilter::try_new(format!("{QUIET},{filter}")).map_err(|e| {
-        Error::invalid("log", format!("\"{}\" is not a valid log filter: {e}", shown(filter)))
+        Error::invalid("log", format!("\"{}\" is not a valid log filter: {e}", sanitize(filter)))
     })
 }

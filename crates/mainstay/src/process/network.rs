@@ -6,9 +6,9 @@ use async_trait::async_trait;
 use mainstay_agent::dial;
 use mainstay_control::{
     App,
-    app::agents::{Network, silence},
+    app::agents::{HostNetwork, unreachable_message},
     requests::hosts::{clones, join},
-    state::hosts,
+    services::hosts,
 };
 use mainstay_drivers::progress::Progress;
 use mainstay_gateway::{Authority, Identity, Peer, Role};
@@ -17,8 +17,8 @@ use mainstay_model::{
     fleet::{AGENT_PORT, Host},
 };
 use mainstay_rpc::{
-    Agent, Call, Io, Out, Performer, Verb,
-    verbs::peers::{self, HandOver, Join, ReportMissingAddress},
+    AgentClient, CallStreams, IncomingCall, PeerStream, Verb, VerbHandler,
+    verbs::peers::{self, HandOverPrimaries, JoinInstallation, ReportMissingAddress},
 };
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -64,17 +64,20 @@ impl Hosts {
     }
 }
 
-impl Network for Hosts {
-    fn agent(&self, host: &Host) -> Agent {
+impl HostNetwork for Hosts {
+    fn agent_client(&self, host: &Host) -> AgentClient {
         let address = host.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
-        Agent::dialing(dial(&self.0, (address, AGENT_PORT).into(), Some(&host.id)), &silence(host))
+        AgentClient::remote(
+            dial(&self.0, (address, AGENT_PORT).into(), Some(&host.id)),
+            &unreachable_message(host),
+        )
     }
 
-    fn fingerprint(&self) -> Result<String> {
+    fn ca_fingerprint(&self) -> Result<String> {
         Ok(self.authority()?.fingerprint())
     }
 
-    fn sign(&self, host: &Host, public_key: &str) -> Result<(String, Time)> {
+    fn sign_host(&self, host: &Host, public_key: &str) -> Result<(String, Time)> {
         self.authority()?.sign_host(
             public_key,
             host.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
@@ -113,7 +116,10 @@ pub(crate) async fn listen(address: IpAddr, way_out: &str) -> Result<TcpListener
 /// says.
 pub(crate) async fn serve<F>(listener: TcpListener, data_dir: &Path, admit: F) -> Result<()>
 where
-    F: Fn(&Peer, IpAddr) -> Option<(Arc<dyn Performer>, Option<Duration>)> + Clone + Send + 'static,
+    F: Fn(&Peer, IpAddr) -> Option<(Arc<dyn VerbHandler>, Option<Duration>)>
+        + Clone
+        + Send
+        + 'static,
 {
     let identity = Identity::of(data_dir);
     let strangers = Arc::new(Semaphore::new(MOST_STRANGERS));
@@ -136,7 +142,10 @@ where
                 let (mut stream, peer) = accepted.ok()?;
                 let (performer, limit) = admit(&peer, from.ip())?;
                 let Some(limit) = limit else {
-                    return admitted.send((Box::new(stream) as Box<dyn Io>, performer)).await.ok();
+                    return admitted
+                        .send((Box::new(stream) as Box<dyn PeerStream>, performer))
+                        .await
+                        .ok();
                 };
                 let (served, mut inner) = tokio::io::duplex(16 << 10);
                 admitted.send((Box::new(served), performer)).await.ok()?;
@@ -182,7 +191,7 @@ pub(super) fn renew_certificate(data_dir: &Path, first: &Host) {
     let Some(address) = first.address else { return };
     if let Err(e) = Hosts(data_dir.into(), vec![]).sign_own(&first.id, address) {
         tracing::error!(
-            inside = e.inside,
+            inside = e.internal_detail,
             "the certificate of this host could not be renewed: {e}"
         );
     }
@@ -202,7 +211,7 @@ fn open_at(
     let admit = move |peer: &Peer, from| {
         let host = app
             .agent
-            .others()
+            .joined_hosts()
             .into_iter()
             .map(|known| known.host.id)
             .find(|id| peer.is(Role::Host(id)));
@@ -215,7 +224,7 @@ fn open_at(
                 host,
                 is_control_plane,
                 from,
-            }) as Arc<dyn Performer>,
+            }) as Arc<dyn VerbHandler>,
             limit,
         ))
     };
@@ -230,7 +239,10 @@ fn open_at(
                 .await
             };
             if let Err(e) = serving.await {
-                tracing::error!(inside = e.inside, "other hosts cannot reach this one: {e}");
+                tracing::error!(
+                    inside = e.internal_detail,
+                    "other hosts cannot reach this one: {e}"
+                );
             }
             tokio::time::sleep(LISTEN_AGAIN).await;
         }
@@ -254,27 +266,32 @@ struct ForPeer {
 }
 
 #[async_trait]
-impl Performer for ForPeer {
+impl VerbHandler for ForPeer {
     /// Asked for each call, as a connection outlasts the removal of its host.
-    fn admits(&self, verb: &str) -> bool {
-        verb == Join::NAME
+    fn allows(&self, verb: &str) -> bool {
+        verb == JoinInstallation::NAME
             || verb == ReportMissingAddress::NAME && self.is_control_plane
-            || (peers::ALL.contains(&verb) || peers::OF_EVERY_HOST.contains(&verb))
-                && self.host.as_ref().is_some_and(|host| self.app.agent.known(host).is_some())
+            || (peers::ALL.contains(&verb) || peers::HOST_TO_HOST.contains(&verb))
+                && self.host.as_ref().is_some_and(|host| self.app.agent.joined_host(host).is_some())
     }
 
-    async fn perform(&self, call: Call, progress: Progress, out: Out) -> Result<String> {
+    async fn perform(
+        &self,
+        call: IncomingCall,
+        progress: Progress,
+        out: CallStreams,
+    ) -> Result<String> {
         match &self.host {
             host if call.verb == ReportMissingAddress::NAME => {
                 Ok(clones::report(&self.app, host.as_ref(), self.from).await?.to_string())
             }
-            Some(host) if call.verb == HandOver::NAME => {
+            Some(host) if call.verb == HandOverPrimaries::NAME => {
                 hand_over::perform(&self.app, Some(host.clone())).await
             }
-            Some(host) if call.verb != Join::NAME => {
+            Some(host) if call.verb != JoinInstallation::NAME => {
                 self.agent.perform_for(host, call, progress, out).await
             }
-            _ => serde_json::to_string(&join::join(&self.app, call.read()?, self.from).await?)
+            _ => serde_json::to_string(&join::join(&self.app, call.parse()?, self.from).await?)
                 .map_err(Error::internal),
         }
     }

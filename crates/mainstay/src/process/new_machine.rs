@@ -66,7 +66,7 @@ pub(super) struct Moves {
 
 /// Addresses that the user has given.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Given {
+pub(super) struct GivenAddresses {
     pub host: Option<IpAddr>,
     pub endpoints: Option<IpAddr>,
 }
@@ -75,7 +75,7 @@ pub(super) struct Given {
 /// this machine has it. Unless the user says so, no endpoint moves to a public address.
 pub(super) fn choose_addresses(
     old: &Addresses,
-    given: Given,
+    given: GivenAddresses,
     towards: impl Fn(IpAddr) -> Option<IpAddr>,
 ) -> Moves {
     let loopback = IpAddr::from(Ipv4Addr::LOCALHOST);
@@ -115,10 +115,11 @@ mod tests {
             (Some("203.0.113.9"), Some("10.0.0.1"), None, Some("203.0.113.9")),
         ];
         for (given, here, host, endpoint) in rows {
-            let moves =
-                choose_addresses(&old, Given { host: None, endpoints: given.map(ip) }, |_| {
-                    here.map(ip)
-                });
+            let moves = choose_addresses(
+                &old,
+                GivenAddresses { host: None, endpoints: given.map(ip) },
+                |_| here.map(ip),
+            );
             let endpoints = Vec::from_iter(endpoint.map(|to| (ip("10.0.0.1"), ip(to))));
             assert_eq!(moves, Moves { host: host.map(ip), endpoints }, "{given:?} {here:?}");
         }

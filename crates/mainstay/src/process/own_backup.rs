@@ -6,18 +6,20 @@ use mainstay_agent::{CA, DATABASE, INSTALLATION, KEY, recovery};
 use mainstay_control::{
     requests::restores::{
         disaster::prepare,
-        reconcile::{self, Origin, found::Settled},
+        reconcile::{self, Origin, findings::ReconcileReport},
     },
-    state::backups::control_plane_key::{self, UsedKey},
+    services::backups::control_plane_key::{self, UsedKey},
 };
 use mainstay_drivers::{
     progress::Progress,
     storage::{
-        FileSink, FoundBackup, FoundRepository, Place, S3Place, Sink, SnapshotEntry, StorageSpec,
-        Storages,
+        DiscoveredBackup, DiscoveredRepository, FileSink, S3Location, SnapshotEntry, SnapshotSink,
+        StorageLocation, StorageSpec, Storages,
     },
 };
-use mainstay_model::{Error, ErrorCode, Kind, Result, Secret, StorageId, Time, error::shown};
+use mainstay_model::{
+    Error, ErrorCode, ErrorKind, Result, Secret, StorageId, Time, error::sanitize,
+};
 use mainstay_store::{Sealer, Store};
 use std::{
     cmp::Reverse,
@@ -42,8 +44,8 @@ pub struct Kit {
 
 /// The backups of one installation in all storages, newest first.
 pub(super) struct Candidates {
-    backups: Vec<(StorageSpec, FoundRepository, FoundBackup)>,
-    found: Vec<FoundRepository>,
+    backups: Vec<(StorageSpec, DiscoveredRepository, DiscoveredBackup)>,
+    found: Vec<DiscoveredRepository>,
     warnings: Vec<String>,
 }
 
@@ -121,7 +123,9 @@ pub(super) async fn find(
 
 /// The options for a bucket with another key.
 fn flags_of(spec: &StorageSpec) -> Option<String> {
-    let Place::S3(S3Place { endpoint, bucket, prefix, .. }) = &spec.place else { return None };
+    let StorageLocation::S3(S3Location { endpoint, bucket, prefix, .. }) = &spec.place else {
+        return None;
+    };
     let prefix = if prefix.is_empty() { String::new() } else { format!(" --prefix {prefix}") };
     Some(format!(
         ": --kind s3 --endpoint {endpoint} --bucket {bucket}{prefix} --access-key KEY --secret-key-file FILE"
@@ -129,12 +133,12 @@ fn flags_of(spec: &StorageSpec) -> Option<String> {
 }
 
 /// A backup of Mainstay itself whose database is open in the staging directory.
-pub(super) struct Staged {
+pub(super) struct StagedSelfBackup {
     pub store: Store,
-    pub backup: FoundBackup,
+    pub backup: DiscoveredBackup,
     pub storage: StorageSpec,
     /// All repositories of the kit's storages.
-    pub found: Vec<FoundRepository>,
+    pub found: Vec<DiscoveredRepository>,
     pub warnings: Vec<String>,
     is_key_refused_elsewhere: bool,
 }
@@ -146,7 +150,7 @@ impl Candidates {
         storages: &dyn Storages,
         kit: &Kit,
         staging: &Path,
-    ) -> Result<Staged> {
+    ) -> Result<StagedSelfBackup> {
         let mut failure = Error::not_found("control plane", "any");
         for (storage, repository, backup) in self.backups {
             recover::remove(staging)?;
@@ -165,12 +169,12 @@ impl Candidates {
             .await
             {
                 Ok(_) => {
-                    let is_refused = |other: &FoundRepository| {
+                    let is_refused = |other: &DiscoveredRepository| {
                         other.cluster == repository.cluster && !other.opens && !other.unchecked
                     };
                     let is_key_refused_elsewhere = self.found.iter().any(is_refused);
                     let store = open(staging).await?;
-                    return Ok(Staged {
+                    return Ok(StagedSelfBackup {
                         store,
                         backup,
                         storage,
@@ -179,7 +183,7 @@ impl Candidates {
                         is_key_refused_elsewhere,
                     });
                 }
-                Err(e) if matches!(e.kind, Kind::Integrity | Kind::NotFound) => {
+                Err(e) if matches!(e.kind, ErrorKind::Integrity | ErrorKind::NotFound) => {
                     failure = e.context(format!(
                         "Mainstay's own backup of {} in storage {} is damaged",
                         backup.created_at, storage.name
@@ -202,7 +206,7 @@ pub(super) async fn open(dir: &Path) -> Result<Store> {
     Store::open(&mainstay_store::sqlite_url(&dir.join(DATABASE))?, Sealer::from_key(key)).await
 }
 
-impl Staged {
+impl StagedSelfBackup {
     /// The ID that the storage of the backup has in the database.
     pub(super) fn storage_id(&self) -> Option<StorageId> {
         self.backup.facts.names.get("storage").and_then(|id| StorageId::parse(id))
@@ -225,7 +229,7 @@ impl Staged {
         storages: &dyn Storages,
         kit: &Kit,
         dir: &Path,
-    ) -> Result<Settled> {
+    ) -> Result<ReconcileReport> {
         let used = UsedKey {
             key: &kit.key,
             kit_made_at: kit.made_at,
@@ -257,9 +261,9 @@ struct Files {
     dir: PathBuf,
 }
 
-struct Writing(File);
+struct FileWriter(File);
 
-impl FileSink for Writing {
+impl FileSink for FileWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.0.write_all(bytes)
     }
@@ -273,25 +277,25 @@ fn foreign(entry: &SnapshotEntry) -> io::Error {
         io::ErrorKind::InvalidData,
         format!(
             "unexpected file \"{}\" in a backup of Mainstay itself",
-            shown(&entry.path.to_string_lossy())
+            sanitize(&entry.path.to_string_lossy())
         ),
     )
 }
 
-impl Sink for Files {
-    fn dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
+impl SnapshotSink for Files {
+    fn create_dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
         Err(foreign(entry))
     }
-    fn symlink(&self, entry: &SnapshotEntry, _: &Path) -> io::Result<()> {
+    fn create_symlink(&self, entry: &SnapshotEntry, _: &Path) -> io::Result<()> {
         Err(foreign(entry))
     }
-    fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
+    fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
         let known = [INSTALLATION, KEY, DATABASE]
             .into_iter()
             .chain(CA)
             .find(|name| entry.path == Path::new(name));
         let path = self.dir.join(known.ok_or_else(|| foreign(entry))?);
-        Ok(Box::new(Writing(
+        Ok(Box::new(FileWriter(
             OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?,
         )))
     }

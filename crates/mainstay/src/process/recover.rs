@@ -15,13 +15,13 @@ use mainstay_builds::{ARCH, Installs};
 use mainstay_control::{
     App,
     plan::storages::deletions::{self, Incident},
-    requests::restores::reconcile::found::Settled,
+    requests::restores::reconcile::findings::ReconcileReport,
 };
 use mainstay_drivers::{
     install::Distribution,
     storage::{
-        FoundBackup, FoundRepository, Holds, Place, StorageSpec, Versions, not_opened,
-        refuse_unread_successor,
+        DiscoveredBackup, DiscoveredRepository, ObjectVersions, RepositoryContent, StorageLocation,
+        StorageSpec, check_later_editions, describe_unopened,
     },
 };
 use mainstay_model::{Error, ErrorCode, Result, Secret};
@@ -40,38 +40,40 @@ use tokio_util::sync::CancellationToken;
 /// A copy on its way in, below the data directory.
 pub(super) const STAGING: &str = "recovering";
 /// How long the server in this process may take to stop.
-const PATIENCE: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Every kind of storage, without a data directory: what a tool needs of one is in a temporary
 /// place.
-pub(super) struct Opened {
+pub(super) struct ScratchStorages {
     pub storages: OpenStorages,
     _scratch: tempfile::TempDir,
 }
 
 /// It only reads.
-pub(super) fn open_storages(read_only: ReadOnly) -> Result<Opened> {
+pub(super) fn open_storages(read_only: ReadOnly) -> Result<ScratchStorages> {
     let scratch = tempfile::Builder::new().prefix("mainstay-recover-").tempdir()?;
     let borg = Borg::new(up::open_runtime(scratch.path())?, scratch.path().join("borg"));
-    Ok(Opened {
+    Ok(ScratchStorages {
         storages: OpenStorages::new().with_read_only(Some(read_only)).with_borg(borg),
         _scratch: scratch,
     })
 }
 
-pub(crate) async fn look(spec: &StorageSpec, key: &Secret) -> Result<Vec<FoundRepository>> {
+pub(crate) async fn look(spec: &StorageSpec, key: &Secret) -> Result<Vec<DiscoveredRepository>> {
     recovery::survey(&open_storages(ReadOnly::default())?.storages, spec, key, up::now()).await
 }
 
 pub(crate) async fn incidents(spec: &StorageSpec) -> Result<Vec<Incident>> {
-    Ok(deletions::incidents(OpenStorages::new().deletions(spec, None).await?.unwrap_or_default()))
+    Ok(deletions::incidents(
+        OpenStorages::new().find_deletions(spec, None).await?.unwrap_or_default(),
+    ))
 }
 
 /// What came back.
-pub struct Rebuilt {
+pub struct RebuiltControlPlane {
     pub data_dir: PathBuf,
-    pub backup: FoundBackup,
-    pub settled: Settled,
+    pub backup: DiscoveredBackup,
+    pub settled: ReconcileReport,
     /// Backups of earlier versions do not have it.
     pub has_ca: bool,
     pub warnings: Vec<String>,
@@ -84,7 +86,7 @@ pub(crate) async fn plan_rebuild(
     key: &Secret,
     backup: Option<&str>,
     dir: &Path,
-) -> Result<(FoundBackup, Option<String>)> {
+) -> Result<(DiscoveredBackup, Option<String>)> {
     refuse_unencrypted(spec)?;
     let found = look(spec, key).await?;
     let chosen = choose(&found, key, backup)?.1.clone();
@@ -94,7 +96,7 @@ pub(crate) async fn plan_rebuild(
 /// Every key opens such a storage, so nothing proves who wrote what is there.
 pub(super) fn refuse_unencrypted(spec: &StorageSpec) -> Result<()> {
     match spec.place {
-        Place::Snapshot { .. } => Err(Error::invalid(
+        StorageLocation::Reflink { .. } => Err(Error::invalid(
             "from",
             "Mainstay never backs itself up to a reflink storage; use another storage",
         )),
@@ -103,7 +105,11 @@ pub(super) fn refuse_unencrypted(spec: &StorageSpec) -> Result<()> {
 }
 
 /// Brings the control plane back into a data directory that has none.
-pub(crate) async fn rebuild(kit: &Kit, backup: Option<&str>, dir: &Path) -> Result<Rebuilt> {
+pub(crate) async fn rebuild(
+    kit: &Kit,
+    backup: Option<&str>,
+    dir: &Path,
+) -> Result<RebuiltControlPlane> {
     let opened = open_storages(ReadOnly::default())?;
     let candidates = own_backup::find(&opened.storages, kit, backup).await?;
     let dir = data_dir::prepare(dir)?;
@@ -115,19 +121,25 @@ pub(crate) async fn rebuild(kit: &Kit, backup: Option<&str>, dir: &Path) -> Resu
     staged.store.close().await;
     let settled = settled?;
     let has_ca = publish(&dir)?;
-    Ok(Rebuilt { data_dir: dir, backup: staged.backup, settled, has_ca, warnings: staged.warnings })
+    Ok(RebuiltControlPlane {
+        data_dir: dir,
+        backup: staged.backup,
+        settled,
+        has_ca,
+        warnings: staged.warnings,
+    })
 }
 
 /// The newest copy of the one control plane there is; with several in the place one has to be
 /// named.
 pub(super) fn choose<'a>(
-    found: &'a [FoundRepository],
+    found: &'a [DiscoveredRepository],
     key: &Secret,
     backup: Option<&str>,
-) -> Result<(&'a FoundRepository, &'a FoundBackup)> {
+) -> Result<(&'a DiscoveredRepository, &'a DiscoveredBackup)> {
     let good = found
         .iter()
-        .filter(|r| r.holds == Holds::ControlPlane)
+        .filter(|r| r.holds == RepositoryContent::ControlPlane)
         .flat_map(|r| r.backups.iter().map(move |b| (r, b)));
     let good: Vec<_> = good.filter(|(_, b)| b.error.is_none()).collect();
     if let Some(id) = backup.filter(|_| !good.is_empty()) {
@@ -136,15 +148,15 @@ pub(super) fn choose<'a>(
             .find(|(_, b)| b.backup.as_str() == id)
             .ok_or_else(|| Error::not_found("backup", id));
     }
-    let mut newest: Vec<(&FoundRepository, &FoundBackup)> = Vec::new();
+    let mut newest: Vec<(&DiscoveredRepository, &DiscoveredBackup)> = Vec::new();
     for one in good {
         newest.retain(|(r, _)| r.cluster != one.0.cluster);
         newest.push(one);
     }
     match newest.as_slice() {
-        [one] => refuse_unread_successor(found, one.0).map(|()| *one),
+        [one] => check_later_editions(found, one.0).map(|()| *one),
         [] => {
-            let also = not_opened(found);
+            let also = describe_unopened(found);
             let mut e = Error::not_found("control plane", "any");
             e.message =
                 format!("the storage has no backup of Mainstay itself that this key opens{also}");
@@ -286,7 +298,7 @@ pub(crate) async fn refuse_missing_engine(
         missing.push(format!(
             "{}{version} is not installed on this host{others}: {}",
             info.title,
-            info.advice(Distribution::of_this_machine(), false).hint
+            info.install_advice(Distribution::detect(), false).hint
         ));
     }
     let why = format!(
@@ -345,7 +357,7 @@ impl Server {
     /// Databases and their endpoints go on.
     pub async fn stop(self) -> Result<()> {
         self.shutdown.cancel();
-        let ended = tokio::time::timeout(PATIENCE, self.task).await;
+        let ended = tokio::time::timeout(STOP_TIMEOUT, self.task).await;
         ended
             .map_err(|_| Error::timed_out("the server did not stop in time"))?
             .map_err(Error::internal)?

@@ -1,6 +1,6 @@
 //! Tells the user of `recover` what a key opens, and which other key is needed.
 
-use mainstay_drivers::storage::FoundRepository;
+use mainstay_drivers::storage::DiscoveredRepository;
 use mainstay_model::{Secret, control_plane_key};
 
 const KIT: &str = "the control-plane kit, which an administrator has saved with `mainstay backup control-plane --save-kit`";
@@ -24,7 +24,7 @@ pub const FOR_CLUSTERS: &str = "the control-plane kit opens no backups of cluste
 
 /// The warning for a backup of Mainstay itself that this key has opened. It depends on the key, as
 /// anything in the storage may be forged.
-pub fn warning(found: &[FoundRepository], key: &Secret) -> Option<String> {
+pub fn warning(found: &[DiscoveredRepository], key: &Secret) -> Option<String> {
     if control_plane_key::is_key(key) {
         return None;
     }

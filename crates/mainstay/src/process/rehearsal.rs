@@ -13,16 +13,16 @@ use super::{
 };
 use mainstay_builds::Installs;
 use mainstay_control::{
-    App, Parts,
+    App, AppDependencies,
     requests::restores::{
         control_plane_kit,
         disaster::{Options, Watcher, prepare, rehearse},
         rehearsals,
     },
-    state::backups::self_backup,
+    services::backups::self_backup,
 };
 use mainstay_model::{Error, ErrorCode, RehearsalId, Result, Time, rehearsal::Rehearsal};
-use mainstay_operations::{RunnerOptions, SystemClock, View};
+use mainstay_operations::{OperationView, RunnerOptions, SystemClock};
 use mainstay_storages::ReadOnly;
 use std::{
     path::{Path, PathBuf},
@@ -128,11 +128,11 @@ async fn rehearse(
     let config =
         up::Config { data_dir: dir.into(), read_only: Some(read_only), ..request.config.clone() };
     let agent = serve_agent(&config, dir, None).await?;
-    let parts = Parts {
+    let parts = AppDependencies {
         store: staged.store.clone(),
-        agent: mainstay_rpc::Agent::on_socket(agent.socket.clone())?,
+        agent: mainstay_rpc::AgentClient::local(agent.socket.clone())?,
         clock: Arc::new(SystemClock),
-        options: mainstay_control::Options {
+        options: mainstay_control::ControlOptions {
             default_storage: up::local_storage(dir),
             ..Default::default()
         },
@@ -188,7 +188,7 @@ impl Watcher for Log {
     fn note(&self, text: &str) {
         tracing::info!("rehearsal: {text}");
     }
-    fn progress(&self, _: View) {}
+    fn progress(&self, _: OperationView) {}
 }
 
 /// Runs the rehearsals that are requested or scheduled. The task ends after `shutdown`, when it has
@@ -201,13 +201,16 @@ pub(super) fn start(
     tokio::spawn(async move {
         if let Err(e) = record_interrupted(&app, &config).await {
             tracing::warn!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "could not clean up after an interrupted rehearsal: {e}"
             );
         }
         while shutdown.run_until_cancelled(tokio::time::sleep(POLL)).await.is_some() {
             if let Err(e) = run_if_due(&app, &config, &shutdown).await {
-                tracing::warn!(inside = e.inside, "a rehearsal could not be recorded: {e}");
+                tracing::warn!(
+                    inside = e.internal_detail,
+                    "a rehearsal could not be recorded: {e}"
+                );
             }
         }
     })

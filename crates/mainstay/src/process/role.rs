@@ -1,11 +1,14 @@
-//! Decides whether this process is the first host or only an agent. With a `Seat` (the control
-//! plane's database is in PostgreSQL) the role can change. The process then restarts in the other
-//! role as after a crash, and databases and endpoints keep running.
+//! Decides whether this process is the first host or only an agent. With a `ControlPlaneConfig`
+//! (the control plane's database is in PostgreSQL) the role can change. The process then restarts
+//! in the other role as after a crash, and databases and endpoints keep running.
 
-use super::{data_dir, data_disk, member, outlive_hangups, seat::Seat, shutdown_on_signals, up};
+use super::{
+    control_plane_config::ControlPlaneConfig, data_dir, data_disk, member, outlive_hangups,
+    shutdown_on_signals, up,
+};
 use mainstay_gateway::boot_time;
 use mainstay_model::{Error, Result};
-use mainstay_store::lease::{Beat, Lease};
+use mainstay_store::lease::{Lease, LeaseHeartbeat};
 use std::{
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
@@ -32,7 +35,8 @@ pub(crate) async fn run(config: up::Config) -> Result<()> {
     };
     waited?;
     data_disk::remember(&config.data_dir);
-    let (seat, term) = match config.store_file.is_some() || Seat::read(&config.data_dir)?.is_some()
+    let (seat, term) = match config.store_file.is_some()
+        || ControlPlaneConfig::read(&config.data_dir)?.is_some()
     {
         true => resume(&config).await?,
         false => (None, None),
@@ -40,17 +44,17 @@ pub(crate) async fn run(config: up::Config) -> Result<()> {
     let dir = data_dir::resolve(&config.data_dir)?;
     let (why, begun) = match (seat, term) {
         (None, _) if !member::has_joined(&dir) => match up::run(config, None, shutdown).await? {
-            up::Ended::Stopped => return Ok(()),
-            up::Ended::ToRestart(why) => (why, String::new()),
+            up::UpOutcome::Stopped => return Ok(()),
+            up::UpOutcome::ToRestart(why) => (why, String::new()),
         },
-        (Some(seat), Some(Begun { term, at })) => {
+        (Some(seat), Some(TermStart { term, at })) => {
             let lost = tokio::spawn(keep(Lease::at(seat.shared.url.reveal())?, term, at));
             tokio::select! {
                 // After an error another host gets its turn.
                 served = up::run(seat.lead(config, &dir)?, Some((seat, term)), shutdown) => {
                     match served.inspect_err(|_| drop(std::fs::remove_file(term_file(&dir))))? {
-                        up::Ended::Stopped => return Ok(()),
-                        up::Ended::ToRestart(why) => (why, String::new()),
+                        up::UpOutcome::Stopped => return Ok(()),
+                        up::UpOutcome::ToRestart(why) => (why, String::new()),
                     }
                 }
                 lost = lost => (lost.map_err(Error::internal)?, String::new()),
@@ -60,7 +64,7 @@ pub(crate) async fn run(config: up::Config) -> Result<()> {
             seat.map_or(Ok(()), |seat| member::step_back(&dir, &seat.own))?;
             tokio::select! {
                 served = member::run(&dir, &config, shutdown) => return served,
-                Begun { term, at } = stand_by(&dir) => ("no control plane leads; this host takes over", format!("{term} {at}")),
+                TermStart { term, at } = stand_by(&dir) => ("no control plane leads; this host takes over", format!("{term} {at}")),
             }
         }
     };
@@ -80,23 +84,23 @@ fn term_file(data_dir: &Path) -> PathBuf {
 }
 
 /// A term of this host, and when it was asked for.
-struct Begun {
+struct TermStart {
     term: i64,
     at: u64,
 }
 
-async fn take(lease: &Lease, seen: &Beat, data_dir: &Path) -> Option<Begun> {
+async fn take(lease: &Lease, seen: &LeaseHeartbeat, data_dir: &Path) -> Option<TermStart> {
     let at = boot_time();
     let term = timeout(ATTEMPT, lease.take(seen)).await.ok()?.ok()??;
     data_dir::write_secret(&term_file(data_dir), term.to_string().as_bytes())
         .ok()
-        .map(|()| Begun { term, at })
+        .map(|()| TermStart { term, at })
 }
 
-fn begun_before_restart() -> Option<Begun> {
+fn begun_before_restart() -> Option<TermStart> {
     let passed = std::env::var(BEGUN).ok()?;
     let (term, at) = passed.split_once(' ')?;
-    Some(Begun { term: term.parse().ok()?, at: at.parse().ok()? })
+    Some(TermStart { term: term.parse().ok()?, at: at.parse().ok()? })
 }
 
 /// An attempt that has to log in first gets more time: one that is cut short would have to begin
@@ -107,11 +111,13 @@ fn attempt(is_connected: bool) -> Duration {
 
 /// A host goes on leading if no other has taken over since. It does not wait for the store: its
 /// nodes need their agent.
-async fn resume(config: &up::Config) -> Result<(Option<Seat>, Option<Begun>)> {
+async fn resume(config: &up::Config) -> Result<(Option<ControlPlaneConfig>, Option<TermStart>)> {
     let dir = data_dir::prepare(&config.data_dir)?;
     let _lock = data_dir::Lock::take(&dir)?;
     data_dir::private(&dir.join("agent"))?;
-    let Some(seat) = Seat::prepare(config, &dir).await? else { return Ok((None, None)) };
+    let Some(seat) = ControlPlaneConfig::prepare(config, &dir).await? else {
+        return Ok((None, None));
+    };
     let lease = Lease::at(seat.shared.url.reveal())?;
     let last = std::fs::read_to_string(term_file(&dir))
         .ok()
@@ -151,13 +157,16 @@ async fn keep(lease: Lease, term: i64, mut confirmed: u64) -> &'static str {
 
 /// Returns when this host has begun a term. A host becomes a standby, or stops being one, while it
 /// runs.
-async fn stand_by(data_dir: &Path) -> Begun {
+async fn stand_by(data_dir: &Path) -> TermStart {
     let mut connected = None;
-    let mut seen = None::<(Beat, u64)>;
+    let mut seen = None::<(LeaseHeartbeat, u64)>;
     let mut trouble = None;
     loop {
         sleep(EVERY).await;
-        let Ok(Some(Seat { own, shared })) = Seat::read(data_dir) else { continue };
+        let Ok(Some(ControlPlaneConfig { own, shared })) = ControlPlaneConfig::read(data_dir)
+        else {
+            continue;
+        };
         let known = connected.take().filter(|(url, _)| *url == shared.url);
         connected =
             known.or_else(|| Some((shared.url.clone(), Lease::at(shared.url.reveal()).ok()?)));
@@ -168,7 +177,7 @@ async fn stand_by(data_dir: &Path) -> Begun {
         .await;
         let looked = looked
             .unwrap_or_else(|_| Err(Error::timed_out("no answer")))
-            .map_err(|e| e.inside.unwrap_or(e.message));
+            .map_err(|e| e.internal_detail.unwrap_or(e.message));
         if std::mem::replace(&mut trouble, looked.clone().err()) != trouble {
             trouble.iter().for_each(|why| {
                 tracing::warn!("this standby does not reach Mainstay's database: {why}")

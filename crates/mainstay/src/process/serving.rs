@@ -2,9 +2,9 @@
 //! Unix socket.
 
 use super::{
-    claim, data_dir, gateway,
-    seat::{BothKeys, Seat},
-    up,
+    claim,
+    control_plane_config::{ControlPlaneConfig, DualSealer},
+    data_dir, gateway, up,
 };
 use mainstay_agent::{Agent, BorrowedStorages, Gateway, GatewayProcesses};
 use mainstay_drivers::{claims::StorageClaims, storage::Storages};
@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 /// The agent as it is served.
-pub(super) struct Serving {
+pub(super) struct ServedAgent {
     pub(super) socket: PathBuf,
     pub(super) agent: Arc<Agent>,
     /// `None` on a host that joined, which uses no storage itself.
@@ -27,7 +27,7 @@ pub(super) struct Serving {
     task: JoinHandle<()>,
 }
 
-impl Serving {
+impl ServedAgent {
     pub(super) fn start_failover(&self) {
         start_failover(&self.agent, &self.stop);
     }
@@ -41,7 +41,7 @@ impl Serving {
     }
 }
 
-impl Drop for Serving {
+impl Drop for ServedAgent {
     fn drop(&mut self) {
         self.stop.cancel();
     }
@@ -51,18 +51,18 @@ impl Drop for Serving {
 pub(super) async fn serve_agent(
     config: &up::Config,
     data_dir: &Path,
-    seat: Option<&Seat>,
-) -> Result<Serving> {
+    seat: Option<&ControlPlaneConfig>,
+) -> Result<ServedAgent> {
     serve_agent_of(None, data_dir, config, seat).await
 }
 
 /// With `first`, that of a host that joined.
 pub(super) async fn serve_agent_of(
-    first: Option<mainstay_rpc::Agent>,
+    first: Option<mainstay_rpc::AgentClient>,
     data_dir: &Path,
     config: &up::Config,
-    seat: Option<&Seat>,
-) -> Result<Serving> {
+    seat: Option<&ControlPlaneConfig>,
+) -> Result<ServedAgent> {
     let runtime = up::open_runtime(data_dir)?;
     let gateways = GatewayProcesses::open(
         runtime.clone(),
@@ -78,7 +78,7 @@ pub(super) async fn serve_agent_of(
         .with_read_only(config.read_only.clone())
         .with_borg(borg)
         .with_nodes(data_dir.join("nodes"));
-    let own = own.with_elsewhere(seat.and_then(Seat::elsewhere));
+    let own = own.with_elsewhere(seat.and_then(ControlPlaneConfig::elsewhere));
     let (storages, claims): (Arc<dyn Storages>, Option<Arc<dyn StorageClaims>>) = match &first {
         None => {
             let guard = Arc::new(ClaimGuard::new(
@@ -89,15 +89,15 @@ pub(super) async fn serve_agent_of(
         }
         Some(first) => (Arc::new(BorrowedStorages(first.clone())), None),
     };
-    let agent = Agent::open(mainstay_agent::Parts {
+    let agent = Agent::open(mainstay_agent::AgentConfig {
         data_dir: data_dir.into(),
         engines: mainstay_engines::with_buckets(mainstay_storages::open_bucket),
         runtime,
         storages,
         endpoint: Arc::new(Gateway(gateways)),
-        sealer: Arc::new(BothKeys {
+        sealer: Arc::new(DualSealer {
             own: data_dir::sealer(data_dir)?,
-            store: seat.map_or_else(|| data_dir::sealer(data_dir), Seat::sealer)?,
+            store: seat.map_or_else(|| data_dir::sealer(data_dir), ControlPlaneConfig::sealer)?,
         }),
         sockets_root: data_dir::sockets_root()?,
         engine_dirs: config.engine_dirs.clone(),
@@ -105,7 +105,7 @@ pub(super) async fn serve_agent_of(
         engine_user: config.engine_user.clone(),
         clock: up::now,
         version: env!("CARGO_PKG_VERSION").into(),
-        stall: mainstay_agent::Parts::STALL,
+        stall: mainstay_agent::AgentConfig::STALL,
     })
     .await?;
     first.into_iter().for_each(|first| agent.belongs_to(first));
@@ -126,7 +126,7 @@ pub(super) async fn serve_agent_of(
             std::process::exit(1);
         }
     });
-    Ok(Serving { socket, agent, claims, stop, task })
+    Ok(ServedAgent { socket, agent, claims, stop, task })
 }
 
 fn start_failover(agent: &Arc<Agent>, stop: &CancellationToken) {

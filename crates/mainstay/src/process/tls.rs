@@ -25,7 +25,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 /// No longer than browsers take.
 const DAYS: i64 = 397;
 
-pub struct Served {
+pub struct HttpsConfig {
     pub config: Arc<ServerConfig>,
     /// When the first certificate of its chain ends.
     pub until: Time,
@@ -37,10 +37,10 @@ pub struct Served {
 
 /// `None` where plain HTTP is served: on loopback, and only where no certificate was given or is
 /// ordered.
-pub fn prepare(config: &Config, data_dir: &Path, host_name: &str) -> Result<Option<Served>> {
+pub fn prepare(config: &Config, data_dir: &Path, host_name: &str) -> Result<Option<HttpsConfig>> {
     if let Some((cert, key)) = &config.tls {
         let (chain, key) = mainstay_gateway::read_certificate(cert, key)?;
-        return Ok(Some(Served {
+        return Ok(Some(HttpsConfig {
             until: first_end(&chain)?,
             config: Arc::new(server(chain, key)?),
             own: None,
@@ -57,7 +57,7 @@ pub fn prepare(config: &Config, data_dir: &Path, host_name: &str) -> Result<Opti
     let until = first_end(&signed.chain)?;
     let mut https = server(signed.chain, signed.key)?;
     let acme = config.acme.as_ref().map(|settings| add_public_name(&mut https, &settings.name));
-    Ok(Some(Served { until, config: Arc::new(https), own, acme }))
+    Ok(Some(HttpsConfig { until, config: Arc::new(https), own, acme }))
 }
 
 fn add_public_name(https: &mut ServerConfig, name: &str) -> Arc<Certificates> {

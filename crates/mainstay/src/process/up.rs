@@ -3,10 +3,10 @@
 
 use super::{
     acme,
-    claim::{self, Standing},
+    claim::{self, ClaimStatus},
+    control_plane_config::ControlPlaneConfig,
     data_dir, data_disk, finish, hand_over, listeners, network, orphans,
-    seat::Seat,
-    serving::{Serving, serve_agent},
+    serving::{ServedAgent, serve_agent},
     tls,
 };
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
 };
 use mainstay_builds::Catalogue;
 use mainstay_control::{
-    App, Options, Parts,
+    App, AppDependencies, ControlOptions,
     plan::{clusters::plans_file, monitoring::certificate::Certificate},
     requests::{
         clusters, hosts,
@@ -123,40 +123,40 @@ pub fn catalogue(source: &Source) -> Result<Catalogue> {
 pub(super) const LINGER: Duration = Duration::from_secs(5);
 
 #[derive(PartialEq)]
-pub(super) enum Ended {
+pub(super) enum UpOutcome {
     Stopped,
     /// The process has to start again, for this reason.
     ToRestart(&'static str),
 }
 
-const RESTARTS: Ended = Ended::ToRestart(
+const RESTARTS: UpOutcome = UpOutcome::ToRestart(
     "Mainstay restarts, because it was replaced or takes over again; databases keep their data",
 );
 
 /// Serves until a signal. Engines and the gateway go on after it.
 pub(super) async fn run(
     config: Config,
-    leading: Option<(Seat, i64)>,
+    leading: Option<(ControlPlaneConfig, i64)>,
     shutdown: CancellationToken,
-) -> Result<Ended> {
+) -> Result<UpOutcome> {
     let data_dir = config.data_dir.clone();
-    let on_ready = |ready: Ready<'_>| {
+    let on_ready = |ready: ReadyBanner<'_>| {
         data_disk::remember(&data_dir);
         announce(ready);
     };
     let ended = serve_as(config, leading, shutdown.child_token(), on_ready).await?;
-    if ended != Ended::Stopped && !shutdown.is_cancelled() {
+    if ended != UpOutcome::Stopped && !shutdown.is_cancelled() {
         return Ok(ended);
     }
     note(format!(
         "Mainstay stopped. Databases and their endpoints keep running; to stop them: mainstay down --engines --data-dir {}",
         data_dir.display()
     ));
-    Ok(Ended::Stopped)
+    Ok(UpOutcome::Stopped)
 }
 
 /// What is told once it serves.
-pub struct Ready<'a> {
+pub struct ReadyBanner<'a> {
     pub app: &'a Arc<App>,
     pub address: SocketAddr,
     pub url: String,
@@ -172,16 +172,16 @@ pub struct Ready<'a> {
 pub(crate) async fn serve(
     config: Config,
     shutdown: CancellationToken,
-    ready: impl FnOnce(Ready<'_>) + Send,
+    ready: impl FnOnce(ReadyBanner<'_>) + Send,
 ) -> Result<()> {
     let replaced = "another Mainstay has replaced this one; run `mainstay up`, and `mainstay status` then says what to do";
     match serve_as(config, None, shutdown, ready).await? {
-        Ended::Stopped => Ok(()),
-        Ended::ToRestart(_) => Err(Error::conflict(ErrorCode::ControlPlaneReplaced, replaced)),
+        UpOutcome::Stopped => Ok(()),
+        UpOutcome::ToRestart(_) => Err(Error::conflict(ErrorCode::ControlPlaneReplaced, replaced)),
     }
 }
 
-async fn open_store(data_dir: &Path, leading: Option<&(Seat, i64)>) -> Result<Store> {
+async fn open_store(data_dir: &Path, leading: Option<&(ControlPlaneConfig, i64)>) -> Result<Store> {
     let Some((seat, term)) = leading else {
         return Store::open(
             &mainstay_store::sqlite_url(&data_dir.join("mainstay.db"))?,
@@ -192,7 +192,7 @@ async fn open_store(data_dir: &Path, leading: Option<&(Seat, i64)>) -> Result<St
     let store = Store::open(seat.shared.url.reveal(), seat.sealer()?).await?;
     store.lead_in(*term);
     let public_key = mainstay_gateway::Identity::of(data_dir).public_key()?;
-    hosts::first::become_first(&store, &seat.own.host, (&seat.own.name, &public_key), now())
+    hosts::become_first::become_first(&store, &seat.own.host, (&seat.own.name, &public_key), now())
         .await
         .map(|()| store)
 }
@@ -200,10 +200,10 @@ async fn open_store(data_dir: &Path, leading: Option<&(Seat, i64)>) -> Result<St
 /// `leading` is set if the store is in PostgreSQL: this host's seat, and its term.
 async fn serve_as(
     config: Config,
-    leading: Option<(Seat, i64)>,
+    leading: Option<(ControlPlaneConfig, i64)>,
     shutdown: CancellationToken,
-    ready: impl FnOnce(Ready<'_>) + Send,
-) -> Result<Ended> {
+    ready: impl FnOnce(ReadyBanner<'_>) + Send,
+) -> Result<UpOutcome> {
     let data_dir = data_dir::prepare(&config.data_dir)?;
     orphans::refuse(&data_dir).await?;
     let lock = data_dir::Lock::take(&data_dir)?;
@@ -238,9 +238,9 @@ async fn serve_as(
     )
     .await?;
     let runner = match claim::settle(&app, &agent, &data_dir, &shutdown).await? {
-        Standing::Leads => Some(lead(&app, &agent, &data_dir, &shutdown).await?),
-        Standing::Replaced => None,
-        Standing::MustRestart => return Ok(RESTARTS),
+        ClaimStatus::Leads => Some(lead(&app, &agent, &data_dir, &shutdown).await?),
+        ClaimStatus::Replaced => None,
+        ClaimStatus::MustRestart => return Ok(RESTARTS),
     };
     let fatal = stop_without_data(&app, lock.lost(&data_dir), &shutdown);
     acme::start(&app, &config, tls.as_ref(), &data_dir, &shutdown);
@@ -261,7 +261,7 @@ async fn serve_as(
     record_address(&data_dir, &url, authority.map(PathBuf::as_path))?;
     let first_link = people::ensure_first_link(&app).await?;
     let base = config.public_url.clone().unwrap_or(url);
-    ready(Ready {
+    ready(ReadyBanner {
         app: &app,
         address,
         url: base,
@@ -288,7 +288,7 @@ async fn serve_as(
     match fatal.await {
         Ok(Some(fatal)) => Err(fatal),
         _ if app.leadership.restart.is_cancelled() => Ok(RESTARTS),
-        _ => served.map(|()| Ended::Stopped),
+        _ => served.map(|()| UpOutcome::Stopped),
     }
 }
 
@@ -311,13 +311,13 @@ fn start_tasks(
 /// Starts what only a leading control plane does. Returns the runner of operations.
 async fn lead(
     app: &Arc<App>,
-    agent: &Serving,
+    agent: &ServedAgent,
     data_dir: &Path,
     shutdown: &CancellationToken,
 ) -> Result<JoinHandle<()>> {
     if let Err(e) = stale_database::check(app).await {
         tracing::warn!(
-            inside = e.inside,
+            inside = e.internal_detail,
             "could not check whether the database of Mainstay was set back to an older state: {e}"
         );
     }
@@ -350,7 +350,7 @@ fn stop_without_data(
     tokio::spawn(async move {
         let fatal = async {
             tokio::select! {
-                died = runner.died() => died,
+                died = runner.fatal_error() => died,
                 lost = lost => Some(lost),
                 () = restart.cancelled() => None,
             }
@@ -387,7 +387,7 @@ pub(super) fn open_runtime_in(records: &Path) -> Result<Arc<dyn Runtime>> {
         .into_iter()
         .next()
         .ok_or_else(|| Error::internal("no runtime is built in"))?;
-    Ok(Arc::new(mainstay_runtimes::Traced::new((driver.open)(records.into())?)))
+    Ok(Arc::new(mainstay_runtimes::TracedRuntime::new((driver.open)(records.into())?)))
 }
 
 pub fn now() -> mainstay_model::Time {
@@ -405,10 +405,10 @@ pub(super) async fn open_app(
     listen: SocketAddr,
     certificate: Option<Certificate>,
     store: Store,
-    serving: &Serving,
-    seat: Option<&Seat>,
+    serving: &ServedAgent,
+    seat: Option<&ControlPlaneConfig>,
 ) -> Result<Arc<App>> {
-    let options = Options {
+    let options = ControlOptions {
         dashboard_url: Some(
             config.public_url.clone().unwrap_or_else(|| url_here(listen, certificate.is_some())),
         ),
@@ -419,28 +419,31 @@ pub(super) async fn open_app(
         .ok(),
         endpoint_address: config.endpoint_address,
         shared_address: config.shared_address.clone(),
-        log_spool_bytes: config.log_spool_bytes,
+        wal_spool_bytes: config.log_spool_bytes,
         own_addresses: vec![listen],
         default_storage: local_storage(
-            &seat.and_then(Seat::elsewhere).map_or(data_dir.into(), |(dir, _)| dir),
+            &seat.and_then(ControlPlaneConfig::elsewhere).map_or(data_dir.into(), |(dir, _)| dir),
         ),
         plans_file: Some(data_dir.join(plans_file::NAME)),
-        control_plane_copies: Some(data_dir.join(mainstay_agent::COPIES)),
-        copy_again_seconds: config.copy_again_after.into(),
+        self_backup_dir: Some(data_dir.join(mainstay_agent::COPIES)),
+        copy_retry_seconds: config.copy_again_after.into(),
         storage_roots: config.storage_roots.clone(),
         lease_ms: config.lease_ms,
-        machine_timeout: config.machine_timeout.unwrap_or(Options::default().machine_timeout),
+        machine_timeout: config
+            .machine_timeout
+            .unwrap_or(ControlOptions::default().machine_timeout),
         external_etcd: config.etcd.clone(),
-        for_standbys: seat.map(|seat| seat.own.shared.clone()),
-        ..Options::default()
+        standby_secret: seat.map(|seat| seat.own.shared.clone()),
+        ..ControlOptions::default()
     };
-    let agent = mainstay_rpc::Agent::on_socket(serving.socket.clone())?;
+    let agent = mainstay_rpc::AgentClient::local(serving.socket.clone())?;
     let notifiers = Arc::new(mainstay_notifiers::OpenNotifiers);
     let providers = Arc::new(mainstay_providers::OpenProviders);
     let ssh = Arc::new(mainstay_providers::OpenSsh);
     let clock = Arc::new(SystemClock);
     let runner_options = RunnerOptions::default();
-    let parts = Parts { store, agent, clock, options, runner_options, notifiers, providers, ssh };
+    let parts =
+        AppDependencies { store, agent, clock, options, runner_options, notifiers, providers, ssh };
     let app = App::open(parts).await?;
     hosts::open(
         &app,
@@ -478,8 +481,8 @@ fn record_address(data_dir: &Path, url: &str, authority: Option<&Path>) -> Resul
 /// What the packages wait for.
 const RUNNING: &str = "Mainstay is running at";
 
-fn announce(ready: Ready<'_>) {
-    let Ready { url, data_dir, fingerprint, has_acme, first_link, .. } = ready;
+fn announce(ready: ReadyBanner<'_>) {
+    let ReadyBanner { url, data_dir, fingerprint, has_acme, first_link, .. } = ready;
     let mut lines = vec![format!(
         "{RUNNING} {url} (data directory: {0}, administrator token: {0}/admin.token)",
         data_dir.display()

@@ -5,11 +5,12 @@ mod smtp;
 
 use http::Receiver;
 use mainstay_drivers::notifier::{
-    Channel, Chat, Email, Notifier, NotifierSpec, Notifiers, Webhook,
+    ChatService, EmailChannel, NotificationChannel, Notifier, NotifierFactory, NotifierSpec,
+    WebhookChannel,
 };
 use mainstay_model::{
-    Error, Kind, NoticeId, ProjectId, Secret, Time,
-    notice::{Notice, NoticeKind},
+    Error, ErrorKind, NotificationId, ProjectId, Secret, Time,
+    notification::{Notification, NotificationKind},
 };
 use mainstay_notifiers::{OpenNotifiers, sign};
 use smtp::{Sink, Speaks};
@@ -22,12 +23,12 @@ use std::{
 const SECRET: &str = "a secret of the test's own";
 const NOW: Time = Time::from_micros(1_795_000_000_123_456);
 
-fn notice() -> Notice {
-    Notice {
+fn notice() -> Notification {
+    Notification {
         link: None,
-        id: NoticeId::new(),
+        id: NotificationId::new(),
         project: ProjectId::new(),
-        kind: NoticeKind::BackupFailed,
+        kind: NotificationKind::BackupFailed,
         at: NOW,
         cluster: Some("shop".into()),
         object_kind: "backup".into(),
@@ -40,7 +41,7 @@ fn notice() -> Notice {
 }
 
 fn webhook(url: String) -> Arc<dyn Notifier> {
-    let channel = Channel::Webhook(Webhook { url, ca: None, chat: None });
+    let channel = NotificationChannel::Webhook(WebhookChannel { url, ca: None, chat: None });
     OpenNotifiers
         .open(
             &NotifierSpec { name: "hook".into(), channel, secret: Some(Secret::new(SECRET)) },
@@ -50,7 +51,7 @@ fn webhook(url: String) -> Arc<dyn Notifier> {
 }
 
 fn email(smtp: String, ca: Option<String>, login: Option<(&str, &str)>) -> Arc<dyn Notifier> {
-    let channel = Channel::Email(Email {
+    let channel = NotificationChannel::Email(EmailChannel {
         smtp,
         from: "Mainstay <mainstay@example.com>".into(),
         to: vec!["ops@example.com".into(), "Boss <boss@example.com>".into()],
@@ -79,8 +80,8 @@ async fn a_webhook_is_signed_over_its_time_and_body() {
     let receiver = Receiver::answering("200 OK").await;
     let hook = webhook(receiver.url("/token-in-path"));
     let notice = notice();
-    assert_eq!(hook.send(&notice, NOW).await.unwrap().answer, "200 OK");
-    assert_eq!(hook.send(&notice, NOW.plus_seconds(60)).await.unwrap().answer, "200 OK");
+    assert_eq!(hook.send(&notice, NOW).await.unwrap().response, "200 OK");
+    assert_eq!(hook.send(&notice, NOW.plus_seconds(60)).await.unwrap().response, "200 OK");
     let got = receiver.got();
     assert_eq!(got.len(), 2);
     assert_eq!(got[0].line, "POST /token-in-path HTTP/1.1");
@@ -113,10 +114,10 @@ async fn a_webhook_is_signed_over_its_time_and_body() {
 #[tokio::test]
 async fn webhooks_that_fail_say_how_and_whether_to_try_again() {
     for (answer, kind) in [
-        ("500 Oops", Kind::Unavailable),
-        ("429 Slow", Kind::Unavailable),
-        ("404 None", Kind::Failed),
-        ("410 Gone", Kind::Failed),
+        ("500 Oops", ErrorKind::Unavailable),
+        ("429 Slow", ErrorKind::Unavailable),
+        ("404 None", ErrorKind::Failed),
+        ("410 Gone", ErrorKind::Failed),
     ] {
         let receiver = Receiver::answering(answer).await;
         let e = webhook(receiver.url("/token-in-path")).send(&notice(), NOW).await.unwrap_err();
@@ -130,13 +131,16 @@ async fn webhooks_that_fail_say_how_and_whether_to_try_again() {
 #[tokio::test]
 async fn a_chat_message_that_is_refused_is_sent_again_without_its_link() {
     let receiver = Receiver::answering("400 Bad Request").await;
-    let channel =
-        Channel::Webhook(Webhook { url: receiver.url("/"), ca: None, chat: Some(Chat::Slack) });
+    let channel = NotificationChannel::Webhook(WebhookChannel {
+        url: receiver.url("/"),
+        ca: None,
+        chat: Some(ChatService::Slack),
+    });
     let chat = OpenNotifiers
         .open(&NotifierSpec { name: "team".into(), channel, secret: None }, vec![])
         .unwrap();
-    let linked = Notice { link: Some("https://db_1.example.com/p".into()), ..notice() };
-    assert_eq!(chat.send(&linked, NOW).await.unwrap_err().kind, Kind::Failed);
+    let linked = Notification { link: Some("https://db_1.example.com/p".into()), ..notice() };
+    assert_eq!(chat.send(&linked, NOW).await.unwrap_err().kind, ErrorKind::Failed);
     let has_link: Vec<bool> = receiver
         .got()
         .iter()
@@ -150,7 +154,7 @@ async fn a_redirect_is_not_followed() {
     let other = Receiver::answering("200 OK").await;
     let receiver = Receiver::answering(&format!("302 Found\r\nLocation: {}", other.url("/"))).await;
     let e = webhook(receiver.url("/")).send(&notice(), NOW).await.unwrap_err();
-    assert_eq!(e.kind, Kind::Failed, "{e}");
+    assert_eq!(e.kind, ErrorKind::Failed, "{e}");
     assert!(other.got().is_empty());
 }
 
@@ -158,11 +162,11 @@ async fn a_redirect_is_not_followed() {
 async fn a_webhook_that_closes_or_is_not_there() {
     let receiver = Receiver::closing().await;
     let e = webhook(receiver.url("/token-in-path")).send(&notice(), NOW).await.unwrap_err();
-    assert_eq!(e.kind, Kind::Unavailable, "{e}");
+    assert_eq!(e.kind, ErrorKind::Unavailable, "{e}");
     no_secret_in(&e);
     let gone = receiver.gone().await;
     let e = webhook(gone).send(&notice(), NOW).await.unwrap_err();
-    assert_eq!(e.kind, Kind::Unavailable, "{e}");
+    assert_eq!(e.kind, ErrorKind::Unavailable, "{e}");
     no_secret_in(&e);
 }
 
@@ -171,7 +175,7 @@ async fn a_webhook_that_hangs_is_given_up() {
     let receiver = Receiver::hanging().await;
     let begun = Instant::now();
     let e = webhook(receiver.url("/token-in-path")).send(&notice(), NOW).await.unwrap_err();
-    assert_eq!(e.kind, Kind::TimedOut, "{e}");
+    assert_eq!(e.kind, ErrorKind::TimedOut, "{e}");
     assert!(begun.elapsed() < Duration::from_secs(30), "{:?}", begun.elapsed());
     no_secret_in(&e);
 }
@@ -180,7 +184,7 @@ async fn a_webhook_that_hangs_is_given_up() {
 async fn nothing_is_sent_to_mainstay_itself() {
     let receiver = Receiver::answering("200 OK").await;
     let own: SocketAddr = receiver.address;
-    let channel = Channel::Webhook(Webhook {
+    let channel = NotificationChannel::Webhook(WebhookChannel {
         url: format!("http://localhost:{}/", own.port()),
         ca: None,
         chat: None,
@@ -188,7 +192,7 @@ async fn nothing_is_sent_to_mainstay_itself() {
     let spec = NotifierSpec { name: "hook".into(), channel, secret: Some(Secret::new(SECRET)) };
     let hook = OpenNotifiers.open(&spec, vec![own]).unwrap();
     for e in [hook.check().await.unwrap_err(), hook.send(&notice(), NOW).await.unwrap_err()] {
-        assert_eq!((e.kind, e.code.as_str()), (Kind::Invalid, "address_blocked"), "{e}");
+        assert_eq!((e.kind, e.code.as_str()), (ErrorKind::Invalid, "address_blocked"), "{e}");
     }
     assert!(receiver.got().is_empty());
 }
@@ -196,7 +200,7 @@ async fn nothing_is_sent_to_mainstay_itself() {
 // ---- e-mail ----
 
 /// What every message that arrived must be.
-fn arrived(sink: &Sink, notice: &Notice) {
+fn arrived(sink: &Sink, notice: &Notification) {
     let got = sink.got();
     assert_eq!(got.len(), 1, "{got:?}");
     let m = &got[0];
@@ -216,7 +220,7 @@ async fn mail_over_tls_with_a_login() {
         let notice = notice();
         mail.check().await.unwrap();
         assert!(sink.got().is_empty(), "a check sends nothing");
-        let said = mail.send(&notice, NOW).await.unwrap().answer;
+        let said = mail.send(&notice, NOW).await.unwrap().response;
         assert!(said.starts_with("250"), "{speaks:?}: {said}");
         assert!(said.contains("queued as 7"), "{speaks:?}: {said}");
         arrived(&sink, &notice);
@@ -229,7 +233,7 @@ async fn refused_recipients_do_not_keep_the_mail_from_the_others() {
     let sink = Sink::new(Speaks::Plain).start().await;
     let mail_to = |to: &[&str]| {
         let to = to.iter().map(ToString::to_string).collect();
-        let channel = Channel::Email(Email {
+        let channel = NotificationChannel::Email(EmailChannel {
             smtp: sink.url(),
             from: "mainstay@example.com".into(),
             to,
@@ -280,7 +284,7 @@ async fn plain_only_to_this_machine_and_never_when_a_certificate_is_named() {
     email(sink.url(), None, None).send(&notice, NOW).await.unwrap();
     arrived(&sink, &notice);
     let e = email(sink.url(), Some(sink.ca()), None).send(&notice, NOW).await.unwrap_err();
-    assert_eq!(e.kind, Kind::Failed, "a server without STARTTLS: {e}");
+    assert_eq!(e.kind, ErrorKind::Failed, "a server without STARTTLS: {e}");
     assert_eq!(sink.got().len(), 1);
 }
 
@@ -294,13 +298,13 @@ async fn mail_servers_that_refuse_put_off_close_or_hang() {
         e
     };
     let e = refused(Speaks::Refuses).await;
-    assert!(e.kind == Kind::Failed, "{e}");
+    assert!(e.kind == ErrorKind::Failed, "{e}");
     assert!(e.message.contains("550"), "{e}");
     assert!(e.message.contains("no such user"), "{e}");
     let e = refused(Speaks::PutsOff).await;
-    assert!(e.kind == Kind::Unavailable, "{e}");
+    assert!(e.kind == ErrorKind::Unavailable, "{e}");
     assert!(e.message.contains("451"), "{e}");
-    assert_eq!(refused(Speaks::Closes).await.kind, Kind::Unavailable);
+    assert_eq!(refused(Speaks::Closes).await.kind, ErrorKind::Unavailable);
     let begun = Instant::now();
     assert!(refused(Speaks::Hangs).await.is_transient());
     assert!(begun.elapsed() < Duration::from_secs(40), "{:?}", begun.elapsed());
@@ -309,7 +313,7 @@ async fn mail_servers_that_refuse_put_off_close_or_hang() {
         .check()
         .await
         .unwrap_err();
-    assert!(e.kind == Kind::Failed, "{e}");
+    assert!(e.kind == ErrorKind::Failed, "{e}");
     assert!(e.message.contains("535"), "{e}");
     no_secret_in(&e);
 }

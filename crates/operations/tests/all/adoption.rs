@@ -4,9 +4,10 @@ use crate::{
     support::{Bench, MS, Store, on_both, quick},
     toys::Act,
 };
-use mainstay_model::{Error, Kind};
+use mainstay_model::{Error, ErrorKind};
 use mainstay_operations::{
-    Database, Journal, Lock, Point, RunnerOptions, Status, StepStatus, Verdict, When,
+    ExecutionStatus, FaultAction, FaultPoint, FaultTiming, Journal, JournalDatabase, LockMode,
+    RunnerOptions, StepStatus,
 };
 use sqlx::Executor;
 use std::sync::{
@@ -36,12 +37,12 @@ async fn a_shutdown_leaves_its_step_to_be_adopted(store: Arc<Store>) {
     bench.until("tune", |w| w.saw("tune")).await;
     bench.stop().await;
     let left = bench.runner.get(&id).await.unwrap();
-    assert_eq!((left.status, left.step.as_deref()), (Status::Running, Some("tune")));
+    assert_eq!((left.status, left.step.as_deref()), (ExecutionStatus::Running, Some("tune")));
     bench.world.calm();
     let next =
         Bench::with(&store, bench.world.clone(), RunnerOptions { exclusive: false, ..quick() })
             .await;
-    assert_eq!(next.wait(&id).await.status, Status::Succeeded);
+    assert_eq!(next.wait(&id).await.status, ExecutionStatus::Succeeded);
     assert_eq!(bench.world.times("make"), 1, "only the unfinished step is repeated");
     assert_eq!(bench.world.times("tune"), 2);
 }
@@ -53,7 +54,7 @@ async fn a_lost_operation_cannot_be_written_about(store: Arc<Store>) {
     one.until("tune", |w| w.saw("tune")).await;
     // The second believes to be alone, and takes it while the first still works on it.
     let two = Bench::with(&store, Arc::default(), quick()).await;
-    assert_eq!(two.wait(&id).await.status, Status::Succeeded);
+    assert_eq!(two.wait(&id).await.status, ExecutionStatus::Succeeded);
     tokio::time::sleep(MS(500)).await;
     assert!(!one.world.saw("switch"), "the first noticed and stopped: {:?}", one.world.log());
     assert_eq!(store.toys().await, ["a chosen", "a recorded"]);
@@ -69,7 +70,7 @@ async fn a_lease_that_expires_is_taken_over(store: Arc<Store>) {
     tokio::time::sleep(MS(150)).await;
     assert!(two.world.log().is_empty(), "the lease holds");
     two.clock.0.store(2 * 3_600_000_000, Ordering::Relaxed);
-    assert_eq!(two.wait(&id).await.status, Status::Succeeded);
+    assert_eq!(two.wait(&id).await.status, ExecutionStatus::Succeeded);
     assert!(!two.world.saw("make"));
     assert!(two.world.saw("tune"));
 }
@@ -84,24 +85,27 @@ async fn a_cancel_reaches_another_runner(store: Arc<Store>) {
     tokio::time::sleep(MS(700)).await;
     assert!(two.world.log().is_empty(), "a heart that beats keeps its lease");
     two.runner.cancel(&id, "bob").await.unwrap();
-    assert_eq!(two.wait(&id).await.status, Status::Cancelled);
+    assert_eq!(two.wait(&id).await.status, ExecutionStatus::Cancelled);
     assert!(one.world.saw("undo tune"));
     assert!(two.world.log().is_empty());
 }
 
 async fn a_commit_that_fails_is_not_repeated_blindly(store: Arc<Store>) {
     for (when, verdict) in [
-        (When::BeforeCommit, Verdict::Fail(Error::unavailable("cut".into(), "the line was cut"))),
-        (When::AfterCommit, Verdict::LoseReply),
-        (When::BeforeCommit, Verdict::LoseReply),
+        (
+            FaultTiming::BeforeCommit,
+            FaultAction::Fail(Error::unavailable("cut".into(), "the line was cut")),
+        ),
+        (FaultTiming::AfterCommit, FaultAction::LoseReply),
+        (FaultTiming::BeforeCommit, FaultAction::LoseReply),
     ] {
         store.run("DELETE FROM toys").await;
         let hits = AtomicUsize::new(0);
         let lost = verdict.clone();
-        let faults = move |p: Point| {
+        let faults = move |p: FaultPoint| {
             let hit =
                 p.step == "choose" && p.when == when && hits.fetch_add(1, Ordering::SeqCst) == 0;
-            if hit { lost.clone() } else { Verdict::Go }
+            if hit { lost.clone() } else { FaultAction::Proceed }
         };
         let bench = Bench::with(
             &store,
@@ -109,13 +113,13 @@ async fn a_commit_that_fails_is_not_repeated_blindly(store: Arc<Store>) {
             RunnerOptions { faults: Arc::new(faults), ..quick() },
         )
         .await;
-        assert_eq!(bench.play("draft").await.status, Status::Succeeded);
+        assert_eq!(bench.play("draft").await.status, ExecutionStatus::Succeeded);
         assert_eq!(
             store.toys().await,
             ["a chosen", "a recorded"],
             "exactly once, whatever was heard of the commit"
         );
-        let committed = verdict == Verdict::LoseReply;
+        let committed = verdict == FaultAction::LoseReply;
         assert_eq!(bench.world.times("choose"), if committed { 1 } else { 2 }, "{when:?}");
         let generations = bench.world.generations.lock().unwrap().clone();
         assert!(generations.last() > generations.first(), "it was adopted anew");
@@ -129,7 +133,7 @@ async fn a_store_that_is_away_is_waited_for(store: Arc<Store>) {
     let id = bench.submit("draft").await;
     bench.until("make", |w| w.saw("make")).await;
     store.away.store(8, Ordering::SeqCst);
-    assert_eq!(bench.wait(&id).await.status, Status::Succeeded);
+    assert_eq!(bench.wait(&id).await.status, ExecutionStatus::Succeeded);
     assert_eq!(
         (store.away.load(Ordering::SeqCst), bench.world.times("make")),
         (0, 1),
@@ -140,7 +144,10 @@ async fn a_store_that_is_away_is_waited_for(store: Arc<Store>) {
 async fn what_the_commit_refuses_is_the_steps_failure(store: Arc<Store>) {
     let bench = Bench::new(&store).await;
     let view = bench.play("late").await;
-    assert_eq!((view.status, view.error.unwrap().kind), (Status::Failed, Kind::Internal));
+    assert_eq!(
+        (view.status, view.error.unwrap().kind),
+        (ExecutionStatus::Failed, ErrorKind::Internal)
+    );
     assert_eq!(store.number("SELECT COUNT(*) FROM late").await, 0);
 }
 
@@ -186,12 +193,15 @@ async fn what_is_not_known_is_stuck(store: Arc<Store>) {
         store.run(change).await;
         idle.start().await;
         let view = idle.wait(&id).await;
-        assert_eq!(view.status, Status::Stuck, "{word}");
+        assert_eq!(view.status, ExecutionStatus::Stuck, "{word}");
         assert!(view.error.clone().unwrap().message.contains(word), "{word}: {:?}", view.error);
         assert!(idle.world.log().is_empty(), "none of its code ran");
-        assert!(idle.try_submit("draft", "k1", Lock::Exclusive).await.is_err(), "the lock is held");
+        assert!(
+            idle.try_submit("draft", "k1", LockMode::Exclusive).await.is_err(),
+            "the lock is held"
+        );
         assert_eq!(idle.runner.retry(&id, "ann").await.unwrap_err().code, "unknown_operation");
-        assert_eq!(idle.runner.abandon(&id, "ann").await.unwrap().status, Status::Failed);
+        assert_eq!(idle.runner.abandon(&id, "ann").await.unwrap().status, ExecutionStatus::Failed);
         assert!(idle.world.log().is_empty());
         idle.stop().await;
     }
@@ -208,28 +218,32 @@ const GOLDEN: &str = r#"INSERT INTO operations (id, kind, version, project, clus
 async fn a_golden_journal_goes_on(store: Arc<Store>) {
     let bench = Bench::idle(&store, Arc::default(), quick()).await;
     store.pool().execute(GOLDEN).await.unwrap();
-    let id = bench.runner.holder("cl_1").await.unwrap().expect("it holds its lock").id;
+    let id = bench.runner.lock_holder("cl_1").await.unwrap().expect("it holds its lock").id;
     bench.start().await;
     let view = bench.wait(&id).await;
-    assert_eq!(view.status, Status::Succeeded, "{:?}", view.error);
+    assert_eq!(view.status, ExecutionStatus::Succeeded, "{:?}", view.error);
     assert_eq!(bench.world.log(), ["tune", "switch", "record", "finished", "finished succeeded"]);
     assert!(view.steps.iter().all(|s| s.status == StepStatus::Done));
     assert!(bench.world.generations.lock().unwrap().iter().all(|g| *g > 1_795_168_800_000_001));
 }
 
 async fn a_dead_runner_acknowledges_nothing(store: Arc<Store>) {
-    let faults = |p: Point| {
-        if p.step == "make" && p.when == When::BeforeCommit { Verdict::Crash } else { Verdict::Go }
+    let faults = |p: FaultPoint| {
+        if p.step == "make" && p.when == FaultTiming::BeforeCommit {
+            FaultAction::Crash
+        } else {
+            FaultAction::Proceed
+        }
     };
     let bench =
         Bench::with(&store, Arc::default(), RunnerOptions { faults: Arc::new(faults), ..quick() })
             .await;
     let id = bench.submit("draft").await;
-    assert_eq!(bench.runner.died().await, None);
+    assert_eq!(bench.runner.fatal_error().await, None);
     bench.runner.stopped().await;
-    assert!(bench.try_submit("draft", "k2", Lock::Exclusive).await.is_err());
+    assert!(bench.try_submit("draft", "k2", LockMode::Exclusive).await.is_err());
     assert!(bench.runner.cancel(&id, "ann").await.is_err());
-    assert_eq!(bench.runner.get(&id).await.unwrap().status, Status::Running);
+    assert_eq!(bench.runner.get(&id).await.unwrap().status, ExecutionStatus::Running);
     assert!(!bench.world.saw("make"));
 }
 
@@ -271,10 +285,10 @@ async fn under_a_failing_disk() {
     let mut round = 0;
     while refused.is_none() && round < 200 {
         round += 1;
-        refused = bench.try_submit("draft", &format!("k{round}"), Lock::Exclusive).await.err();
+        refused = bench.try_submit("draft", &format!("k{round}"), LockMode::Exclusive).await.err();
         tokio::time::sleep(MS(10)).await;
     }
-    let why = tokio::time::timeout(MS(10_000), bench.runner.died())
+    let why = tokio::time::timeout(MS(10_000), bench.runner.fatal_error())
         .await
         .expect("the runner dies")
         .expect("and says why");
@@ -282,7 +296,7 @@ async fn under_a_failing_disk() {
     assert_eq!(refused.expect("what was not written is not acknowledged").code, "store_failed");
     bench.runner.stopped().await;
     assert_eq!(
-        bench.try_submit("draft", "later", Lock::Exclusive).await.unwrap_err().code,
+        bench.try_submit("draft", "later", LockMode::Exclusive).await.unwrap_err().code,
         "store_failed"
     );
     println!("died of the disk after {round} submits");

@@ -7,8 +7,8 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_model::{OperationId, Result};
 use mainstay_operations::{
-    Journal, Lock, Runner, RunnerOptions, Subject, Submit,
-    harness::{self, Booted, Scenario, Stage},
+    Journal, LockMode, OperationRunner, OperationSubject, RunnerOptions, Submission,
+    harness::{self, BootedRunner, FaultScenario, ScenarioEnv},
 };
 use std::sync::Arc;
 
@@ -26,12 +26,12 @@ struct Set {
 }
 
 #[async_trait(?Send)]
-impl Scenario for Toy {
-    type World = World;
+impl FaultScenario for Toy {
+    type AppUnderTest = World;
     fn kind(&self) -> &'static str {
         self.kind
     }
-    async fn stage(&self) -> Result<Box<dyn Stage<World>>> {
+    async fn set_up(&self) -> Result<Box<dyn ScenarioEnv<World>>> {
         Journal::open(self.store.clone()).await?;
         self.store.run("DELETE FROM toys").await;
         self.store.run("DELETE FROM operations").await;
@@ -40,20 +40,21 @@ impl Scenario for Toy {
 }
 
 #[async_trait(?Send)]
-impl Stage<World> for Set {
-    async fn boot(&self, options: RunnerOptions) -> Result<Booted<World>> {
+impl ScenarioEnv<World> for Set {
+    async fn boot(&self, options: RunnerOptions) -> Result<BootedRunner<World>> {
         let bench = Bench::idle(&self.store, self.world.clone(), options).await;
-        Ok(Booted { runner: bench.runner.clone(), world: self.world.clone() })
+        Ok(BootedRunner { runner: bench.runner.clone(), app: self.world.clone() })
     }
-    async fn submit(&self, runner: &Runner<World>) -> Result<OperationId> {
-        let subject = Subject { project: "shop".into(), cluster: "one".into(), key: "k1".into() };
+    async fn submit(&self, runner: &OperationRunner<World>) -> Result<OperationId> {
+        let subject =
+            OperationSubject { project: "shop".into(), cluster: "one".into(), key: "k1".into() };
         let state = toys::state("a");
         runner
-            .submit(Submit {
+            .submit(Submission {
                 kind: self.kind,
                 state,
                 subject: Some(subject),
-                lock: Lock::Exclusive,
+                lock: LockMode::Exclusive,
                 requested_by: "ann".into(),
             })
             .await
@@ -69,7 +70,7 @@ fn toy(kind: &'static str, store: &Arc<Store>) -> Toy {
 
 async fn sound_operations_survive_everything(store: Arc<Store>) {
     for (kind, failures, undos) in [("build", 8, 3), ("draft", 8, 4)] {
-        let reports = harness::all(&toy(kind, &store)).await.unwrap();
+        let reports = harness::run_all(&toy(kind, &store)).await.unwrap();
         let points = |check: &str| reports.iter().find(|r| r.check == check).unwrap().points;
         assert_eq!(points("fail_each_step"), failures, "{kind}");
         assert_eq!(points("undo_fails"), undos, "{kind}");
@@ -80,32 +81,32 @@ async fn sound_operations_survive_everything(store: Arc<Store>) {
 }
 
 async fn families_survive_everything(store: Arc<Store>) {
-    let reports = harness::all(&toy("family", &store)).await.unwrap();
+    let reports = harness::run_all(&toy("family", &store)).await.unwrap();
     assert!(reports.iter().any(|r| r.check == "crash_everywhere" && r.points > 50), "{reports:?}");
 }
 
 async fn known_faults_are_caught(store: Arc<Store>) {
     let message =
-        |caught: Result<harness::Report>| caught.expect_err("the fault is caught").message;
+        |caught: Result<harness::FaultTestReport>| caught.expect_err("the fault is caught").message;
     let forgetful = toy("draft_forgetful", &store);
-    let calm = harness::undisturbed(&forgetful).await.unwrap();
+    let calm = harness::run_baseline(&forgetful).await.unwrap();
     let forgetful = message(harness::fail_each_step(&forgetful, &calm).await);
     assert!(forgetful.contains("draft_forgetful"), "{forgetful}");
     assert!(forgetful.contains("make fails"), "{forgetful}");
     assert!(forgetful.contains("--- found"), "{forgetful}");
 
     let counting = toy("build_counting", &store);
-    let calm = harness::undisturbed(&counting).await.unwrap();
+    let calm = harness::run_baseline(&counting).await.unwrap();
     let twice = message(harness::run_twice(&counting, &calm).await);
     assert!(twice.contains("every effect twice"), "{twice}");
     assert!(twice.contains("a×2"), "{twice}");
     let crash = message(harness::crash_everywhere(&counting, &calm).await);
     assert!(crash.contains("(make AfterEffectBeforeRecord)"), "{crash}");
-    let lost = message(harness::lost_reply(&counting, &calm).await);
+    let lost = message(harness::lose_each_reply(&counting, &calm).await);
     assert!(lost.contains("(make AfterEffectBeforeRecord)"), "{lost}");
 
     let fragile = toy("draft_fragile", &store);
-    let calm = harness::undisturbed(&fragile).await.unwrap();
+    let calm = harness::run_baseline(&fragile).await.unwrap();
     assert!(message(harness::run_twice(&fragile, &calm).await).contains("every undo twice"));
     let early = message(harness::fail_each_step(&fragile, &calm).await);
     assert!(early.contains("tune fails BeforeStep"), "{early}");

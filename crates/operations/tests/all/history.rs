@@ -5,12 +5,12 @@ use crate::{
     toys::Act,
 };
 use mainstay_model::{Error, OperationId};
-use mainstay_operations::{Clock, Filter, Status};
+use mainstay_operations::{Clock, ExecutionStatus, OperationFilter};
 use std::sync::Arc;
 
 on_both!(old_ones_are_deleted_but_not_the_newest_or_the_active,);
 
-async fn listed(bench: &Bench, filter: Filter) -> Vec<OperationId> {
+async fn listed(bench: &Bench, filter: OperationFilter) -> Vec<OperationId> {
     bench
         .runner
         .list(filter, None, 10)
@@ -33,7 +33,11 @@ async fn old_ones_are_deleted_but_not_the_newest_or_the_active(store: Arc<Store>
     let stuck = bench.play("draft").await;
     assert_eq!(bench.runner.active_since().await, Ok(Some(stuck.created_at)));
     assert_eq!(
-        listed(&bench, Filter { status: Some(Status::Stuck), ..Filter::default() }).await,
+        listed(
+            &bench,
+            OperationFilter { status: Some(ExecutionStatus::Stuck), ..OperationFilter::default() }
+        )
+        .await,
         std::slice::from_ref(&stuck.id)
     );
 
@@ -43,6 +47,6 @@ async fn old_ones_are_deleted_but_not_the_newest_or_the_active(store: Arc<Store>
         [(later, 4, 4), (second.finished_at.unwrap(), 0, 3), (later, 2, 2), (later, 0, 1)]
     {
         bench.runner.delete_ended(before, keep).await.unwrap();
-        assert_eq!(listed(&bench, Filter::default()).await, newest_first[..left]);
+        assert_eq!(listed(&bench, OperationFilter::default()).await, newest_first[..left]);
     }
 }

@@ -5,7 +5,7 @@ use crate::{
     toys::Act,
 };
 use mainstay_model::Error;
-use mainstay_operations::{Filter, Lock, Status, View};
+use mainstay_operations::{ExecutionStatus, LockMode, OperationFilter, OperationView};
 use std::sync::Arc;
 
 on_both!(
@@ -35,7 +35,7 @@ async fn sharers_go_on_beside_it(store: Arc<Store>) {
     bench.world.when("switch", Act::Fail(broken()));
     let stuck = bench.play("build").await;
     bench.world.when("make", Act::UntilCancelled);
-    let beside = bench.try_submit("draft", "k1", Lock::Shared).await.unwrap();
+    let beside = bench.try_submit("draft", "k1", LockMode::Shared).await.unwrap();
     bench.until("make", |w| w.times("make") == 2).await;
     let refused = bench.runner.retry(&stuck.id, "ann").await.unwrap_err();
     assert_eq!(
@@ -44,22 +44,25 @@ async fn sharers_go_on_beside_it(store: Arc<Store>) {
         "it has the lock for itself again, or does not go on"
     );
     bench.runner.cancel(&beside, "ann").await.unwrap();
-    assert_eq!(bench.wait(&beside).await.status, Status::Cancelled);
+    assert_eq!(bench.wait(&beside).await.status, ExecutionStatus::Cancelled);
     bench.world.calm();
     bench.runner.retry(&stuck.id, "ann").await.unwrap();
-    assert_eq!(bench.wait(&stuck.id).await.status, Status::Succeeded);
+    assert_eq!(bench.wait(&stuck.id).await.status, ExecutionStatus::Succeeded);
 }
 
 async fn it_is_abandoned_for_the_next_where_it_gives_way(store: Arc<Store>) {
     let bench = Bench::new(&store).await;
     jam(&bench);
     let stuck = bench.play("draft").await;
-    assert_eq!(stuck.status, Status::Stuck);
+    assert_eq!(stuck.status, ExecutionStatus::Stuck);
     bench.world.calm();
     let next = bench.play("build").await;
-    assert_eq!(next.status, Status::Succeeded);
+    assert_eq!(next.status, ExecutionStatus::Succeeded);
     let gone = bench.runner.get(&stuck.id).await.unwrap();
-    assert_eq!((gone.status, gone.error.unwrap().code.as_str()), (Status::Failed, "abandoned"));
+    assert_eq!(
+        (gone.status, gone.error.unwrap().code.as_str()),
+        (ExecutionStatus::Failed, "abandoned")
+    );
     assert!(gone.sentence.contains(next.id.as_str()), "{}", gone.sentence);
 }
 
@@ -69,10 +72,10 @@ async fn it_is_interrupted_past_its_point_of_no_return_and_can_be_retried(store:
     let id = bench.submit("build").await;
     bench.until("switch", |w| w.saw("switch")).await;
     assert!(bench.runner.cancel(&id, "ann").await.is_err());
-    assert_eq!(bench.runner.force_cancel(&id, "ann").await.unwrap().status, Status::Stuck);
+    assert_eq!(bench.runner.force_cancel(&id, "ann").await.unwrap().status, ExecutionStatus::Stuck);
     bench.world.calm();
     bench.runner.retry(&id, "ann").await.unwrap();
-    assert_eq!(bench.wait(&id).await.status, Status::Succeeded);
+    assert_eq!(bench.wait(&id).await.status, ExecutionStatus::Succeeded);
     assert!(bench.runner.force_cancel(&id, "ann").await.is_err(), "it has ended");
 }
 
@@ -84,27 +87,30 @@ async fn an_undo_that_hangs_is_interrupted_with_its_parent(store: Arc<Store>) {
     bench.until("undo make", |w| w.saw("undo make")).await;
     bench.runner.force_cancel(&id, "ann").await.unwrap();
     assert!(!stuck_drafts(&bench).await.is_empty());
-    assert_eq!(bench.runner.abandon(&id, "ann").await.unwrap().status, Status::Failed);
+    assert_eq!(bench.runner.abandon(&id, "ann").await.unwrap().status, ExecutionStatus::Failed);
     assert!(stuck_drafts(&bench).await.is_empty());
 }
 
 /// A family whose two children are stuck, and those.
-async fn stuck_family(bench: &Bench) -> (View, Vec<View>) {
+async fn stuck_family(bench: &Bench) -> (OperationView, Vec<OperationView>) {
     jam(bench);
     let parent = bench.play("family").await;
     (parent, stuck_drafts(bench).await)
 }
 
-async fn stuck_drafts(bench: &Bench) -> Vec<View> {
-    let stuck =
-        Filter { kind: Some("draft".into()), status: Some(Status::Stuck), ..Filter::default() };
+async fn stuck_drafts(bench: &Bench) -> Vec<OperationView> {
+    let stuck = OperationFilter {
+        kind: Some("draft".into()),
+        status: Some(ExecutionStatus::Stuck),
+        ..OperationFilter::default()
+    };
     bench.runner.list(stuck, None, 10).await.unwrap().items
 }
 
 async fn a_parent_is_stuck_with_its_child(store: Arc<Store>) {
     let bench = Bench::new(&store).await;
     let (parent, children) = stuck_family(&bench).await;
-    assert_eq!((parent.status, children.len()), (Status::Stuck, 2));
+    assert_eq!((parent.status, children.len()), (ExecutionStatus::Stuck, 2));
     let error = parent.error.unwrap();
     assert_eq!(
         (error.code.as_str(), bench.world.times("children")),
@@ -126,7 +132,7 @@ async fn a_parent_is_stuck_with_its_child(store: Arc<Store>) {
     // They were being undone, and are now; so is the parent, whichever ends first.
     let end = bench.wait(&parent.id).await;
     let left = (store.toys().await.len(), bench.world.things().len());
-    assert_eq!((end.status, left), (Status::Failed, (0, 0)));
+    assert_eq!((end.status, left), (ExecutionStatus::Failed, (0, 0)));
     assert!(end.error.unwrap().message.contains("the toy broke"), "{}", end.sentence);
 }
 
@@ -139,14 +145,14 @@ async fn a_parent_goes_on_when_its_child_does(store: Arc<Store>) {
     }
     let mut end = bench.wait(&parent.id).await;
     for _ in 0..1000 {
-        if end.status != Status::Stuck {
+        if end.status != ExecutionStatus::Stuck {
             break;
         }
         // It looked again between the two.
         tokio::time::sleep(crate::support::MS(10)).await;
         end = bench.wait(&parent.id).await;
     }
-    assert_eq!(end.status, Status::Failed, "{}", end.sentence);
+    assert_eq!(end.status, ExecutionStatus::Failed, "{}", end.sentence);
     assert!(store.toys().await.is_empty());
     assert!(bench.world.things().is_empty());
 }
@@ -170,7 +176,7 @@ async fn a_choice_is_heard_while_the_parent_looks(store: Arc<Store>) {
         let code = if given_up { "child_abandoned" } else { "broken" };
         assert_eq!(
             (view.status, view.error.unwrap().code.as_str()),
-            (Status::Failed, code),
+            (ExecutionStatus::Failed, code),
             "{}",
             view.sentence
         );
@@ -183,21 +189,24 @@ async fn a_parent_turns_back_when_its_child_is_given_up(store: Arc<Store>) {
     bench.world.calm();
     bench.runner.abandon(&children[0].id, "ann").await.unwrap();
     let view = bench.wait(&parent.id).await;
-    assert_eq!(view.status, Status::Stuck, "the other one is still to be chosen for");
+    assert_eq!(view.status, ExecutionStatus::Stuck, "the other one is still to be chosen for");
     bench.runner.abandon(&children[1].id, "ann").await.unwrap();
     let view = bench.wait(&parent.id).await;
     assert_eq!(
         (view.status, view.error.unwrap().code.as_str()),
-        (Status::Failed, "child_abandoned")
+        (ExecutionStatus::Failed, "child_abandoned")
     );
 }
 
 async fn what_is_stuck_below_is_abandoned_too(store: Arc<Store>) {
     let bench = Bench::new(&store).await;
     let (parent, children) = stuck_family(&bench).await;
-    assert_eq!(bench.runner.abandon(&parent.id, "ann").await.unwrap().status, Status::Failed);
+    assert_eq!(
+        bench.runner.abandon(&parent.id, "ann").await.unwrap().status,
+        ExecutionStatus::Failed
+    );
     for child in children {
-        assert_eq!(bench.runner.get(&child.id).await.unwrap().status, Status::Failed);
+        assert_eq!(bench.runner.get(&child.id).await.unwrap().status, ExecutionStatus::Failed);
     }
-    assert!(bench.runner.holder("k1").await.unwrap().is_none());
+    assert!(bench.runner.lock_holder("k1").await.unwrap().is_none());
 }

@@ -7,8 +7,8 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_model::{Error, ErrorCode, OperationId, Result, Time};
 use mainstay_operations::{
-    Clock, Database, Journal, Lock, Retry, Runner, RunnerOptions, Subject, Submit, SystemClock,
-    View,
+    Clock, Journal, JournalDatabase, LockMode, OperationRunner, OperationSubject, OperationView,
+    RetryPolicy, RunnerOptions, Submission, SystemClock,
 };
 use sqlx::{Any, AnyPool, Executor, Row, Transaction, any::AnyPoolOptions};
 use std::{
@@ -47,7 +47,7 @@ pub struct Store {
 }
 
 #[async_trait]
-impl Database for Store {
+impl JournalDatabase for Store {
     fn pool(&self) -> &AnyPool {
         &self.pool
     }
@@ -176,10 +176,10 @@ pub const MS: fn(u64) -> Duration = Duration::from_millis;
 
 pub fn quick() -> RunnerOptions {
     RunnerOptions {
-        retry: Retry { tries: 3, base: MS(2), max: MS(10) },
-        grace: MS(100),
+        retry: RetryPolicy { max_attempts: 3, base: MS(2), max: MS(10) },
+        shutdown_grace: MS(100),
         cancel_grace: MS(100),
-        poll: MS(30),
+        poll_interval: MS(30),
         ..RunnerOptions::default()
     }
 }
@@ -187,7 +187,7 @@ pub fn quick() -> RunnerOptions {
 pub struct Bench {
     pub world: Arc<World>,
     pub clock: Arc<Turned>,
-    pub runner: Runner<World>,
+    pub runner: OperationRunner<World>,
     pub shutdown: CancellationToken,
 }
 
@@ -205,8 +205,9 @@ impl Bench {
     pub async fn idle(store: &Arc<Store>, world: Arc<World>, options: RunnerOptions) -> Bench {
         let journal = Journal::open(store.clone()).await.unwrap();
         let clock = Arc::new(Turned::default());
-        let runner = Runner::new(journal, toys::registry(), clock.clone(), options).await.unwrap();
-        runner.set_world(Arc::downgrade(&world));
+        let runner =
+            OperationRunner::new(journal, toys::registry(), clock.clone(), options).await.unwrap();
+        runner.set_app(Arc::downgrade(&world));
         Bench { world, clock, runner, shutdown: CancellationToken::new() }
     }
 
@@ -220,20 +221,23 @@ impl Bench {
     }
 
     pub async fn submit(&self, kind: &'static str) -> OperationId {
-        self.try_submit(kind, "k1", Lock::Exclusive).await.unwrap()
+        self.try_submit(kind, "k1", LockMode::Exclusive).await.unwrap()
     }
 
     pub async fn try_submit(
         &self,
         kind: &'static str,
         key: &str,
-        lock: Lock,
+        lock: LockMode,
     ) -> Result<OperationId> {
-        let subject =
-            Subject { project: "shop".into(), cluster: format!("cluster-{key}"), key: key.into() };
+        let subject = OperationSubject {
+            project: "shop".into(),
+            cluster: format!("cluster-{key}"),
+            key: key.into(),
+        };
         let state = toys::state("a");
         self.runner
-            .submit(Submit {
+            .submit(Submission {
                 kind,
                 state,
                 subject: Some(subject),
@@ -244,14 +248,14 @@ impl Bench {
     }
 
     /// Until it has ended or is stuck.
-    pub async fn wait(&self, id: &OperationId) -> View {
+    pub async fn wait(&self, id: &OperationId) -> OperationView {
         tokio::time::timeout(Duration::from_secs(30), self.runner.wait(id))
             .await
             .expect("the operation ends")
             .unwrap()
     }
 
-    pub async fn play(&self, kind: &'static str) -> View {
+    pub async fn play(&self, kind: &'static str) -> OperationView {
         let id = self.submit(kind).await;
         self.wait(&id).await
     }

@@ -1,7 +1,9 @@
 //! Toy operations over a toy world, which can be told what goes wrong.
 
 use mainstay_model::{Error, ErrorCode, Result};
-use mainstay_operations::{Cx, End, Operation, Registry, Step, StepTable, Tx, Undo};
+use mainstay_operations::{
+    Operation, OperationOutcome, OperationRegistry, Step, StepContext, StepTable, Tx, Undo,
+};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, HashMap},
@@ -57,7 +59,7 @@ impl World {
         log.iter().filter(|l| **l == what).count()
     }
 
-    async fn act(&self, step: &str, undo: bool, cx: &Cx<World>) -> Result<()> {
+    async fn act(&self, step: &str, undo: bool, cx: &StepContext<World>) -> Result<()> {
         let name = format!("{}{step}", if undo { "undo " } else { "" });
         let times = self.note(name.clone());
         self.generations.lock().unwrap().push(cx.generation);
@@ -68,7 +70,7 @@ impl World {
             Some(Act::FailTimes(n, e)) => (times > n).then_some(()).ok_or(e),
             Some(Act::Panic) => panic!("toy {name}"),
             Some(Act::Hang) => std::future::pending().await,
-            Some(Act::LockAlone) => cx.lock_alone().await,
+            Some(Act::LockAlone) => cx.lock_exclusive().await,
             Some(Act::UntilCancelled) => {
                 cx.cancelled().await;
                 Err(Error::conflict(ErrorCode::Cancelled, "was cancelled"))
@@ -136,16 +138,21 @@ const KINDS: [[&str; 4]; 2] = [
 ];
 
 impl<const RETURN: bool, const FAULT: u8> Operation for Build<RETURN, FAULT> {
-    type World = World;
+    type AppState = World;
     type State = State;
     type Steps = build::Steps;
     const KIND: &'static str = KINDS[RETURN as usize][FAULT as usize];
     const STEPS: &'static [Step] = if RETURN { build::Steps::ALL } else { BUILD_WITHOUT_RETURN };
-    const GIVES_WAY: bool = RETURN;
+    const PREEMPTIBLE: bool = RETURN;
 
-    async fn effect(&self, step: build::Effect, cx: &Cx<World>, state: &mut State) -> Result<()> {
-        let acted = cx.world.act(&name(step), false, cx).await;
-        let mut things = cx.world.things.lock().unwrap();
+    async fn effect(
+        &self,
+        step: build::Effect,
+        cx: &StepContext<World>,
+        state: &mut State,
+    ) -> Result<()> {
+        let acted = cx.app.act(&name(step), false, cx).await;
+        let mut things = cx.app.things.lock().unwrap();
         match step {
             build::Effect::Make if FAULT == COUNTING_EFFECT => {
                 *things.entry(state.name.clone()).or_default() += 1
@@ -163,11 +170,11 @@ impl<const RETURN: bool, const FAULT: u8> Operation for Build<RETURN, FAULT> {
     async fn db(
         &self,
         step: build::Db,
-        cx: &Cx<World>,
+        cx: &StepContext<World>,
         tx: &mut Tx,
         state: &mut State,
     ) -> Result<()> {
-        let acted = cx.world.act(&name(step), false, cx).await;
+        let acted = cx.app.act(&name(step), false, cx).await;
         match step {
             build::Db::Choose => toy(tx, &state.name, "chosen").await?,
             build::Db::Record => toy(tx, &state.name, "recorded").await?,
@@ -175,9 +182,14 @@ impl<const RETURN: bool, const FAULT: u8> Operation for Build<RETURN, FAULT> {
         acted
     }
 
-    async fn undo(&self, step: build::UndoEffect, cx: &Cx<World>, state: &mut State) -> Result<()> {
-        cx.world.act(&name(step), true, cx).await?;
-        let mut things = cx.world.things.lock().unwrap();
+    async fn undo(
+        &self,
+        step: build::UndoEffect,
+        cx: &StepContext<World>,
+        state: &mut State,
+    ) -> Result<()> {
+        cx.app.act(&name(step), true, cx).await?;
+        let mut things = cx.app.things.lock().unwrap();
         let thing = match step {
             build::UndoEffect::Make => state.name.clone(),
             build::UndoEffect::Tune => format!("{} tuned", state.name),
@@ -197,11 +209,11 @@ impl<const RETURN: bool, const FAULT: u8> Operation for Build<RETURN, FAULT> {
     async fn undo_db(
         &self,
         step: build::UndoDb,
-        cx: &Cx<World>,
+        cx: &StepContext<World>,
         tx: &mut Tx,
         state: &mut State,
     ) -> Result<()> {
-        cx.world.act(&name(step), true, cx).await?;
+        cx.app.act(&name(step), true, cx).await?;
         let note = if step == build::UndoDb::Choose { "chosen" } else { "recorded" };
         let query = sqlx::query("DELETE FROM toys WHERE name = $1 AND note = $2")
             .bind(&state.name)
@@ -212,20 +224,20 @@ impl<const RETURN: bool, const FAULT: u8> Operation for Build<RETURN, FAULT> {
 
     async fn finished(
         &self,
-        end: End<'_>,
-        cx: &Cx<World>,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<World>,
         _: &mut Tx,
         _: &mut State,
     ) -> Result<()> {
-        cx.world.act("finished", false, cx).await?;
+        cx.app.act("finished", false, cx).await?;
         let word = match end {
-            End::Succeeded => "succeeded",
-            End::Failed(_) => "failed",
-            End::Cancelled => "cancelled",
-            End::Stuck(_) => "stuck",
-            End::Abandoned => "abandoned",
+            OperationOutcome::Succeeded => "succeeded",
+            OperationOutcome::Failed(_) => "failed",
+            OperationOutcome::Cancelled => "cancelled",
+            OperationOutcome::Stuck(_) => "stuck",
+            OperationOutcome::Abandoned => "abandoned",
         };
-        cx.world.note(format!("finished {word}"));
+        cx.app.note(format!("finished {word}"));
         Ok(())
     }
 
@@ -259,15 +271,26 @@ pub mod late {
 pub struct Late;
 
 impl Operation for Late {
-    type World = World;
+    type AppState = World;
     type State = State;
     type Steps = late::Steps;
     const KIND: &'static str = "late";
 
-    async fn effect(&self, step: late::Effect, _: &Cx<World>, _: &mut State) -> Result<()> {
+    async fn effect(
+        &self,
+        step: late::Effect,
+        _: &StepContext<World>,
+        _: &mut State,
+    ) -> Result<()> {
         match step {}
     }
-    async fn db(&self, _: late::Db, _: &Cx<World>, tx: &mut Tx, _: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        _: late::Db,
+        _: &StepContext<World>,
+        tx: &mut Tx,
+        _: &mut State,
+    ) -> Result<()> {
         sqlx::query("INSERT INTO late (note) VALUES ('nowhere')")
             .execute(tx)
             .await
@@ -287,27 +310,37 @@ pub mod family {
 pub struct Family;
 
 impl Operation for Family {
-    type World = World;
+    type AppState = World;
     type State = State;
     type Steps = family::Steps;
     const KIND: &'static str = "family";
 
-    async fn effect(&self, step: family::Effect, cx: &Cx<World>, _: &mut State) -> Result<()> {
-        let acted = cx.world.act(&name(step), false, cx).await;
+    async fn effect(
+        &self,
+        step: family::Effect,
+        cx: &StepContext<World>,
+        _: &mut State,
+    ) -> Result<()> {
+        let acted = cx.app.act(&name(step), false, cx).await;
         if step == family::Effect::Children {
             let (one, two) = futures::join!(
-                cx.child("one", "draft", state("one")),
-                cx.child("two", "draft", state("two"))
+                cx.run_child("one", "draft", state("one")),
+                cx.run_child("two", "draft", state("two"))
             );
-            cx.world.act("heard of them", false, cx).await?;
-            cx.world.note(format!("got {}", one?["thing"]));
-            cx.world.note(format!("got {}", two?["thing"]));
+            cx.app.act("heard of them", false, cx).await?;
+            cx.app.note(format!("got {}", one?["thing"]));
+            cx.app.note(format!("got {}", two?["thing"]));
         }
         acted
     }
-    async fn undo(&self, step: family::UndoEffect, cx: &Cx<World>, _: &mut State) -> Result<()> {
-        cx.world.act(&name(step), true, cx).await?;
-        cx.child("undo", "raze", state("")).await?;
+    async fn undo(
+        &self,
+        step: family::UndoEffect,
+        cx: &StepContext<World>,
+        _: &mut State,
+    ) -> Result<()> {
+        cx.app.act(&name(step), true, cx).await?;
+        cx.run_child("undo", "raze", state("")).await?;
         Ok(())
     }
 }
@@ -323,25 +356,36 @@ pub mod raze {
 pub struct Raze;
 
 impl Operation for Raze {
-    type World = World;
+    type AppState = World;
     type State = State;
     type Steps = raze::Steps;
     const KIND: &'static str = "raze";
 
-    async fn effect(&self, step: raze::Effect, cx: &Cx<World>, _: &mut State) -> Result<()> {
-        cx.world.act(&name(step), false, cx).await?;
-        cx.world.things.lock().unwrap().clear();
+    async fn effect(
+        &self,
+        step: raze::Effect,
+        cx: &StepContext<World>,
+        _: &mut State,
+    ) -> Result<()> {
+        cx.app.act(&name(step), false, cx).await?;
+        cx.app.things.lock().unwrap().clear();
         Ok(())
     }
-    async fn db(&self, step: raze::Db, cx: &Cx<World>, tx: &mut Tx, _: &mut State) -> Result<()> {
-        cx.world.act(&name(step), false, cx).await?;
+    async fn db(
+        &self,
+        step: raze::Db,
+        cx: &StepContext<World>,
+        tx: &mut Tx,
+        _: &mut State,
+    ) -> Result<()> {
+        cx.app.act(&name(step), false, cx).await?;
         sqlx::query("DELETE FROM toys").execute(tx).await.map_err(busy)?;
         Ok(())
     }
 }
 
-pub fn registry() -> Registry<World> {
-    Registry::default()
+pub fn registry() -> OperationRegistry<World> {
+    OperationRegistry::default()
         .with(Build::<false, SOUND>)
         .with(Build::<true, SOUND>)
         .with(Build::<true, FORGETFUL_UNDO>)

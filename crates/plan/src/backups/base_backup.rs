@@ -11,24 +11,25 @@ use mainstay_model::{BackupId, StorageId, backup::Backup};
 const LOOKED_AT: usize = 20;
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct Choice {
+pub struct BaseChoice {
     pub backup: BackupId,
     /// Its snapshot in each of the storages, in the same order.
     pub snapshots: Vec<Option<String>>,
 }
 
 /// `backups` are the cluster's, newest first; `node` is the name of the node to read from.
-pub fn choose(backups: &[Backup], storages: &[StorageId], node: &str) -> Option<Choice> {
-    let of_the_node =
-        |b: &&Backup| b.facts.as_ref().is_some_and(|f| f.captured.is_some() && f.node == node);
+pub fn choose(backups: &[Backup], storages: &[StorageId], node: &str) -> Option<BaseChoice> {
+    let of_the_node = |b: &&Backup| {
+        b.metadata.as_ref().is_some_and(|f| f.incremental.is_some() && f.node == node)
+    };
     let good = backups.iter().take(LOOKED_AT).filter(|b| b.is_good()).filter(of_the_node);
-    let mut best: Option<(usize, Choice)> = None;
+    let mut best: Option<(usize, BaseChoice)> = None;
     for backup in good {
         let snapshots: Vec<_> =
             storages.iter().map(|storage| snapshot_in(backup, storage)).collect();
         let held = snapshots.iter().flatten().count();
         if held > best.as_ref().map_or(0, |(most, _)| *most) {
-            best = Some((held, Choice { backup: backup.id.clone(), snapshots }));
+            best = Some((held, BaseChoice { backup: backup.id.clone(), snapshots }));
         }
     }
     best.map(|(_, choice)| choice)
@@ -41,8 +42,11 @@ pub fn built_on(backups: &[Backup], from: &BackupId) -> Vec<BackupId> {
     let mut oldest_first: Vec<&Backup> = backups.iter().filter(|b| b.id != *from).collect();
     oldest_first.sort_by(|a, b| a.id.cmp(&b.id));
     for backup in oldest_first {
-        let Some(base) =
-            backup.facts.as_ref().and_then(|f| f.captured.as_ref()).and_then(|c| c.base.as_ref())
+        let Some(base) = backup
+            .metadata
+            .as_ref()
+            .and_then(|f| f.incremental.as_ref())
+            .and_then(|c| c.base.as_ref())
         else {
             continue;
         };
@@ -67,13 +71,13 @@ mod tests {
     use super::*;
     use mainstay_testkit::backups::{backup, good_copy};
     use {
-        mainstay_model::Time, mainstay_model::backup::BackupStatus,
-        mainstay_model::backup::Captured, mainstay_model::backup::Copy,
-        mainstay_model::backup::Facts, mainstay_model::backup::Proof,
+        mainstay_model::Time, mainstay_model::backup::BackupMetadata,
+        mainstay_model::backup::BackupStatus, mainstay_model::backup::IncrementalState,
+        mainstay_model::backup::StoredCopy, mainstay_model::backup::Verification,
     };
 
     fn made(node: &str, storages: &[&StorageId]) -> Backup {
-        let captured = Captured {
+        let captured = IncrementalState {
             began_at: Time(0),
             identity: "i".into(),
             token: "t".into(),
@@ -81,9 +85,15 @@ mod tests {
             generation: 0,
             kept_bytes: 0,
         };
-        let mut made =
-            backup(1, Facts { node: node.into(), captured: Some(captured), ..Facts::default() });
-        let copy = |storage: &&StorageId| Copy {
+        let mut made = backup(
+            1,
+            BackupMetadata {
+                node: node.into(),
+                incremental: Some(captured),
+                ..BackupMetadata::default()
+            },
+        );
+        let copy = |storage: &&StorageId| StoredCopy {
             snapshot: Some(made.id.to_string()),
             ..good_copy(storage)
         };
@@ -111,7 +121,7 @@ mod tests {
     fn what_was_taken_over_is_followed() {
         let on = |base: Option<&Backup>| {
             let mut made = made("x-1", &[]);
-            made.facts.as_mut().unwrap().captured.as_mut().unwrap().base =
+            made.metadata.as_mut().unwrap().incremental.as_mut().unwrap().base =
                 base.map(|b| b.id.clone());
             std::thread::sleep(std::time::Duration::from_millis(2));
             made
@@ -140,12 +150,12 @@ mod tests {
         let a = StorageId::new();
         let good = made("x-1", &[&a]);
         let spoil: [fn(&mut Backup); 6] = [
-            |b| b.proof = Proof::Suspicious,
-            |b| b.proof = Proof::None,
+            |b| b.verification = Verification::Suspicious,
+            |b| b.verification = Verification::None,
             |b| b.status = BackupStatus::Deleting,
             |b| b.copies[0].status = BackupStatus::Failed,
             |b| b.copies[0].verified_at = None,
-            |b| b.facts.as_mut().unwrap().captured = None,
+            |b| b.metadata.as_mut().unwrap().incremental = None,
         ];
         assert!(choose(std::slice::from_ref(&good), std::slice::from_ref(&a), "x-1").is_some());
         for spoil in spoil {

@@ -1,14 +1,16 @@
 //! Predicts how many backups a schedule keeps.
 
 use crate::backups::{
-    retention::{Class, Clock, Item, Lane, Pins, Policy, Rules, ScheduleFacts, plan},
+    retention::{
+        Class, Clock, Pins, Policy, RetentionItem, RetentionStatus, Rules, ScheduleFacts, plan,
+    },
     schedule::slots,
 };
 use mainstay_model::{BackupId, Result, ScheduleId, Time, retention::Retention, schedule::Timing};
 use std::collections::{BTreeMap, HashSet};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Outlook {
+pub struct CountForecast {
     pub at: Time,
     /// The number of backups, if every run succeeds.
     pub backups: u64,
@@ -16,15 +18,15 @@ pub struct Outlook {
 }
 
 /// The state a year from now. The size of backups is unknown, so a size limit is ignored.
-pub fn in_a_year(timing: &Timing, retention: &Retention, now: Time) -> Result<Outlook> {
+pub fn in_a_year(timing: &Timing, retention: &Retention, now: Time) -> Result<CountForecast> {
     let at = now.plus_days(365);
     let schedule = ScheduleId::new();
     let facts =
         ScheduleFacts { name: String::new(), time_zone: timing.time_zone.clone(), enabled: true };
-    let item = |created_at: Time| Item {
+    let item = |created_at: Time| RetentionItem {
         id: BackupId::new(),
         class: Class::Schedule(schedule.clone()),
-        lane: Lane::Good,
+        lane: RetentionStatus::Good,
         drilled: false,
         created_at,
         bytes: 0,
@@ -34,14 +36,15 @@ pub fn in_a_year(timing: &Timing, retention: &Retention, now: Time) -> Result<Ou
         storages: vec![],
         places: vec![],
     };
-    let items: Vec<Item> = slots(timing, now)?.take_while(|run| *run <= at).map(item).collect();
+    let items: Vec<RetentionItem> =
+        slots(timing, now)?.take_while(|run| *run <= at).map(item).collect();
     let policy =
         Policy { schedules: BTreeMap::from([(schedule.clone(), facts)]), ..Policy::default() };
     let kept = plan(&policy, &items, &Pins::default(), Clock { now: at, last: Some(at) }).keep;
     let kept: HashSet<BackupId> = kept.into_iter().map(|(id, _)| id).collect();
     let oldest =
         items.iter().filter(|item| kept.contains(&item.id)).map(|item| item.created_at).min();
-    Ok(Outlook { at, backups: kept.len() as u64, oldest })
+    Ok(CountForecast { at, backups: kept.len() as u64, oldest })
 }
 
 #[cfg(test)]
@@ -55,7 +58,7 @@ mod tests {
         let daily = Timing::new(Timing::every_day(), [3].into(), "Europe/Berlin").unwrap();
         let gfs = Gfs { daily: 7, weekly: 4, monthly: 12, ..Gfs::default() };
         for (retention, backups, days) in [
-            (Retention::days(7), 7, 7),
+            (Retention::from_days(7), 7, 7),
             (Retention::default(), 365, 365),
             (Retention { keep_last: Some(3), ..Retention::default() }, 3, 3),
             (Retention { gfs: Some(gfs), ..Retention::default() }, 21, 337),

@@ -1,7 +1,7 @@
 //! Describes what a complete backup lacks: pages that were already damaged on the node's disk, and
 //! rows of unlogged and `MEMORY` tables.
 
-use mainstay_model::backup::{Backup, DamagedTable, Facts, UnloggedTable};
+use mainstay_model::backup::{Backup, BackupMetadata, DamagedTable, UnloggedTable};
 
 /// The name of the check that a backup with damaged pages fails.
 pub const PAGES: &str = "page_checksums";
@@ -11,11 +11,11 @@ const NAMED: usize = 5;
 
 /// Whether the backup contains damaged pages. A restore of it fails its checks.
 pub fn is_damaged(backup: &Backup) -> bool {
-    backup.facts.as_ref().is_some_and(|f| !f.damaged.is_empty())
+    backup.metadata.as_ref().is_some_and(|f| !f.damaged.is_empty())
 }
 
 /// Lists the damaged pages.
-pub fn damaged(facts: &Facts) -> Option<String> {
+pub fn damaged(facts: &BackupMetadata) -> Option<String> {
     let all = &facts.damaged;
     let pages: u64 = all.iter().map(|d| d.count).sum();
     let verb = if pages == 1 { "page is" } else { "pages are" };
@@ -55,12 +55,12 @@ pub fn emptied(tables: &[UnloggedTable]) -> Option<String> {
 }
 
 /// Lists the tables whose rows a backup lacks.
-pub fn emptied_by_restore(facts: &Facts) -> Option<String> {
+pub fn emptied_by_restore(facts: &BackupMetadata) -> Option<String> {
     emptied(&facts.unlogged).or_else(|| emptied_by_restart(facts))
 }
 
 /// Lists the tables whose rows a clean stop of the server loses.
-pub fn emptied_by_restart(facts: &Facts) -> Option<String> {
+pub fn emptied_by_restart(facts: &BackupMetadata) -> Option<String> {
     let names = listed(&facts.memory_tables, String::clone);
     let sentence = || {
         format!(
@@ -71,7 +71,7 @@ pub fn emptied_by_restart(facts: &Facts) -> Option<String> {
 }
 
 /// Names the tables that a backup has without their rows.
-pub fn left_out(facts: &Facts) -> Option<String> {
+pub fn left_out(facts: &BackupMetadata) -> Option<String> {
     match (&facts.unlogged[..], &facts.memory_tables[..]) {
         ([], []) => None,
         ([], memory) => Some(format!("rows of MEMORY tables: {}", listed(memory, String::clone))),
@@ -123,47 +123,53 @@ mod tests {
     fn a_restore_names_unlogged_and_memory_tables() {
         let unlogged = vec![UnloggedTable { name: "shop.public.sessions".into(), bytes: 8192 }];
         assert_eq!(
-            emptied_by_restore(&Facts { unlogged: unlogged.clone(), ..Facts::default() }),
+            emptied_by_restore(&BackupMetadata {
+                unlogged: unlogged.clone(),
+                ..BackupMetadata::default()
+            }),
             emptied(&unlogged)
         );
-        let facts = Facts {
+        let facts = BackupMetadata {
             memory_tables: vec!["shop.cache".into(), "shop.carts".into()],
-            ..Facts::default()
+            ..BackupMetadata::default()
         };
         assert!(
             emptied_by_restore(&facts)
                 .unwrap()
                 .starts_with("MEMORY tables are empty afterwards: shop.cache; shop.carts;")
         );
-        assert_eq!(emptied_by_restore(&Facts::default()), None);
+        assert_eq!(emptied_by_restore(&BackupMetadata::default()), None);
         assert_eq!(left_out(&facts).unwrap(), "rows of MEMORY tables: shop.cache; shop.carts");
-        assert_eq!(left_out(&Facts::default()), None);
-        assert_eq!(emptied_by_restart(&Facts { unlogged, ..Facts::default() }), None);
+        assert_eq!(left_out(&BackupMetadata::default()), None);
+        assert_eq!(
+            emptied_by_restart(&BackupMetadata { unlogged, ..BackupMetadata::default() }),
+            None
+        );
     }
 
     #[test]
     fn a_backup_of_damaged_pages_waits_for_no_drill() {
         use crate::backups::test_schedule;
-        use mainstay_model::{StorageId, backup::Proof};
+        use mainstay_model::{StorageId, backup::Verification};
         use mainstay_testkit::backups;
-        let facts = Facts {
+        let facts = BackupMetadata {
             damaged: vec![DamagedTable {
                 name: "q".into(),
                 file: "f".into(),
                 blocks: vec![1],
                 count: 1,
             }],
-            ..Facts::default()
+            ..BackupMetadata::default()
         };
         let copies = vec![backups::good_copy(&StorageId::new())];
         let doubtful = |facts| Backup {
-            proof: Proof::Suspicious,
+            verification: Verification::Suspicious,
             copies: copies.clone(),
             ..backups::backup(1, facts)
         };
         assert!(is_damaged(&doubtful(facts.clone())));
         assert!(!test_schedule::is_doubtful(&doubtful(facts)));
-        assert!(test_schedule::is_doubtful(&doubtful(Facts::default())));
+        assert!(test_schedule::is_doubtful(&doubtful(BackupMetadata::default())));
     }
 
     #[test]
@@ -174,7 +180,11 @@ mod tests {
             blocks: blocks.into(),
             count,
         };
-        let facts = |damaged| Facts { node: "shop-1".into(), damaged, ..Facts::default() };
+        let facts = |damaged| BackupMetadata {
+            node: "shop-1".into(),
+            damaged,
+            ..BackupMetadata::default()
+        };
         assert_eq!(damaged(&facts(vec![])), None);
         let one = damaged(&facts(vec![damaged_of(&[40], 1)])).unwrap();
         assert_eq!(one, "1 page is damaged on the disk of shop-1: table shop.public.q, block 40");

@@ -3,7 +3,7 @@
 
 use mainstay_model::{
     Time,
-    cluster::{Cluster, Wanted},
+    cluster::{Cluster, DesiredState},
 };
 
 /// WAL is uploaded every ten seconds, so an archive that is this far behind has a fault.
@@ -111,14 +111,16 @@ impl Assessment {
     /// The restore point, if it is older than the settings promise. The data of a stopped cluster
     /// does not change.
     pub fn outdated(&self, cluster: &Cluster, now: Time) -> Option<&OffsitePoint> {
-        let limit = self.max_age_seconds().filter(|_| cluster.wanted == Wanted::Running)?;
+        let limit =
+            self.max_age_seconds().filter(|_| cluster.desired_state == DesiredState::Running)?;
         self.offsite.as_ref().ok().filter(|point| now.seconds_since(point.at) > limit)
     }
 
     /// The sentence of the alert. A cluster that is not meant to have off-site backups gets only a
     /// finding of `doctor`.
     pub fn alert(&self, cluster: &Cluster, now: Time) -> Option<String> {
-        let limit = self.max_age_seconds().filter(|_| cluster.wanted == Wanted::Running)?;
+        let limit =
+            self.max_age_seconds().filter(|_| cluster.desired_state == DesiredState::Running)?;
         let age = now.seconds_since(cluster.created_at.max(self.storage_added_at));
         let loss = match &self.offsite {
             Ok(_) => format!(

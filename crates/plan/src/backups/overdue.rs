@@ -10,8 +10,8 @@ mod tests;
 use crate::backups::{damage, preflight, schedule::slots};
 use mainstay_model::{
     BackupId, Error, GroupBackupId, ProjectId, Result, ScheduleId, StorageId, Time,
-    alert::{AlertKind, Condition},
-    backup::{Backup, BackupStatus, LastCheck},
+    alert::{AlertCondition, AlertKind},
+    backup::{Backup, BackupStatus, LastHealthCheck},
     cluster::Cluster,
     group::Group,
     retention::Retention,
@@ -91,7 +91,7 @@ pub struct WatchedStorage {
     pub project: ProjectId,
     pub id: StorageId,
     pub name: String,
-    pub last_check: Option<LastCheck>,
+    pub last_check: Option<LastHealthCheck>,
 }
 
 /// The longest time between two runs in seconds; `None` without runs.
@@ -110,9 +110,9 @@ pub fn conditions(
     clusters: &[WatchedCluster],
     storages: &[WatchedStorage],
     now: Time,
-) -> Vec<Condition> {
+) -> Vec<AlertCondition> {
     let mut intervals = Intervals::default();
-    let mut all: Vec<Condition> =
+    let mut all: Vec<AlertCondition> =
         clusters.iter().flat_map(|watched| of_cluster(watched, &mut intervals, now)).collect();
     all.extend(partial(clusters));
     all.extend(storages.iter().filter_map(unwell));
@@ -129,9 +129,13 @@ impl Intervals {
     }
 }
 
-fn of_cluster(watched: &WatchedCluster, intervals: &mut Intervals, now: Time) -> Vec<Condition> {
+fn of_cluster(
+    watched: &WatchedCluster,
+    intervals: &mut Intervals,
+    now: Time,
+) -> Vec<AlertCondition> {
     let c = &watched.cluster;
-    let condition = |kind, sentence| Condition::of_cluster(c, kind, sentence);
+    let condition = |kind, sentence| AlertCondition::for_cluster(c, kind, sentence);
     let found = watched.backups.as_ref().ok();
     let mut all = vec![];
     all.extend(overdue(watched, intervals, now).map(|s| condition(AlertKind::BackupOverdue, s)));
@@ -147,7 +151,7 @@ fn of_cluster(watched: &WatchedCluster, intervals: &mut Intervals, now: Time) ->
         found.and_then(|f| clock_behind(c, f, now)).map(|s| condition(AlertKind::ClockBehind, s)),
     );
     all.extend(watched.log.clone().map(|s| condition(AlertKind::LogBehind, s)));
-    let of_schedule = |schedule: &Schedule, kind, sentence| Condition {
+    let of_schedule = |schedule: &Schedule, kind, sentence| AlertCondition {
         object_kind: "schedule".into(),
         object: schedule.id.to_string(),
         object_name: format!("{} {}", c.name, schedule.name),
@@ -164,14 +168,14 @@ fn of_cluster(watched: &WatchedCluster, intervals: &mut Intervals, now: Time) ->
 }
 
 /// All conditions that hold for groups now. Their members have alerts of their own.
-pub fn of_groups(groups: &[WatchedGroup], now: Time) -> Vec<Condition> {
+pub fn of_groups(groups: &[WatchedGroup], now: Time) -> Vec<AlertCondition> {
     let mut intervals = Intervals::default();
     groups.iter().flat_map(|watched| of_group(watched, &mut intervals, now)).collect()
 }
 
-fn of_group(watched: &WatchedGroup, intervals: &mut Intervals, now: Time) -> Vec<Condition> {
+fn of_group(watched: &WatchedGroup, intervals: &mut Intervals, now: Time) -> Vec<AlertCondition> {
     let g = &watched.group;
-    let condition = |kind, sentence| Condition {
+    let condition = |kind, sentence| AlertCondition {
         project: g.project.clone(),
         kind,
         object_kind: "group".into(),
@@ -203,12 +207,12 @@ fn of_group(watched: &WatchedGroup, intervals: &mut Intervals, now: Time) -> Vec
 /// One condition for each schedule whose latest run was missed.
 fn missed_of(
     schedules: &[(Schedule, Option<ScheduleRun>)],
-    condition: impl Fn(AlertKind, String) -> Condition,
-) -> Vec<Condition> {
+    condition: impl Fn(AlertKind, String) -> AlertCondition,
+) -> Vec<AlertCondition> {
     let of = |(schedule, run): &(Schedule, Option<ScheduleRun>)| {
         let of_owner = condition(AlertKind::RunMissed, missed(schedule, run.as_ref())?);
         let object_name = format!("{} {}", of_owner.object_name, schedule.name);
-        Some(Condition {
+        Some(AlertCondition {
             object_kind: "schedule".into(),
             object: schedule.id.to_string(),
             object_name,
@@ -325,7 +329,7 @@ fn clock_behind(c: &Cluster, found: &BackupSummary, now: Time) -> Option<String>
 /// The damage is on the node's disk, not only in the backup.
 fn damaged(c: &Cluster, found: &BackupSummary) -> Option<String> {
     let backup = found.doubtful.as_ref()?;
-    let damage = damage::damaged(backup.facts.as_ref()?)?;
+    let damage = damage::damaged(backup.metadata.as_ref()?)?;
     let good = match found.last_good {
         Some(at) => format!(
             "restore the last good backup, from {at}, as a new cluster and copy the damaged tables from there"
@@ -376,8 +380,8 @@ fn missed(schedule: &Schedule, run: Option<&ScheduleRun>) -> Option<String> {
 }
 
 /// One condition for each storage that is missing copies, however many clusters are affected.
-fn partial(clusters: &[WatchedCluster]) -> Vec<Condition> {
-    let mut storages: BTreeMap<String, (Condition, Vec<String>)> = BTreeMap::new();
+fn partial(clusters: &[WatchedCluster]) -> Vec<AlertCondition> {
+    let mut storages: BTreeMap<String, (AlertCondition, Vec<String>)> = BTreeMap::new();
     for watched in clusters {
         let newest = watched
             .backups
@@ -393,7 +397,7 @@ fn partial(clusters: &[WatchedCluster]) -> Vec<Condition> {
             lacking.push(watched.cluster.name.to_string());
         }
     }
-    let said = |(mut condition, lacking): (Condition, Vec<String>)| {
+    let said = |(mut condition, lacking): (AlertCondition, Vec<String>)| {
         let why = std::mem::take(&mut condition.sentence);
         condition.sentence = format!(
             "storage {} is missing the latest backup of {}: {why}",
@@ -406,7 +410,7 @@ fn partial(clusters: &[WatchedCluster]) -> Vec<Condition> {
 }
 
 /// A new storage is checked within minutes.
-fn unwell(storage: &WatchedStorage) -> Option<Condition> {
+fn unwell(storage: &WatchedStorage) -> Option<AlertCondition> {
     let last = storage.last_check.as_ref().filter(|l| !l.ok)?;
     let bad: Vec<_> = last
         .rows
@@ -415,7 +419,7 @@ fn unwell(storage: &WatchedStorage) -> Option<Condition> {
         .map(|r| format!("{}: {}", r.name, r.detail))
         .collect();
     let why = if bad.is_empty() { "the storage check failed".into() } else { bad.join("; ") };
-    Some(Condition {
+    Some(AlertCondition {
         project: storage.project.clone(),
         kind: AlertKind::StorageUnwell,
         object_kind: "storage".into(),
@@ -431,9 +435,9 @@ fn unwell(storage: &WatchedStorage) -> Option<Condition> {
 /// Merges the two conditions of a storage that fails its check and is missing copies, so that there
 /// is one alert. It keeps the kind that is already open.
 pub fn one_matter_each(
-    holding: Vec<Condition>,
-    is_open: impl Fn(&Condition) -> bool,
-) -> Vec<Condition> {
+    holding: Vec<AlertCondition>,
+    is_open: impl Fn(&AlertCondition) -> bool,
+) -> Vec<AlertCondition> {
     let (mut unwell, mut rest): (Vec<_>, Vec<_>) =
         holding.into_iter().partition(|c| c.kind == AlertKind::StorageUnwell);
     for lacking in rest.iter_mut().filter(|c| c.kind == AlertKind::BackupPartial) {
@@ -443,14 +447,17 @@ pub fn one_matter_each(
         } else {
             (lacking.clone(), unwell.swap_remove(at).sentence)
         };
-        *lacking = Condition { sentence: format!("{}; {second}", first.sentence), ..first };
+        *lacking = AlertCondition { sentence: format!("{}; {second}", first.sentence), ..first };
     }
     rest.extend(unwell);
     rest
 }
 
-fn of_storage(watched: &WatchedCluster, copy: &mainstay_model::backup::Copy) -> Condition {
-    Condition {
+fn of_storage(
+    watched: &WatchedCluster,
+    copy: &mainstay_model::backup::StoredCopy,
+) -> AlertCondition {
+    AlertCondition {
         project: watched.cluster.project.clone(),
         kind: AlertKind::BackupPartial,
         object_kind: "storage".into(),

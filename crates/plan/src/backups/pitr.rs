@@ -10,9 +10,9 @@ pub(crate) mod tests;
 
 use mainstay_model::{
     BackupId, Error, ErrorCode, Result, StorageId, Time,
-    backup::{Backup, BackupStatus, Proof},
-    cluster::{Cluster, Wanted},
-    log::{Archive, Line, Part},
+    backup::{Backup, BackupStatus, Verification},
+    cluster::{Cluster, DesiredState},
+    wal::{WalArchiveState, WalChain, WalPart},
 };
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 pub struct Stretch<'a> {
     pub storage: &'a StorageId,
     pub line: &'a str,
-    pub parts: Vec<&'a Part>,
+    pub parts: Vec<&'a WalPart>,
     pub from: u64,
     pub to: u64,
     /// All writes until this time are included.
@@ -36,12 +36,12 @@ pub struct Span {
     pub to: Time,
 }
 
-pub fn stretches(parts: &[Part]) -> Vec<Stretch<'_>> {
-    let mut sorted: Vec<&Part> = parts.iter().filter(|p| p.damage.is_none()).collect();
+pub fn stretches(parts: &[WalPart]) -> Vec<Stretch<'_>> {
+    let mut sorted: Vec<&WalPart> = parts.iter().filter(|p| p.damage.is_none()).collect();
     // A line's ID sorts by its start. Of the same line, a longer part comes after the shorter one
     // that it replaces.
     sorted.sort_by(|a, b| {
-        (&a.storage, &a.line, a.from, a.to).cmp(&(&b.storage, &b.line, b.from, b.to))
+        (&a.storage, &a.chain_id, a.from, a.to).cmp(&(&b.storage, &b.chain_id, b.from, b.to))
     });
     let mut all: Vec<Stretch<'_>> = Vec::new();
     for part in sorted {
@@ -49,11 +49,12 @@ pub fn stretches(parts: &[Part]) -> Vec<Stretch<'_>> {
             // The last piece of a part is incomplete, and must not replace the same piece of a part
             // that goes further.
             Some(last)
-                if last.storage == &part.storage && last.line == part.line && part.to < last.to => {
-            }
+                if last.storage == &part.storage
+                    && last.line == part.chain_id
+                    && part.to < last.to => {}
             Some(last)
                 if last.storage == &part.storage
-                    && last.line == part.line
+                    && last.line == part.chain_id
                     && part.from <= last.to =>
             {
                 last.parts.push(part);
@@ -61,7 +62,7 @@ pub fn stretches(parts: &[Part]) -> Vec<Stretch<'_>> {
             }
             _ => all.push(Stretch {
                 storage: &part.storage,
-                line: &part.line,
+                line: &part.chain_id,
                 parts: vec![part],
                 from: part.from,
                 to: part.to,
@@ -74,9 +75,9 @@ pub fn stretches(parts: &[Part]) -> Vec<Stretch<'_>> {
 
 /// The parts of another storage that have the log of a damaged one, if one has it all. None are
 /// needed if its own storage has.
-pub fn replacements<'a>(parts: &'a [Part], damaged: &Part) -> Option<Vec<&'a Part>> {
+pub fn replacements<'a>(parts: &'a [WalPart], damaged: &WalPart) -> Option<Vec<&'a WalPart>> {
     let mut covering = stretches(parts);
-    covering.retain(|s| s.line == damaged.line && s.from <= damaged.from && s.to >= damaged.to);
+    covering.retain(|s| s.line == damaged.chain_id && s.from <= damaged.from && s.to >= damaged.to);
     if covering.iter().any(|s| *s.storage == damaged.storage) {
         return Some(vec![]);
     }
@@ -93,33 +94,33 @@ fn system(history: &str) -> &str {
 
 /// When the backup became consistent. Earlier points in time are not possible.
 pub fn consistent_at(base: &Backup) -> Option<Time> {
-    base.facts.as_ref().and_then(|f| f.stopped_at).or(base.finished_at)
+    base.metadata.as_ref().and_then(|f| f.stopped_at).or(base.finished_at)
 }
 
 impl Stretch<'_> {
     /// Whether the WAL continues from the end of this backup.
     pub fn continues(&self, base: &Backup) -> bool {
-        let Some(stop) = base.facts.as_ref().and_then(|f| f.stop.as_ref()) else { return false };
+        let Some(stop) = base.metadata.as_ref().and_then(|f| f.stop.as_ref()) else { return false };
         let Some(first) = self.parts.first() else { return false };
         let fits = system(&stop.history) == system(&first.history)
             && (self.from..=self.to).contains(&stop.bytes);
-        fits && base.created_at >= first.line_started_at && base.created_at <= self.until
+        fits && base.created_at >= first.chain_started_at && base.created_at <= self.until
     }
 
     /// The same for the current line: the backup may end after the last stored WAL.
     fn will_continue(&self, base: &Backup) -> bool {
-        let Some(stop) = base.facts.as_ref().and_then(|f| f.stop.as_ref()) else { return false };
+        let Some(stop) = base.metadata.as_ref().and_then(|f| f.stop.as_ref()) else { return false };
         let Some(first) = self.parts.first() else { return false };
         system(&stop.history) == system(&first.history)
             && self.from <= stop.bytes
-            && base.created_at >= first.line_started_at
+            && base.created_at >= first.chain_started_at
     }
 
     /// The parts from the end of the backup to `until`, and one more: writes of that last moment
     /// may be in the next part.
-    fn needed(&self, base: &Backup, until: Time) -> Vec<Part> {
+    fn needed(&self, base: &Backup, until: Time) -> Vec<WalPart> {
         const LATE_SECONDS: i64 = 1;
-        let stop = base.facts.as_ref().and_then(|f| f.stop.as_ref()).map_or(0, |p| p.bytes);
+        let stop = base.metadata.as_ref().and_then(|f| f.stop.as_ref()).map_or(0, |p| p.bytes);
         let from = self.parts.iter().rposition(|p| p.from <= stop).unwrap_or(0);
         let enough = until.plus_seconds(LATE_SECONDS);
         let to = self
@@ -132,7 +133,7 @@ impl Stretch<'_> {
 }
 
 /// The recovery windows, oldest first, with gaps in between.
-pub fn spans(bases: &[Backup], parts: &[Part]) -> Vec<Span> {
+pub fn spans(bases: &[Backup], parts: &[WalPart]) -> Vec<Span> {
     let stretches = stretches(parts);
     let mut all: Vec<Span> = Vec::new();
     for base in bases.iter().filter(|b| b.is_good()) {
@@ -156,7 +157,7 @@ pub fn spans(bases: &[Backup], parts: &[Part]) -> Vec<Span> {
 }
 
 /// The backups with which a recovery window starts.
-pub fn first_bases(bases: &[Backup], parts: &[Part]) -> BTreeSet<BackupId> {
+pub fn first_bases(bases: &[Backup], parts: &[WalPart]) -> BTreeSet<BackupId> {
     let starts: BTreeSet<Time> = spans(bases, parts).iter().map(|span| span.from).collect();
     bases
         .iter()
@@ -172,7 +173,7 @@ pub fn gaps(spans: &[Span]) -> Vec<Span> {
 
 /// Whether the latest WAL in this storage has no base backup, nor a running one. `None` if there is
 /// no WAL yet.
-pub fn lacks_base(bases: &[Backup], parts: &[Part], storage: &StorageId) -> Option<bool> {
+pub fn lacks_base(bases: &[Backup], parts: &[WalPart], storage: &StorageId) -> Option<bool> {
     let stretches = stretches(parts);
     let newest = stretches.iter().filter(|s| s.storage == storage).max_by_key(|s| s.until)?;
     let fits = |b: &&Backup| newest.will_continue(b) && b.is_restorable();
@@ -183,7 +184,7 @@ pub fn lacks_base(bases: &[Backup], parts: &[Part], storage: &StorageId) -> Opti
 /// moment.
 pub fn base_to_copy<'a>(
     bases: &'a [Backup],
-    parts: &[Part],
+    parts: &[WalPart],
     storage: &StorageId,
 ) -> Option<&'a Backup> {
     let stretches = stretches(parts);
@@ -198,18 +199,19 @@ pub fn base_to_copy<'a>(
 }
 
 /// A suspicious backup that would start a window if a restore test cleared it.
-pub fn doubtful_base<'a>(bases: &'a [Backup], parts: &[Part]) -> Option<&'a Backup> {
+pub fn doubtful_base<'a>(bases: &'a [Backup], parts: &[WalPart]) -> Option<&'a Backup> {
     let stretches = stretches(parts);
     let newest = stretches.iter().max_by_key(|s| s.until)?;
     let fitting = |b: &&Backup| newest.continues(b) && b.is_restorable();
     let newest_base = bases.iter().filter(fitting).max_by_key(|b| b.created_at)?;
-    let judged = newest_base.drill.is_some() || bases.iter().filter(fitting).any(Backup::is_good);
-    (newest_base.proof == Proof::Suspicious && !judged).then_some(newest_base)
+    let judged =
+        newest_base.restore_test.is_some() || bases.iter().filter(fitting).any(Backup::is_good);
+    (newest_base.verification == Verification::Suspicious && !judged).then_some(newest_base)
 }
 
 /// Whether the current line of the archive continues from this backup. Before the first WAL of the
 /// line is stored, its time decides.
-fn is_base(base: &Backup, stretches: &[Stretch<'_>], line: &Line) -> bool {
+fn is_base(base: &Backup, stretches: &[Stretch<'_>], line: &WalChain) -> bool {
     match stretches.iter().filter(|s| s.line == line.id).max_by_key(|s| s.until) {
         Some(newest) => newest.will_continue(base),
         None => base.created_at >= line.started_at,
@@ -218,14 +220,14 @@ fn is_base(base: &Backup, stretches: &[Stretch<'_>], line: &Line) -> bool {
 
 /// Whether `until` can be restored as soon as the newest WAL is archived. `line` is `None` if
 /// nothing is archived any more.
-fn will_reach(bases: &[Backup], parts: &[Part], line: Option<&Line>, until: Time) -> bool {
+fn will_reach(bases: &[Backup], parts: &[WalPart], line: Option<&WalChain>, until: Time) -> bool {
     let (Some(line), stretches) = (line, stretches(parts)) else { return false };
     let before = |b: &&Backup| b.is_good() && consistent_at(b).is_some_and(|at| at <= until);
     bases.iter().filter(before).any(|b| is_base(b, &stretches, line))
 }
 
 /// Why the latest moments cannot be restored yet, and when that changes. `None` if they can.
-pub fn awaited(bases: &[Backup], parts: &[Part], line: Option<&Line>) -> Option<String> {
+pub fn awaited(bases: &[Backup], parts: &[WalPart], line: Option<&WalChain>) -> Option<String> {
     const FOLLOWS: &str = "the recovery window starts with the next good backup, which Mainstay makes by itself within minutes";
     let Some(line) = line else { return Some(FOLLOWS.into()) };
     let stretches = stretches(parts);
@@ -260,16 +262,16 @@ pub struct Chosen {
     pub base: Backup,
     /// The storage to read the WAL from.
     pub storage: StorageId,
-    pub parts: Vec<Part>,
+    pub parts: Vec<WalPart>,
 }
 
 /// The latest backup before `until`, or the given one, and the WAL after it. `line` is the current
 /// one of the archive.
 pub fn choose(
     bases: &[Backup],
-    parts: &[Part],
+    parts: &[WalPart],
     named: Option<&Backup>,
-    line: Option<&Line>,
+    line: Option<&WalChain>,
     until: Time,
     now: Time,
 ) -> Result<Chosen> {
@@ -372,20 +374,23 @@ fn may_begin(base: &Backup, until: Time) -> Result<()> {
 pub fn behind(
     cluster: &Cluster,
     bases: &[Backup],
-    parts: &[Part],
-    archive: Option<&Archive>,
+    parts: &[WalPart],
+    archive: Option<&WalArchiveState>,
     now: Time,
 ) -> Option<String> {
     const PATIENCE_SECONDS: i64 = 300;
-    let keeping = cluster.log.as_ref().filter(|_| cluster.wanted == Wanted::Running)?;
+    let keeping =
+        cluster.pitr.as_ref().filter(|_| cluster.desired_state == DesiredState::Running)?;
     let archive = archive?;
     let late = now.plus_seconds(-PATIENCE_SECONDS);
     let name = &cluster.name;
-    let of_storages =
-        keeping.storages.iter().filter_map(|storage| archive.places.get(storage)?.trouble.as_ref());
-    let trouble = archive.trouble.iter().chain(of_storages).min_by_key(|t| t.since);
+    let of_storages = keeping
+        .storages
+        .iter()
+        .filter_map(|storage| archive.storages.get(storage)?.last_error.as_ref());
+    let trouble = archive.last_error.iter().chain(of_storages).min_by_key(|t| t.since);
     let why = trouble.map(|t| format!(": since {} {}", t.since, t.sentence)).unwrap_or_default();
-    let begun = archive.line.as_ref().map_or(late, |l| l.started_at);
+    let begun = archive.chain.as_ref().map_or(late, |l| l.started_at);
     match spans(bases, parts).last() {
         Some(span) if span.to > late => trouble.filter(|t| t.since <= late).map(|_| {
             format!("the WAL archive of {name} is incomplete in at least one storage{why}")
@@ -401,7 +406,7 @@ pub fn behind(
 }
 
 /// The recovery window that starts with this backup.
-pub fn span_of(base: &Backup, parts: &[Part]) -> Option<Span> {
+pub fn span_of(base: &Backup, parts: &[WalPart]) -> Option<Span> {
     let from = consistent_at(base)?;
     let to = stretches(parts).iter().filter(|s| s.continues(base)).map(|s| s.until).max()?;
     (to > from).then_some(Span { from, to })

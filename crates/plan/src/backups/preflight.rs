@@ -56,14 +56,14 @@ mod tests {
     use super::*;
     use mainstay_testkit::backups::{backup, good_copy};
     use {
-        mainstay_model::backup::BackupStatus, mainstay_model::backup::Copy,
-        mainstay_model::backup::Facts,
+        mainstay_model::backup::BackupMetadata, mainstay_model::backup::BackupStatus,
+        mainstay_model::backup::StoredCopy,
     };
 
     fn stored(copies: &[(&StorageId, Option<u64>, BackupStatus)]) -> Backup {
-        let mut made = backup(1, Facts::default());
+        let mut made = backup(1, BackupMetadata::default());
         let copy = |(storage, added_bytes, status): &(&StorageId, Option<u64>, BackupStatus)| {
-            Copy { status: *status, added_bytes: *added_bytes, ..good_copy(storage) }
+            StoredCopy { status: *status, added_bytes: *added_bytes, ..good_copy(storage) }
         };
         made.copies = copies.iter().map(copy).collect();
         made
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn a_clock_behind_the_newest_backup_is_not_believed() {
-        let mut newest = backup(1, Facts::default());
+        let mut newest = backup(1, BackupMetadata::default());
         let finished = Time::parse("2026-11-30T12:00:00Z").unwrap();
         newest.finished_at = Some(finished);
         for (seconds, sane) in

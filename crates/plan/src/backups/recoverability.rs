@@ -1,10 +1,10 @@
 //! The summary of how well a cluster can be recovered.
 
-use mainstay_drivers::storage::SNAPSHOT;
+use mainstay_drivers::storage::REFLINK_KIND;
 use mainstay_model::{
     StorageId, Time,
     backup::Backup,
-    drill::{DrillRecord, DrillResult},
+    restore_test::{RestoreTestOutcome, RestoreTestRecord},
 };
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ pub struct Recoverability {
 
 /// A storage with a copy.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Kept {
+pub struct CopyLocation {
     pub storage: StorageId,
     pub kind: String,
     /// Whether it is a directory on this host.
@@ -37,9 +37,9 @@ pub struct Kept {
 #[derive(Debug, Clone, Default)]
 pub struct Drills {
     /// The latest one, whatever its result.
-    pub newest: Option<DrillRecord>,
+    pub newest: Option<RestoreTestRecord>,
     /// The latest one that passed.
-    pub passed: Option<DrillRecord>,
+    pub passed: Option<RestoreTestRecord>,
 }
 
 /// How much older than the newest good backup a copy elsewhere may be to count: not every backup
@@ -53,17 +53,18 @@ pub fn recoverability(
     newest_good: Option<&Backup>,
     recent: &[StorageId],
     drills: &Drills,
-    storages: &[Kept],
+    storages: &[CopyLocation],
     moment: Option<Time>,
 ) -> Recoverability {
-    let places: Vec<&Kept> = storages.iter().filter(|s| recent.contains(&s.storage)).collect();
+    let places: Vec<&CopyLocation> =
+        storages.iter().filter(|s| recent.contains(&s.storage)).collect();
     let drill = drills.passed.as_ref();
     let to = newest_good.map(Backup::data_as_of).max(moment);
     let verified =
         newest_good.map_or(0, |b| b.copies.iter().filter(|c| c.is_good()).count() as u32);
     let copies =
-        newest_good.map_or(0, |b| b.copies.iter().filter(|c| !c.is_let_go()).count() as u32);
-    let contents = newest_good.and_then(|b| b.facts.as_ref()?.contents.clone());
+        newest_good.map_or(0, |b| b.copies.iter().filter(|c| !c.is_discarded()).count() as u32);
+    let contents = newest_good.and_then(|b| b.metadata.as_ref()?.contents.clone());
     Recoverability {
         to,
         copies_verified: verified,
@@ -95,8 +96,8 @@ fn sentence(
 
 /// If a later test did not pass, the sentence says so.
 fn drilled(drills: &Drills) -> String {
-    let restored = |d: &DrillRecord| format!("{:.0} s", d.seconds.unwrap_or_default());
-    let why = |d: &DrillRecord| {
+    let restored = |d: &RestoreTestRecord| format!("{:.0} s", d.seconds.unwrap_or_default());
+    let why = |d: &RestoreTestRecord| {
         d.reason
             .as_deref()
             .and_then(|r| r.split([':', ';']).next())
@@ -104,10 +105,10 @@ fn drilled(drills: &Drills) -> String {
             .to_string()
     };
     match (&drills.newest, &drills.passed) {
-        (Some(n), _) if n.result == DrillResult::Failed => {
+        (Some(n), _) if n.result == RestoreTestOutcome::Failed => {
             format!("the last restore or restore test, at {}, failed", n.at)
         }
-        (Some(n), Some(p)) if n.result == DrillResult::NotDone => {
+        (Some(n), Some(p)) if n.result == RestoreTestOutcome::NotDone => {
             format!(
                 "restore not tested since {} ({}); the last successful test took {}",
                 p.at,
@@ -123,10 +124,11 @@ fn drilled(drills: &Drills) -> String {
 
 /// Counts the live data as one copy. Storages in a directory are on this host, whatever their
 /// region label says. Snapshots are on the same disk as the data and are no additional copy.
-fn three_two_one(all: &[&Kept]) -> String {
+fn three_two_one(all: &[&CopyLocation]) -> String {
     const HERE: &str = "local";
-    let copies: Vec<&Kept> = all.iter().copied().filter(|c| c.kind != SNAPSHOT).collect();
-    let elsewhere: Vec<&&Kept> = copies.iter().filter(|c| !c.is_here).collect();
+    let copies: Vec<&CopyLocation> =
+        all.iter().copied().filter(|c| c.kind != REFLINK_KIND).collect();
+    let elsewhere: Vec<&&CopyLocation> = copies.iter().filter(|c| !c.is_here).collect();
     if copies.is_empty() && !all.is_empty() {
         return "There are only snapshots on the same disk as the data. Add off-site storage."
             .into();
@@ -166,8 +168,8 @@ fn kinds_of(count: usize) -> String {
 mod tests {
     use super::*;
     use {
-        mainstay_model::BackupId, mainstay_model::ClusterId, mainstay_model::DrillId,
-        mainstay_model::ProjectId,
+        mainstay_model::BackupId, mainstay_model::ClusterId, mainstay_model::ProjectId,
+        mainstay_model::RestoreTestId,
     };
 
     #[test]
@@ -179,9 +181,9 @@ mod tests {
 
     #[test]
     fn the_sentence_names_copies_and_drill() {
-        let drill = |result, seconds, reason: Option<&str>| DrillRecord {
+        let drill = |result, seconds, reason: Option<&str>| RestoreTestRecord {
             storage: None,
-            id: DrillId::new(),
+            id: RestoreTestId::new(),
             project: ProjectId::new(),
             cluster: ClusterId::new(),
             backup: BackupId::new(),
@@ -192,16 +194,16 @@ mod tests {
             reason: reason.map(Into::into),
             checks: vec![],
         };
-        let said = |newest: Option<DrillRecord>, passed: Option<DrillRecord>| {
+        let said = |newest: Option<RestoreTestRecord>, passed: Option<RestoreTestRecord>| {
             sentence(Some(Time(0)), None, 1, 2, &Drills { newest, passed })
         };
-        let passed = Some(drill(DrillResult::Passed, Some(41.2), None));
+        let passed = Some(drill(RestoreTestOutcome::Passed, Some(41.2), None));
         let s = said(passed.clone(), passed.clone());
         assert!(s.contains("1 of 2 copies verified"), "{s}");
         assert!(s.ends_with("restore tested in 41 s."), "{s}");
         assert!(said(None, None).contains("restore not tested yet"));
         let full = Some(drill(
-            DrillResult::NotDone,
+            RestoreTestOutcome::NotDone,
             None,
             Some("not enough disk space on the host: 9 bytes are needed"),
         ));
@@ -216,21 +218,22 @@ mod tests {
             "{s}"
         );
         assert!(
-            said(Some(drill(DrillResult::Failed, None, Some("rows"))), passed).contains("failed")
+            said(Some(drill(RestoreTestOutcome::Failed, None, Some("rows"))), passed)
+                .contains("failed")
         );
     }
 
     /// The newest backup may be on this host alone, as that of a schedule that runs more often.
     #[test]
     fn a_recent_copy_elsewhere_counts() {
-        let kept = |kind: &str| Kept {
+        let kept = |kind: &str| CopyLocation {
             storage: StorageId::new(),
             kind: kind.into(),
             is_here: kind == "local",
             region: Some("eu".into()),
         };
         let storages = [kept("local"), kept("s3")];
-        let of = |recent: &[Kept]| {
+        let of = |recent: &[CopyLocation]| {
             let recent: Vec<_> = recent.iter().map(|s| s.storage.clone()).collect();
             recoverability(None, &recent, &Drills::default(), &storages, None).three_two_one
         };
@@ -240,13 +243,13 @@ mod tests {
 
     #[test]
     fn three_copies_two_kinds_one_elsewhere() {
-        let at = |kind: &str, region: Option<&str>| Kept {
+        let at = |kind: &str, region: Option<&str>| CopyLocation {
             storage: StorageId::new(),
             kind: kind.into(),
             is_here: kind == "local",
             region: region.map(Into::into),
         };
-        let borg_here = Kept { is_here: true, ..at("borg", Some("cellar")) };
+        let borg_here = CopyLocation { is_here: true, ..at("borg", Some("cellar")) };
         assert!(three_two_one(&[&at("local", None), &borg_here]).contains("are on this host"));
         let here = at("local", None);
         let labelled = at("local", Some("moon"));
@@ -254,7 +257,7 @@ mod tests {
         let nowhere = at("s3", None);
         assert!(three_two_one(&[]).contains("No good backup"));
         assert!(three_two_one(&[&here, &labelled]).contains("Add off-site storage"));
-        let beside = at(SNAPSHOT, Some("eu"));
+        let beside = at(REFLINK_KIND, Some("eu"));
         assert!(three_two_one(&[&beside]).contains("only snapshots on the same disk as the data"));
         assert!(three_two_one(&[&beside, &here]).contains("are on this host"));
         assert!(

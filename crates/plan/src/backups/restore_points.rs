@@ -10,9 +10,9 @@ mod tests;
 use crate::backups::pitr;
 use mainstay_model::{
     BackupId, ClusterId, ClusterName, StorageId, Time,
-    backup::{Backup, BackupKind, Proof},
+    backup::{Backup, BackupKind, Verification},
     group::{GroupBackup, GroupBackupStatus},
-    log::Part,
+    wal::WalPart,
 };
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -20,7 +20,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 #[derive(Debug, Clone, Default)]
 pub struct Inventory {
     pub backups: Vec<Backup>,
-    pub parts: Vec<Part>,
+    pub parts: Vec<WalPart>,
 }
 
 /// One way to restore a cluster.
@@ -92,7 +92,7 @@ impl Inventory {
             RestorePoint { replays_wal: true, at, .. } => Some(format!(
                 "newer data is available: the WAL archive reaches {at}. To restore it, choose that point in time instead of a backup \
                  (--from-cluster {cluster} --until {})",
-                at.for_flag()
+                at.format_for_flag()
             )),
             RestorePoint { backup, .. } if is_safety_backup(&backup) => None,
             RestorePoint { at, backup, .. } => {
@@ -105,11 +105,9 @@ impl Inventory {
     pub fn unusable(&self) -> Vec<String> {
         let newest = self.newest().map_or(Time(i64::MIN), |point| point.at);
         let mut sentences = vec![];
-        for backup in self
-            .backups
-            .iter()
-            .filter(|backup| backup.data_as_of() > newest && backup.proof == Proof::Suspicious)
-        {
+        for backup in self.backups.iter().filter(|backup| {
+            backup.data_as_of() > newest && backup.verification == Verification::Suspicious
+        }) {
             sentences.push(format!(
                 "the newer backup {} from {} is suspicious, and is not used",
                 backup.id,
@@ -175,7 +173,7 @@ fn of_group_backup(
     whole: &GroupBackup,
     until: Option<Time>,
 ) -> Option<BTreeMap<ClusterId, Vec<RestorePoint>>> {
-    if !whole.met && whole.status != GroupBackupStatus::Completed {
+    if !whole.is_consistent && whole.status != GroupBackupStatus::Completed {
         return None;
     }
     let of_member = |(id, member): (&ClusterId, &Inventory)| {

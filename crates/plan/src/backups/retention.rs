@@ -16,16 +16,16 @@ mod copies;
 mod copies_tests;
 mod groups;
 #[cfg(test)]
-mod properties;
+mod property_tests;
+mod reasons;
 mod rules;
 #[cfg(test)]
-mod tables;
-mod words;
+mod table_tests;
 
 pub use copies::{CopyId, CopyKept, CopyPlan, copies};
-pub use groups::{Asked, together};
-pub use rules::{Class, CopyItem, Item, Lane, Rules};
-pub use words::{Gone, Kept, Period};
+pub use groups::{RetentionInput, together};
+pub use reasons::{DeleteReason, KeepReason, Period};
+pub use rules::{Class, CopyItem, RetentionItem, RetentionStatus, Rules};
 
 use mainstay_model::{BackupId, GroupBackupId, ScheduleId, StorageId, Time};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -121,9 +121,9 @@ impl Clock {
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Plan {
-    pub keep: Vec<(BackupId, Kept)>,
-    pub delete: Vec<(BackupId, Gone)>,
+pub struct RetentionPlan {
+    pub keep: Vec<(BackupId, KeepReason)>,
+    pub delete: Vec<(BackupId, DeleteReason)>,
     /// WAL since this time belongs to backups that are kept.
     pub log_from: Option<Time>,
     /// Set if so many backups would be deleted at once that a user has to confirm it.
@@ -150,8 +150,13 @@ impl DeletionLimit {
 }
 
 /// Decides about every backup of a cluster.
-pub fn plan(policy: &Policy, catalogue: &[Item], pins: &Pins, clock: Clock) -> Plan {
-    let mut decision = Decision::new(policy, catalogue, clock.now);
+pub fn plan(
+    policy: &Policy,
+    catalogue: &[RetentionItem],
+    pins: &Pins,
+    clock: Clock,
+) -> RetentionPlan {
+    let mut decision = RetentionPass::new(policy, catalogue, clock.now);
     decision.stages();
     decision.holds(pins);
     decision.bin();
@@ -166,26 +171,26 @@ pub fn plan(policy: &Policy, catalogue: &[Item], pins: &Pins, clock: Clock) -> P
 }
 
 /// The backups, newest first, and the reason to keep each.
-struct Decision<'a> {
+struct RetentionPass<'a> {
     policy: &'a Policy,
     now: Time,
-    items: Vec<&'a Item>,
-    kept: Vec<Option<Kept>>,
+    items: Vec<&'a RetentionItem>,
+    kept: Vec<Option<KeepReason>>,
 }
 
-impl<'a> Decision<'a> {
-    fn new(policy: &'a Policy, catalogue: &'a [Item], now: Time) -> Self {
-        let mut items: Vec<&Item> = catalogue.iter().collect();
+impl<'a> RetentionPass<'a> {
+    fn new(policy: &'a Policy, catalogue: &'a [RetentionItem], now: Time) -> Self {
+        let mut items: Vec<&RetentionItem> = catalogue.iter().collect();
         items.sort_unstable_by(|a, b| (b.created_at, &b.id).cmp(&(a.created_at, &a.id)));
-        Decision { policy, now, kept: vec![None; items.len()], items }
+        RetentionPass { policy, now, kept: vec![None; items.len()], items }
     }
 
     /// The first reason counts.
-    fn keep(&mut self, at: usize, why: Kept) {
+    fn keep(&mut self, at: usize, why: KeepReason) {
         self.kept[at].get_or_insert(why);
     }
 
-    fn keep_where(&mut self, why: impl Fn(&Item) -> Option<Kept>) {
+    fn keep_where(&mut self, why: impl Fn(&RetentionItem) -> Option<KeepReason>) {
         for at in 0..self.items.len() {
             if let Some(why) = why(self.items[at]) {
                 self.keep(at, why);
@@ -195,25 +200,25 @@ impl<'a> Decision<'a> {
 
     fn stages(&mut self) {
         self.keep_where(|i| match i.lane {
-            Lane::Running => Some(Kept::Running),
-            Lane::Leaving => Some(Kept::Leaving),
+            RetentionStatus::Running => Some(KeepReason::Running),
+            RetentionStatus::Leaving => Some(KeepReason::Leaving),
             _ => None,
         });
     }
 
     fn bin(&mut self) {
         let bin = self.policy.bin;
-        self.keep_where(|_| bin.map(|Bin(until)| Kept::Bin(until)));
+        self.keep_where(|_| bin.map(|Bin(until)| KeepReason::Bin(until)));
     }
 
     fn holds(&mut self, pins: &Pins) {
         let now = self.now;
         self.keep_where(|i| match pins.held.get(&i.id) {
-            Some(Hold::Pinned) => Some(Kept::Pinned),
-            Some(Hold::InUse) => Some(Kept::InUse),
-            Some(Hold::Locked(until)) => Some(Kept::Locked(*until)),
+            Some(Hold::Pinned) => Some(KeepReason::Pinned),
+            Some(Hold::InUse) => Some(KeepReason::InUse),
+            Some(Hold::Locked(until)) => Some(KeepReason::Locked(*until)),
             None if i.is_final() && i.rules.until.is_none_or(|t| t > now) => {
-                Some(Kept::Final(i.rules.until))
+                Some(KeepReason::Final(i.rules.until))
             }
             None => None,
         });
@@ -221,12 +226,12 @@ impl<'a> Decision<'a> {
 
     /// Applies the rules to each class and lane separately.
     fn rules(&mut self) {
-        let mut lanes: HashMap<(&Class, Lane), Vec<usize>> = HashMap::new();
+        let mut lanes: HashMap<(&Class, RetentionStatus), Vec<usize>> = HashMap::new();
         for (at, item) in self.items.iter().enumerate() {
             lanes.entry((&item.class, item.lane)).or_default().push(at);
         }
         for ((class, lane), at) in lanes {
-            let items: Vec<&Item> = at.iter().map(|at| self.items[*at]).collect();
+            let items: Vec<&RetentionItem> = at.iter().map(|at| self.items[*at]).collect();
             let facts = class.schedule().and_then(|s| self.policy.schedules.get(s));
             let kept = rules::apply(&items, lane, facts.map(|f| f.time_zone.as_str()), self.now);
             for (at, why) in at.into_iter().zip(kept) {
@@ -240,14 +245,15 @@ impl<'a> Decision<'a> {
     /// Keeps the latest good backup, the latest one that passed a restore test, and a newer
     /// doubtful one.
     fn newest_good(&mut self) {
-        let first = |of: &dyn Fn(&Item) -> bool| self.items.iter().position(|i| of(i));
-        let good = first(&|i| i.lane == Lane::Good);
-        let drilled = first(&|i| i.lane == Lane::Good && i.drilled);
-        let doubtful = first(&|i| i.lane == Lane::Doubtful).filter(|d| good.is_none_or(|g| *d < g));
+        let first = |of: &dyn Fn(&RetentionItem) -> bool| self.items.iter().position(|i| of(i));
+        let good = first(&|i| i.lane == RetentionStatus::Good);
+        let drilled = first(&|i| i.lane == RetentionStatus::Good && i.drilled);
+        let doubtful =
+            first(&|i| i.lane == RetentionStatus::Doubtful).filter(|d| good.is_none_or(|g| *d < g));
         for (at, why) in [
-            (good, Kept::NewestGood),
-            (drilled, Kept::NewestDrilled),
-            (doubtful, Kept::NewestDoubtful),
+            (good, KeepReason::NewestGood),
+            (drilled, KeepReason::NewestDrilled),
+            (doubtful, KeepReason::NewestDoubtful),
         ] {
             if let Some(at) = at {
                 self.keep(at, why);
@@ -261,7 +267,7 @@ impl<'a> Decision<'a> {
         let full: Vec<usize> =
             (0..self.items.len()).filter(|at| self.items[*at].is_full()).collect();
         for at in full.iter().take(min_keep as usize) {
-            self.keep(*at, Kept::MinKeep(min_keep));
+            self.keep(*at, KeepReason::MinKeep(min_keep));
         }
         let mut idle: BTreeMap<&ScheduleId, u32> = BTreeMap::new();
         for at in full {
@@ -272,7 +278,7 @@ impl<'a> Decision<'a> {
             let taken = idle.entry(schedule).or_default();
             *taken += 1;
             if *taken <= min_keep {
-                self.keep(at, Kept::LastOfIdle(min_keep));
+                self.keep(at, KeepReason::LastOfIdle(min_keep));
             }
         }
     }
@@ -282,30 +288,30 @@ impl<'a> Decision<'a> {
         let base = self.items.iter().position(|i| i.is_full() && i.created_at <= from);
         let base = base.or_else(|| self.items.iter().rposition(|i| i.is_full()));
         if let Some(at) = base {
-            self.keep(at, Kept::Window(from));
+            self.keep(at, KeepReason::Window(from));
         }
         let first_bases = &self.policy.first_bases;
         self.keep_where(|i| {
-            (i.created_at > from && first_bases.contains(&i.id)).then_some(Kept::Window(from))
+            (i.created_at > from && first_bases.contains(&i.id)).then_some(KeepReason::Window(from))
         });
     }
 
     /// Keeps what must not be deleted now.
     fn doubts(&mut self, pins: &Pins, clock: Clock) {
         let doubt = clock.doubt();
-        let frozen = pins.frozen.then_some(Kept::Frozen);
+        let frozen = pins.frozen.then_some(KeepReason::Frozen);
         self.keep_where(|i| {
             doubt
-                .map(Kept::Clock)
+                .map(KeepReason::Clock)
                 .or_else(|| frozen.clone())
-                .or_else(|| pins.suspended_for(i).map(Kept::Suspended))
+                .or_else(|| pins.suspended_for(i).map(KeepReason::Suspended))
         });
     }
 
     /// Keeps members of a group backup that is kept.
     fn groups(&mut self, pins: &Pins) {
         self.keep_where(|i| {
-            i.group.as_ref().filter(|g| pins.groups.contains(g)).cloned().map(Kept::PartOf)
+            i.group.as_ref().filter(|g| pins.groups.contains(g)).cloned().map(KeepReason::PartOf)
         });
     }
 
@@ -321,18 +327,18 @@ impl<'a> Decision<'a> {
         while let Some(child) = todo.pop() {
             let parent = self.items[child].parent.as_ref().and_then(|p| places.get(p)).copied();
             if let Some(parent) = parent.filter(|p| self.kept[*p].is_none()) {
-                self.keep(parent, Kept::NeededBy(self.items[child].id.clone()));
+                self.keep(parent, KeepReason::NeededBy(self.items[child].id.clone()));
                 todo.push(parent);
             }
         }
     }
 
-    fn decided(self) -> Plan {
-        let mut plan = Plan::default();
+    fn decided(self) -> RetentionPlan {
+        let mut plan = RetentionPlan::default();
         let mut going = 0;
         let mut good = 0;
         for (item, kept) in self.items.into_iter().zip(self.kept) {
-            good += usize::from(item.lane == Lane::Good);
+            good += usize::from(item.lane == RetentionStatus::Good);
             match kept {
                 Some(why) => {
                     if item.is_full() {
@@ -341,7 +347,7 @@ impl<'a> Decision<'a> {
                     plan.keep.push((item.id.clone(), why));
                 }
                 None => {
-                    going += usize::from(item.lane == Lane::Good);
+                    going += usize::from(item.lane == RetentionStatus::Good);
                     plan.delete.push((item.id.clone(), item.gone()));
                 }
             }
@@ -352,7 +358,7 @@ impl<'a> Decision<'a> {
 }
 
 impl Pins {
-    fn suspended_for(&self, item: &Item) -> Option<StorageId> {
+    fn suspended_for(&self, item: &RetentionItem) -> Option<StorageId> {
         if self.suspended.is_empty() {
             return None;
         }
@@ -361,7 +367,7 @@ impl Pins {
 }
 
 /// The IDs of the backups to delete.
-impl Plan {
+impl RetentionPlan {
     pub fn going(&self) -> HashSet<&BackupId> {
         self.delete.iter().map(|(id, _)| id).collect()
     }

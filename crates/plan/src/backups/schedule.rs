@@ -15,8 +15,8 @@ use jiff::{
 };
 use mainstay_model::{
     Error, Result, ScheduleId, Time,
-    error::shown,
-    schedule::{Schedule, TimeOfDay, Timing, Weekday, Window},
+    error::sanitize,
+    schedule::{RecurringWindow, Schedule, TimeOfDay, Timing, Weekday},
 };
 use std::collections::{BTreeSet, VecDeque};
 
@@ -36,7 +36,7 @@ pub struct Rules {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct Decision {
+pub struct ScheduleDecision {
     /// Missed slots, oldest first, with the reason.
     pub missed: Vec<(Time, String)>,
     pub run: Option<Time>,
@@ -49,7 +49,7 @@ pub fn zone(name: &str) -> Result<TimeZone> {
     let unknown = |_| {
         let why = format!(
             "\"{}\" is not a time zone; use a name such as Europe/Berlin or UTC",
-            shown(name)
+            sanitize(name)
         );
         Error::invalid("time_zone", why)
     };
@@ -90,7 +90,7 @@ impl Iterator for Slots<'_> {
         while self.of_day.is_empty() {
             let date = self.date?;
             self.date = date.tomorrow().ok();
-            if self.days.contains(&Weekday::of(date)) {
+            if self.days.contains(&Weekday::from_date(date)) {
                 self.read(date);
             }
         }
@@ -101,7 +101,9 @@ impl Iterator for Slots<'_> {
 impl Slots<'_> {
     fn read(&mut self, date: Date) {
         for at in &self.times {
-            if let Some(slot) = instant(&self.zone, at.on(date)).filter(|slot| *slot > self.last) {
+            if let Some(slot) =
+                instant(&self.zone, at.on_date(date)).filter(|slot| *slot > self.last)
+            {
                 self.last = slot;
                 self.of_day.push_back(slot);
             }
@@ -132,13 +134,13 @@ pub fn upcoming(timing: &Timing, after: Time, count: usize) -> Result<Vec<Time>>
 }
 
 /// When the window begins that is open now, or else the next one.
-pub fn window(window: &Window, now: Time) -> Result<Option<Time>> {
+pub fn window(window: &RecurringWindow, now: Time) -> Result<Option<Time>> {
     Ok(slots(&window.begins, now.plus_seconds(-60 * window.minutes))?.next())
 }
 
 /// Whether work that takes so many seconds ends in the window if it begins now. What takes about as
 /// long as the window has the first two minutes to begin.
-pub fn has_time(window: &Window, now: Time, seconds: f64) -> Result<bool> {
+pub fn has_time(window: &RecurringWindow, now: Time, seconds: f64) -> Result<bool> {
     let spare = (60.0 * window.minutes as f64 - seconds).max(120.0);
     Ok(self::window(window, now)?
         .is_some_and(|begins| begins <= now && now.seconds_since(begins) <= spare))
@@ -167,10 +169,15 @@ fn next_look(schedule: &Schedule, after: Time, rules: Rules) -> Result<Option<Ti
     Ok(next.map(|slot| slot.plus_seconds(jitter(&schedule.id, rules.jitter_seconds))))
 }
 
-pub fn decide(now: Time, schedule: &Schedule, rules: Rules) -> Result<Decision> {
+pub fn decide(now: Time, schedule: &Schedule, rules: Rules) -> Result<ScheduleDecision> {
     let after = schedule.done_until.min(now);
     if !schedule.enabled {
-        return Ok(Decision { missed: vec![], run: None, done_until: after, next_at: None });
+        return Ok(ScheduleDecision {
+            missed: vec![],
+            run: None,
+            done_until: after,
+            next_at: None,
+        });
     }
     let late = jitter(&schedule.id, rules.jitter_seconds);
     let (mut due, uncounted) = due(schedule, after, now.plus_seconds(-late))?;
@@ -186,7 +193,12 @@ pub fn decide(now: Time, schedule: &Schedule, rules: Rules) -> Result<Decision> 
         why.push_str(&format!("; {uncounted} earlier runs were missed too"));
     }
     let done_until = newest.unwrap_or(after);
-    Ok(Decision { missed, run, done_until, next_at: next_look(schedule, done_until, rules)? })
+    Ok(ScheduleDecision {
+        missed,
+        run,
+        done_until,
+        next_at: next_look(schedule, done_until, rules)?,
+    })
 }
 
 /// The latest slots that are due, and how many older ones there are.
@@ -226,7 +238,7 @@ mod tests {
     fn an_upgrade_begins_only_where_it_ends_in_its_window() {
         // 2026-01-04 is a Sunday.
         let at = |time: &str| Time::parse(&format!("2026-01-04T{time}Z")).unwrap();
-        let window = Window::parse("sun 03:00-05:00", "UTC").unwrap();
+        let window = RecurringWindow::parse("sun 03:00-05:00", "UTC").unwrap();
         let begins =
             |time: &str, minutes: f64| has_time(&window, at(time), minutes * 60.0).unwrap();
         for (time, minutes, expected) in [

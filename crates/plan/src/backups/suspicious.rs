@@ -6,22 +6,26 @@
 //! the one that was restored takes their place.
 
 use mainstay_drivers::{
-    storage::{CONTROL_PLANE, FoundBackup, LOG},
-    tested::{TESTS, Tested},
+    storage::{CONTROL_PLANE_KIND, DiscoveredBackup, WAL_KIND},
+    test_results::{TEST_RESULTS_KIND, TestVerdict},
 };
 use mainstay_model::{
     BackupId, Error, ErrorCode, Result, Time,
-    backup::{Backup, BackupKind, Facts},
+    backup::{Backup, BackupKind, BackupMetadata},
     restore::{Restore, RestoreStatus},
 };
 use std::collections::BTreeMap;
 
 /// The reason, if the backup is suspicious. `previous` comes from [`measure`].
-pub fn suspicious(data_bytes: u64, facts: &Facts, previous: Option<&Backup>) -> Option<String> {
-    let previous =
-        previous.filter(|p| p.facts.as_ref().is_none_or(|was| was.contents == facts.contents))?;
+pub fn suspicious(
+    data_bytes: u64,
+    facts: &BackupMetadata,
+    previous: Option<&Backup>,
+) -> Option<String> {
+    let previous = previous
+        .filter(|p| p.metadata.as_ref().is_none_or(|was| was.contents == facts.contents))?;
     let smaller = previous.data_bytes.and_then(|before| fewer_bytes(data_bytes, before));
-    let was = previous.facts.as_ref();
+    let was = previous.metadata.as_ref();
     let other = || {
         let was = was.filter(|was| {
             !was.engine_version.is_empty() && was.engine_version != facts.engine_version
@@ -52,7 +56,7 @@ pub fn source(restores: &[Restore]) -> Option<&Restore> {
     ended.max_by_key(|r| r.finished_at).filter(|r| r.status == RestoreStatus::Completed)
 }
 
-pub use mainstay_model::backup::PLAUSIBLE;
+pub use mainstay_model::backup::SIZE_CHECK;
 
 fn fewer_bytes(bytes: u64, before: u64) -> Option<String> {
     let much = bytes.saturating_mul(2) < before;
@@ -65,7 +69,7 @@ fn fewer_bytes(bytes: u64, before: u64) -> Option<String> {
 const COUNTED: [(&str, &str, bool); 3] =
     [("keys.", "keys", true), ("tables.", "tables", false), ("live_rows.", "rows", false)];
 
-fn fewer(facts: &Facts, was: &Facts) -> Option<String> {
+fn fewer(facts: &BackupMetadata, was: &BackupMetadata) -> Option<String> {
     COUNTED.iter().find_map(|(prefix, noun, none_is_zero)| {
         let now = counts(facts, prefix);
         let then = counts(was, prefix);
@@ -89,7 +93,7 @@ fn fewer(facts: &Facts, was: &Facts) -> Option<String> {
 }
 
 /// The exact numbers if there are any, else the estimates.
-fn counts<'a>(facts: &'a Facts, prefix: &str) -> BTreeMap<&'a str, u64> {
+fn counts<'a>(facts: &'a BackupMetadata, prefix: &str) -> BTreeMap<&'a str, u64> {
     let all = facts.estimates.iter().chain(&facts.exact);
     all.filter(|(name, _)| name.starts_with(prefix))
         .map(|(name, count)| (name.as_str(), *count))
@@ -101,16 +105,16 @@ fn counts<'a>(facts: &'a Facts, prefix: &str) -> BTreeMap<&'a str, u64> {
 /// The suspicious backups among those found in a storage, oldest first: they failed a restore test,
 /// or are much smaller than the previous backup that is not suspicious, and no restore test has
 /// cleared them.
-pub fn doubts(found: &[FoundBackup]) -> BTreeMap<BackupId, String> {
+pub fn doubts(found: &[DiscoveredBackup]) -> BTreeMap<BackupId, String> {
     let mut doubts = BTreeMap::new();
-    let mut measure: Option<&FoundBackup> = None;
+    let mut measure: Option<&DiscoveredBackup> = None;
     for backup in found.iter().filter(|b| is_a_clusters(b)) {
-        let smaller = |m: &FoundBackup| {
+        let smaller = |m: &DiscoveredBackup| {
             fewer_bytes(backup.data_bytes, m.data_bytes).or_else(|| fewer(&backup.facts, &m.facts))
         };
         let doubt = match &backup.tested {
-            Some(Tested::Passed) => None,
-            Some(Tested::Damaged(why) | Tested::Doubtful(why)) => Some(why.clone()),
+            Some(TestVerdict::Passed) => None,
+            Some(TestVerdict::Damaged(why) | TestVerdict::Doubtful(why)) => Some(why.clone()),
             None => measure.filter(|m| m.facts.contents == backup.facts.contents).and_then(smaller),
         };
         match doubt {
@@ -125,34 +129,35 @@ pub fn doubts(found: &[FoundBackup]) -> BTreeMap<BackupId, String> {
     doubts
 }
 
-fn is_a_clusters(backup: &FoundBackup) -> bool {
-    backup.error.is_none() && ![CONTROL_PLANE, LOG, TESTS].contains(&backup.kind.as_str())
+fn is_a_clusters(backup: &DiscoveredBackup) -> bool {
+    backup.error.is_none()
+        && ![CONTROL_PLANE_KIND, WAL_KIND, TEST_RESULTS_KIND].contains(&backup.kind.as_str())
 }
 
-fn is_of(backup: &FoundBackup, kind: BackupKind) -> bool {
+fn is_of(backup: &DiscoveredBackup, kind: BackupKind) -> bool {
     serde_json::from_value::<BackupKind>(backup.kind.clone().into()).is_ok_and(|k| k == kind)
 }
 
 /// The backup that is restored if the user names none.
 #[derive(Debug, PartialEq)]
-pub enum Choice<'a> {
+pub enum DefaultBackup<'a> {
     /// The latest complete one.
-    Newest(&'a FoundBackup),
+    Newest(&'a DiscoveredBackup),
     /// The latest one is suspicious: the user has to choose between it and an older one.
-    Asks { newest: &'a FoundBackup, why: String, older: &'a FoundBackup },
+    Asks { newest: &'a DiscoveredBackup, why: String, older: &'a DiscoveredBackup },
 }
 
 /// `None` if no backup is complete.
-pub fn choose(found: &[FoundBackup]) -> Option<Choice<'_>> {
+pub fn choose(found: &[DiscoveredBackup]) -> Option<DefaultBackup<'_>> {
     let mut doubts = doubts(found);
-    let whole: Vec<&FoundBackup> = found.iter().filter(|b| is_a_clusters(b)).collect();
+    let whole: Vec<&DiscoveredBackup> = found.iter().filter(|b| is_a_clusters(b)).collect();
     let newest = *whole.last()?;
     // A safety backup contains the data that a restore replaced. A final backup counts only if it
     // is the latest one.
-    let aside = |b: &FoundBackup| {
+    let aside = |b: &DiscoveredBackup| {
         is_of(b, BackupKind::PreRestore) || is_of(b, BackupKind::Final) && b.backup != newest.backup
     };
-    let sound = |b: &&&FoundBackup| !doubts.contains_key(&b.backup);
+    let sound = |b: &&&DiscoveredBackup| !doubts.contains_key(&b.backup);
     let sound = whole
         .iter()
         .rev()
@@ -160,26 +165,29 @@ pub fn choose(found: &[FoundBackup]) -> Option<Choice<'_>> {
         .find(|b| !aside(b))
         .or_else(|| whole.iter().rev().find(sound));
     let Some(older) = sound.copied().filter(|b| b.backup != newest.backup) else {
-        return Some(Choice::Newest(newest));
+        return Some(DefaultBackup::Newest(newest));
     };
     let why = doubts
         .remove(&newest.backup)
         .unwrap_or_else(|| "it contains the data that a restore replaced right after it".into());
-    Some(Choice::Asks { newest, why, older })
+    Some(DefaultBackup::Asks { newest, why, older })
 }
 
 /// The backup to restore, or an error that names both and says how to choose.
-pub fn chosen<'a>(found: &'a [FoundBackup], cluster: &str) -> Result<Option<&'a FoundBackup>> {
+pub fn chosen<'a>(
+    found: &'a [DiscoveredBackup],
+    cluster: &str,
+) -> Result<Option<&'a DiscoveredBackup>> {
     let (newest, why, older) = match choose(found) {
         None => return Ok(None),
-        Some(Choice::Newest(newest)) => return Ok(Some(newest)),
-        Some(Choice::Asks { newest, why, older }) => (newest, why, older),
+        Some(DefaultBackup::Newest(newest)) => return Ok(Some(newest)),
+        Some(DefaultBackup::Asks { newest, why, older }) => (newest, why, older),
     };
     let made = |at: Time| Time::from_micros(at.micros() / 1_000_000 * 1_000_000);
     let why = format!(
         "the latest backup of {}, {} from {}, may not be the right one: {why}. The latest earlier one without this problem is {} from \
          {}. Choose one of them with --backup {} or --backup {}",
-        mainstay_model::error::shown(cluster),
+        mainstay_model::error::sanitize(cluster),
         newest.backup,
         made(newest.created_at),
         older.backup,
@@ -197,11 +205,11 @@ mod tests {
     use mainstay_model::{RestoreId, backup};
     use mainstay_testkit::backups::backup;
 
-    fn facts(version: &str, keys: u64) -> Facts {
-        Facts {
+    fn facts(version: &str, keys: u64) -> BackupMetadata {
+        BackupMetadata {
             engine_version: version.into(),
             exact: [("keys.db0".into(), keys)].into(),
-            ..Facts::default()
+            ..BackupMetadata::default()
         }
     }
 
@@ -213,13 +221,13 @@ mod tests {
         assert!(suspicious(900, &facts("7.0", 0), Some(&before)).is_some());
         assert!(suspicious(900, &facts("7.2", 100), Some(&before)).is_some());
         assert_eq!(suspicious(1, &facts("7.0", 0), None), None);
-        let other_kind = Facts { contents: Some("definitions".into()), ..facts("7.0", 0) };
+        let other_kind = BackupMetadata { contents: Some("definitions".into()), ..facts("7.0", 0) };
         assert_eq!(suspicious(1, &other_kind, Some(&before)), None);
     }
 
-    fn counted(exact: &[(&str, u64)], estimates: &[(&str, u64)]) -> Facts {
+    fn counted(exact: &[(&str, u64)], estimates: &[(&str, u64)]) -> BackupMetadata {
         let of = |all: &[(&str, u64)]| all.iter().map(|(k, v)| (k.to_string(), *v)).collect();
-        Facts { exact: of(exact), estimates: of(estimates), ..Facts::default() }
+        BackupMetadata { exact: of(exact), estimates: of(estimates), ..BackupMetadata::default() }
     }
 
     #[test]
@@ -228,8 +236,9 @@ mod tests {
             &[("tables.shop", 4)],
             &[("live_rows.shop.public.a", 5000), ("live_rows.shop.public.b", 10)],
         );
-        let fewer =
-            |now: &Facts, was: &Facts| suspicious(1, now, Some(&backup(1, was.clone()))).is_some();
+        let fewer = |now: &BackupMetadata, was: &BackupMetadata| {
+            suspicious(1, now, Some(&backup(1, was.clone()))).is_some()
+        };
         assert!(!fewer(&counted(&[("tables.shop", 4)], &[]), &whole), "no statistics yet");
         assert!(!fewer(&counted(&[], &[("live_rows.shop.public.b", 9)]), &whole));
         assert!(fewer(
@@ -297,8 +306,8 @@ mod tests {
         );
     }
 
-    fn found(bytes: u64, version: &str, error: Option<&str>) -> FoundBackup {
-        FoundBackup {
+    fn found(bytes: u64, version: &str, error: Option<&str>) -> DiscoveredBackup {
+        DiscoveredBackup {
             snapshot: "s".into(),
             backup: BackupId::new(),
             kind: "scheduled".into(),
@@ -312,16 +321,19 @@ mod tests {
     }
 
     /// The ID of the latest backup, and of the one that is proposed instead.
-    fn asks(all: &[FoundBackup]) -> Option<(&BackupId, &BackupId)> {
+    fn asks(all: &[DiscoveredBackup]) -> Option<(&BackupId, &BackupId)> {
         match choose(all) {
-            Some(Choice::Asks { newest, older, .. }) => Some((&newest.backup, &older.backup)),
+            Some(DefaultBackup::Asks { newest, older, .. }) => {
+                Some((&newest.backup, &older.backup))
+            }
             _ => None,
         }
     }
 
     #[test]
     fn an_older_one_is_never_taken_by_itself() {
-        let control_plane = FoundBackup { kind: CONTROL_PLANE.into(), ..found(1, "1", None) };
+        let control_plane =
+            DiscoveredBackup { kind: CONTROL_PLANE_KIND.into(), ..found(1, "1", None) };
         let mut all = vec![
             found(1000, "7.0", None),
             found(900, "7.2", None),
@@ -340,30 +352,31 @@ mod tests {
         );
         assert!(refused.message.contains("less than half of the 900 bytes"), "{refused}");
         // A passed restore test clears the backup, and later ones are compared with it.
-        all[3].tested = Some(Tested::Passed);
-        assert_eq!(choose(&all), Some(Choice::Newest(&all[4])));
-        all[4].tested = Some(Tested::Damaged("no table".into()));
+        all[3].tested = Some(TestVerdict::Passed);
+        assert_eq!(choose(&all), Some(DefaultBackup::Newest(&all[4])));
+        all[4].tested = Some(TestVerdict::Damaged("no table".into()));
         assert_eq!(asks(&all), Some((&all[4].backup, &all[3].backup)));
-        assert_eq!(choose(&all[4..]), Some(Choice::Newest(&all[4])), "there is no other");
+        assert_eq!(choose(&all[4..]), Some(DefaultBackup::Newest(&all[4])), "there is no other");
         assert_eq!(choose(&[]), None);
     }
 
     #[test]
     fn what_a_restore_replaced_does_not_come_back_by_itself() {
-        let of = |kind: &str, bytes| FoundBackup { kind: kind.into(), ..found(bytes, "1", None) };
+        let of =
+            |kind: &str, bytes| DiscoveredBackup { kind: kind.into(), ..found(bytes, "1", None) };
         let all = [of("manual", 100), of("pre_restore", 1000), of("manual", 100)];
-        assert_eq!(choose(&all), Some(Choice::Newest(&all[2])), "it is measured by nothing");
+        assert_eq!(choose(&all), Some(DefaultBackup::Newest(&all[2])), "it is measured by nothing");
         assert_eq!(
             asks(&all[..2]),
             Some((&all[1].backup, &all[0].backup)),
             "lost right after the restore"
         );
-        assert_eq!(choose(&all[1..2]), Some(Choice::Newest(&all[1])), "there is no other");
+        assert_eq!(choose(&all[1..2]), Some(DefaultBackup::Newest(&all[1])), "there is no other");
         let shrunk = [of("manual", 900), of("final", 1000), of("manual", 100)];
         assert_eq!(asks(&shrunk), Some((&shrunk[2].backup, &shrunk[0].backup)));
         assert_eq!(
             choose(&shrunk[..2]),
-            Some(Choice::Newest(&shrunk[1])),
+            Some(DefaultBackup::Newest(&shrunk[1])),
             "the cluster's last word"
         );
         assert_eq!(

@@ -4,10 +4,10 @@ use crate::backups::damage::is_damaged;
 use mainstay_model::{
     Time,
     assertion::Assertion,
-    backup::{Backup, BackupStatus, Check, Copy, Proof},
-    drill::{DrillRecord, DrillResult},
-    shard::total,
-    text::count,
+    backup::{Backup, BackupStatus, Check, StoredCopy, Verification},
+    restore_test::{RestoreTestOutcome, RestoreTestRecord},
+    shard::combine_results,
+    text::pluralize,
 };
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ pub fn candidate(now: Time, newest_first: &[Backup], rules: Rules) -> Option<&Ba
 /// Whether the backup is suspicious, and a restore test can clear it. A backup with damaged pages
 /// cannot pass.
 pub fn is_doubtful(backup: &Backup) -> bool {
-    backup.is_restorable() && backup.proof == Proof::Suspicious && !is_damaged(backup)
+    backup.is_restorable() && backup.verification == Verification::Suspicious && !is_damaged(backup)
 }
 
 /// Why a restore test is due: a suspicious backup, no test yet, the last one is too long ago or
@@ -45,7 +45,7 @@ pub fn is_doubtful(backup: &Backup) -> bool {
 pub fn due(
     now: Time,
     backup: &Backup,
-    newest_first: &[DrillRecord],
+    newest_first: &[RestoreTestRecord],
     keys_changed: Option<Time>,
     rules: Rules,
 ) -> Option<&'static str> {
@@ -64,15 +64,17 @@ pub fn due(
         return Some("the first restore test of this cluster");
     };
     let since = now.seconds_since(last.at);
-    if keys_changed.is_some_and(|t| last.at < t && t <= now) && last.result == DrillResult::Passed {
+    if keys_changed.is_some_and(|t| last.at < t && t <= now)
+        && last.result == RestoreTestOutcome::Passed
+    {
         return Some("the encryption keys changed since the last restore test");
     }
     if since < rules.again_seconds as f64 {
         return None;
     }
     match last.result {
-        DrillResult::NotDone => Some("the last restore test could not run"),
-        DrillResult::Failed => Some("the last restore test failed"),
+        RestoreTestOutcome::NotDone => Some("the last restore test could not run"),
+        RestoreTestOutcome::Failed => Some("the last restore test failed"),
         _ if since >= (rules.interval_days * 86_400) as f64 => {
             Some("the next regular restore test is due")
         }
@@ -84,17 +86,17 @@ pub fn due(
 }
 
 /// The copy to read: that in the storage whose last test is the longest ago.
-pub fn turn<'a>(backup: &'a Backup, newest_first: &[DrillRecord]) -> Option<&'a Copy> {
+pub fn turn<'a>(backup: &'a Backup, newest_first: &[RestoreTestRecord]) -> Option<&'a StoredCopy> {
     turn_among(backup, newest_first, |_| true)
 }
 
 /// The same among the copies that `is_allowed` selects.
 pub fn turn_among<'a>(
     backup: &'a Backup,
-    newest_first: &[DrillRecord],
-    is_allowed: impl Fn(&Copy) -> bool,
-) -> Option<&'a Copy> {
-    let last = |copy: &Copy| {
+    newest_first: &[RestoreTestRecord],
+    is_allowed: impl Fn(&StoredCopy) -> bool,
+) -> Option<&'a StoredCopy> {
+    let last = |copy: &StoredCopy| {
         newest_first
             .iter()
             .position(|d| d.storage.as_ref().is_some_and(|(storage, _)| *storage == copy.storage))
@@ -108,7 +110,7 @@ pub fn turn_among<'a>(
 }
 
 /// Why retention deletes nothing after a failed restore test.
-pub fn frozen(failed: &DrillRecord) -> String {
+pub fn frozen(failed: &RestoreTestRecord) -> String {
     let why = failed.reason.as_deref().unwrap_or("no reason given");
     format!(
         "no backup of this cluster is deleted until a restore test passes: the restore test of backup {} at {} failed ({why}); test \
@@ -119,7 +121,7 @@ pub fn frozen(failed: &DrillRecord) -> String {
 
 /// Whether a cluster needs a new backup after a failed restore test: there is no good or running
 /// one since, and the last attempt is long enough ago.
-pub fn needs_another(now: Time, failed: &DrillRecord, newest_first: &[Backup]) -> bool {
+pub fn needs_another(now: Time, failed: &RestoreTestRecord, newest_first: &[Backup]) -> bool {
     const AGAIN_SECONDS: f64 = 3600.0;
     let mut since = newest_first.iter().take_while(|b| b.created_at >= failed.at);
     since.all(|b| {
@@ -138,18 +140,19 @@ pub fn no_room(
     now: Time,
     backup: &Backup,
     free: u64,
-    newest_first: &[DrillRecord],
+    newest_first: &[RestoreTestRecord],
 ) -> Option<String> {
     let data = backup.data_bytes.unwrap_or_default();
     let needed = data.saturating_add(data / 10).saturating_add(SPARE);
     if free >= needed {
         return None;
     }
-    let passed = newest_first.iter().find(|d| d.result == DrillResult::Passed && d.at <= now);
+    let passed =
+        newest_first.iter().find(|d| d.result == RestoreTestOutcome::Passed && d.at <= now);
     let age = passed.map_or("no restore test of this cluster has passed yet".into(), |d| {
         format!(
             "the last successful restore test was {} ago",
-            count(now.seconds_since(d.at) as i64 / 86_400, "day")
+            pluralize(now.seconds_since(d.at) as i64 / 86_400, "day")
         )
     });
     Some(format!(
@@ -186,8 +189,8 @@ pub fn of_shards(results: Vec<ShardResult>, assertions: &[Assertion]) -> Vec<Che
             .collect();
         all.extend(
             answers
-                .map(|answers| assertion.expect.judge(&total(&answers)))
-                .map(|(ok, detail)| Check::new(&assertion.check(), ok, detail)),
+                .map(|answers| assertion.expect.evaluate(&combine_results(&answers)))
+                .map(|(ok, detail)| Check::new(&assertion.check_name(), ok, detail)),
         );
     }
     all

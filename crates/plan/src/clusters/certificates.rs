@@ -53,7 +53,7 @@ fn addresses_on(endpoint: &SocketAddress, host: &Host) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use mainstay_model::{HostId, fleet::Member};
+    use mainstay_model::{HostId, fleet::HostIdentity};
     use serde_json::json;
 
     const NOW: i64 = 1_795_000_000_000_000;
@@ -61,7 +61,7 @@ mod tests {
     fn host(address: &str, listen_address: Option<&str>, has_joined: bool) -> Host {
         let now = Time::from_micros(NOW);
         let member =
-            has_joined.then(|| Member { public_key: String::new(), certificate_until: now });
+            has_joined.then(|| HostIdentity { public_key: String::new(), certificate_until: now });
         let host = json!({
             "id": HostId::new(), "name": "a", "address": address, "listen_address": listen_address, "drained": false,
             "member": member, "joined_at": now,

@@ -1,9 +1,9 @@
 //! Finds nodes whose collation rules differ from those that their indexes were built with.
 
 use mainstay_model::{
-    alert::{Alert, AlertKind, Condition},
+    alert::{Alert, AlertCondition, AlertKind},
     cluster::Cluster,
-    node::{Node, NodeRole, Observed},
+    node::{Node, NodeObservation, NodeRole},
 };
 
 /// How many collations a sentence names.
@@ -11,7 +11,7 @@ const NAMED: usize = 3;
 
 /// What is wrong and what to do. Reindexing the primary comes first, as it decides what is right
 /// for the replicas.
-pub fn changed(cluster: &Cluster, nodes: &[(&Node, &Observed)]) -> Option<String> {
+pub fn changed(cluster: &Cluster, nodes: &[(&Node, &NodeObservation)]) -> Option<String> {
     let affected = nodes.iter().filter_map(|(node, seen)| {
         Some((node, seen.changed_collations.as_ref().filter(|all| !all.is_empty())?))
     });
@@ -37,15 +37,17 @@ pub fn changed(cluster: &Cluster, nodes: &[(&Node, &Observed)]) -> Option<String
 /// An open alert stays while a node cannot say.
 pub fn condition(
     cluster: &Cluster,
-    nodes: &[(&Node, &Observed)],
+    nodes: &[(&Node, &NodeObservation)],
     open: &[Alert],
-) -> Option<Condition> {
+) -> Option<AlertCondition> {
     if let Some(sentence) = changed(cluster, nodes) {
-        return Some(Condition::of_cluster(cluster, AlertKind::CollationChanged, sentence));
+        return Some(AlertCondition::for_cluster(cluster, AlertKind::CollationChanged, sentence));
     }
     let is_unknown =
         nodes.iter().any(|(node, seen)| seen.changed_collations.is_none() && !node.is_fenced());
     open.iter()
-        .find(|a| is_unknown && a.condition.is(AlertKind::CollationChanged, cluster.id.as_str()))
+        .find(|a| {
+            is_unknown && a.condition.is_about(AlertKind::CollationChanged, cluster.id.as_str())
+        })
         .map(|a| a.condition.clone())
 }

@@ -2,7 +2,7 @@
 
 use mainstay_model::{
     Error, ErrorCode, Result,
-    migration::{CheckResult, MigrationCheck, MigrationMethod, obstacles},
+    migration::{MigrationCheck, MigrationCheckResult, MigrationMethod, describe_blockers},
 };
 use sha2::{Digest, Sha256};
 
@@ -13,9 +13,9 @@ const TOOLS: &str = "tools";
 pub fn judged(mut checks: Vec<MigrationCheck>, trusts_source: bool) -> Vec<MigrationCheck> {
     for check in checks
         .iter_mut()
-        .filter(|c| trusts_source && c.name == TOOLS && c.result == CheckResult::Stop)
+        .filter(|c| trusts_source && c.name == TOOLS && c.result == MigrationCheckResult::Stop)
     {
-        check.result = CheckResult::Warning;
+        check.result = MigrationCheckResult::Warning;
     }
     checks
 }
@@ -42,7 +42,7 @@ pub fn method(
 }
 
 pub fn may_start(checks: &[MigrationCheck]) -> Result<()> {
-    obstacles(checks).map_or(Ok(()), |why| {
+    describe_blockers(checks).map_or(Ok(()), |why| {
         Err(Error::conflict(
             ErrorCode::MigrationNotPossible,
             format!("the migration cannot start: {why}"),

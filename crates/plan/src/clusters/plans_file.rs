@@ -4,7 +4,7 @@
 use super::sizes::{MACHINE, sized};
 use mainstay_model::{
     Name, amount,
-    error::{nearest, shown},
+    error::{closest_name, sanitize},
     size_plan::SizePlan,
 };
 use std::ops::{Range, RangeInclusive};
@@ -48,7 +48,7 @@ fn plan(name: &str, item: &Item) -> Result<SizePlan, Fault> {
     let Some(table) = item.as_table() else {
         let why = format!(
             "\"{}\" belongs to no plan; a plan begins with its name in brackets, such as [small]",
-            shown(name)
+            sanitize(name)
         );
         return Err(Fault::of(item, why));
     };
@@ -57,10 +57,10 @@ fn plan(name: &str, item: &Item) -> Result<SizePlan, Fault> {
         return Err(Fault::of(item, format!("{MACHINE} is always there; choose another name")));
     }
     if let Some((field, value)) = table.iter().find(|(field, _)| !FIELDS.contains(field)) {
-        let meant = nearest(field, FIELDS.into_iter())
+        let meant = closest_name(field, FIELDS.into_iter())
             .map(|near| format!("; did you mean {near}?"))
             .unwrap_or_default();
-        return Err(Fault::of(value, format!("a plan has no \"{}\"{meant}", shown(field))));
+        return Err(Fault::of(value, format!("a plan has no \"{}\"{meant}", sanitize(field))));
     }
     let memory = size(table, "memory")?;
     let disk = size(table, "disk")?;
@@ -85,9 +85,9 @@ fn cpus(table: &Table) -> Result<u64, Fault> {
 
 fn size(table: &Table, field: &str) -> Result<u64, Fault> {
     let value = needed(table, field)?;
-    let bytes = value.as_str().and_then(amount::size).filter(|bytes| *bytes >= LEAST_BYTES);
+    let bytes = value.as_str().and_then(amount::parse_size).filter(|bytes| *bytes >= LEAST_BYTES);
     bytes.ok_or_else(|| {
-        let least = amount::write_size(LEAST_BYTES);
+        let least = amount::format_size(LEAST_BYTES);
         Fault::of(value, format!("{field} must be a size in quotes with its unit, such as \"4GB\", and at least {least}"))
     })
 }

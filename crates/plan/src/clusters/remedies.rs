@@ -10,13 +10,13 @@ mod unhealthy_node;
 use crate::nodes::{candidate::LastKnown, safe_to_destroy::Coverage};
 use mainstay_model::{
     BackupId, OperationId, RestoreId, Time,
-    cluster::{Cluster, ClusterStatus, Wanted},
-    node::{Node, Observed},
+    cluster::{Cluster, ClusterStatus, DesiredState},
+    node::{Node, NodeObservation},
     remedy::{Remedy, RemedyAction, RemedyLoss},
 };
-use mainstay_operations::Choices;
+use mainstay_operations::AllowedActions;
 
-pub struct Facts<'a> {
+pub struct RemedyFacts<'a> {
     /// With the primaries of its shards as they were seen.
     pub cluster: &'a Cluster,
     pub status: ClusterStatus,
@@ -24,7 +24,7 @@ pub struct Facts<'a> {
     pub nodes: Vec<NodeFacts<'a>>,
     pub votes: bool,
     pub holder: Option<Holder>,
-    /// Newest first. They are only needed if [`Facts::has_outage`].
+    /// Newest first. They are only needed if [`RemedyFacts::has_outage`].
     pub restore_points: Vec<RestorePoint>,
     /// The restore that has closed the cluster.
     pub abandoned_restore: Option<RestoreId>,
@@ -36,7 +36,7 @@ pub struct Facts<'a> {
 
 pub struct NodeFacts<'a> {
     pub node: &'a Node,
-    pub seen: Observed,
+    pub seen: NodeObservation,
     pub coverage: Coverage,
     pub silent_host: Option<SilentHost>,
     pub unhealthy_since: Option<Time>,
@@ -59,7 +59,7 @@ pub struct Holder {
     /// Whether it replaces or deletes the cluster's data, which clients may have written to since
     /// it was requested.
     pub replaces_data: bool,
-    pub choices: Choices,
+    pub choices: AllowedActions,
     /// By then it has made progress, or has stalled.
     pub deadline: Time,
 }
@@ -73,7 +73,7 @@ pub struct RestorePoint {
 }
 
 /// Those that lose nothing come first. Otherwise the gentler step comes before the harsher one.
-pub fn candidates(facts: &Facts) -> Vec<Remedy> {
+pub fn candidates(facts: &RemedyFacts) -> Vec<Remedy> {
     if !facts.needs_repair() {
         return vec![];
     }
@@ -83,7 +83,7 @@ pub fn candidates(facts: &Facts) -> Vec<Remedy> {
             all.extend(of_state(facts));
             // Most operations fail again until every node has data.
             let at =
-                if facts.nodes.iter().any(|node| node.seen.lacks_data()) { all.len() } else { 0 };
+                if facts.nodes.iter().any(|node| node.seen.needs_data()) { all.len() } else { 0 };
             all.splice(at..at, operation::retry(holder));
             all.extend(operation::abandon(holder));
         }
@@ -116,7 +116,7 @@ fn is_gentle(remedy: &Remedy) -> bool {
 
 /// What is left if no candidate is accepted: a full disk, for example, or a replica that cannot
 /// keep up.
-pub fn last_resort(facts: &Facts) -> Option<Remedy> {
+pub fn last_resort(facts: &RemedyFacts) -> Option<Remedy> {
     let node = facts
         .nodes
         .iter()
@@ -131,8 +131,8 @@ pub fn last_resort(facts: &Facts) -> Option<Remedy> {
     Some(remedy(RemedyAction::Manual, None, title, reason, None))
 }
 
-fn of_state(facts: &Facts) -> Vec<Remedy> {
-    if facts.cluster.wanted != Wanted::Running {
+fn of_state(facts: &RemedyFacts) -> Vec<Remedy> {
+    if facts.cluster.desired_state != DesiredState::Running {
         return vec![];
     }
     if facts.cluster.setup.interrupted_by.is_some() {
@@ -152,7 +152,7 @@ fn of_state(facts: &Facts) -> Vec<Remedy> {
         .collect()
 }
 
-fn silent_hosts(facts: &Facts) -> Vec<Remedy> {
+fn silent_hosts(facts: &RemedyFacts) -> Vec<Remedy> {
     let mut all = vec![];
     for host in facts.nodes.iter().filter_map(|node| node.silent_host.as_ref()) {
         let name = &host.name;
@@ -182,7 +182,7 @@ fn silent_hosts(facts: &Facts) -> Vec<Remedy> {
     all
 }
 
-impl Facts<'_> {
+impl RemedyFacts<'_> {
     fn needs_repair(&self) -> bool {
         let is_stuck = self.holder.as_ref().is_some_and(|holder| holder.is_stuck);
         let is_healthy = matches!(
@@ -195,7 +195,7 @@ impl Facts<'_> {
     /// Whether some or all of the data cannot be written.
     pub fn has_outage(&self) -> bool {
         match self.cluster.is_multi_primary() {
-            true => !self.nodes.iter().any(|node| node.seen.serves()),
+            true => !self.nodes.iter().any(|node| node.seen.is_serving()),
             false => self.failed_primaries().next().is_some(),
         }
     }
@@ -203,7 +203,7 @@ impl Facts<'_> {
     fn failed_primaries(&self) -> impl Iterator<Item = &NodeFacts<'_>> {
         self.nodes
             .iter()
-            .filter(|node| self.cluster.depends_on(&node.node.id) && !node.accepts_writes())
+            .filter(|node| self.cluster.is_sole_primary(&node.node.id) && !node.accepts_writes())
     }
 
     fn start(&self, reason: &str) -> Remedy {
@@ -276,11 +276,11 @@ impl NodeFacts<'_> {
     }
 
     fn accepts_writes(&self) -> bool {
-        self.seen.serves() && self.seen.role != Some(mainstay_model::node::NodeRole::Replica)
+        self.seen.is_serving() && self.seen.role != Some(mainstay_model::node::NodeRole::Replica)
     }
 
     fn is_well(&self) -> bool {
-        self.seen.serves() && self.seen.link_up != Some(false) && self.node.phase.is_none()
+        self.seen.is_serving() && self.seen.link_up != Some(false) && self.node.phase.is_none()
     }
 
     /// Without details that change from probe to probe, as a repair recognises by it what it has
@@ -289,7 +289,7 @@ impl NodeFacts<'_> {
         use mainstay_model::node::EngineState::{Crashed, Ready, Starting, Stopped, Unknown};
         let what = match self.seen.state {
             _ if self.silent_host.is_some() => "is on a host that does not answer",
-            _ if self.seen.lacks_data() => "has no data",
+            _ if self.seen.needs_data() => "has no data",
             _ if self.seen.is_held_back() => "has less data than a replica, so it is not started",
             Ready => "is read-only",
             Stopped => "is stopped",

@@ -2,7 +2,8 @@
 
 use super::sizes;
 use mainstay_model::{
-    Error, Result, amount::about, cluster::Cluster, engine::RecommendedSetting, size_plan::SizePlan,
+    Error, Result, amount::approximate_size, cluster::Cluster, engine::RecommendedSetting,
+    size_plan::SizePlan,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,7 +49,11 @@ impl SizeWish {
                 let hint = if amount < 1 << 20 { "; add a unit, as in 4GB" } else { "" };
                 Err(Error::invalid(
                     field,
-                    format!("a node needs at least {}, not {}{hint}", about(least), about(amount)),
+                    format!(
+                        "a node needs at least {}, not {}{hint}",
+                        approximate_size(least),
+                        approximate_size(amount)
+                    ),
                 ))
             }
         };
@@ -76,9 +81,9 @@ impl SizeWish {
 
 /// `the plan small (1 CPU, 2 GiB of memory, 20 GiB of disk space)`
 pub fn in_words(size: &SizePlan) -> String {
-    let cpus = mainstay_model::text::count(size.cpus, "CPU");
-    let memory = about(size.memory_bytes);
-    let disk = about(size.storage_bytes);
+    let cpus = mainstay_model::text::pluralize(size.cpus, "CPU");
+    let memory = approximate_size(size.memory_bytes);
+    let disk = approximate_size(size.storage_bytes);
     let amounts = if size.shared {
         "no limits".into()
     } else {
@@ -102,7 +107,7 @@ pub fn changes(
         let now = cluster.settings.get(name);
         let wanted = new.map(|r| &r.value);
         let is_left_out = now.is_none() && old.map(|r| &r.value) == wanted;
-        (!cluster.is_chosen(name) && !is_left_out).then(|| (name.clone(), new.cloned()))
+        (!cluster.is_set_by_user(name) && !is_left_out).then(|| (name.clone(), new.cloned()))
     };
     names.into_iter().filter_map(change).collect()
 }

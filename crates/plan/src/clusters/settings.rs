@@ -1,11 +1,14 @@
 //! Checks settings that a user sets: their names and their ranges.
 
-use mainstay_drivers::outgoing::host_and_port;
+use mainstay_drivers::egress::host_and_port;
 use mainstay_model::{
     Error, ErrorCode, Result,
-    amount::{duration, plain_duration, plain_size, size, switch, write_duration, write_size},
+    amount::{
+        format_duration, format_size, normalize_duration, normalize_size, parse_bool,
+        parse_duration, parse_size,
+    },
     engine::{EngineEntry, Parameter, ParameterKind, TextForm},
-    error::{nearest, shown},
+    error::{closest_name, sanitize},
 };
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -27,11 +30,13 @@ pub fn assumed_units(parameters: &[Parameter], settings: &BTreeMap<String, Strin
         let number = value.trim().parse::<u64>().ok().filter(|n| *n > 0)?;
         let (read, more) = match &parameters.iter().find(|p| &p.name == name)?.kind {
             ParameterKind::Duration { .. } if number < 1000 => {
-                (write_duration(number), format!("; for seconds, write {number}s"))
+                (format_duration(number), format!("; for seconds, write {number}s"))
             }
-            ParameterKind::Duration { .. } => (write_duration(number), String::new()),
-            ParameterKind::Size { .. } => (write_size(number), String::new()),
-            ParameterKind::Integer { unit: Some(unit), .. } => (unit.write(number), String::new()),
+            ParameterKind::Duration { .. } => (format_duration(number), String::new()),
+            ParameterKind::Size { .. } => (format_size(number), String::new()),
+            ParameterKind::Integer { unit: Some(unit), .. } => {
+                (unit.format_amount(number), String::new())
+            }
             _ => return None,
         };
         Some(format!("{name}={number} has no unit and means {read}{more}"))
@@ -40,15 +45,15 @@ pub fn assumed_units(parameters: &[Parameter], settings: &BTreeMap<String, Strin
 }
 
 fn checked_value(engine: &EngineEntry, name: &str, value: &str) -> Result<String> {
-    let field = format!("settings.{}", shown(name));
+    let field = format!("settings.{}", sanitize(name));
     let Some(parameter) = engine.parameters.iter().find(|p| p.name == name) else {
-        let meant = nearest(name, engine.parameters.iter().map(|p| p.name.as_str()))
+        let meant = closest_name(name, engine.parameters.iter().map(|p| p.name.as_str()))
             .map(|near| format!("did you mean {near}?"));
         let listed = || "`mainstay cluster settings` lists those that can".to_string();
         let hint = meant.or_else(|| engine.other_parameters.clone()).unwrap_or_else(listed);
         return Err(Error::invalid(
             &field,
-            format!("\"{}\" is not a setting that can be changed here", shown(name)),
+            format!("\"{}\" is not a setting that can be changed here", sanitize(name)),
         )
         .with_hint(hint)
         .with_code(ErrorCode::SettingNotAllowed));
@@ -63,7 +68,7 @@ fn checked_value(engine: &EngineEntry, name: &str, value: &str) -> Result<String
             &field,
             format!(
                 "\"{}\" is not valid for {name}: {}{meant}",
-                shown(value),
+                sanitize(value),
                 range(&parameter.kind)
             ),
         )
@@ -75,8 +80,10 @@ fn checked_value(engine: &EngineEntry, name: &str, value: &str) -> Result<String
 fn fitting(kind: &ParameterKind, value: &str) -> Option<String> {
     match kind {
         ParameterKind::Integer { min, max, unit } => {
-            let number =
-                value.parse::<i64>().ok().or_else(|| unit.and_then(|unit| unit.count(value)));
+            let number = value
+                .parse::<i64>()
+                .ok()
+                .or_else(|| unit.and_then(|unit| unit.parse_amount(value)));
             number.filter(|v| (*min..=*max).contains(v)).map(|v| v.to_string())
         }
         // No exponent and no infinity.
@@ -85,13 +92,13 @@ fn fitting(kind: &ParameterKind, value: &str) -> Option<String> {
             (is_plain && value.parse::<f64>().is_ok_and(|v| (*min..=*max).contains(&v)))
                 .then(|| value.into())
         }
-        ParameterKind::Size { min, max } => {
-            size(value).filter(|v| (*min..=*max).contains(v)).and_then(|_| plain_size(value))
-        }
-        ParameterKind::Duration { min, max } => duration(value)
+        ParameterKind::Size { min, max } => parse_size(value)
             .filter(|v| (*min..=*max).contains(v))
-            .and_then(|_| plain_duration(value)),
-        ParameterKind::Boolean => switch(value).map(|on| if on { "on" } else { "off" }.into()),
+            .and_then(|_| normalize_size(value)),
+        ParameterKind::Duration { min, max } => parse_duration(value)
+            .filter(|v| (*min..=*max).contains(v))
+            .and_then(|_| normalize_duration(value)),
+        ParameterKind::Boolean => parse_bool(value).map(|on| if on { "on" } else { "off" }.into()),
         // It gets into configuration files, and into commands that people run.
         ParameterKind::Text { form } => {
             let is_safe = value.chars().count() <= 500
@@ -119,22 +126,22 @@ fn has_form(form: TextForm, value: &str) -> bool {
 fn range(kind: &ParameterKind) -> String {
     match kind {
         ParameterKind::Integer { min, max, unit } => {
-            let of = unit.map_or(String::new(), |unit| format!(" of {}", unit.in_words()));
+            let of = unit.map_or(String::new(), |unit| format!(" of {}", unit.describe()));
             format!("a whole number from {min} to {max}{of}")
         }
         ParameterKind::Decimal { min, max } => format!("a number from {min} to {max}"),
         ParameterKind::Size { min, max } => {
             format!(
                 "a size such as 64MB (without a unit: bytes), from {} to {}",
-                write_size(*min),
-                write_size(*max)
+                format_size(*min),
+                format_size(*max)
             )
         }
         ParameterKind::Duration { min, max } => {
             format!(
                 "a duration such as 500ms or 30s, from {} to {}",
-                write_duration(*min),
-                write_duration(*max)
+                format_duration(*min),
+                format_duration(*max)
             )
         }
         ParameterKind::Boolean => "on or off".into(),
@@ -154,7 +161,7 @@ fn range(kind: &ParameterKind) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use mainstay_model::engine::{EngineCategory, Unit};
+    use mainstay_model::engine::{EngineCategory, ParameterUnit};
 
     fn parameters() -> Vec<Parameter> {
         let p = |name: &str, kind| Parameter {
@@ -168,13 +175,24 @@ mod tests {
             p("max_connections", ParameterKind::Integer { min: 10, max: 1000, unit: None }),
             p(
                 "log_after",
-                ParameterKind::Integer { min: -1, max: 60_000, unit: Some(Unit::Milliseconds) },
+                ParameterKind::Integer {
+                    min: -1,
+                    max: 60_000,
+                    unit: Some(ParameterUnit::Milliseconds),
+                },
             ),
             p(
                 "log_files",
-                ParameterKind::Integer { min: -1, max: 60_000, unit: Some(Unit::Kilobytes) },
+                ParameterKind::Integer {
+                    min: -1,
+                    max: 60_000,
+                    unit: Some(ParameterUnit::Kilobytes),
+                },
             ),
-            p("idle", ParameterKind::Integer { min: 0, max: 600, unit: Some(Unit::Seconds) }),
+            p(
+                "idle",
+                ParameterKind::Integer { min: 0, max: 600, unit: Some(ParameterUnit::Seconds) },
+            ),
             p("work_mem", ParameterKind::Size { min: 1 << 16, max: 1 << 30 }),
             p("timeout", ParameterKind::Duration { min: 0, max: 60_000 }),
             p("jit", ParameterKind::Boolean),

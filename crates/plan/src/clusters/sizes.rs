@@ -1,8 +1,9 @@
 //! Plans: how large the nodes of a new cluster are, and whether the host has room for them.
 
-use mainstay_drivers::runtime::HostFacts;
+use mainstay_drivers::runtime::HostResources;
 use mainstay_model::{
-    Error, ErrorCode, Result, amount::about, error::shown, size_plan::SizePlan, text::count,
+    Error, ErrorCode, Result, amount::approximate_size, error::sanitize, size_plan::SizePlan,
+    text::pluralize,
 };
 
 /// The plan without limits: nodes share the machine. Clusters have it if no other plan is chosen.
@@ -40,22 +41,26 @@ pub fn sized(
     }
 }
 
-pub fn machine(host: &HostFacts) -> SizePlan {
+pub fn machine(host: &HostResources) -> SizePlan {
     let all = sized(MACHINE, host.cpus.into(), host.memory_bytes, host.disk_total_bytes, None);
     SizePlan { title: "This machine".into(), shared: true, ..all }
 }
 
 /// What of this plan the host does not have, for a single node.
-pub fn lacks(plan: &SizePlan, host: &HostFacts) -> Option<String> {
+pub fn lacks(plan: &SizePlan, host: &HostResources) -> Option<String> {
     let of = |what: &str, wanted: u64, there: u64| {
         (!fits(wanted, there)).then(|| {
-            format!("needs {} of {what}, but this host has {}", about(wanted), about(there))
+            format!(
+                "needs {} of {what}, but this host has {}",
+                approximate_size(wanted),
+                approximate_size(there)
+            )
         })
     };
     let cpus = || {
         let there = u64::from(host.cpus);
         (plan.cpus > there)
-            .then(|| format!("needs {}, but this host has {there}", count(plan.cpus, "CPU")))
+            .then(|| format!("needs {}, but this host has {there}", pluralize(plan.cpus, "CPU")))
     };
     of("memory", plan.memory_bytes, host.memory_bytes)
         .or_else(|| of("disk space", plan.storage_bytes, host.disk_total_bytes))
@@ -63,7 +68,11 @@ pub fn lacks(plan: &SizePlan, host: &HostFacts) -> Option<String> {
 }
 
 /// Why no host can run a node of this plan.
-pub fn all_lack(plan: &SizePlan, first: &HostFacts, others: &[HostFacts]) -> Option<String> {
+pub fn all_lack(
+    plan: &SizePlan,
+    first: &HostResources,
+    others: &[HostResources],
+) -> Option<String> {
     let why =
         lacks(plan, first).filter(|_| others.iter().all(|host| lacks(plan, host).is_some()))?;
     Some(if others.is_empty() { why } else { format!("{why}, and no other host is large enough") })
@@ -75,11 +84,11 @@ fn fits(wanted: u64, there: u64) -> bool {
 }
 
 /// A warning if the host lacks the memory for all nodes of a cluster together.
-pub fn together(plan: &SizePlan, nodes: u32, host: &HostFacts) -> Option<String> {
+pub fn together(plan: &SizePlan, nodes: u32, host: &HostResources) -> Option<String> {
     let all = plan.memory_bytes.saturating_mul(nodes.into());
     (nodes > 1 && !fits(all, host.memory_bytes)).then(|| {
-        let all = about(all);
-        let there = about(host.memory_bytes);
+        let all = approximate_size(all);
+        let there = approximate_size(host.memory_bytes);
         format!(
             "{nodes} nodes of the plan {} need {all} of memory together, but this host has {there}",
             plan.name
@@ -91,7 +100,7 @@ pub fn choose(plans: Vec<SizePlan>, name: &str) -> Result<SizePlan> {
     let names = plans.iter().map(|p| p.name.as_str()).collect::<Vec<_>>().join(", ");
     let missing = Error::invalid(
         "plan",
-        format!("plan \"{}\" not found; available plans: {names}", shown(name)),
+        format!("plan \"{}\" not found; available plans: {names}", sanitize(name)),
     );
     let plan =
         plans.into_iter().find(|p| p.name.eq_ignore_ascii_case(name.trim())).ok_or(missing)?;
@@ -108,8 +117,8 @@ pub fn choose(plans: Vec<SizePlan>, name: &str) -> Result<SizePlan> {
 mod tests {
     use super::*;
 
-    fn host(cpus: u32, memory_bytes: u64) -> HostFacts {
-        HostFacts {
+    fn host(cpus: u32, memory_bytes: u64) -> HostResources {
+        HostResources {
             cpus,
             memory_bytes,
             disk_total_bytes: 100 * GB,

@@ -5,8 +5,8 @@
 
 use mainstay_model::{
     Time,
-    cluster::{Cluster, ClusterStatus, Wanted},
-    node::{EngineState, Node, NodeRole, NodeStatus, Observed},
+    cluster::{Cluster, ClusterStatus, DesiredState},
+    node::{EngineState, Node, NodeObservation, NodeRole, NodeStatus},
     remedy,
 };
 
@@ -21,8 +21,8 @@ const FENCED: &str =
 pub fn node_status(
     node: &Node,
     role: NodeRole,
-    wanted: Wanted,
-    seen: &Observed,
+    wanted: DesiredState,
+    seen: &NodeObservation,
     now: Time,
 ) -> (NodeStatus, Option<String>) {
     if node.is_fenced() {
@@ -40,7 +40,7 @@ pub fn node_status(
         EngineState::Crashed => {
             (NodeStatus::Failed, seen.detail.clone().or(Some("the database process exited".into())))
         }
-        EngineState::Stopped if wanted == Wanted::Stopped => (NodeStatus::Stopped, None),
+        EngineState::Stopped if wanted == DesiredState::Stopped => (NodeStatus::Stopped, None),
         EngineState::Stopped => (NodeStatus::Stopped, Some("stopped, but it should run".into())),
         EngineState::Starting => {
             (NodeStatus::Seeding, seen.detail.clone().or(Some("starting".into())))
@@ -49,7 +49,7 @@ pub fn node_status(
     }
 }
 
-fn ready(role: NodeRole, seen: &Observed) -> (NodeStatus, Option<String>) {
+fn ready(role: NodeRole, seen: &NodeObservation) -> (NodeStatus, Option<String>) {
     if seen.role.is_some_and(|r| r != role) {
         let is = if role == NodeRole::Primary {
             "read-only, although it is the primary"
@@ -70,7 +70,7 @@ fn ready(role: NodeRole, seen: &Observed) -> (NodeStatus, Option<String>) {
     match (seen.link_up, seen.lag_bytes) {
         (Some(true), Some(lag)) if lag > LAG_BYTES => (
             NodeStatus::Lagging,
-            Some(format!("{} behind the primary", seen.lag_unit().amount(lag))),
+            Some(format!("{} behind the primary", seen.lag_unit().format_amount(lag))),
         ),
         (Some(true), _) => (NodeStatus::Running, None),
         _ => (NodeStatus::Lagging, Some("not connected to the primary".into())),
@@ -82,13 +82,13 @@ pub fn cluster_status(
     cluster: &Cluster,
     nodes: &[(String, NodeRole, NodeStatus, Option<String>)],
 ) -> (ClusterStatus, Option<String>) {
-    if cluster.wanted == Wanted::Deleted && cluster.phase.is_none() {
+    if cluster.desired_state == DesiredState::Deleted && cluster.phase.is_none() {
         return (ClusterStatus::Deleted, cluster.phase_reason.clone());
     }
     if let Some(phase) = cluster.phase {
         return (phase, cluster.phase_reason.clone());
     }
-    if cluster.wanted == Wanted::Stopped {
+    if cluster.desired_state == DesiredState::Stopped {
         return (
             ClusterStatus::Stopped,
             Some("stopped by a user; start it with `cluster start`".into()),
@@ -100,7 +100,10 @@ pub fn cluster_status(
         }
         found => found,
     };
-    (status, reason.map(|reason| format!("{reason}; {}", remedy::hint(cluster.name.as_str()))))
+    (
+        status,
+        reason.map(|reason| format!("{reason}; {}", remedy::repair_hint(cluster.name.as_str()))),
+    )
 }
 
 fn with_one_primary(
@@ -208,15 +211,15 @@ mod tests {
         mainstay_model::ProjectId, mainstay_model::cluster::*,
     };
 
-    fn cluster(wanted: Wanted) -> Cluster {
+    fn cluster(desired_state: DesiredState) -> Cluster {
         Cluster {
             id: ClusterId::new(),
             project: ProjectId::new(),
             name: ClusterName::parse("abc").unwrap(),
             engine: "e".into(),
             version: "1".into(),
-            mode: Mode::PrimaryReplica,
-            wanted,
+            mode: ClusterMode::PrimaryReplica,
+            desired_state,
             phase: None,
             phase_reason: None,
             primary: None,
@@ -232,7 +235,7 @@ mod tests {
             deleted_at: None,
             bin: None,
             setup: Default::default(),
-            log: None,
+            pitr: None,
             failover: None,
         }
     }
@@ -251,14 +254,19 @@ mod tests {
         }
     }
 
-    fn seen(state: EngineState, role: NodeRole, link: Option<bool>, lag: Option<u64>) -> Observed {
-        Observed {
+    fn seen(
+        state: EngineState,
+        role: NodeRole,
+        link: Option<bool>,
+        lag: Option<u64>,
+    ) -> NodeObservation {
+        NodeObservation {
             state,
             role: Some(role),
             link_up: link,
             lag_bytes: lag,
             detail: None,
-            ..Observed::unknown(Time(0), "")
+            ..NodeObservation::unknown(Time(0), "")
         }
     }
 
@@ -277,7 +285,7 @@ mod tests {
             (Replica, seen(Ready, Replica, None, None), NodeStatus::Lagging),
             (
                 Replica,
-                Observed { is_ahead: true, ..seen(Ready, Replica, Some(false), None) },
+                NodeObservation { is_ahead: true, ..seen(Ready, Replica, Some(false), None) },
                 NodeStatus::Ahead,
             ),
             (Primary, seen(Starting, Primary, None, None), NodeStatus::Seeding),
@@ -286,13 +294,13 @@ mod tests {
             (Primary, seen(Unknown, Primary, None, None), NodeStatus::Unknown),
             (
                 Primary,
-                Observed { slow: true, ..seen(Unknown, Primary, None, None) },
+                NodeObservation { slow: true, ..seen(Unknown, Primary, None, None) },
                 NodeStatus::Running,
             ),
         ];
         for (role, seen, expected) in cases {
             assert_eq!(
-                node_status(&node(), role, Wanted::Running, &seen, Time(0)).0,
+                node_status(&node(), role, DesiredState::Running, &seen, Time(0)).0,
                 expected,
                 "{role:?} {seen:?}"
             );
@@ -317,7 +325,7 @@ mod tests {
         let good = seen(EngineState::Ready, NodeRole::Primary, None, None);
         let later = Time(0).plus_seconds(60);
         assert_eq!(
-            node_status(&node(), NodeRole::Primary, Wanted::Running, &good, later).0,
+            node_status(&node(), NodeRole::Primary, DesiredState::Running, &good, later).0,
             NodeStatus::Unknown
         );
     }
@@ -358,7 +366,7 @@ mod tests {
             (vec![row(r, NodeStatus::Running)], ClusterStatus::Failed),
         ];
         for (nodes, expected) in cases {
-            let (status, reason) = cluster_status(&cluster(Wanted::Running), &nodes);
+            let (status, reason) = cluster_status(&cluster(DesiredState::Running), &nodes);
             assert_eq!(status, expected, "{nodes:?}");
             assert_eq!(
                 reason.is_none(),
@@ -366,7 +374,7 @@ mod tests {
                 "every status but running says why"
             );
         }
-        let equals = Cluster { mode: Mode::MultiPrimary, ..cluster(Wanted::Running) };
+        let equals = Cluster { mode: ClusterMode::MultiPrimary, ..cluster(DesiredState::Running) };
         for (nodes, expected) in [
             (
                 vec![row(p, NodeStatus::Running), row(p, NodeStatus::Running)],
@@ -384,17 +392,17 @@ mod tests {
         ] {
             assert_eq!(cluster_status(&equals, &nodes).0, expected, "{nodes:?}");
         }
-        assert_eq!(cluster_status(&cluster(Wanted::Stopped), &[]).0, ClusterStatus::Stopped);
+        assert_eq!(cluster_status(&cluster(DesiredState::Stopped), &[]).0, ClusterStatus::Stopped);
         let restarts = node_status(
             &node(),
             r,
-            Wanted::Running,
+            DesiredState::Running,
             &seen(EngineState::Starting, r, None, None),
             Time(0),
         );
         let nodes = [row(p, NodeStatus::Running), ("abc-2".into(), r, restarts.0, restarts.1)];
         assert_eq!(
-            cluster_status(&cluster(Wanted::Running), &nodes).0,
+            cluster_status(&cluster(DesiredState::Running), &nodes).0,
             ClusterStatus::Degraded,
             "a replica that starts again is missed"
         );

@@ -1,8 +1,8 @@
 //! A cluster with its nodes and credentials.
 
 use mainstay_drivers::{
-    engine::{NodePlan, ShardPlan, Upstream},
-    runtime::Limits,
+    engine::{ClusterPeer, NodePlan, ShardPlan},
+    runtime::ResourceLimits,
 };
 use mainstay_model::{
     Error, ErrorCode, NodeId, Result,
@@ -76,7 +76,8 @@ impl Topology {
     }
 
     pub fn plan(&self, node: &Node) -> Result<NodePlan> {
-        let host_of = |node: &Node| self.hosts.iter().find(|host| host.key() == node.host);
+        let host_of =
+            |node: &Node| self.hosts.iter().find(|host| host.id_unless_first() == node.host);
         let far = self
             .nodes
             .iter()
@@ -99,18 +100,18 @@ impl Topology {
             port: node.address.port,
             settings: self.cluster.settings_of(&node.id),
             accounts: self.accounts.clone(),
-            keeps_log: self.cluster.log.is_some(),
+            archives_wal: self.cluster.pitr.is_some(),
             server_defaults: self.cluster.setup.server_defaults,
             locale: self.cluster.setup.locale.clone(),
             peers: if self.cluster.is_multi_primary() { Some(self.peers_of(node)?) } else { None },
             shard: self.cluster.shard_of(&node.id).map(shard).transpose()?,
-            far: far.collect(),
+            remote_nodes: far.collect(),
             endpoint: self.cluster.setup.node_endpoints.get(&node.name).map(on_its_host),
             limits: self
                 .cluster
                 .setup
-                .size_of(&node.id)
-                .map(|size| Limits { cpus: size.cpus, memory_bytes: size.memory_bytes }),
+                .plan_for_node(&node.id)
+                .map(|size| ResourceLimits { cpus: size.cpus, memory_bytes: size.memory_bytes }),
             allow_list: if self.cluster.phase.is_some() {
                 self.cluster.allow_list.clone()
             } else {
@@ -132,8 +133,8 @@ impl Topology {
     }
 
     /// `node` as the other side of a replication.
-    pub fn peer(&self, node: &Node) -> Result<Upstream> {
-        Ok(Upstream {
+    pub fn peer(&self, node: &Node) -> Result<ClusterPeer> {
+        Ok(ClusterPeer {
             node: node.id.clone(),
             name: node.name.clone(),
             address: address(node)?,
@@ -141,12 +142,12 @@ impl Topology {
         })
     }
 
-    pub fn peer_of(&self, node: &NodeId) -> Result<Upstream> {
+    pub fn peer_of(&self, node: &NodeId) -> Result<ClusterPeer> {
         self.peer(self.node(node)?)
     }
 
     /// The other nodes that have an address already.
-    fn peers_of(&self, node: &Node) -> Result<Vec<Upstream>> {
+    fn peers_of(&self, node: &Node) -> Result<Vec<ClusterPeer>> {
         self.nodes
             .iter()
             .filter(|n| n.id != node.id && !n.address.host.is_empty())
@@ -160,7 +161,7 @@ impl Topology {
     }
 
     /// The nodes that may replicate from `node`.
-    pub fn others(&self, node: &NodeId) -> Result<Vec<Upstream>> {
+    pub fn others(&self, node: &NodeId) -> Result<Vec<ClusterPeer>> {
         self.nodes
             .iter()
             .filter(|n| &n.id != node && !n.is_fenced())

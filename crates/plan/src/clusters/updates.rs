@@ -5,13 +5,13 @@ use crate::hosts::build_updates;
 use mainstay_drivers::upgrade::same_series;
 use mainstay_model::{
     Time,
-    build::{EngineBuild, Wanted, is_pinned, plain},
+    build::{EngineBuild, VersionRequirement, is_pinned, plain_version},
     cluster::Cluster,
     engine::EngineEntry,
     maintenance::{BadBuild, PendingUpdate, PendingUpdateKind},
-    node::{Node, Observed},
+    node::{Node, NodeObservation},
 };
-use mainstay_rpc::verbs::EngineFacts;
+use mainstay_rpc::verbs::EngineProperties;
 use std::collections::BTreeMap;
 
 /// How long before the end of its life a version is pointed out.
@@ -21,7 +21,7 @@ const RESTART_SECONDS: f64 = 6.5 * 86_400.0;
 
 /// What is known to wait. Nothing here says that a cluster is up to date.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Pending {
+pub struct AwaitingUpdates {
     /// The pinned version of the newest build of its series.
     pub new_build: Option<String>,
     /// The name of a node, and a file that it runs and that was replaced.
@@ -37,16 +37,16 @@ pub struct Pending {
 /// what it needs, such as Java.
 pub fn pending(
     cluster: &Cluster,
-    nodes: &[(&Node, &Observed)],
+    nodes: &[(&Node, &NodeObservation)],
     engine: &EngineEntry,
-    facts: &EngineFacts,
+    facts: &EngineProperties,
     builds: &[EngineBuild],
-) -> Pending {
+) -> AwaitingUpdates {
     let version = &cluster.version;
     let series = facts.patch_numbers.unwrap_or(facts.series_numbers).max(1);
     let is_on_first_host = nodes.iter().all(|(node, _)| node.host.is_none());
     let has_packages = engine.versions.iter().any(|installed| !is_pinned(installed));
-    Pending {
+    AwaitingUpdates {
         new_build: build_updates::newest(builds, &cluster.engine, version)
             .filter(|to| same_series(version, to, series)),
         replaced_file: nodes.iter().find_map(|(node, seen)| {
@@ -56,19 +56,21 @@ pub fn pending(
             && has_packages
             && !is_pinned(version)
             && !engine.versions.contains(version),
-        settings_wait: nodes.iter().any(|(_, seen)| !seen.waiting.is_empty()),
+        settings_wait: nodes.iter().any(|(_, seen)| !seen.pending_settings.is_empty()),
         end_of_life: end_of_life(&facts.end_of_life, version),
     }
 }
 
 fn end_of_life(days: &BTreeMap<String, String>, version: &str) -> Option<Time> {
-    let (_, day) = days.iter().find(|(series, _)| Wanted::parse(series).has_version(version))?;
+    let (_, day) = days
+        .iter()
+        .find(|(series, _)| VersionRequirement::parse(series).matches_version(version))?;
     Time::parse(&format!("{day}T00:00:00Z"))
 }
 
 /// `2027-11-11`
 pub fn day(at: Time) -> String {
-    at.in_utc().chars().take(10).collect()
+    at.format_utc().chars().take(10).collect()
 }
 
 /// Whether a change from one version to the other may be made without a person.
@@ -78,21 +80,21 @@ pub fn is_patch(from: &str, to: &str, patch_numbers: Option<usize>) -> bool {
 
 /// `version 18.6`, or `a new build of version 18.6`.
 fn target(from: &str, to: &str) -> String {
-    let build = if plain(from) == plain(to) { "a new build of " } else { "" };
-    format!("{build}version {}", plain(to))
+    let build = if plain_version(from) == plain_version(to) { "a new build of " } else { "" };
+    format!("{build}version {}", plain_version(to))
 }
 
 pub fn update_to(from: &str, to: &str) -> String {
-    format!("the update from {} to {}", plain(from), target(from, to))
+    format!("the update from {} to {}", plain_version(from), target(from, to))
 }
 
 /// The new build, if a node did not start with it.
-pub fn bad_build<'a>(cluster: &'a Cluster, pending: &Pending) -> Option<&'a BadBuild> {
+pub fn bad_build<'a>(cluster: &'a Cluster, pending: &AwaitingUpdates) -> Option<&'a BadBuild> {
     let bad = cluster.setup.maintenance_log.as_ref()?.bad_build.as_ref()?;
     (bad.from == cluster.version && pending.new_build.as_ref() == Some(&bad.to)).then_some(bad)
 }
 
-impl Pending {
+impl AwaitingUpdates {
     pub fn sentences(&self, cluster: &Cluster, now: Time) -> Vec<PendingUpdate> {
         let name = &cluster.name;
         let version = &cluster.version;
@@ -130,7 +132,7 @@ impl Pending {
         });
         let end_of_life = self.end_of_life.filter(|at| *at <= now.plus_days(NOTICE_DAYS)).map(|at| {
             let ends = if at <= now { "reached" } else { "reaches" };
-            let state = format!("version {} {ends} the end of its life on {}", plain(version), day(at));
+            let state = format!("version {} {ends} the end of its life on {}", plain_version(version), day(at));
             format!("{state}, after which it gets no security fixes; to leave it: mainstay cluster {upgrade} --to VERSION")
         });
         let all = [
@@ -147,7 +149,7 @@ impl Pending {
 
 /// What a window does. Each restarts all nodes, and so includes those after it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Work {
+pub enum MaintenanceWork {
     /// With its pinned version.
     NewBuild(String),
     ReplacedPackage,
@@ -155,34 +157,34 @@ pub enum Work {
     WeeklyRestart,
 }
 
-impl Work {
+impl MaintenanceWork {
     pub fn in_words(&self, version: &str) -> String {
         match self {
-            Work::NewBuild(to) => update_to(version, to),
-            Work::ReplacedPackage => "the restart for replaced packages".into(),
-            Work::Settings => "the restart for changed settings".into(),
-            Work::WeeklyRestart => "the weekly restart".into(),
+            MaintenanceWork::NewBuild(to) => update_to(version, to),
+            MaintenanceWork::ReplacedPackage => "the restart for replaced packages".into(),
+            MaintenanceWork::Settings => "the restart for changed settings".into(),
+            MaintenanceWork::WeeklyRestart => "the weekly restart".into(),
         }
     }
 }
 
 /// For the window that `begins` then.
-pub fn work(cluster: &Cluster, pending: &Pending, begins: Time) -> Option<Work> {
+pub fn work(cluster: &Cluster, pending: &AwaitingUpdates, begins: Time) -> Option<MaintenanceWork> {
     let wanted = cluster.setup.maintenance_window.as_ref()?;
     let restarted_in = cluster.setup.maintenance_log.as_ref().and_then(|log| log.restarted_in);
     let is_week_over =
         restarted_in.is_none_or(|last| begins.seconds_since(last) >= RESTART_SECONDS);
     match &pending.new_build {
         Some(to) if wanted.auto_upgrade && bad_build(cluster, pending).is_none() => {
-            Some(Work::NewBuild(to.clone()))
+            Some(MaintenanceWork::NewBuild(to.clone()))
         }
         _ if wanted.auto_upgrade
             && (pending.replaced_file.is_some() || pending.is_package_gone) =>
         {
-            Some(Work::ReplacedPackage)
+            Some(MaintenanceWork::ReplacedPackage)
         }
-        _ if pending.settings_wait => Some(Work::Settings),
-        _ => (wanted.weekly_restart && is_week_over).then_some(Work::WeeklyRestart),
+        _ if pending.settings_wait => Some(MaintenanceWork::Settings),
+        _ => (wanted.weekly_restart && is_week_over).then_some(MaintenanceWork::WeeklyRestart),
     }
 }
 
@@ -192,7 +194,7 @@ mod tests {
     use mainstay_model::{
         ClusterId, ProjectId,
         maintenance::{MaintenanceLog, MaintenanceWindow},
-        timing::Window,
+        timing::RecurringWindow,
     };
 
     /// `9.1.0a` stands for 9.1.0 with the build `aaaaaaaaaaaa`.
@@ -208,7 +210,7 @@ mod tests {
             "read_write": {"host": "127.70.1.2", "port": 1}, "next_node": 2, "generation": 1, "created_at": Time(0),
         });
         let mut cluster: Cluster = serde_json::from_value(row).unwrap();
-        let window = Window::parse("3-5", "UTC").unwrap();
+        let window = RecurringWindow::parse("3-5", "UTC").unwrap();
         cluster.setup.maintenance_window = Some(Box::new(MaintenanceWindow {
             window,
             auto_upgrade,
@@ -230,12 +232,15 @@ mod tests {
     #[test]
     fn a_window_does_only_what_was_asked_for() {
         let now = Time(0).plus_days(100);
-        let build = |short: &str| Pending { new_build: Some(full(short)), ..Pending::default() };
-        let replaced = Pending {
-            replaced_file: Some(("shop-1".into(), "/usr/bin/memo".into())),
-            ..Pending::default()
+        let build = |short: &str| AwaitingUpdates {
+            new_build: Some(full(short)),
+            ..AwaitingUpdates::default()
         };
-        let settings = Pending { settings_wait: true, ..build("9.1.1b") };
+        let replaced = AwaitingUpdates {
+            replaced_file: Some(("shop-1".into(), "/usr/bin/memo".into())),
+            ..AwaitingUpdates::default()
+        };
+        let settings = AwaitingUpdates { settings_wait: true, ..build("9.1.1b") };
         let bad_build =
             Some(BadBuild { from: full("9.1.0a"), to: full("9.1.1b"), why: String::new() });
         let bad = MaintenanceLog { bad_build, ..MaintenanceLog::default() };
@@ -245,18 +250,34 @@ mod tests {
         };
         let fresh = MaintenanceLog::default;
         for (cluster, pending, expected) in [
-            (shop(true, false, fresh()), Pending::default(), None),
-            (shop(true, true, fresh()), build("9.1.1b"), Some(Work::NewBuild(full("9.1.1b")))),
+            (shop(true, false, fresh()), AwaitingUpdates::default(), None),
+            (
+                shop(true, true, fresh()),
+                build("9.1.1b"),
+                Some(MaintenanceWork::NewBuild(full("9.1.1b"))),
+            ),
             (shop(false, false, fresh()), build("9.1.1b"), None),
-            (shop(true, false, fresh()), replaced.clone(), Some(Work::ReplacedPackage)),
+            (shop(true, false, fresh()), replaced.clone(), Some(MaintenanceWork::ReplacedPackage)),
             (shop(false, false, fresh()), replaced, None),
-            (shop(false, false, fresh()), settings.clone(), Some(Work::Settings)),
+            (shop(false, false, fresh()), settings.clone(), Some(MaintenanceWork::Settings)),
             (shop(true, false, bad.clone()), build("9.1.1b"), None),
-            (shop(true, false, bad.clone()), settings, Some(Work::Settings)),
-            (shop(true, false, bad), build("9.1.2c"), Some(Work::NewBuild(full("9.1.2c")))),
-            (shop(false, true, fresh()), Pending::default(), Some(Work::WeeklyRestart)),
-            (shop(false, true, restarted(6)), Pending::default(), None),
-            (shop(false, true, restarted(7)), Pending::default(), Some(Work::WeeklyRestart)),
+            (shop(true, false, bad.clone()), settings, Some(MaintenanceWork::Settings)),
+            (
+                shop(true, false, bad),
+                build("9.1.2c"),
+                Some(MaintenanceWork::NewBuild(full("9.1.2c"))),
+            ),
+            (
+                shop(false, true, fresh()),
+                AwaitingUpdates::default(),
+                Some(MaintenanceWork::WeeklyRestart),
+            ),
+            (shop(false, true, restarted(6)), AwaitingUpdates::default(), None),
+            (
+                shop(false, true, restarted(7)),
+                AwaitingUpdates::default(),
+                Some(MaintenanceWork::WeeklyRestart),
+            ),
         ] {
             assert_eq!(
                 work(&cluster, &pending, now),
@@ -271,8 +292,10 @@ mod tests {
     fn the_end_of_life_is_shown_when_it_is_near_and_known() {
         let days = BTreeMap::from([("9.1".to_string(), "2027-11-11".to_string())]);
         assert_eq!(end_of_life(&days, "9.10.1"), None);
-        let pending =
-            Pending { end_of_life: end_of_life(&days, &full("9.1.0a")), ..Pending::default() };
+        let pending = AwaitingUpdates {
+            end_of_life: end_of_life(&days, &full("9.1.0a")),
+            ..AwaitingUpdates::default()
+        };
         let cluster = shop(false, false, MaintenanceLog::default());
         let shown = |day: &str| {
             pending.sentences(&cluster, Time::parse(&format!("{day}T12:00:00Z")).unwrap())

@@ -1,7 +1,7 @@
 //! Chooses the form of a cluster's connection URLs. A URL without TLS is used only where it works.
 
 use mainstay_model::cluster::Cluster;
-use mainstay_rpc::verbs::EngineFacts;
+use mainstay_rpc::verbs::EngineProperties;
 use serde_json::Value;
 use std::fmt::Display;
 
@@ -33,13 +33,13 @@ pub struct UrlForms {
 
 impl UrlForms {
     /// `facts` are `None` for an unknown engine. Without `ca`, no form contains the CA certificate.
-    pub fn new(cluster: &Cluster, facts: Option<&EngineFacts>, ca: Option<&str>) -> UrlForms {
+    pub fn new(cluster: &Cluster, facts: Option<&EngineProperties>, ca: Option<&str>) -> UrlForms {
         let unknown = || UrlForms { usual: UrlForm("://{}".into()), verified: None };
         facts.map_or_else(unknown, |facts| choose(facts, cluster.setup.require_tls, ca))
     }
 }
 
-fn choose(facts: &EngineFacts, is_required: bool, ca: Option<&str>) -> UrlForms {
+fn choose(facts: &EngineProperties, is_required: bool, ca: Option<&str>) -> UrlForms {
     let plain = UrlForm(format!("{}://{{}}", facts.url_scheme));
     let unverified =
         Some(UrlForm(facts.unverified_tls_url.clone())).filter(|form| !form.0.is_empty());
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn facts(tls_url: &str, unverified_tls_url: &str, needs_tls: bool) -> EngineFacts {
+    fn facts(tls_url: &str, unverified_tls_url: &str, needs_tls: bool) -> EngineProperties {
         let facts = json!({
             "chunking": "ContentDefined", "url_scheme": "db", "download_extension": "", "consistent": false,
             "tls_url": tls_url, "unverified_tls_url": unverified_tls_url, "needs_tls": needs_tls,

@@ -4,7 +4,7 @@ use crate::backups::schedule;
 use mainstay_model::{
     Time,
     build::is_pinned,
-    cluster::{Cluster, Wanted},
+    cluster::{Cluster, DesiredState},
 };
 
 /// `installed` are the versions of its engine on the host.
@@ -25,7 +25,7 @@ pub fn notes(cluster: &Cluster, installed: &[String], now: Time) -> Vec<String> 
 /// For a cluster without an active schedule. Restored ones begin like that, as most of them are
 /// temporary.
 pub fn unscheduled(cluster: &Cluster) -> Option<String> {
-    let is_live = cluster.wanted != Wanted::Deleted && cluster.setup.copy.is_none();
+    let is_live = cluster.desired_state != DesiredState::Deleted && cluster.setup.copy.is_none();
     let way_out = format!("mainstay schedule resume {}", cluster.name);
     is_live.then(|| format!("no backup schedule is active, so there are no automatic backups; to resume one: {way_out}"))
 }

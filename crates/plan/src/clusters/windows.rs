@@ -4,7 +4,7 @@
 //! longer. If the change skips the whole window, it begins at the change and has its usual length.
 
 use crate::backups::schedule;
-use mainstay_model::{Error, Result, Time, cluster::Cluster, timing::Window};
+use mainstay_model::{Error, Result, Time, cluster::Cluster, timing::RecurringWindow};
 
 /// Nothing starts in the last minutes of a window.
 const MARGIN_SECONDS: i64 = 300;
@@ -25,7 +25,7 @@ impl Span {
 }
 
 /// The first occurrence in which work can start after this instant.
-pub fn first_after(window: &Window, after: Time) -> Result<Option<Span>> {
+pub fn first_after(window: &RecurringWindow, after: Time) -> Result<Option<Span>> {
     let earliest = after.plus_seconds(-60 * (window.minutes + LONGEST_CHANGE_MINUTES));
     for begins in schedule::slots(&window.begins, earliest)? {
         let span = Span { begins, ends: end(window, begins)? };
@@ -36,13 +36,13 @@ pub fn first_after(window: &Window, after: Time) -> Result<Option<Span>> {
     Ok(None)
 }
 
-fn end(window: &Window, begins: Time) -> Result<Time> {
+fn end(window: &RecurringWindow, begins: Time) -> Result<Time> {
     let zone = schedule::zone(&window.begins.time_zone)?;
     let stamp = jiff::Timestamp::from_microsecond(begins.micros()).map_err(Error::internal)?;
     let date = zone.to_datetime(stamp).date();
     let length = jiff::SignedDuration::from_mins(window.minutes);
     let on_the_wall =
-        window.begins.times().first().and_then(|from| from.on(date).checked_add(length).ok());
+        window.begins.times().first().and_then(|from| from.on_date(date).checked_add(length).ok());
     let ends =
         on_the_wall.and_then(|at| schedule::instant(&zone, at)).filter(|ends| *ends > begins);
     Ok(ends.unwrap_or(begins.plus_seconds(60 * window.minutes)))
@@ -86,7 +86,8 @@ mod tests {
             ("sun 2-2:30", "Europe/Berlin", "10-24T12:00", "10-25T00:00", "10-25T00:30"),
             ("sun 2-2:30", "Europe/Berlin", "10-25T00:30", "11-01T01:00", "11-01T01:30"),
         ] {
-            let found = first_after(&Window::parse(window, zone).unwrap(), at(after)).unwrap();
+            let found =
+                first_after(&RecurringWindow::parse(window, zone).unwrap(), at(after)).unwrap();
             assert_eq!(
                 found,
                 Some(Span { begins: at(begins), ends: at(ends) }),

@@ -2,7 +2,7 @@
 
 use mainstay_model::{
     Result,
-    build::{self, EngineBuild, ids, pin, plain},
+    build::{self, EngineBuild, build_ids, pin_version, plain_version},
 };
 
 /// How many replaced builds stay behind the newest one although nothing needs them, so that there
@@ -13,8 +13,8 @@ const KEPT_REPLACED: usize = 2;
 /// is exchanged for the newest one that replaces it. `None` if there is none, and for packages.
 /// `builds` are all known builds, as an engine may use those of others.
 pub fn newest(builds: &[EngineBuild], engine: &str, version: &str) -> Option<String> {
-    let mut number = plain(version);
-    let mut newest = ids(version);
+    let mut number = plain_version(version);
+    let mut newest = build_ids(version);
     for id in &mut newest {
         if let Some(next) = replacement(builds, id) {
             *id = next.id.as_str();
@@ -23,7 +23,7 @@ pub fn newest(builds: &[EngineBuild], engine: &str, version: &str) -> Option<Str
             }
         }
     }
-    Some(pin(number, newest)).filter(|newest| newest != version)
+    Some(pin_version(number, newest)).filter(|newest| newest != version)
 }
 
 fn replacement<'a>(builds: &'a [EngineBuild], id: &str) -> Option<&'a EngineBuild> {
@@ -39,7 +39,9 @@ pub fn to_search(
     spec: Option<&str>,
 ) -> Result<Vec<String>> {
     let named = match spec {
-        Some(spec) => build::choose(spec, builds).map(|_| build::matching(spec, builds))?,
+        Some(spec) => {
+            build::choose_build(spec, builds).map(|_| build::matching_builds(spec, builds))?
+        }
         None => builds.to_vec(),
     };
     let is_used = |build: &EngineBuild| build.installed || in_use.contains(&build.id.as_str());
@@ -100,7 +102,7 @@ mod tests {
 
     #[test]
     fn a_patch_exchanges_each_replaced_build() {
-        let version = |number: &str, letters: &str| pin(number, letters.chars().map(id));
+        let version = |number: &str, letters: &str| pin_version(number, letters.chars().map(id));
         for (current, patched) in [
             (version("9.1.0", "a"), Some(version("9.1.2", "e"))),
             (version("9.1.2", "d"), Some(version("9.1.2", "e"))),

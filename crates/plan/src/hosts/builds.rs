@@ -2,50 +2,60 @@
 //! install.
 
 use mainstay_model::{
-    build::{EngineBuild, Wanted, ids, is_pinned, order, plain},
+    build::{
+        EngineBuild, VersionRequirement, build_ids, compare_versions, is_pinned, plain_version,
+    },
     engine::EngineEntry,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Choice {
+pub enum VersionChoice {
     Installed(String),
     Missing(EngineBuild),
 }
 
-impl Choice {
+impl VersionChoice {
     pub fn version(&self) -> String {
         match self {
-            Choice::Installed(version) => version.clone(),
-            Choice::Missing(build) => build.pinned(),
+            VersionChoice::Installed(version) => version.clone(),
+            VersionChoice::Missing(build) => build.pinned_version(),
         }
     }
 }
 
 /// What is installed comes first, so nothing is downloaded that is not needed.
-pub fn for_new(engine: &EngineEntry, wanted: &Wanted) -> Option<Choice> {
+pub fn for_new(engine: &EngineEntry, wanted: &VersionRequirement) -> Option<VersionChoice> {
     let installed = engine.versions.iter().find(|version| wanted.matches(version, &engine.builds));
-    installed.cloned().map(Choice::Installed).or_else(|| missing(engine, wanted))
+    installed.cloned().map(VersionChoice::Installed).or_else(|| missing(engine, wanted))
 }
 
-fn missing(engine: &EngineEntry, wanted: &Wanted) -> Option<Choice> {
-    wanted.best(&engine.builds).filter(|build| !build.installed).cloned().map(Choice::Missing)
+fn missing(engine: &EngineEntry, wanted: &VersionRequirement) -> Option<VersionChoice> {
+    wanted
+        .best_match(&engine.builds)
+        .filter(|build| !build.installed)
+        .cloned()
+        .map(VersionChoice::Missing)
 }
 
 /// For data that the version `made_by` wrote: the same builds, else a package for the data of a
 /// package, else any that reads it.
-pub fn for_data(engine: &EngineEntry, made_by: &str, needs_same_version: bool) -> Option<Choice> {
-    let version = if needs_same_version { plain(made_by) } else { major(made_by) };
-    let wanted = Wanted { version: version.into(), tags: vec![] };
-    let same = engine
-        .versions
-        .iter()
-        .find(|version| wanted.has_version(version) && ids(version) == ids(made_by));
-    let with_extensions = Wanted { tags: extensions(engine, made_by), ..wanted.clone() };
-    let is_installed = |choice: &Choice| matches!(choice, Choice::Installed(_));
+pub fn for_data(
+    engine: &EngineEntry,
+    made_by: &str,
+    needs_same_version: bool,
+) -> Option<VersionChoice> {
+    let version = if needs_same_version { plain_version(made_by) } else { major(made_by) };
+    let wanted = VersionRequirement { version: version.into(), tags: vec![] };
+    let same = engine.versions.iter().find(|version| {
+        wanted.matches_version(version) && build_ids(version) == build_ids(made_by)
+    });
+    let with_extensions =
+        VersionRequirement { tags: extensions(engine, made_by), ..wanted.clone() };
+    let is_installed = |choice: &VersionChoice| matches!(choice, VersionChoice::Installed(_));
     let others =
         [for_new(engine, &with_extensions), for_new(engine, &wanted)].into_iter().flatten();
     same.cloned()
-        .map(Choice::Installed)
+        .map(VersionChoice::Installed)
         .or_else(|| others.min_by_key(|choice| !is_installed(choice)))
 }
 
@@ -62,7 +72,7 @@ pub fn lost_extensions(engine: &EngineEntry, made_by: &str, read_by: &str) -> Ve
 /// A pinned version for the upgrade of a cluster that has `current`. It keeps its extensions, and
 /// without a number its major version.
 pub fn for_upgrade(engine: &EngineEntry, current: &str, typed: Option<&str>) -> Option<String> {
-    let mut wanted = Wanted::parse(typed.unwrap_or_default());
+    let mut wanted = VersionRequirement::parse(typed.unwrap_or_default());
     wanted.tags.extend(extensions(engine, current));
     let names_version = !wanted.version.is_empty();
     if !names_version {
@@ -71,41 +81,42 @@ pub fn for_upgrade(engine: &EngineEntry, current: &str, typed: Option<&str>) -> 
     let is_newer = |version: &&String| {
         is_pinned(version)
             && wanted.matches(version, &engine.builds)
-            && order(version, current).is_gt()
+            && compare_versions(version, current).is_gt()
     };
     let newer: Vec<&String> = engine.versions.iter().filter(is_newer).collect();
     // Of one version, that which changes the fewest other builds, such as Java.
-    let shared =
-        |version: &&&String| ids(version).iter().filter(|id| ids(current).contains(id)).count();
+    let shared = |version: &&&String| {
+        build_ids(version).iter().filter(|id| build_ids(current).contains(id)).count()
+    };
     let installed = newer
         .iter()
         .rev()
-        .filter(|version| order(version, newer[0]).is_eq())
+        .filter(|version| compare_versions(version, newer[0]).is_eq())
         .max_by_key(shared)
         .map(|v| v.to_string());
-    match (installed, wanted.best(&engine.builds)) {
+    match (installed, wanted.best_match(&engine.builds)) {
         (Some(installed), Some(best))
-            if !names_version && order(&best.version, &installed).is_gt() =>
+            if !names_version && compare_versions(&best.version, &installed).is_gt() =>
         {
-            Some(best.pinned())
+            Some(best.pinned_version())
         }
         (Some(installed), _) => Some(installed),
         (None, Some(best))
-            if ids(current).contains(&best.id.as_str())
-                || order(&best.version, current).is_lt() && !names_version =>
+            if build_ids(current).contains(&best.id.as_str())
+                || compare_versions(&best.version, current).is_lt() && !names_version =>
         {
             Some(current.into())
         }
-        (None, best) => best.map(EngineBuild::pinned),
+        (None, best) => best.map(EngineBuild::pinned_version),
     }
 }
 
 fn major(version: &str) -> &str {
-    plain(version).split('.').next().unwrap_or_default()
+    plain_version(version).split('.').next().unwrap_or_default()
 }
 
 fn extensions(engine: &EngineEntry, version: &str) -> Vec<String> {
-    let own = engine.builds.iter().filter(|build| ids(version).contains(&build.id.as_str()));
+    let own = engine.builds.iter().filter(|build| build_ids(version).contains(&build.id.as_str()));
     own.flat_map(|build| build.extensions.clone()).collect()
 }
 
@@ -124,8 +135,8 @@ mod tests {
     /// The builds `c` and `e` have the extension `maps`.
     fn engine(installed: &[&str]) -> EngineEntry {
         let build = |short: &str| EngineBuild {
-            id: ids(&full(short))[0].into(),
-            version: plain(&full(short)).into(),
+            id: build_ids(&full(short))[0].into(),
+            version: plain_version(&full(short)).into(),
             extensions: Vec::from_iter(short.ends_with(['c', 'e']).then(|| "maps".into())),
             installed: installed.contains(&short),
             ..EngineBuild::default()
@@ -139,13 +150,19 @@ mod tests {
         serde_json::from_value(entry).unwrap()
     }
 
-    fn short(choice: Option<Choice>) -> String {
+    fn short(choice: Option<VersionChoice>) -> String {
         match choice {
             None => "none".into(),
-            Some(Choice::Installed(version)) => {
-                format!("{}{}", plain(&version), ids(&version).first().map_or("", |id| &id[..1]))
+            Some(VersionChoice::Installed(version)) => {
+                format!(
+                    "{}{}",
+                    plain_version(&version),
+                    build_ids(&version).first().map_or("", |id| &id[..1])
+                )
             }
-            Some(Choice::Missing(build)) => format!("get {}{}", build.version, &build.id[..1]),
+            Some(VersionChoice::Missing(build)) => {
+                format!("get {}{}", build.version, &build.id[..1])
+            }
         }
     }
 
@@ -163,7 +180,7 @@ mod tests {
             (&["15.18"], "15.1", "none"),
         ] {
             assert_eq!(
-                short(for_new(&engine(installed), &Wanted::parse(wanted))),
+                short(for_new(&engine(installed), &VersionRequirement::parse(wanted))),
                 chosen,
                 "{wanted} with {installed:?}"
             );

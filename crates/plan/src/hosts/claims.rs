@@ -3,7 +3,7 @@
 
 use mainstay_model::{
     Time,
-    claim::{Claim, Replaced},
+    claim::{LeadershipClaim, ReplacementCause},
 };
 
 /// What has happened to Mainstay's own database since its claim was made.
@@ -20,19 +20,19 @@ pub enum Start {
 
 /// A claim that is higher than `highest`. The clock also puts it above those that could not be
 /// read, as far as clocks agree.
-pub fn outrank(highest: &Claim, now: Time, machine: &str) -> Claim {
-    Claim::new(highest.number.saturating_add(1).max(now.micros()), now, machine)
+pub fn outrank(highest: &LeadershipClaim, now: Time, machine: &str) -> LeadershipClaim {
+    LeadershipClaim::new(highest.number.saturating_add(1).max(now.micros()), now, machine)
 }
 
 /// The claim to lead with. `found` is the highest one of the hosts and storages that answered, with
 /// its source.
 pub fn decide(
     start: Start,
-    own: &Claim,
-    found: Option<(Claim, String)>,
+    own: &LeadershipClaim,
+    found: Option<(LeadershipClaim, String)>,
     now: Time,
     machine: &str,
-) -> Result<Claim, Replaced> {
+) -> Result<LeadershipClaim, ReplacementCause> {
     let claim = match start {
         Start::Recovered => {
             return Ok(outrank(
@@ -45,9 +45,13 @@ pub fn decide(
         Start::Usual | Start::Moved => own.clone(),
     };
     match found {
-        Some((found, source)) if found > claim => Err(Replaced::By { claim: found, source }),
+        Some((found, source)) if found > claim => {
+            Err(ReplacementCause::By { claim: found, source })
+        }
         // Without the clock, so that it stays below a recovery that is not known here.
-        _ if start == Start::Moved => Ok(Claim::new(claim.number.saturating_add(1), now, machine)),
+        _ if start == Start::Moved => {
+            Ok(LeadershipClaim::new(claim.number.saturating_add(1), now, machine))
+        }
         _ => Ok(claim),
     }
 }
@@ -59,7 +63,7 @@ mod tests {
     #[test]
     fn only_a_recovery_outranks_the_claims_that_it_finds() {
         let now = Time(100);
-        let claim = |number| Claim::new(number, Time(1), "old");
+        let claim = |number| LeadershipClaim::new(number, Time(1), "old");
         let rows = [
             (Start::Usual, 0, None, Some(0)),
             (Start::Usual, 50, Some(50), Some(50)),

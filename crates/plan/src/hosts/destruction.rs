@@ -1,6 +1,6 @@
 //! Whether a rented machine may be destroyed together with its nodes.
 
-use mainstay_model::{provider::Machine, text::count};
+use mainstay_model::{provider::Machine, text::pluralize};
 
 /// What a machine does besides running the nodes that leave it.
 #[derive(Debug, Clone, Default)]
@@ -21,7 +21,7 @@ pub fn obstacle(duties: &Duties) -> Option<String> {
     match &duties.storage {
         _ if duties.is_first_host => Some("it runs the control plane".into()),
         _ if duties.other_nodes > 0 => {
-            Some(format!("it has {}", count(duties.other_nodes, "other node")))
+            Some(format!("it has {}", pluralize(duties.other_nodes, "other node")))
         }
         _ if duties.is_standby => Some("it is a standby of the control plane".into()),
         Some(storage) => Some(format!("the backup storage {storage} is on it")),
@@ -41,7 +41,7 @@ pub fn stays(machine: &Machine, obstacle: &str) -> String {
     format!(
         "machine {} stays, because {obstacle}, and still costs {}",
         machine.name,
-        machine.cost()
+        machine.format_cost()
     )
 }
 

@@ -1,7 +1,7 @@
 //! Decides when the size limits of logs and temporary files are enforced, and which WAL or other
 //! replication log is still needed.
 
-use mainstay_drivers::disk_limits::LogReader;
+use mainstay_drivers::disk_limits::WalConsumer;
 use mainstay_model::{NodeId, Time};
 
 const PERIOD_SECONDS: f64 = 30.0;
@@ -39,15 +39,17 @@ pub struct ClusterReaders {
 
 impl ClusterReaders {
     /// A replica has the same readers as the primary, as it can become the primary at any time.
-    pub fn of_node(&self, node: &NodeId) -> Vec<LogReader> {
+    pub fn of_node(&self, node: &NodeId) -> Vec<WalConsumer> {
         let reader =
-            |name: &str, reached| LogReader { name: name.into(), reached, is_archive: false };
+            |name: &str, reached| WalConsumer { name: name.into(), reached, is_archive: false };
         let others = self.nodes.iter().filter(|(id, ..)| id != node);
-        let mut all: Vec<LogReader> =
+        let mut all: Vec<WalConsumer> =
             others.map(|(_, name, reached)| reader(name, *reached)).collect();
         all.extend(
-            self.archive
-                .map(|stored| LogReader { is_archive: true, ..reader("the WAL archive", stored) }),
+            self.archive.map(|stored| WalConsumer {
+                is_archive: true,
+                ..reader("the WAL archive", stored)
+            }),
         );
         all.extend(self.has_consumers.then(|| reader("consumers of changes", 0)));
         all.extend(self.has_operation.then(|| reader("a running operation", 0)));

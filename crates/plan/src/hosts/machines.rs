@@ -3,13 +3,13 @@
 
 use mainstay_drivers::{
     provider::FirewallRule,
-    ssh::{MachineEtcd, MachineFacts, PublicKey},
+    ssh::{MachineEtcd, MachineInspection, SshPublicKey},
 };
 use mainstay_model::{
     Error, ErrorCode, Result, Secret, build,
     cluster::Cluster,
     fleet::{AGENT_PORT, Host, TUNNEL_PORT, is_public},
-    leader::etcd_flaw,
+    leader::etcd_version_problem,
     provider::Machine,
 };
 use std::{
@@ -28,17 +28,17 @@ const OLDEST_GLIBC: &str = "2.34";
 const MAX_CLOCK_SECONDS: u64 = 60;
 
 /// An error unless this program can be installed on the machine, and run there.
-pub fn check(facts: &MachineFacts, architecture: &str) -> Result<()> {
+pub fn check(facts: &MachineInspection, architecture: &str) -> Result<()> {
     let by_hand = "install Mainstay there yourself, and use `mainstay host token`";
     let why = match &facts.glibc {
         _ if facts.architecture != architecture => {
             format!(
                 "its processor is {}, and the first host's is {architecture}; {by_hand}",
-                mainstay_model::error::shown(&facts.architecture)
+                mainstay_model::error::sanitize(&facts.architecture)
             )
         }
         None => "it does not have the GNU C library; use Debian 12, Ubuntu 22.04 or later".into(),
-        Some(glibc) if build::order(glibc, OLDEST_GLIBC).is_lt() => {
+        Some(glibc) if build::compare_versions(glibc, OLDEST_GLIBC).is_lt() => {
             format!("its C library is older than {OLDEST_GLIBC}; use Debian 12, Ubuntu 22.04 or later")
         }
         _ if !facts.has_systemd => format!("it does not run systemd; {by_hand}"),
@@ -62,13 +62,13 @@ pub fn check(facts: &MachineFacts, architecture: &str) -> Result<()> {
 pub fn check_etcd(etcd: &MachineEtcd, has_build: bool) -> Result<()> {
     let by_build = "download etcd from etcd.io and run `mainstay engine install --from FILE` first";
     let why = match &etcd.installed {
-        Some(version) => etcd_flaw(version).map(|flaw| format!("its {flaw}")),
+        Some(version) => etcd_version_problem(version).map(|flaw| format!("its {flaw}")),
         None if has_build => None,
         None if !etcd.has_apt => Some(format!("it has neither etcd nor apt; {by_build}")),
         None => etcd
             .package
             .as_deref()
-            .and_then(etcd_flaw)
+            .and_then(etcd_version_problem)
             .map(|flaw| format!("its package of {flaw}: {by_build}")),
     };
     let Some(why) = why else { return Ok(()) };
@@ -86,7 +86,7 @@ pub fn announced(first: IpAddr, reached: IpAddr) -> Option<IpAddr> {
 
 /// It brings only keys. The host key is replaced after the first connection, because user data
 /// stays readable.
-pub fn cloud_config(logins: &[String], host_key: &Secret, public: &PublicKey) -> Secret {
+pub fn cloud_config(logins: &[String], host_key: &Secret, public: &SshPublicKey) -> Secret {
     let user = serde_json::json!({
         "name": USER, "primary_group": PRIMARY_GROUP, "shell": "/bin/bash", "sudo": "ALL=(ALL) NOPASSWD:ALL", "lock_passwd": true,
         "ssh_authorized_keys": logins,
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn each_obstacle_is_named() {
-        let fit = MachineFacts {
+        let fit = MachineInspection {
             architecture: "x86_64".into(),
             glibc: Some("2.36".into()),
             has_systemd: true,
@@ -170,7 +170,7 @@ mod tests {
         for (facts, word) in [
             (fit.clone(), None),
             (
-                MachineFacts {
+                MachineInspection {
                     is_packaged: true,
                     has_program: true,
                     clock_seconds: -60,
@@ -178,12 +178,12 @@ mod tests {
                 },
                 None,
             ),
-            (MachineFacts { architecture: "aarch64".into(), ..fit.clone() }, Some("aarch64")),
-            (MachineFacts { glibc: None, ..fit.clone() }, Some("GNU C")),
-            (MachineFacts { glibc: Some("2.4".into()), ..fit.clone() }, Some("older")),
-            (MachineFacts { has_systemd: false, ..fit.clone() }, Some("systemd")),
-            (MachineFacts { clock_seconds: -61, ..fit.clone() }, Some("61 s")),
-            (MachineFacts { is_packaged: true, ..fit.clone() }, Some("apt")),
+            (MachineInspection { architecture: "aarch64".into(), ..fit.clone() }, Some("aarch64")),
+            (MachineInspection { glibc: None, ..fit.clone() }, Some("GNU C")),
+            (MachineInspection { glibc: Some("2.4".into()), ..fit.clone() }, Some("older")),
+            (MachineInspection { has_systemd: false, ..fit.clone() }, Some("systemd")),
+            (MachineInspection { clock_seconds: -61, ..fit.clone() }, Some("61 s")),
+            (MachineInspection { is_packaged: true, ..fit.clone() }, Some("apt")),
         ] {
             let why = check(&facts, "x86_64").err().map(|e| e.message);
             assert!(why.is_some() == word.is_some(), "{facts:?}: {why:?}");

@@ -2,11 +2,11 @@
 //! not rented for another node, then regions that have none, then hosts with enough memory left,
 //! then for a primary those with the fewest primaries, then the emptiest.
 
-use mainstay_model::{Error, ErrorCode, HostId, Result, error::shown};
+use mainstay_model::{Error, ErrorCode, HostId, Result, error::sanitize};
 
 /// A host, as far as it matters for a node of one cluster.
 #[derive(Debug, Clone, Default)]
-pub struct Room {
+pub struct PlacementHost {
     /// `None` is the first host.
     pub key: Option<HostId>,
     pub name: String,
@@ -21,7 +21,7 @@ pub struct Room {
     pub is_rented: bool,
 }
 
-pub struct Wish<'a> {
+pub struct PlacementRequest<'a> {
     pub count: usize,
     /// Hosts of the nodes that the cluster has and keeps.
     pub beside: &'a [Option<HostId>],
@@ -38,14 +38,14 @@ pub struct Placement {
     pub warnings: Vec<String>,
 }
 
-pub fn place(rooms: &[Room], wish: &Wish) -> Result<Placement> {
+pub fn place(rooms: &[PlacementHost], wish: &PlacementRequest) -> Result<Placement> {
     if wish.named.len() > 1 && wish.named.len() != wish.count {
         return Err(Error::invalid(
             "hosts",
             format!("name one host for all nodes, or one for each of the {} nodes", wish.count),
         ));
     }
-    let mut taken: Vec<&Room> =
+    let mut taken: Vec<&PlacementHost> =
         wish.beside.iter().filter_map(|key| rooms.iter().find(|room| &room.key == key)).collect();
     let before = taken.len();
     for n in 0..wish.count {
@@ -78,13 +78,13 @@ pub fn place(rooms: &[Room], wish: &Wish) -> Result<Placement> {
 /// `primaries` are the hosts of those that the cluster has. `names` limits the choice to these
 /// hosts.
 pub fn place_shards(
-    rooms: &[Room],
+    rooms: &[PlacementHost],
     names: &[String],
     primaries: &[Option<HostId>],
     shards: usize,
     nodes: usize,
 ) -> Result<Placement> {
-    let mut ring: Vec<&Room> =
+    let mut ring: Vec<&PlacementHost> =
         names.iter().map(|name| named(rooms, name)).collect::<Result<_>>()?;
     while names.is_empty()
         && (ring.is_empty()
@@ -93,7 +93,7 @@ pub fn place_shards(
         ring.push(best(rooms, &ring, 0)?);
     }
     let mut primaries = primaries.to_vec();
-    let mut taken = Vec::<&Room>::new();
+    let mut taken = Vec::<&PlacementHost>::new();
     for _ in 0..shards {
         let first = (0..ring.len())
             .min_by_key(|n| primaries.iter().filter(|key| **key == ring[*n].key).count())
@@ -118,8 +118,8 @@ pub fn place_shards(
     Ok(Placement { hosts, names, warnings })
 }
 
-fn named<'a>(rooms: &'a [Room], name: &str) -> Result<&'a Room> {
-    let is_meant = |room: &&Room| {
+fn named<'a>(rooms: &'a [PlacementHost], name: &str) -> Result<&'a PlacementHost> {
+    let is_meant = |room: &&PlacementHost| {
         room.name.eq_ignore_ascii_case(name.trim())
             || room.key.as_ref().is_some_and(|id| id.as_str() == name)
     };
@@ -127,7 +127,7 @@ fn named<'a>(rooms: &'a [Room], name: &str) -> Result<&'a Room> {
         let all: Vec<&str> = rooms.iter().map(|room| room.name.as_str()).collect();
         return Err(Error::invalid(
             "hosts",
-            format!("there is no host \"{}\"; the hosts are {}", shown(name), all.join(", ")),
+            format!("there is no host \"{}\"; the hosts are {}", sanitize(name), all.join(", ")),
         ));
     };
     match &room.unfit {
@@ -140,9 +140,14 @@ fn named<'a>(rooms: &'a [Room], name: &str) -> Result<&'a Room> {
 }
 
 /// `taken` from `before` on is not counted in the rooms yet.
-fn best<'a>(rooms: &'a [Room], taken: &[&Room], before: usize) -> Result<&'a Room> {
-    let crowding = |room: &&Room| {
-        let on = |some: &[&Room]| some.iter().filter(|other| other.key == room.key).count();
+fn best<'a>(
+    rooms: &'a [PlacementHost],
+    taken: &[&PlacementHost],
+    before: usize,
+) -> Result<&'a PlacementHost> {
+    let crowding = |room: &&PlacementHost| {
+        let on =
+            |some: &[&PlacementHost]| some.iter().filter(|other| other.key == room.key).count();
         let in_region = taken.iter().filter(|other| other.region == room.region).count();
         let primaries = if taken.is_empty() { room.primaries } else { 0 };
         (
@@ -167,11 +172,12 @@ fn best<'a>(rooms: &'a [Room], taken: &[&Room], before: usize) -> Result<&'a Roo
 }
 
 /// Where nodes share a host, why the unused hosts were no help.
-fn passed_over(rooms: &[Room], taken: &[&Room]) -> Vec<String> {
-    let count = |room: &Room| taken.iter().filter(|other| other.key == room.key).count();
+fn passed_over(rooms: &[PlacementHost], taken: &[&PlacementHost]) -> Vec<String> {
+    let count = |room: &PlacementHost| taken.iter().filter(|other| other.key == room.key).count();
     let is_shared = rooms.iter().any(|room| count(room) > 1);
-    let why =
-        |room: &Room| Some(format!("host {} is not used: {}", room.name, room.unfit.as_ref()?));
+    let why = |room: &PlacementHost| {
+        Some(format!("host {} is not used: {}", room.name, room.unfit.as_ref()?))
+    };
     rooms.iter().filter(|room| is_shared && count(room) == 0).filter_map(why).collect()
 }
 
@@ -195,10 +201,10 @@ mod tests {
 
     /// `name/region/nodes/primaries`; a `!` in front cannot take the node, a `-` has no memory
     /// left, a `$` is rented.
-    fn rooms(text: &str) -> Vec<Room> {
+    fn rooms(text: &str) -> Vec<PlacementHost> {
         let room = |text: &str| {
             let parts: Vec<&str> = text.trim_start_matches(['!', '-', '$']).split('/').collect();
-            Room {
+            PlacementHost {
                 key: Some(HostId::new()),
                 name: parts[0].into(),
                 region: parts.get(1).map(|region| region.to_string()),
@@ -214,7 +220,10 @@ mod tests {
 
     fn placed(hosts: &str, count: usize, named: &str, together: bool) -> String {
         let named: Vec<String> = named.split_whitespace().map(Into::into).collect();
-        match place(&rooms(hosts), &Wish { count, beside: &[], named: &named, together }) {
+        match place(
+            &rooms(hosts),
+            &PlacementRequest { count, beside: &[], named: &named, together },
+        ) {
             Ok(Placement { names, warnings, .. }) => {
                 [names, warnings.into_iter().filter(|w| !w.contains("if it fails")).collect()]
                     .concat()
@@ -298,7 +307,7 @@ mod tests {
             let text: Vec<_> = hosts.iter().enumerate().map(|(n, (region, nodes, full))| format!("{}h{n}/{region}/{nodes}", if *full { "-" } else { "" })).collect();
             let rooms = rooms(&text.join(" "));
             let beside = [rooms[0].key.clone()];
-            let placed = place(&rooms, &Wish { count, beside: &beside, named: &[], together: false }).unwrap().hosts;
+            let placed = place(&rooms, &PlacementRequest { count, beside: &beside, named: &[], together: false }).unwrap().hosts;
             let each: Vec<_> = rooms.iter().map(|room| placed.iter().chain(&beside).filter(|key| **key == room.key).count()).collect();
             prop_assert!(each.iter().max().unwrap() - each.iter().min().unwrap() <= 1, "{each:?}");
         }

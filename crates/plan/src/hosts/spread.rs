@@ -1,11 +1,11 @@
 //! Chooses groups or zones for new machines, so that one physical server does not carry two copies
 //! of the same data.
 
-use mainstay_drivers::provider::Spread;
+use mainstay_drivers::provider::SpreadStrategy;
 use mainstay_model::MachineId;
 
 /// The machines of an order, and those that the provider has in the region already.
-pub struct Order<'a> {
+pub struct SpreadRequest<'a> {
     pub new: &'a [MachineId],
     /// So many new machines in a row hold the same data: the nodes of a cluster, or of one of its
     /// shards.
@@ -17,11 +17,11 @@ pub struct Order<'a> {
 }
 
 /// The group or zone of each new machine.
-pub fn place(spread: &Spread, order: &Order<'_>) -> Vec<Option<String>> {
+pub fn place(spread: &SpreadStrategy, order: &SpreadRequest<'_>) -> Vec<Option<String>> {
     match spread {
-        Spread::Groups(size) => in_groups(*size, order),
-        Spread::Zones(zones) => in_zones(zones, order),
-        Spread::Unsupported => vec![None; order.new.len()],
+        SpreadStrategy::Groups(size) => in_groups(*size, order),
+        SpreadStrategy::Zones(zones) => in_zones(zones, order),
+        SpreadStrategy::Unsupported => vec![None; order.new.len()],
     }
 }
 
@@ -31,7 +31,7 @@ fn occurrences(placements: &[Option<String>], name: &str) -> usize {
 
 /// A new group is named after its first machine. The copies of a shard are not divided between
 /// groups.
-fn in_groups(size: usize, order: &Order<'_>) -> Vec<Option<String>> {
+fn in_groups(size: usize, order: &SpreadRequest<'_>) -> Vec<Option<String>> {
     let with_room = order
         .peers
         .iter()
@@ -48,7 +48,7 @@ fn in_groups(size: usize, order: &Order<'_>) -> Vec<Option<String>> {
         .collect()
 }
 
-fn in_zones(zones: &[String], order: &Order<'_>) -> Vec<Option<String>> {
+fn in_zones(zones: &[String], order: &SpreadRequest<'_>) -> Vec<Option<String>> {
     let mut placed = order.peers.to_vec();
     for _ in order.new {
         let emptiest = zones.iter().min_by_key(|zone| occurrences(&placed, zone));
@@ -59,13 +59,13 @@ fn in_zones(zones: &[String], order: &Order<'_>) -> Vec<Option<String>> {
 
 /// Whether all machines that should be apart are sure to be. `None` if there is only one.
 pub fn are_apart(
-    spread: &Spread,
-    order: &Order<'_>,
+    spread: &SpreadStrategy,
+    order: &SpreadRequest<'_>,
     placements: &[Option<String>],
 ) -> Option<bool> {
     let is_apart = |one: &Option<String>, other: &Option<String>| match (spread, one, other) {
-        (Spread::Groups(_), Some(one), Some(other)) => one == other,
-        (Spread::Zones(_), Some(one), Some(other)) => one != other,
+        (SpreadStrategy::Groups(_), Some(one), Some(other)) => one == other,
+        (SpreadStrategy::Zones(_), Some(one), Some(other)) => one != other,
         _ => false,
     };
     let mut pairs = vec![];
@@ -80,24 +80,26 @@ pub fn are_apart(
 }
 
 /// For the plan, if the machines are apart.
-pub fn promise(spread: &Spread) -> &'static str {
+pub fn promise(spread: &SpreadStrategy) -> &'static str {
     match spread {
-        Spread::Zones(_) => "the machines are in different availability zones",
-        Spread::Groups(_) | Spread::Unsupported => "the machines are on different physical servers",
+        SpreadStrategy::Zones(_) => "the machines are in different availability zones",
+        SpreadStrategy::Groups(_) | SpreadStrategy::Unsupported => {
+            "the machines are on different physical servers"
+        }
     }
 }
 
 /// For the plan, if they may not be.
-pub fn warning(spread: &Spread, provider: &str, region: &str) -> String {
+pub fn warning(spread: &SpreadStrategy, provider: &str, region: &str) -> String {
     let why = match spread {
-        Spread::Groups(size) => {
+        SpreadStrategy::Groups(size) => {
             format!("they are not all in one placement group, which takes {size}")
         }
-        Spread::Zones(zones) => format!(
+        SpreadStrategy::Zones(zones) => format!(
             "they are not known to be in different zones, of which {} offer this plan",
             zones.len()
         ),
-        Spread::Unsupported => "this provider cannot keep them apart".into(),
+        SpreadStrategy::Unsupported => "this provider cannot keep them apart".into(),
     };
     format!(
         "machines of {provider} in {region} may share a physical server and fail together, because {why}; a node in another region avoids that"
@@ -111,7 +113,7 @@ mod tests {
     /// One letter for each machine: `-` has no placement, and a new group is the number of its
     /// first machine.
     fn outcome(
-        spread: &Spread,
+        spread: &SpreadStrategy,
         (new, copies): (usize, usize),
         peers: &str,
         others: &str,
@@ -122,7 +124,7 @@ mod tests {
         let new: Vec<MachineId> = (0..new).map(|_| MachineId::new()).collect();
         let taken = read(&format!("{peers}{others}"));
         let peers = read(peers);
-        let order = Order { new: &new, copies, peers: &peers, taken: &taken };
+        let order = SpreadRequest { new: &new, copies, peers: &peers, taken: &taken };
         let placements = place(spread, &order);
         let letter = |placement: &Option<String>| match new
             .iter()
@@ -136,8 +138,8 @@ mod tests {
 
     #[test]
     fn copies_are_kept_apart_or_known_not_to_be() {
-        let groups = Spread::Groups(5);
-        let zones = Spread::Zones(vec!["a".into(), "b".into(), "c".into()]);
+        let groups = SpreadStrategy::Groups(5);
+        let zones = SpreadStrategy::Zones(vec!["a".into(), "b".into(), "c".into()]);
         for (spread, new, peers, others, placed, apart) in [
             (&groups, (1, 1), "", "g", "0", None),
             (&groups, (3, 3), "", "g", "000", Some(true)),
@@ -150,9 +152,9 @@ mod tests {
             (&zones, (4, 4), "", "", "abca", Some(false)),
             (&zones, (1, 1), "ac", "bb", "b", Some(true)),
             (&zones, (1, 1), "-", "", "a", Some(false)),
-            (&Spread::Zones(vec![]), (2, 2), "", "", "--", Some(false)),
-            (&Spread::Unsupported, (1, 1), "", "-", "-", None),
-            (&Spread::Unsupported, (2, 2), "", "", "--", Some(false)),
+            (&SpreadStrategy::Zones(vec![]), (2, 2), "", "", "--", Some(false)),
+            (&SpreadStrategy::Unsupported, (1, 1), "", "-", "-", None),
+            (&SpreadStrategy::Unsupported, (2, 2), "", "", "--", Some(false)),
         ] {
             assert_eq!(
                 outcome(spread, new, peers, others),

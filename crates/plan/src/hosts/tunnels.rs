@@ -3,7 +3,7 @@
 
 use mainstay_model::{
     ClusterId,
-    fleet::{FarNode, Host, NearNode, Peer, TUNNEL_PORT, Tunnels},
+    fleet::{Host, InboundTunnel, MultiPortNode, OutboundTunnel, TUNNEL_PORT, TunnelConfig},
     node::Node,
 };
 use std::{
@@ -11,27 +11,29 @@ use std::{
     net::SocketAddr,
 };
 
-pub fn table(host: &Host, hosts: &[Host], nodes: &[Node]) -> Tunnels {
-    let mut table = Tunnels {
+pub fn table(host: &Host, hosts: &[Host], nodes: &[Node]) -> TunnelConfig {
+    let mut table = TunnelConfig {
         listen: host
             .local_address()
             .filter(|_| hosts.len() > 1)
             .map(|address| (address, TUNNEL_PORT).into()),
-        ..Tunnels::default()
+        ..TunnelConfig::default()
     };
     for node in nodes {
         let Ok(ip) = node.address.host.parse() else { continue };
         let address = SocketAddr::new(ip, node.address.port);
-        let Some(there) = hosts.iter().find(|other| other.key() == node.host) else { continue };
+        let Some(there) = hosts.iter().find(|other| other.id_unless_first() == node.host) else {
+            continue;
+        };
         if there.id == host.id {
             let from: Vec<_> = hosts
                 .iter()
                 .filter(|other| other.id != host.id)
                 .map(|other| other.id.clone())
                 .collect();
-            table.near.extend((!from.is_empty()).then_some(NearNode { address, from }));
+            table.inbound.extend((!from.is_empty()).then_some(InboundTunnel { address, from }));
         } else if let Some(gateway) = gateway(there) {
-            table.far.push(FarNode {
+            table.outbound.push(OutboundTunnel {
                 cluster: node.cluster.clone(),
                 node: node.id.clone(),
                 address,
@@ -45,11 +47,15 @@ pub fn table(host: &Host, hosts: &[Host], nodes: &[Node]) -> Tunnels {
 
 /// The nodes of those clusters that have a node on this host and one elsewhere. `engines` has the
 /// clusters whose nodes use further ports.
-pub fn peers(host: &Host, nodes: &[Node], engines: &BTreeMap<ClusterId, String>) -> Vec<Peer> {
+pub fn peers(
+    host: &Host,
+    nodes: &[Node],
+    engines: &BTreeMap<ClusterId, String>,
+) -> Vec<MultiPortNode> {
     let with = |is_here: bool| {
         nodes
             .iter()
-            .filter(|n| (n.host == host.key()) == is_here)
+            .filter(|n| (n.host == host.id_unless_first()) == is_here)
             .map(|n| &n.cluster)
             .collect::<BTreeSet<_>>()
     };
@@ -59,7 +65,11 @@ pub fn peers(host: &Host, nodes: &[Node], engines: &BTreeMap<ClusterId, String>)
         let address = SocketAddr::new(node.address.host.parse().ok()?, node.address.port);
         Some((
             node.created_at,
-            Peer { engine: engines.get(&node.cluster)?.clone(), node: node.id.clone(), address },
+            MultiPortNode {
+                engine: engines.get(&node.cluster)?.clone(),
+                node: node.id.clone(),
+                address,
+            },
         ))
     };
     let mut all: Vec<_> = nodes
@@ -79,7 +89,9 @@ fn gateway(host: &Host) -> Option<SocketAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use mainstay_model::{ClusterId, HostId, NodeId, Time, cluster::SocketAddress, fleet::Member};
+    use mainstay_model::{
+        ClusterId, HostId, NodeId, Time, cluster::SocketAddress, fleet::HostIdentity,
+    };
 
     fn host(n: u8) -> Host {
         Host {
@@ -93,7 +105,7 @@ mod tests {
             drained: false,
             standby: false,
             member: (n > 0)
-                .then(|| Member { public_key: String::new(), certificate_until: Time(0) }),
+                .then(|| HostIdentity { public_key: String::new(), certificate_until: Time(0) }),
             to_fence: vec![],
             joined_at: Time(0),
         }
@@ -107,7 +119,7 @@ mod tests {
             cluster: cluster.clone(),
             name: String::new(),
             number: 1,
-            host: host.key(),
+            host: host.id_unless_first(),
             address,
             phase: None,
             created_at: Time(0),
@@ -122,18 +134,18 @@ mod tests {
         let tables = hosts.each_ref().map(|host| table(host, &hosts, &nodes));
         let far = tables
             .each_ref()
-            .map(|table| table.far.iter().map(|far| far.address.port()).collect::<Vec<_>>());
+            .map(|table| table.outbound.iter().map(|far| far.address.port()).collect::<Vec<_>>());
         assert_eq!(far, [vec![1], vec![2], vec![1, 2]]);
         let from = tables
             .each_ref()
-            .map(|table| table.near.iter().flat_map(|near| &near.from).collect::<Vec<_>>());
+            .map(|table| table.inbound.iter().flat_map(|near| &near.from).collect::<Vec<_>>());
         assert_eq!(
             from,
             [vec![&hosts[1].id, &hosts[2].id], vec![&hosts[0].id, &hosts[2].id], vec![]]
         );
         assert_eq!(
             table(&hosts[0], &hosts[..1], &nodes[1..]),
-            Tunnels::default(),
+            TunnelConfig::default(),
             "a host that is alone opens nothing"
         );
     }

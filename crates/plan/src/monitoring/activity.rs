@@ -3,11 +3,11 @@
 use mainstay_model::{
     AuditEntry, Time,
     alert::Alert,
-    error::shown,
+    error::sanitize,
     output::{DatabaseSet, DbUserChange, DbUserSet, ExtensionSet},
     text::operation_title,
 };
-use mainstay_operations::{Status, View};
+use mainstay_operations::{ExecutionStatus, OperationView};
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Event {
@@ -30,12 +30,13 @@ pub const OUT_OF_MEMORY: &str = "engineOutOfMemory";
 
 /// The latest events, newest first. Child operations are left out.
 pub fn latest(
-    operations: &[View],
+    operations: &[OperationView],
     alerts: &[Alert],
     crashes: &[AuditEntry],
     most: usize,
 ) -> Vec<Event> {
-    let is_part = |o: &View| operations.iter().any(|whole| o.parent.as_ref() == Some(&whole.id));
+    let is_part =
+        |o: &OperationView| operations.iter().any(|whole| o.parent.as_ref() == Some(&whole.id));
     let mut all: Vec<Event> = operations.iter().filter(|o| !is_part(o)).map(of_operation).collect();
     all.extend(alerts.iter().flat_map(of_alert));
     all.extend(crashes.iter().map(of_crash));
@@ -44,7 +45,7 @@ pub fn latest(
     all
 }
 
-fn of_operation(o: &View) -> Event {
+fn of_operation(o: &OperationView) -> Event {
     let status = serde_json::to_value(o.status)
         .ok()
         .and_then(|v| v.as_str().map(String::from))
@@ -52,13 +53,13 @@ fn of_operation(o: &View) -> Event {
     let seconds = o.finished_at.map(|end| end.seconds_since(o.created_at));
     let took = seconds.map(|s| format!(" in {s:.0} s")).unwrap_or_default();
     let state = match o.status {
-        Status::Succeeded => format!("succeeded{took}"),
-        Status::Cancelled => "was cancelled".into(),
-        Status::Unwinding => "is being rolled back".into(),
+        ExecutionStatus::Succeeded => format!("succeeded{took}"),
+        ExecutionStatus::Cancelled => "was cancelled".into(),
+        ExecutionStatus::Unwinding => "is being rolled back".into(),
         _ => format!("is {status}"),
     };
     let sentence = o
-        .failure()
+        .failure_message()
         .or_else(|| named_result(o))
         .unwrap_or_else(|| format!("{} {state}", operation_title(&o.kind)));
     Event {
@@ -73,7 +74,7 @@ fn of_operation(o: &View) -> Event {
 
 /// What happened to a user, a database or an extension. Only an operation that has succeeded has a
 /// result.
-fn named_result(o: &View) -> Option<String> {
+fn named_result(o: &OperationView) -> Option<String> {
     match o.kind.as_str() {
         "set_db_user" => {
             let done: DbUserSet = serde_json::from_value(o.output.clone()).ok()?;
@@ -86,16 +87,16 @@ fn named_result(o: &View) -> Option<String> {
                 DbUserChange::Enable => "was enabled",
                 DbUserChange::Delete => "was deleted",
             };
-            Some(format!("database user {} {change}", shown(&done.user)))
+            Some(format!("database user {} {change}", sanitize(&done.user)))
         }
         "set_database" => {
             let done: DatabaseSet = serde_json::from_value(o.output.clone()).ok()?;
             let change = if done.created { "created" } else { "deleted" };
-            Some(format!("database {} was {change}", shown(&done.database)))
+            Some(format!("database {} was {change}", sanitize(&done.database)))
         }
         "set_extension" => {
             let done: ExtensionSet = serde_json::from_value(o.output.clone()).ok()?;
-            Some(format!("extension {} was changed", shown(&done.extension)))
+            Some(format!("extension {} was changed", sanitize(&done.extension)))
         }
         _ => None,
     }
@@ -148,11 +149,11 @@ mod tests {
 
     fn operation(
         kind: &str,
-        parent: Option<&View>,
-        status: Status,
+        parent: Option<&OperationView>,
+        status: ExecutionStatus,
         (from, to): (i64, Option<i64>),
-    ) -> View {
-        View {
+    ) -> OperationView {
+        OperationView {
             facts: Default::default(),
             id: OperationId::new(),
             kind: kind.into(),
@@ -167,7 +168,7 @@ mod tests {
             requested_by: String::new(),
             created_at: at(from),
             finished_at: to.map(at),
-            error: (status == Status::Failed)
+            error: (status == ExecutionStatus::Failed)
                 .then(|| mainstay_model::Error::failed("x".into(), "no space")),
             output: json!(null),
             steps: vec![],
@@ -178,18 +179,22 @@ mod tests {
     #[test]
     fn an_event_names_the_database_user() {
         let output = json!({ "cluster": ClusterId::new(), "user": "web", "change": "create", "restart_needed": false });
-        let created =
-            View { output, ..operation("set_db_user", None, Status::Succeeded, (0, Some(1))) };
+        let created = OperationView {
+            output,
+            ..operation("set_db_user", None, ExecutionStatus::Succeeded, (0, Some(1)))
+        };
         assert_eq!(of_operation(&created).sentence, "database user web was created");
-        let cancelled = operation("back_up", None, Status::Cancelled, (0, Some(1)));
+        let cancelled = operation("back_up", None, ExecutionStatus::Cancelled, (0, Some(1)));
         assert_eq!(of_operation(&cancelled).sentence, "backup was cancelled");
     }
 
     #[test]
     fn everything_is_in_its_order_and_parts_are_left_out() {
-        let restore = operation("restore_in_place", None, Status::Succeeded, (10, Some(51)));
-        let safety = operation("back_up", Some(&restore), Status::Succeeded, (11, Some(20)));
-        let failed = operation("back_up", None, Status::Failed, (60, Some(61)));
+        let restore =
+            operation("restore_in_place", None, ExecutionStatus::Succeeded, (10, Some(51)));
+        let safety =
+            operation("back_up", Some(&restore), ExecutionStatus::Succeeded, (11, Some(20)));
+        let failed = operation("back_up", None, ExecutionStatus::Failed, (60, Some(61)));
         let alert = json!({
             "id": mainstay_model::AlertId::new(), "project": ProjectId::new(), "kind": AlertKind::BackupFailed, "object_kind": "cluster",
             "object": ClusterId::new(), "object_name": "shop", "cluster": null, "cluster_name": "shop", "sentence": "the backup failed",

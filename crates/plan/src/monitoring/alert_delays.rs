@@ -20,7 +20,7 @@ pub struct Delays {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Trouble {
+struct ProblemPeriod {
     since: Time,
     /// When it was last seen.
     seen: Time,
@@ -28,9 +28,9 @@ struct Trouble {
 
 /// By kind of alert and object.
 #[derive(Debug, Default)]
-pub struct Pending(HashMap<AlertKind, HashMap<String, Trouble>>);
+pub struct PendingAlerts(HashMap<AlertKind, HashMap<String, ProblemPeriod>>);
 
-impl Pending {
+impl PendingAlerts {
     /// Records the current state. Returns since when the problem lasts if there should be an alert.
     /// `bad` is `None` if the state is unknown; `open` is when the open alert was raised.
     pub fn lasts(
@@ -47,17 +47,17 @@ impl Pending {
             .get(&kind)
             .and_then(|troubles| troubles.get(object))
             .copied()
-            .or(open.map(|since| Trouble { since, seen: now }));
+            .or(open.map(|since| ProblemPeriod { since, seen: now }));
         let recent =
-            |t: &Trouble, seconds: f64| (0.0..=seconds).contains(&now.seconds_since(t.seen));
+            |t: &ProblemPeriod, seconds: f64| (0.0..=seconds).contains(&now.seconds_since(t.seen));
         let trouble = match (bad, before) {
             (None, before) => return open.map(|raised| before.map_or(raised, |t| t.since)),
             (Some(true), Some(t))
                 if open.is_some() || recent(&t, delays.pause.max(LONGEST_GAP)) =>
             {
-                Trouble { seen: now, ..t }
+                ProblemPeriod { seen: now, ..t }
             }
-            (Some(true), _) => Trouble { since: now, seen: now },
+            (Some(true), _) => ProblemPeriod { since: now, seen: now },
             (Some(false), Some(t))
                 if recent(&t, if open.is_some() { delays.clear } else { delays.pause }) =>
             {
@@ -95,7 +95,7 @@ mod tests {
 
     /// Checks every five seconds: `x` is bad, `.` good, `?` unknown. `A` is an alert.
     fn play(looks: &str) -> String {
-        let mut pending = Pending::default();
+        let mut pending = PendingAlerts::default();
         let mut open = None;
         let look = |(i, c): (usize, char)| {
             let now = Time::from_micros(5_000_000 * i as i64);
@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn a_restart_of_mainstay_neither_ends_nor_repeats_an_alert() {
         let raised = Time::from_micros(0);
-        let mut fresh = Pending::default();
+        let mut fresh = PendingAlerts::default();
         let mut look = |seconds, bad| {
             fresh.lasts(
                 (AlertKind::NodeDown, "n"),
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn a_clock_that_is_set_back_begins_anew() {
-        let mut pending = Pending::default();
+        let mut pending = PendingAlerts::default();
         let mut look = |seconds, bad| {
             pending.lasts(
                 (AlertKind::NodeDown, "n"),

@@ -2,7 +2,7 @@
 
 use mainstay_model::{
     ProjectId, Time,
-    alert::{AlertKind, Condition},
+    alert::{AlertCondition, AlertKind},
 };
 use std::path::PathBuf;
 
@@ -19,7 +19,7 @@ pub fn expiring(
     project: &ProjectId,
     days: u64,
     now: Time,
-) -> Option<Condition> {
+) -> Option<AlertCondition> {
     let until = certificate.until;
     if now.plus_days(days.cast_signed()) < until {
         return None;
@@ -29,7 +29,7 @@ pub fn expiring(
         Some(file) => format!("put a new one into {} and restart Mainstay", file.display()),
         None => "restart Mainstay to create a new one".into(),
     };
-    Some(Condition {
+    Some(AlertCondition {
         project: project.clone(),
         kind: AlertKind::CertificateExpiring,
         object_kind: "certificate".into(),

@@ -2,29 +2,29 @@
 //! of the cluster.
 
 use crate::monitoring::health::{ClusterHealth, NodeHealth};
-use mainstay_model::alert::{Alert, AlertKind, Condition};
+use mainstay_model::alert::{Alert, AlertCondition, AlertKind};
 
 /// Whether [`conditions`] decides about this alert.
-pub fn decides(condition: &Condition) -> bool {
+pub fn decides(condition: &AlertCondition) -> bool {
     condition.kind == AlertKind::DataDamaged && condition.object_kind == "node"
 }
 
 /// A page that is no longer read may still be damaged, so an alert ends only after a user has
 /// acknowledged it.
-pub fn conditions(health: &ClusterHealth, open: &[Alert]) -> Vec<Condition> {
+pub fn conditions(health: &ClusterHealth, open: &[Alert]) -> Vec<AlertCondition> {
     let of_node = |node: &NodeHealth| {
         let report = node.seen.health.report.as_ref();
         if let Some(damage) = report.and_then(|report| report.damage.as_ref()) {
-            return Some(Condition::of_node(
+            return Some(AlertCondition::for_node(
                 &health.cluster,
                 &node.node,
                 AlertKind::DataDamaged,
                 sentence(health, node, damage),
             ));
         }
-        let alert = open
-            .iter()
-            .find(|alert| alert.condition.is(AlertKind::DataDamaged, node.node.id.as_str()))?;
+        let alert = open.iter().find(|alert| {
+            alert.condition.is_about(AlertKind::DataDamaged, node.node.id.as_str())
+        })?;
         (report.is_none() || alert.acknowledged_at.is_none()).then(|| alert.condition.clone())
     };
     health.nodes.iter().filter_map(of_node).collect()

@@ -3,47 +3,56 @@
 //! A server that refuses a notification will refuse it again, so the next ones must not wait long
 //! for it. If the server does not respond, they would all fail: they wait, in order.
 
-use mainstay_model::{Time, notice::Notice};
+use mainstay_model::{Time, notification::Notification};
 
 /// Seconds before each retry; the last value repeats.
 const DELAYS: [i64; 8] = [2, 10, 30, 60, 120, 300, 600, 900];
 /// How long a server that does not respond is retried.
-const PATIENCE_SECONDS: f64 = 86_400.0;
+const MAX_RETRY_SECONDS: f64 = 86_400.0;
 /// How often a notification is sent to a server that refuses it.
 const REFUSALS: u32 = 5;
 /// After this many failures in a row, there is an alert.
 pub const TROUBLE: u32 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Next {
+pub enum RetryDecision {
     Again(Time),
     GiveUp,
 }
 
 /// `tries` counts the attempts for this notification, `failures` the failures in a row for the
 /// notifier.
-pub fn after_failure(notice: &Notice, tries: u32, failures: u32, passes: bool, now: Time) -> Next {
-    let old = now.seconds_since(notice.at) >= PATIENCE_SECONDS;
+pub fn after_failure(
+    notice: &Notification,
+    tries: u32,
+    failures: u32,
+    passes: bool,
+    now: Time,
+) -> RetryDecision {
+    let old = now.seconds_since(notice.at) >= MAX_RETRY_SECONDS;
     if if passes { old } else { tries >= REFUSALS } {
-        return Next::GiveUp;
+        return RetryDecision::GiveUp;
     }
     let at = (failures.max(1) as usize - 1).min(DELAYS.len() - 1);
-    Next::Again(now.plus_seconds(DELAYS[at]))
+    RetryDecision::Again(now.plus_seconds(DELAYS[at]))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use {mainstay_model::NoticeId, mainstay_model::ProjectId, mainstay_model::notice::NoticeKind};
+    use {
+        mainstay_model::NotificationId, mainstay_model::ProjectId,
+        mainstay_model::notification::NotificationKind,
+    };
 
     const THEN: Time = Time::from_micros(1_795_000_000_000_000);
 
-    fn notice() -> Notice {
-        Notice {
+    fn notice() -> Notification {
+        Notification {
             link: None,
-            id: NoticeId::new(),
+            id: NotificationId::new(),
             project: ProjectId::new(),
-            kind: NoticeKind::Test,
+            kind: NotificationKind::Test,
             at: THEN,
             cluster: None,
             object_kind: "notifier".into(),
@@ -59,7 +68,7 @@ mod tests {
         let n = notice();
         let mut now = THEN;
         let mut tries = 0;
-        while let Next::Again(at) = after_failure(&n, tries + 1, tries + 1, true, now) {
+        while let RetryDecision::Again(at) = after_failure(&n, tries + 1, tries + 1, true, now) {
             assert!(at > now);
             assert!(at <= now.plus_seconds(900));
             (now, tries) = (at, tries + 1);
@@ -71,8 +80,9 @@ mod tests {
     #[test]
     fn a_refused_message_soon_makes_way() {
         let n = notice();
-        let gives_up =
-            |tries, failures| after_failure(&n, tries, failures, false, THEN) == Next::GiveUp;
+        let gives_up = |tries, failures| {
+            after_failure(&n, tries, failures, false, THEN) == RetryDecision::GiveUp
+        };
         assert!(!gives_up(4, 4));
         assert!(gives_up(5, 5));
         assert!(!gives_up(1, 100));
@@ -81,6 +91,6 @@ mod tests {
     #[test]
     fn one_that_waited_for_long_is_still_tried_once() {
         let late = THEN.plus_days(3);
-        assert_eq!(after_failure(&notice(), 1, 1, true, late), Next::GiveUp);
+        assert_eq!(after_failure(&notice(), 1, 1, true, late), RetryDecision::GiveUp);
     }
 }

@@ -2,11 +2,11 @@
 
 use mainstay_model::{
     ClusterId, ProjectId,
-    alert::{AlertKind, Condition},
+    alert::{AlertCondition, AlertKind},
     amount,
     threshold::{Threshold, Thresholds},
 };
-use mainstay_rpc::verbs::Disk;
+use mainstay_rpc::verbs::DiskStatus;
 
 /// The alerts that [`conditions`] decides about, worst first.
 pub const KINDS: [AlertKind; 3] =
@@ -49,14 +49,14 @@ impl Tenant {
             all.len() - 1
         });
         let tenant = &mut all[at];
-        tenant.first = tenant.first.min(held.value(Threshold::DiskPercent));
-        tenant.second = tenant.second.min(held.value(Threshold::DiskCriticalPercent));
+        tenant.first = tenant.first.min(held.get_or_default(Threshold::DiskPercent));
+        tenant.second = tenant.second.min(held.get_or_default(Threshold::DiskCriticalPercent));
         tenant
     }
 }
 
 pub struct DiskUsage {
-    pub disk: Disk,
+    pub disk: DiskStatus,
     pub days_to_full: Option<f64>,
     /// The same, but only from growth that has lasted for hours.
     pub steady_days_to_full: Option<f64>,
@@ -66,7 +66,7 @@ pub struct DiskUsage {
 }
 
 /// Percentage of the space that users other than root can write to.
-pub fn percent(disk: &Disk) -> f64 {
+pub fn percent(disk: &DiskStatus) -> f64 {
     if disk.total_bytes == 0 {
         0.0
     } else {
@@ -74,11 +74,11 @@ pub fn percent(disk: &Disk) -> f64 {
     }
 }
 
-pub fn is_full(disk: &Disk) -> bool {
+pub fn is_full(disk: &DiskStatus) -> bool {
     disk.total_bytes > 0 && disk.free_bytes < FULL_BYTES
 }
 
-pub fn full(disk: &Disk) -> String {
+pub fn full(disk: &DiskStatus) -> String {
     format!(
         "the disk {} is full; databases on it refuse writes or stop{}",
         disk.path.display(),
@@ -86,12 +86,12 @@ pub fn full(disk: &Disk) -> String {
     )
 }
 
-fn way_out(disk: &Disk) -> String {
+fn way_out(disk: &DiskStatus) -> String {
     let reserve = match disk.reserve_bytes {
         0 => String::new(),
         kept => format!(
             "`mainstay disk release` frees {} of reserved space; then ",
-            amount::about(kept)
+            amount::approximate_size(kept)
         ),
     };
     format!(": {reserve}delete data or backups on it, or enlarge the disk")
@@ -102,7 +102,7 @@ fn way_out(disk: &Disk) -> String {
 pub fn conditions(
     disks: &[DiskUsage],
     is_open: impl Fn(AlertKind, &str) -> bool,
-) -> Vec<Condition> {
+) -> Vec<AlertCondition> {
     let mut all = vec![];
     for (usage, tenant) in
         disks.iter().flat_map(|usage| usage.tenants.iter().map(move |t| (usage, t)))
@@ -137,7 +137,12 @@ fn is_full_soon(usage: &DiskUsage, open: bool) -> bool {
         .is_some_and(|days| days <= if open { 2.0 * FORECAST_DAYS } else { FORECAST_DAYS })
 }
 
-fn condition(kind: AlertKind, usage: &DiskUsage, tenant: &Tenant, object: String) -> Condition {
+fn condition(
+    kind: AlertKind,
+    usage: &DiskUsage,
+    tenant: &Tenant,
+    object: String,
+) -> AlertCondition {
     let path = usage.disk.path.display().to_string();
     let is_forecast = percent(&usage.disk) < tenant.first as f64 && is_full_soon(usage, true);
     let days = if is_forecast { usage.steady_days_to_full } else { usage.days_to_full };
@@ -158,7 +163,7 @@ fn condition(kind: AlertKind, usage: &DiskUsage, tenant: &Tenant, object: String
             tenant.first
         ),
     };
-    Condition {
+    AlertCondition {
         project: tenant.project.clone(),
         kind,
         object_kind: "disk".into(),
@@ -204,7 +209,7 @@ mod tests {
         let mut held = Thresholds::default();
         thresholds.iter().for_each(|(name, value)| held.set(name, Some(*value)).unwrap());
         let free_bytes = ((100.0 - used_percent) * GIB as f64) as u64;
-        let disk = Disk {
+        let disk = DiskStatus {
             path: "/srv".into(),
             total_bytes: 100 * GIB,
             free_bytes,

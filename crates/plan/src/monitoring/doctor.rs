@@ -9,7 +9,7 @@ mod installation;
 mod tests;
 
 use checks::{CHECKS, Check, Test};
-use facts::{Facts, Gap};
+use facts::{DoctorFacts, Gap};
 use mainstay_model::Time;
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
@@ -29,7 +29,7 @@ pub enum State {
 
 /// The objects on which one check has the same state.
 #[derive(Debug)]
-pub struct Finding {
+pub struct DoctorFinding {
     pub check: &'static Check,
     pub state: State,
     pub count: usize,
@@ -60,17 +60,13 @@ pub fn acceptance_key(object: &str, code: &str) -> String {
 }
 
 /// Open findings come first and accepted ones last. `accepted` holds values of [`acceptance_key`].
-pub fn examine(facts: &Facts, accepted: &HashSet<String>) -> Vec<Finding> {
+pub fn examine(facts: &DoctorFacts, accepted: &HashSet<String>) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
     for check in CHECKS {
         let mut objects = failing(check, facts);
         objects.sort_by(|a, b| (&a.project, &a.name).cmp(&(&b.project, &b.name)));
-        let mut groups = [State::Open, State::Unknown, State::Accepted].map(|state| Finding {
-            check,
-            state,
-            count: 0,
-            objects: vec![],
-        });
+        let mut groups = [State::Open, State::Unknown, State::Accepted]
+            .map(|state| DoctorFinding { check, state, count: 0, objects: vec![] });
         for object in objects {
             let [open, unknown, on_purpose] = &mut groups;
             let group = match () {
@@ -90,11 +86,11 @@ pub fn examine(facts: &Facts, accepted: &HashSet<String>) -> Vec<Finding> {
 }
 
 /// Whether the object with this ID has the finding, in any state.
-pub fn applies(check: &Check, facts: &Facts, id: &str) -> bool {
+pub fn applies(check: &Check, facts: &DoctorFacts, id: &str) -> bool {
     failing(check, facts).iter().any(|object| object.id == id)
 }
 
-fn failing(check: &Check, facts: &Facts) -> Vec<Object> {
+fn failing(check: &Check, facts: &DoctorFacts) -> Vec<Object> {
     match check.test {
         Test::Cluster(test) => {
             let clusters = facts.clusters.iter();

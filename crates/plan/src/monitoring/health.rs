@@ -2,18 +2,18 @@
 
 use crate::{
     clusters::status,
-    monitoring::alert_delays::{Delays, Pending},
+    monitoring::alert_delays::{Delays, PendingAlerts},
     nodes::better_copy,
 };
 use mainstay_model::{
     ClusterId, ProjectId, Time,
-    alert::{Alert, AlertKind, Condition},
-    cluster::{Cluster, Wanted},
+    alert::{Alert, AlertCondition, AlertKind},
+    cluster::{Cluster, DesiredState},
     fleet::Host,
-    node::{EngineState, Node, NodeRole, NodeStatus, Observed},
+    node::{EngineState, Node, NodeObservation, NodeRole, NodeStatus},
     remedy,
 };
-use mainstay_operations::View;
+use mainstay_operations::OperationView;
 
 /// The alerts that [`nodes_down`], [`nodes_slow`] and [`stuck`] decide about.
 pub const KINDS: [AlertKind; 3] =
@@ -33,7 +33,7 @@ const SILENT_SECONDS: f64 = 15.0;
 pub struct NodeHealth {
     pub node: Node,
     pub role: NodeRole,
-    pub seen: Observed,
+    pub seen: NodeObservation,
 }
 
 pub struct ClusterHealth {
@@ -48,15 +48,16 @@ pub struct ClusterHealth {
 pub fn nodes_down(
     clusters: &[ClusterHealth],
     open: &[Alert],
-    pending: &mut Pending,
+    pending: &mut PendingAlerts,
     now: Time,
-) -> Vec<Condition> {
+) -> Vec<AlertCondition> {
     let mut all = vec![];
     for (health, node) in
         clusters.iter().flat_map(|health| health.nodes.iter().map(move |n| (health, n)))
     {
         let (bad, delay, why) = assess(health, node, now);
-        let told = open.iter().find(|a| a.condition.is(AlertKind::NodeDown, node.node.id.as_str()));
+        let told =
+            open.iter().find(|a| a.condition.is_about(AlertKind::NodeDown, node.node.id.as_str()));
         let delays = Delays { raise: delay, pause: 10.0, clear: 30.0 };
         let key = (AlertKind::NodeDown, node.node.id.as_str());
         if let Some(since) = pending.lasts(key, bad, delays, told.map(|a| a.raised_at), now) {
@@ -75,23 +76,23 @@ pub fn nodes_down(
 pub fn nodes_slow(
     clusters: &[ClusterHealth],
     open: &[Alert],
-    pending: &mut Pending,
+    pending: &mut PendingAlerts,
     now: Time,
-) -> Vec<Condition> {
+) -> Vec<AlertCondition> {
     let one = |(health, NodeHealth { node, seen, .. }): (&ClusterHealth, &NodeHealth)| {
         let kind = AlertKind::NodeSlow;
         let cluster = &health.cluster.name;
         let name = &node.name;
         let raised =
-            open.iter().find(|a| a.condition.is(kind, node.id.as_str())).map(|a| a.raised_at);
+            open.iter().find(|a| a.condition.is_about(kind, node.id.as_str())).map(|a| a.raised_at);
         let delays = Delays { raise: STARTING_SECONDS, pause: 30.0, clear: 60.0 };
         pending.lasts((kind, node.id.as_str()), Some(seen.slow), delays, raised, now)?;
         let sentence = format!(
             "node {name} of cluster {cluster} responds slowly, but it is running and serves clients. Check the load of its host, \
              `mainstay node metrics {cluster}` and `mainstay node logs {cluster} {name}`"
         );
-        let of_cluster = Condition::of_cluster(&health.cluster, kind, sentence);
-        Some(Condition {
+        let of_cluster = AlertCondition::for_cluster(&health.cluster, kind, sentence);
+        Some(AlertCondition {
             object_kind: "node".into(),
             object: node.id.to_string(),
             object_name: name.clone(),
@@ -112,8 +113,8 @@ pub fn host_unreachable(
     (is_silent, answered_at): (Option<bool>, Option<Time>),
     there: &[&Cluster],
     project: &ProjectId,
-    (open, pending, now): (&[Alert], &mut Pending, Time),
-) -> Vec<Condition> {
+    (open, pending, now): (&[Alert], &mut PendingAlerts, Time),
+) -> Vec<AlertCondition> {
     // A call that fails just after a pause of this machine says nothing of the other one.
     let raise = if answered_at.is_some_and(|at| now.seconds_since(at) >= SILENT_SECONDS) {
         3.0
@@ -125,7 +126,7 @@ pub fn host_unreachable(
     let one = |project: &ProjectId| {
         let kind = AlertKind::HostUnreachable;
         let object = format!("{project}:{}", host.id);
-        let raised = open.iter().find(|a| a.condition.is(kind, &object)).map(|a| a.raised_at);
+        let raised = open.iter().find(|a| a.condition.is_about(kind, &object)).map(|a| a.raised_at);
         pending.lasts(
             (kind, &object),
             is_silent,
@@ -133,7 +134,7 @@ pub fn host_unreachable(
             raised,
             now,
         )?;
-        Some(Condition {
+        Some(AlertCondition {
             project: project.clone(),
             kind,
             object_kind: "host".into(),
@@ -159,11 +160,11 @@ pub fn etcd_unwell(
     is_unwell: bool,
     sentence: String,
     project: &ProjectId,
-    (open, pending, now): (&[Alert], &mut Pending, Time),
-) -> Option<Condition> {
+    (open, pending, now): (&[Alert], &mut PendingAlerts, Time),
+) -> Option<AlertCondition> {
     let kind = AlertKind::EtcdUnwell;
     let etcd = String::from("etcd");
-    let told = open.iter().find(|a| a.condition.is(kind, &etcd));
+    let told = open.iter().find(|a| a.condition.is_about(kind, &etcd));
     pending.lasts(
         (kind, &etcd),
         Some(is_unwell),
@@ -175,7 +176,7 @@ pub fn etcd_unwell(
     let object_kind = "coordination".into();
     let object = etcd.clone();
     let clusters = vec![];
-    Some(Condition {
+    Some(AlertCondition {
         project: project.clone(),
         kind,
         object_kind,
@@ -192,11 +193,11 @@ pub fn etcd_unwell(
 pub fn writes_blocked(
     cluster: &Cluster,
     why: Option<&String>,
-    (open, pending, now): (&[Alert], &mut Pending, Time),
-) -> Option<Condition> {
+    (open, pending, now): (&[Alert], &mut PendingAlerts, Time),
+) -> Option<AlertCondition> {
     let kind = AlertKind::WritesBlocked;
     let object = cluster.id.as_str();
-    let told = open.iter().find(|a| a.condition.is(kind, object));
+    let told = open.iter().find(|a| a.condition.is_about(kind, object));
     pending.lasts(
         (kind, object),
         Some(why.is_some()),
@@ -204,14 +205,18 @@ pub fn writes_blocked(
         told.map(|a| a.raised_at),
         now,
     )?;
-    Some(Condition::of_cluster(cluster, kind, why.or(told.map(|a| &a.condition.sentence))?.clone()))
+    Some(AlertCondition::for_cluster(
+        cluster,
+        kind,
+        why.or(told.map(|a| &a.condition.sentence))?.clone(),
+    ))
 }
 
 /// The same alert for an engine that runs and refuses writes, as etcd does at its quota.
 pub fn writes_refused(
     health: &ClusterHealth,
-    (open, pending, now): (&[Alert], &mut Pending, Time),
-) -> Option<Condition> {
+    (open, pending, now): (&[Alert], &mut PendingAlerts, Time),
+) -> Option<AlertCondition> {
     let cluster = &health.cluster;
     let kind = AlertKind::WritesBlocked;
     let answers = |n: &&NodeHealth| {
@@ -227,26 +232,27 @@ pub fn writes_refused(
             n.seen.write_refusal()?
         ))
     });
-    let bad = if cluster.wanted == Wanted::Running {
+    let bad = if cluster.desired_state == DesiredState::Running {
         is_known.then_some(why.is_some())
     } else {
         Some(false)
     };
-    let told = open.iter().find(|a| a.condition.is(kind, cluster.id.as_str()));
+    let told = open.iter().find(|a| a.condition.is_about(kind, cluster.id.as_str()));
     let delays = Delays {
         raise: if health.is_worked_on { WORKED_ON_SECONDS } else { DOWN_SECONDS },
         pause: 10.0,
         clear: 10.0,
     };
     pending.lasts((kind, cluster.id.as_str()), bad, delays, told.map(|a| a.raised_at), now)?;
-    told.map(|a| a.condition.clone()).or_else(|| Some(Condition::of_cluster(cluster, kind, why?)))
+    told.map(|a| a.condition.clone())
+        .or_else(|| Some(AlertCondition::for_cluster(cluster, kind, why?)))
 }
 
 /// Whether the node is down (`None` if unknown), for how many seconds that is normal, and the
 /// reason.
 fn assess(health: &ClusterHealth, node: &NodeHealth, now: Time) -> (Option<bool>, f64, String) {
     let cluster = &health.cluster;
-    if cluster.wanted != Wanted::Running {
+    if cluster.desired_state != DesiredState::Running {
         return (Some(false), 0.0, String::new());
     }
     let is_made =
@@ -255,10 +261,11 @@ fn assess(health: &ClusterHealth, node: &NodeHealth, now: Time) -> (Option<bool>
     if is_made || is_old {
         return (None, 0.0, String::new());
     }
-    let (status, why) = status::node_status(&node.node, node.role, cluster.wanted, &node.seen, now);
+    let (status, why) =
+        status::node_status(&node.node, node.role, cluster.desired_state, &node.seen, now);
     let delay = match status {
         NodeStatus::Running | NodeStatus::Lagging | NodeStatus::Ahead
-            if node.seen.trouble.is_none() =>
+            if node.seen.post_start_problem.is_none() =>
         {
             return (Some(false), 0.0, String::new());
         }
@@ -269,7 +276,7 @@ fn assess(health: &ClusterHealth, node: &NodeHealth, now: Time) -> (Option<bool>
     (
         Some(true),
         delay,
-        why.or(node.seen.trouble.clone()).unwrap_or_else(|| "it does not answer".into()),
+        why.or(node.seen.post_start_problem.clone()).unwrap_or_else(|| "it does not answer".into()),
     )
 }
 
@@ -278,7 +285,7 @@ fn down(
     node: &NodeHealth,
     why: &str,
     (since, now): (Time, Time),
-) -> Condition {
+) -> AlertCondition {
     let cluster = &health.cluster.name;
     let name = &node.node.name;
     let follows = |n: &&NodeHealth| {
@@ -295,7 +302,7 @@ fn down(
     let is_silent_primary = node.role == NodeRole::Primary
         && node.seen.state == EngineState::Unknown
         && !health.cluster.is_multi_primary();
-    let is_fed = |seen: &Observed| {
+    let is_fed = |seen: &NodeObservation| {
         seen.link_up == Some(true) && now.seconds_since(seen.at) <= status::STALE_SECONDS
     };
     let fed = replicas.iter().find(|(_, seen)| is_silent_primary && is_fed(seen));
@@ -327,25 +334,26 @@ fn down(
     } else {
         format!(
             "node {name}, {what} of cluster {cluster}, has been down since {since}: {why}; {details}. {}",
-            remedy::hint(cluster.as_str())
+            remedy::repair_hint(cluster.as_str())
         )
     };
-    Condition {
+    AlertCondition {
         object_kind: "node".into(),
         object: node.node.id.to_string(),
         object_name: name.clone(),
-        ..Condition::of_cluster(&health.cluster, AlertKind::NodeDown, sentence)
+        ..AlertCondition::for_cluster(&health.cluster, AlertKind::NodeDown, sentence)
     }
 }
 
 /// One alert for each operation that needs a decision. If a child operation is stuck, the alert is
 /// about its parent.
-pub fn stuck(operations: &[View]) -> Vec<Condition> {
-    let is_part = |o: &View| operations.iter().any(|whole| o.parent.as_ref() == Some(&whole.id));
+pub fn stuck(operations: &[OperationView]) -> Vec<AlertCondition> {
+    let is_part =
+        |o: &OperationView| operations.iter().any(|whole| o.parent.as_ref() == Some(&whole.id));
     operations.iter().filter(|o| !is_part(o)).filter_map(undecided).collect()
 }
 
-fn undecided(o: &View) -> Option<Condition> {
+fn undecided(o: &OperationView) -> Option<AlertCondition> {
     let of = o
         .cluster
         .as_ref()
@@ -354,7 +362,7 @@ fn undecided(o: &View) -> Option<Condition> {
         .unwrap_or_default();
     let kind = mainstay_model::text::operation_title(&o.kind);
     let cluster = o.cluster_key.as_deref().and_then(ClusterId::parse);
-    Some(Condition {
+    Some(AlertCondition {
         project: ProjectId::parse(o.project.as_deref()?)?,
         kind: AlertKind::OperationStuck,
         object_kind: "operation".into(),
@@ -363,14 +371,14 @@ fn undecided(o: &View) -> Option<Condition> {
         cluster_name: o.cluster.clone().filter(|_| cluster.is_some()),
         cluster,
         clusters: vec![],
-        sentence: format!("{}; {}", o.failure()?, mainstay_operations::ways_out(&o.id)),
+        sentence: format!("{}; {}", o.failure_message()?, mainstay_operations::stuck_hint(&o.id)),
     })
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use mainstay_operations::Status;
+    use mainstay_operations::ExecutionStatus;
     use serde_json::json;
     use {mainstay_model::NodeId, mainstay_model::OperationId};
 
@@ -393,16 +401,16 @@ pub(crate) mod tests {
             "id": NodeId::new(), "cluster": ClusterId::new(), "name": format!("shop-{role:?}").to_lowercase(), "number": 1,
             "address": {"host": "127.70.1.2", "port": 1}, "phase": phase, "created_at": at(0),
         });
-        let seen = Observed {
+        let seen = NodeObservation {
             state,
             role: Some(role),
             link_up: Some(true),
-            ..Observed::unknown(at(0), "exit code 1")
+            ..NodeObservation::unknown(at(0), "exit code 1")
         };
         NodeHealth { node: serde_json::from_value(text).unwrap(), role, seen }
     }
 
-    pub fn raised_at(condition: Condition, raised_at: Time) -> Alert {
+    pub fn raised_at(condition: AlertCondition, raised_at: Time) -> Alert {
         Alert {
             id: mainstay_model::AlertId::new(),
             condition,
@@ -415,7 +423,7 @@ pub(crate) mod tests {
 
     /// The alert, and after how many seconds it is raised.
     fn raised(mut health: ClusterHealth) -> Option<(i64, String)> {
-        let mut pending = Pending::default();
+        let mut pending = PendingAlerts::default();
         for seconds in (0..600).step_by(5) {
             health.nodes[0].seen.at = at(seconds);
             if let Some(c) =
@@ -438,7 +446,7 @@ pub(crate) mod tests {
         };
         let fenced = node(NodeRole::Replica, Some(NodeStatus::Fenced), Stopped);
         let mut half = primary(Ready);
-        half.seen.trouble = Some("its second process does not answer".into());
+        half.seen.post_start_problem = Some("its second process does not answer".into());
         for (what, health, after) in [
             ("without its companion", health("running", None, half, false), Some(120)),
             ("crashed", health("running", None, primary(Crashed), false), Some(30)),
@@ -476,7 +484,7 @@ pub(crate) mod tests {
             let nodes = vec![node(NodeRole::Primary, None, EngineState::Ready)];
             let mut health =
                 ClusterHealth { cluster: cluster(wanted, None), nodes, is_worked_on: false };
-            let mut pending = Pending::default();
+            let mut pending = PendingAlerts::default();
             health.nodes[0].seen.blocked = blocked.map(Into::into);
             let raised = (0..600).step_by(5).find_map(|seconds| {
                 health.nodes[0].seen.at = at(if is_probed { seconds } else { 0 });
@@ -500,7 +508,7 @@ pub(crate) mod tests {
         nodes[0].seen.slow = true;
         let health =
             [ClusterHealth { cluster: cluster("running", None), nodes, is_worked_on: false }];
-        let mut pending = Pending::default();
+        let mut pending = PendingAlerts::default();
         let slow = (0..600).step_by(5).find_map(|seconds| {
             Some((seconds, nodes_slow(&health, &[], &mut pending, at(seconds)).pop()?))
         });
@@ -519,7 +527,7 @@ pub(crate) mod tests {
             nodes: vec![node(NodeRole::Primary, None, EngineState::Crashed)],
             is_worked_on: false,
         };
-        let mut pending = Pending::default();
+        let mut pending = PendingAlerts::default();
         for seconds in (20..600).step_by(5) {
             assert_eq!(
                 nodes_down(std::slice::from_ref(&health), &[], &mut pending, at(seconds)),
@@ -555,7 +563,7 @@ pub(crate) mod tests {
         let replica = |name: &str, link_up, bytes| {
             let mut replica = node(NodeRole::Replica, None, EngineState::Ready);
             replica.seen.position =
-                Some(mainstay_model::node::Position::in_bytes("h", String::new(), bytes));
+                Some(mainstay_model::node::WalPosition::from_bytes("h", String::new(), bytes));
             (replica.node.name, replica.seen.link_up, replica.seen.at) =
                 (name.into(), Some(link_up), at(120));
             replica
@@ -575,8 +583,8 @@ pub(crate) mod tests {
         assert!(said(false).contains("has been down since"), "{}", said(false));
     }
 
-    fn operation(parent: Option<&View>) -> View {
-        View {
+    fn operation(parent: Option<&OperationView>) -> OperationView {
+        OperationView {
             facts: Default::default(),
             id: OperationId::new(),
             kind: "restart_cluster".into(),
@@ -584,7 +592,7 @@ pub(crate) mod tests {
             cluster: Some("shop".into()),
             cluster_key: Some(ClusterId::new().to_string()),
             parent: parent.map(|p| p.id.clone()),
-            status: Status::Stuck,
+            status: ExecutionStatus::Stuck,
             step: None,
             percent: 0,
             sentence:
@@ -605,7 +613,7 @@ pub(crate) mod tests {
         let whole = operation(None);
         let found = stuck(&[operation(Some(&whole)), whole.clone(), operation(None)]);
         assert_eq!(found.len(), 2);
-        assert!(found[0].is(AlertKind::OperationStuck, whole.id.as_str()));
+        assert!(found[0].is_about(AlertKind::OperationStuck, whole.id.as_str()));
         assert!(found[0].cluster_name.as_deref() == Some("shop"));
         let said = &found[0].sentence;
         assert!(said.starts_with("could not restart shop: "), "{said}");

@@ -1,12 +1,12 @@
 //! Alerts about a node's missing firewall rules or resource limits, and about out-of-memory kills.
 
 use crate::monitoring::{
-    alert_delays::{Delays, Pending},
+    alert_delays::{Delays, PendingAlerts},
     health::{ClusterHealth, NodeHealth},
 };
 use mainstay_model::{
     Time,
-    alert::{Alert, AlertKind, Condition},
+    alert::{Alert, AlertCondition, AlertKind},
     cluster::Cluster,
     kernel::{KernelReport, MemoryKill},
     node::Crash,
@@ -23,14 +23,14 @@ const AT_ONCE: Delays = Delays { raise: 0.0, pause: 0.0, clear: 0.0 };
 pub fn conditions(
     health: &ClusterHealth,
     open: &[Alert],
-    pending: &mut Pending,
+    pending: &mut PendingAlerts,
     now: Time,
-) -> Vec<Condition> {
+) -> Vec<AlertCondition> {
     let mut all = vec![];
     for node in &health.nodes {
         for kind in KINDS {
             let key = (kind, node.node.id.as_str());
-            let told = open.iter().find(|alert| alert.condition.is(kind, key.1));
+            let told = open.iter().find(|alert| alert.condition.is_about(kind, key.1));
             let report = node.seen.kernel.as_deref();
             let sentence =
                 report.and_then(|report| problem(kind, &health.cluster, node, report, now));
@@ -39,7 +39,7 @@ pub fn conditions(
             if pending.lasts(key, is_bad, delays, told.map(|alert| alert.raised_at), now).is_some()
             {
                 let condition = sentence.map(|sentence| {
-                    Condition::of_node(&health.cluster, &node.node, kind, sentence)
+                    AlertCondition::for_node(&health.cluster, &node.node, kind, sentence)
                 });
                 all.extend(condition.or_else(|| told.map(|alert| alert.condition.clone())));
             }
@@ -70,7 +70,7 @@ fn problem(
             )
         }),
         _ => {
-            let limit = cluster.setup.size_of(&node.node.id).map(|size| size.memory_bytes);
+            let limit = cluster.setup.plan_for_node(&node.node.id).map(|size| size.memory_bytes);
             // A resize ends the alert.
             let counts = |kill: &&MemoryKill| kill.at > now.plus_days(-1) && (kill.limit_bytes.is_none() || kill.limit_bytes == limit);
             let kills: Vec<&MemoryKill> = report.memory_kills.iter().filter(counts).collect();
@@ -139,7 +139,7 @@ mod tests {
             let found = conditions(
                 &killed(&seconds, limit_bytes),
                 &[],
-                &mut Pending::default(),
+                &mut PendingAlerts::default(),
                 at(90_001),
             );
             assert_eq!(found.len(), alerts, "{seconds:?} {limit_bytes:?}");
@@ -152,7 +152,7 @@ mod tests {
             firewall_problem: Some("nft: no".into()),
             ..KernelReport::default()
         }));
-        let mut pending = Pending::default();
+        let mut pending = PendingAlerts::default();
         assert_eq!(conditions(&health, &[], &mut pending, at(0)), []);
         let open = [raised_at(conditions(&health, &[], &mut pending, at(15)).remove(0), at(15))];
         assert_eq!(open[0].condition.kind, AlertKind::FirewallRulesMissing);

@@ -3,7 +3,7 @@
 
 use mainstay_model::{
     Error, NodeId, Result,
-    metrics::{Bucket, Usage},
+    metrics::{MetricValues, MetricsBucket},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,26 +44,35 @@ fn joined_rows(rows: &[&[Option<f64>]], join: Join) -> Vec<Option<f64>> {
 }
 
 /// What single measurements come to.
-pub fn usage(measured: &[&[Option<f64>]]) -> Usage {
-    Usage { average: joined_rows(measured, average), maximum: joined_rows(measured, maximum) }
+pub fn usage(measured: &[&[Option<f64>]]) -> MetricValues {
+    MetricValues {
+        average: joined_rows(measured, average),
+        maximum: joined_rows(measured, maximum),
+    }
 }
 
 /// The same in buckets of an hour.
-pub fn hourly(fine: &[Bucket]) -> Vec<Bucket> {
-    let mut hours: BTreeMap<i64, Vec<&Bucket>> = BTreeMap::new();
+pub fn hourly(fine: &[MetricsBucket]) -> Vec<MetricsBucket> {
+    let mut hours: BTreeMap<i64, Vec<&MetricsBucket>> = BTreeMap::new();
     for bucket in fine {
         hours.entry(bucket.at.div_euclid(HOUR) * HOUR).or_default().push(bucket);
     }
-    hours.into_iter().map(|(at, of)| Bucket { at, seconds: HOUR, nodes: merged(&of) }).collect()
+    hours
+        .into_iter()
+        .map(|(at, of)| MetricsBucket { at, seconds: HOUR, nodes: merged(&of) })
+        .collect()
 }
 
-fn merged(buckets: &[&Bucket]) -> BTreeMap<NodeId, Usage> {
+fn merged(buckets: &[&MetricsBucket]) -> BTreeMap<NodeId, MetricValues> {
     let nodes: BTreeSet<&NodeId> = buckets.iter().flat_map(|b| b.nodes.keys()).collect();
     let of = |node: &NodeId| {
-        let all: Vec<&Usage> = buckets.iter().filter_map(|b| b.nodes.get(node)).collect();
+        let all: Vec<&MetricValues> = buckets.iter().filter_map(|b| b.nodes.get(node)).collect();
         let averages: Vec<&[Option<f64>]> = all.iter().map(|u| u.average.as_slice()).collect();
         let maxima: Vec<&[Option<f64>]> = all.iter().map(|u| u.maximum.as_slice()).collect();
-        Usage { average: joined_rows(&averages, average), maximum: joined_rows(&maxima, maximum) }
+        MetricValues {
+            average: joined_rows(&averages, average),
+            maximum: joined_rows(&maxima, maximum),
+        }
     };
     nodes.into_iter().map(|node| (node.clone(), of(node))).collect()
 }
@@ -163,11 +172,11 @@ mod tests {
     /// Averages and maxima of two series.
     type Of<'a> = (&'a NodeId, [Option<f64>; 2], [Option<f64>; 2]);
 
-    fn bucket(at: i64, nodes: &[Of<'_>]) -> Bucket {
+    fn bucket(at: i64, nodes: &[Of<'_>]) -> MetricsBucket {
         let usage = |(id, average, maximum): &Of<'_>| {
-            ((*id).clone(), Usage { average: average.to_vec(), maximum: maximum.to_vec() })
+            ((*id).clone(), MetricValues { average: average.to_vec(), maximum: maximum.to_vec() })
         };
-        Bucket { at, seconds: BUCKET_SECONDS, nodes: nodes.iter().map(usage).collect() }
+        MetricsBucket { at, seconds: BUCKET_SECONDS, nodes: nodes.iter().map(usage).collect() }
     }
 
     #[test]
@@ -175,9 +184,9 @@ mod tests {
         let rows: [&[Option<f64>]; 3] = [&[Some(1.0), None], &[Some(2.0), None], &[None, None]];
         assert_eq!(
             usage(&rows),
-            Usage { average: vec![Some(1.5), None], maximum: vec![Some(2.0), None] }
+            MetricValues { average: vec![Some(1.5), None], maximum: vec![Some(2.0), None] }
         );
-        assert_eq!(usage(&[]), Usage::default());
+        assert_eq!(usage(&[]), MetricValues::default());
     }
 
     #[test]
@@ -202,7 +211,10 @@ mod tests {
         );
         assert_eq!(
             hours[0].nodes[&a],
-            Usage { average: vec![Some(2.0), Some(5.0)], maximum: vec![Some(7.0), Some(6.0)] }
+            MetricValues {
+                average: vec![Some(2.0), Some(5.0)],
+                maximum: vec![Some(7.0), Some(6.0)]
+            }
         );
         assert_eq!(hours[1].nodes[&b].average, [None, None]);
     }

@@ -3,15 +3,15 @@
 use crate::{
     clusters::status::STALE_SECONDS,
     monitoring::{
-        alert_delays::{Delays, Pending},
+        alert_delays::{Delays, PendingAlerts},
         health::{ClusterHealth, NodeHealth},
     },
 };
 use mainstay_model::{
     Time,
-    alert::{Alert, AlertKind, Condition},
-    cluster::Wanted,
-    node::{EngineState, Observed},
+    alert::{Alert, AlertCondition, AlertKind},
+    cluster::DesiredState,
+    node::{EngineState, NodeObservation},
     node_limit::{LimitEffect, LimitName, NodeLimit},
 };
 
@@ -35,23 +35,23 @@ const NEAR: Delays = Delays { raise: 45.0, pause: 10.0, clear: 60.0 };
 const REACHED: Delays = Delays { raise: 15.0, pause: 10.0, clear: 15.0 };
 
 /// Why the node refuses clients, for the status of its cluster.
-pub fn refusal(node_name: &str, seen: &Observed) -> Option<String> {
+pub fn refusal(node_name: &str, seen: &NodeObservation) -> Option<String> {
     if let Some(why) = seen.write_refusal() {
         return Some(format!("{node_name} refuses writes: {why}"));
     }
-    let limit = seen.health.all_limits().find(|limit| limit.refuses())?;
-    Some(format!("{node_name} {}: {}", limit.effect.in_words(), limit.reason()))
+    let limit = seen.health.all_limits().find(|limit| limit.refuses_clients())?;
+    Some(format!("{node_name} {}: {}", limit.effect.present_tense(), limit.reason()))
 }
 
 /// One alert for each limit of each node. An open alert stays while its limit cannot be measured.
 pub fn conditions(
     health: &ClusterHealth,
     open: &[Alert],
-    pending: &mut Pending,
+    pending: &mut PendingAlerts,
     now: Time,
-) -> Vec<Condition> {
+) -> Vec<AlertCondition> {
     let mut all = vec![];
-    if health.cluster.wanted != Wanted::Running {
+    if health.cluster.desired_state != DesiredState::Running {
         return all;
     }
     for node in health.nodes.iter().filter(|node| !node.node.is_fenced()) {
@@ -63,22 +63,22 @@ pub fn conditions(
             let near = limit.and_then(|limit| near(health, node, limit, percent));
             let reached = limit.and_then(|limit| reached(health, node, limit));
             // At the limit, the warning is neither raised nor resolved.
-            let is_near_known = is_known && !limit.is_some_and(NodeLimit::refuses);
+            let is_near_known = is_known && !limit.is_some_and(NodeLimit::refuses_clients);
             for (kind, delays, is_known, sentence) in [
                 (AlertKind::LimitNear, NEAR, is_near_known, near),
                 (AlertKind::LimitReached, REACHED, is_known, reached),
             ] {
-                let alert = open.iter().find(|alert| alert.condition.is(kind, &object));
+                let alert = open.iter().find(|alert| alert.condition.is_about(kind, &object));
                 let is_bad = is_known.then_some(sentence.is_some());
                 if pending
                     .lasts((kind, &object), is_bad, delays, alert.map(|alert| alert.raised_at), now)
                     .is_some()
                 {
                     let current = sentence.map(|sentence| {
-                        Condition::of_node(&health.cluster, &node.node, kind, sentence)
+                        AlertCondition::for_node(&health.cluster, &node.node, kind, sentence)
                     });
-                    let current =
-                        current.map(|condition| Condition { object: object.clone(), ..condition });
+                    let current = current
+                        .map(|condition| AlertCondition { object: object.clone(), ..condition });
                     all.extend(current.or_else(|| alert.map(|alert| alert.condition.clone())));
                 }
             }
@@ -88,7 +88,7 @@ pub fn conditions(
 }
 
 /// Whether the node would have reported this limit if it had one.
-fn is_measured(seen: &Observed, name: LimitName) -> bool {
+fn is_measured(seen: &NodeObservation, name: LimitName) -> bool {
     match name {
         LimitName::TransactionIds | LimitName::MultixactIds | LimitName::MultixactMembers => {
             seen.health.report.is_some()
@@ -113,19 +113,19 @@ fn near(
             health.cluster.name,
             limit.percent().floor(),
             limit.subject(),
-            limit.effect.in_future_words(),
+            limit.effect.infinitive(),
             limit.advice
         )
     })
 }
 
 fn reached(health: &ClusterHealth, node: &NodeHealth, limit: &NodeLimit) -> Option<String> {
-    (limit.refuses() && limit.effect != LimitEffect::RefusesWrites).then(|| {
+    (limit.refuses_clients() && limit.effect != LimitEffect::RefusesWrites).then(|| {
         format!(
             "node {} of cluster {} {}: {}",
             node.node.name,
             health.cluster.name,
-            limit.effect.in_words(),
+            limit.effect.present_tense(),
             limit.reason()
         )
     })
@@ -152,8 +152,8 @@ mod tests {
     }
 
     /// The conditions after a minute without a change.
-    fn after_a_minute(health: &mut ClusterHealth, open: &[Alert]) -> Vec<Condition> {
-        let mut pending = Pending::default();
+    fn after_a_minute(health: &mut ClusterHealth, open: &[Alert]) -> Vec<AlertCondition> {
+        let mut pending = PendingAlerts::default();
         let mut all = vec![];
         for seconds in (0..=65).step_by(5) {
             health.nodes[0].seen.at = at(seconds);

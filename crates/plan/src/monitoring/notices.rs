@@ -6,17 +6,17 @@
 use crate::backups::damage::is_damaged;
 use mainstay_model::{
     Error, ErrorCode,
-    backup::{Backup, BackupStatus, Proof},
+    backup::{Backup, BackupStatus, Verification},
     group::{GroupBackup, GroupBackupStatus},
-    notice::NoticeKind,
+    notification::NotificationKind,
     restore::Restore,
 };
-use mainstay_operations::End;
+use mainstay_operations::OperationOutcome;
 
 /// A notification without its ID, time and project.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Draft {
-    pub kind: NoticeKind,
+    pub kind: NotificationKind,
     pub cluster: Option<String>,
     pub object_kind: &'static str,
     pub object: String,
@@ -26,31 +26,31 @@ pub struct Draft {
 }
 
 /// Whether the end needs a notification. Cancelled and abandoned operations need none.
-fn reason<'a>(end: End<'a>) -> Option<Result<(), (&'static str, &'a Error)>> {
+fn reason<'a>(end: OperationOutcome<'a>) -> Option<Result<(), (&'static str, &'a Error)>> {
     match end {
-        End::Succeeded => Some(Ok(())),
-        End::Failed(e) => Some(Err(("failed", e))),
-        End::Stuck(e) => Some(Err(("is stuck", e))),
-        End::Cancelled | End::Abandoned => None,
+        OperationOutcome::Succeeded => Some(Ok(())),
+        OperationOutcome::Failed(e) => Some(Err(("failed", e))),
+        OperationOutcome::Stuck(e) => Some(Err(("is stuck", e))),
+        OperationOutcome::Cancelled | OperationOutcome::Abandoned => None,
     }
 }
 
 /// For a backup, with its state after the operation.
-pub fn backup(b: &Backup, end: End<'_>) -> Option<Draft> {
+pub fn backup(b: &Backup, end: OperationOutcome<'_>) -> Option<Draft> {
     let ended = reason(end)?;
     let name = &b.cluster_name;
     let good = b.copies.iter().filter(|c| c.is_good()).count();
     let copies = format!(
         "{good} of {} copies stored and verified",
-        b.copies.iter().filter(|c| !c.is_let_go()).count()
+        b.copies.iter().filter(|c| !c.is_discarded()).count()
     );
     let missing = || {
-        b.copies.iter().filter(|c| !c.is_good() && !c.is_let_go()).map(|c| {
+        b.copies.iter().filter(|c| !c.is_good() && !c.is_discarded()).map(|c| {
             format!("\n{}: {}", c.storage_name, c.error.as_deref().unwrap_or("not stored"))
         })
     };
     let (kind, fine, title, text) = match (ended, b.status) {
-        (Ok(()), BackupStatus::Completed) if b.proof == Proof::Suspicious => {
+        (Ok(()), BackupStatus::Completed) if b.verification == Verification::Suspicious => {
             let why =
                 b.checks.iter().rev().find(|c| !c.ok).map(|c| c.detail.clone()).unwrap_or_default();
             let (title, until) = match is_damaged(b) {
@@ -61,10 +61,10 @@ pub fn backup(b: &Backup, end: End<'_>) -> Option<Draft> {
                 "Backup {} of {name}: {copies}, but it is not considered good{until}: {why}.",
                 b.id
             );
-            (NoticeKind::BackupSucceeded, false, format!("{name}: {title}"), text)
+            (NotificationKind::BackupSucceeded, false, format!("{name}: {title}"), text)
         }
         (Ok(()), BackupStatus::Completed) => (
-            NoticeKind::BackupSucceeded,
+            NotificationKind::BackupSucceeded,
             true,
             format!("{name}: the backup is complete"),
             format!("Backup {} of {name}: {copies}.", b.id),
@@ -75,7 +75,7 @@ pub fn backup(b: &Backup, end: End<'_>) -> Option<Draft> {
                 b.id,
                 missing().collect::<String>()
             );
-            (NoticeKind::BackupPartial, false, format!("{name}: the backup is partial"), text)
+            (NotificationKind::BackupPartial, false, format!("{name}: the backup is partial"), text)
         }
         (ended, _) => {
             let why = ended
@@ -84,25 +84,32 @@ pub fn backup(b: &Backup, end: End<'_>) -> Option<Draft> {
                 .or(b.error.clone())
                 .unwrap_or_else(|| "no copy was stored".into());
             let text = format!("Backup {} of {name} failed: {why}", b.id);
-            (NoticeKind::BackupFailed, false, format!("{name}: the backup failed"), text)
+            (NotificationKind::BackupFailed, false, format!("{name}: the backup failed"), text)
         }
     };
     Some(about_backup(b, kind, fine, title, text))
 }
 
 /// Whether the backup of a group's member failed only because of the other members.
-pub fn met_nobody(end: End<'_>) -> bool {
+pub fn met_nobody(end: OperationOutcome<'_>) -> bool {
     match end {
-        End::Failed(e) | End::Stuck(e) => matches!(
-            e.code,
-            ErrorCode::GroupIncomplete | ErrorCode::GroupBroken | ErrorCode::HoldLost
-        ),
+        OperationOutcome::Failed(e) | OperationOutcome::Stuck(e) => {
+            matches!(
+                e.code,
+                ErrorCode::GroupIncomplete | ErrorCode::GroupBroken | ErrorCode::HoldLost
+            )
+        }
         _ => false,
     }
 }
 
 /// For the backup of a group.
-pub fn group_backup(group: &str, id: &str, whole: &GroupBackup, end: End<'_>) -> Option<Draft> {
+pub fn group_backup(
+    group: &str,
+    id: &str,
+    whole: &GroupBackup,
+    end: OperationOutcome<'_>,
+) -> Option<Draft> {
     let ended = reason(end)?;
     let lacks = whole
         .error
@@ -113,18 +120,22 @@ pub fn group_backup(group: &str, id: &str, whole: &GroupBackup, end: End<'_>) ->
             let text = format!(
                 "The backup of group {group} can be restored, but some copies are missing: {why}"
             );
-            (NoticeKind::BackupPartial, format!("{group}: the group backup is partial"), text)
+            (NotificationKind::BackupPartial, format!("{group}: the group backup is partial"), text)
         }
         Ok(()) => {
             let text = format!(
                 "The backup of group {group} is complete: all members at the same point in time."
             );
-            (NoticeKind::BackupSucceeded, format!("{group}: the group backup is complete"), text)
+            (
+                NotificationKind::BackupSucceeded,
+                format!("{group}: the group backup is complete"),
+                text,
+            )
         }
         Err((how, e)) => {
             let text =
                 format!("The backup of group {group} {how} and cannot be used: {}", e.message);
-            (NoticeKind::BackupFailed, format!("{group}: the group backup {how}"), text)
+            (NotificationKind::BackupFailed, format!("{group}: the group backup {how}"), text)
         }
     };
     Some(Draft {
@@ -138,7 +149,13 @@ pub fn group_backup(group: &str, id: &str, whole: &GroupBackup, end: End<'_>) ->
     })
 }
 
-fn about_backup(b: &Backup, kind: NoticeKind, good: bool, title: String, text: String) -> Draft {
+fn about_backup(
+    b: &Backup,
+    kind: NotificationKind,
+    good: bool,
+    title: String,
+    text: String,
+) -> Draft {
     Draft {
         kind,
         cluster: Some(b.cluster_name.to_string()),
@@ -151,9 +168,9 @@ fn about_backup(b: &Backup, kind: NoticeKind, good: bool, title: String, text: S
 }
 
 /// For a verification of a backup.
-pub fn verification(b: &Backup, end: End<'_>) -> Option<Draft> {
+pub fn verification(b: &Backup, end: OperationOutcome<'_>) -> Option<Draft> {
     let Err((_, e)) = reason(end)? else { return None };
-    if e.kind != mainstay_model::Kind::Integrity {
+    if e.kind != mainstay_model::ErrorKind::Integrity {
         return None;
     }
     let title = format!("{}: damaged backup found", b.cluster_name);
@@ -161,14 +178,14 @@ pub fn verification(b: &Backup, end: End<'_>) -> Option<Draft> {
         "Verifying backup {} of {} found damage: {}\nDamaged copies are no longer used; make a new backup.",
         b.id, b.cluster_name, e.message
     );
-    Some(about_backup(b, NoticeKind::BackupFailed, false, title, text))
+    Some(about_backup(b, NotificationKind::BackupFailed, false, title, text))
 }
 
-pub fn drill(b: &Backup, end: End<'_>) -> Option<Draft> {
+pub fn drill(b: &Backup, end: OperationOutcome<'_>) -> Option<Draft> {
     let Err((_, e)) = reason(end)? else { return None };
     let name = &b.cluster_name;
     let (title, means) = match e.kind {
-        mainstay_model::Kind::Integrity => (
+        mainstay_model::ErrorKind::Integrity => (
             format!("{name}: the restore test failed"),
             "The backup cannot be restored and is no longer considered good. Mainstay is making a new backup now. No backup of this \
              cluster is deleted until a restore test passes.",
@@ -180,18 +197,18 @@ pub fn drill(b: &Backup, end: End<'_>) -> Option<Draft> {
     };
     Some(about_backup(
         b,
-        NoticeKind::DrillFailed,
+        NotificationKind::DrillFailed,
         false,
         title,
         format!("Restore test of backup {} of {name}: {}\n{means}", b.id, e.message),
     ))
 }
 
-pub fn restore(r: &Restore, undo: bool, end: End<'_>) -> Option<Draft> {
+pub fn restore(r: &Restore, undo: bool, end: OperationOutcome<'_>) -> Option<Draft> {
     let name = &r.target_name;
     let what = match (undo, r.in_place) {
         (true, _) => {
-            format!("Undoing the restore of {name} that started at {}", r.started_at.in_utc())
+            format!("Undoing the restore of {name} that started at {}", r.started_at.format_utc())
         }
         (false, true) => format!("The restore of backup {} into {name}", r.backup),
         (false, false) => format!("The restore of backup {} as the new cluster {name}", r.backup),
@@ -200,7 +217,7 @@ pub fn restore(r: &Restore, undo: bool, end: End<'_>) -> Option<Draft> {
     restore_draft(r, short, &what, end)
 }
 
-pub fn cluster_copy(r: &Restore, end: End<'_>) -> Option<Draft> {
+pub fn cluster_copy(r: &Restore, end: OperationOutcome<'_>) -> Option<Draft> {
     restore_draft(
         r,
         "creating the copy",
@@ -209,7 +226,7 @@ pub fn cluster_copy(r: &Restore, end: End<'_>) -> Option<Draft> {
     )
 }
 
-fn restore_draft(r: &Restore, short: &str, what: &str, end: End<'_>) -> Option<Draft> {
+fn restore_draft(r: &Restore, short: &str, what: &str, end: OperationOutcome<'_>) -> Option<Draft> {
     let ended = reason(end)?;
     let name = &r.target_name;
     let (title, text) = match &ended {
@@ -225,7 +242,7 @@ fn restore_draft(r: &Restore, short: &str, what: &str, end: End<'_>) -> Option<D
     let cluster = Some(name.clone());
     let object = r.id.to_string();
     Some(Draft {
-        kind: NoticeKind::RestoreDone,
+        kind: NotificationKind::RestoreDone,
         cluster,
         object_kind: "restore",
         object,
@@ -236,10 +253,12 @@ fn restore_draft(r: &Restore, short: &str, what: &str, end: End<'_>) -> Option<D
 }
 
 /// What to do after an operation that did not succeed.
-fn stands(end: End<'_>) -> &'static str {
+fn stands(end: OperationOutcome<'_>) -> &'static str {
     match end {
-        End::Failed(_) => "\nAll changes were rolled back; the data is as it was before.",
-        End::Stuck(_) => {
+        OperationOutcome::Failed(_) => {
+            "\nAll changes were rolled back; the data is as it was before."
+        }
+        OperationOutcome::Stuck(_) => {
             "\nIt needs attention: see `mainstay operation show`, then retry, skip or abandon it."
         }
         _ => "",
@@ -247,7 +266,13 @@ fn stands(end: End<'_>) -> &'static str {
 }
 
 /// For other operations on a cluster, for example `promotion of shop-2` or `resync`.
-pub fn verb(kind: NoticeKind, cluster: &str, id: &str, what: &str, end: End<'_>) -> Option<Draft> {
+pub fn verb(
+    kind: NotificationKind,
+    cluster: &str,
+    id: &str,
+    what: &str,
+    end: OperationOutcome<'_>,
+) -> Option<Draft> {
     let ended = reason(end)?;
     let (title, text) = match &ended {
         Ok(()) => (
@@ -275,11 +300,11 @@ mod tests {
     use super::*;
     use {
         mainstay_model::BackupId, mainstay_model::StorageId, mainstay_model::Time,
-        mainstay_model::backup::Copy,
+        mainstay_model::backup::StoredCopy,
     };
 
     fn made(statuses: &[BackupStatus]) -> Backup {
-        let copy = |s: &BackupStatus| Copy {
+        let copy = |s: &BackupStatus| StoredCopy {
             storage: StorageId::new(),
             storage_name: "far".into(),
             kind: "s3".into(),
@@ -314,22 +339,30 @@ mod tests {
         let e = Error::failed("x".into(), "no space");
         let of = |b: &Backup, end| backup(b, end).map(|d| (d.kind, d.good));
         assert_eq!(
-            of(&made(&[Completed]), End::Succeeded),
-            Some((NoticeKind::BackupSucceeded, true))
+            of(&made(&[Completed]), OperationOutcome::Succeeded),
+            Some((NotificationKind::BackupSucceeded, true))
         );
         assert_eq!(
-            of(&made(&[Completed, Failed]), End::Succeeded),
-            Some((NoticeKind::BackupPartial, false))
+            of(&made(&[Completed, Failed]), OperationOutcome::Succeeded),
+            Some((NotificationKind::BackupPartial, false))
         );
-        let doubtful = Backup { proof: Proof::Suspicious, ..made(&[Completed]) };
-        assert_eq!(of(&doubtful, End::Succeeded), Some((NoticeKind::BackupSucceeded, false)));
+        let doubtful = Backup { verification: Verification::Suspicious, ..made(&[Completed]) };
+        assert_eq!(
+            of(&doubtful, OperationOutcome::Succeeded),
+            Some((NotificationKind::BackupSucceeded, false))
+        );
         let none = Backup { status: Failed, ..made(&[Failed]) };
-        for end in [End::Failed(&e), End::Stuck(&e), End::Succeeded] {
-            assert_eq!(of(&none, end), Some((NoticeKind::BackupFailed, false)), "{end:?}");
+        for end in
+            [OperationOutcome::Failed(&e), OperationOutcome::Stuck(&e), OperationOutcome::Succeeded]
+        {
+            assert_eq!(of(&none, end), Some((NotificationKind::BackupFailed, false)), "{end:?}");
         }
-        assert_eq!((of(&none, End::Cancelled), of(&none, End::Abandoned)), (None, None));
+        assert_eq!(
+            (of(&none, OperationOutcome::Cancelled), of(&none, OperationOutcome::Abandoned)),
+            (None, None)
+        );
         assert!(
-            backup(&made(&[Completed, Failed]), End::Succeeded)
+            backup(&made(&[Completed, Failed]), OperationOutcome::Succeeded)
                 .unwrap()
                 .text
                 .contains("far: far\r\nis away")
@@ -341,19 +374,22 @@ mod tests {
         let b = made(&[BackupStatus::Completed]);
         let bad = Error::integrity("rows differ");
         let away = Error::unavailable("x".into(), "no room");
-        assert!(drill(&b, End::Failed(&bad)).unwrap().title.contains("failed"));
-        assert!(drill(&b, End::Failed(&away)).unwrap().text.contains("unknown"));
-        assert_eq!(drill(&b, End::Succeeded), None);
-        assert_eq!(verification(&b, End::Failed(&away)), None);
-        assert_eq!(verification(&b, End::Failed(&bad)).unwrap().kind, NoticeKind::BackupFailed);
+        assert!(drill(&b, OperationOutcome::Failed(&bad)).unwrap().title.contains("failed"));
+        assert!(drill(&b, OperationOutcome::Failed(&away)).unwrap().text.contains("unknown"));
+        assert_eq!(drill(&b, OperationOutcome::Succeeded), None);
+        assert_eq!(verification(&b, OperationOutcome::Failed(&away)), None);
+        assert_eq!(
+            verification(&b, OperationOutcome::Failed(&bad)).unwrap().kind,
+            NotificationKind::BackupFailed
+        );
     }
 
     #[test]
     fn a_group_is_told_of_as_a_whole() {
         let e = Error::failed(ErrorCode::GroupIncomplete, "billing did not come");
-        assert!(met_nobody(End::Failed(&e)));
-        assert!(!met_nobody(End::Failed(&Error::failed("x".into(), "y"))));
-        assert!(!met_nobody(End::Succeeded));
+        assert!(met_nobody(OperationOutcome::Failed(&e)));
+        assert!(!met_nobody(OperationOutcome::Failed(&Error::failed("x".into(), "y"))));
+        assert!(!met_nobody(OperationOutcome::Succeeded));
         let whole = |status, error: Option<&str>| GroupBackup {
             id: mainstay_model::GroupBackupId::new(),
             project: mainstay_model::ProjectId::new(),
@@ -370,34 +406,37 @@ mod tests {
             schedule: None,
             storages: vec![],
             copy_retention: Default::default(),
-            met: true,
+            is_consistent: true,
             error: error.map(Into::into),
         };
         let done = whole(GroupBackupStatus::Completed, None);
         let partial = whole(GroupBackupStatus::Partial, Some("shop: far: full"));
         let of = |end| group_backup("suite", "gr_1", &done, end).map(|d| (d.kind, d.good));
-        let lacking = group_backup("suite", "gr_1", &partial, End::Succeeded).unwrap();
-        assert!(lacking.kind == NoticeKind::BackupPartial);
+        let lacking = group_backup("suite", "gr_1", &partial, OperationOutcome::Succeeded).unwrap();
+        assert!(lacking.kind == NotificationKind::BackupPartial);
         assert!(!lacking.good);
         assert!(lacking.text.contains("shop: far: full"));
-        assert_eq!(of(End::Succeeded), Some((NoticeKind::BackupSucceeded, true)));
-        assert_eq!(of(End::Failed(&e)), Some((NoticeKind::BackupFailed, false)));
-        assert_eq!(of(End::Cancelled), None);
+        assert_eq!(
+            of(OperationOutcome::Succeeded),
+            Some((NotificationKind::BackupSucceeded, true))
+        );
+        assert_eq!(of(OperationOutcome::Failed(&e)), Some((NotificationKind::BackupFailed, false)));
+        assert_eq!(of(OperationOutcome::Cancelled), None);
     }
 
     #[test]
     fn a_verb_says_what_stands() {
         let e = Error::failed("x".into(), "it broke");
         let of = |end| {
-            verb(NoticeKind::PromotionDone, "shop", "cl_1", "promotion of shop-2", end)
+            verb(NotificationKind::PromotionDone, "shop", "cl_1", "promotion of shop-2", end)
                 .map(|d| (d.good, d.text))
         };
         assert_eq!(
-            of(End::Succeeded).unwrap(),
+            of(OperationOutcome::Succeeded).unwrap(),
             (true, "The promotion of shop-2 of cluster shop succeeded.".into())
         );
-        assert!(of(End::Failed(&e)).unwrap().1.contains("rolled back"));
-        assert!(of(End::Stuck(&e)).unwrap().1.contains("needs attention"));
-        assert_eq!(of(End::Cancelled), None);
+        assert!(of(OperationOutcome::Failed(&e)).unwrap().1.contains("rolled back"));
+        assert!(of(OperationOutcome::Stuck(&e)).unwrap().1.contains("needs attention"));
+        assert_eq!(of(OperationOutcome::Cancelled), None);
     }
 }

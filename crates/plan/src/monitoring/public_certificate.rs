@@ -2,7 +2,7 @@
 
 use mainstay_model::{
     ProjectId, Time,
-    alert::{AlertKind, Condition},
+    alert::{AlertCondition, AlertKind},
 };
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,10 +43,10 @@ impl PublicCertificate {
     }
 
     /// It holds from a failed order until one succeeds.
-    pub fn condition(&self, project: &ProjectId, now: Time) -> Option<Condition> {
+    pub fn condition(&self, project: &ProjectId, now: Time) -> Option<AlertCondition> {
         let object = ("certificate", "public", self.name.as_str());
         self.failure.is_some().then(|| {
-            Condition::of_object(
+            AlertCondition::for_object(
                 project,
                 AlertKind::CertificateOrderFailed,
                 object,

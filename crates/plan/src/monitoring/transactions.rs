@@ -2,16 +2,16 @@
 //! forgotten.
 
 use crate::monitoring::{
-    alert_delays::{Delays, Pending},
+    alert_delays::{Delays, PendingAlerts},
     health::{ClusterHealth, NodeHealth},
 };
 use mainstay_model::{
     Time,
-    alert::{Alert, AlertKind, Condition},
-    cluster::Wanted,
+    alert::{Alert, AlertCondition, AlertKind},
+    cluster::DesiredState,
     health::{HealthReport, LockHolder, SlowSession},
     node::NodeRole,
-    text::count,
+    text::pluralize,
     threshold::{Threshold, Thresholds},
 };
 
@@ -27,18 +27,19 @@ pub fn conditions(
     health: &ClusterHealth,
     held: &Thresholds,
     open: &[Alert],
-    pending: &mut Pending,
+    pending: &mut PendingAlerts,
     now: Time,
-) -> Vec<Condition> {
+) -> Vec<AlertCondition> {
     let mut all = vec![];
-    if health.cluster.wanted != Wanted::Running {
+    if health.cluster.desired_state != DesiredState::Running {
         return all;
     }
     for node in health.nodes.iter().filter(|node| !node.node.is_fenced()) {
         let report = node.seen.health.report.as_deref();
         for kind in KINDS {
             let sentence = report.and_then(|report| problem(kind, health, node, report, held));
-            let alert = open.iter().find(|alert| alert.condition.is(kind, node.node.id.as_str()));
+            let alert =
+                open.iter().find(|alert| alert.condition.is_about(kind, node.node.id.as_str()));
             let is_bad = report.map(|_| sentence.is_some());
             if pending
                 .lasts(
@@ -51,7 +52,7 @@ pub fn conditions(
                 .is_some()
             {
                 let current = sentence.map(|sentence| {
-                    Condition::of_node(&health.cluster, &node.node, kind, sentence)
+                    AlertCondition::for_node(&health.cluster, &node.node, kind, sentence)
                 });
                 all.extend(current.or_else(|| alert.map(|alert| alert.condition.clone())));
             }
@@ -70,9 +71,9 @@ fn problem(
     let cluster = &health.cluster.name;
     let name = &node.node.name;
     let beyond = |slow: Option<SlowSession>, threshold: Threshold| {
-        let minutes = held.value(threshold);
+        let minutes = held.get_or_default(threshold);
         slow.filter(|slow| slow.seconds >= minutes * 60)
-            .map(|slow| (slow, count(minutes, "minute")))
+            .map(|slow| (slow, pluralize(minutes, "minute")))
     };
     match kind {
         AlertKind::LongTransaction => beyond(report.longest_transaction, Threshold::TransactionMinutes).map(|(slow, time)| {
@@ -90,14 +91,14 @@ fn problem(
         }),
         _ => {
             // A replica repeats the prepared transactions of its primary.
-            let minutes = held.value(Threshold::PreparedMinutes);
+            let minutes = held.get_or_default(Threshold::PreparedMinutes);
             let old = report.prepared.iter().find(|prepared| node.role == NodeRole::Primary && prepared.seconds >= Some(minutes * 60))?;
             let database = old.database.as_ref().map(|database| format!(" in database {database}")).unwrap_or_default();
             Some(format!(
                 "the transaction {} on node {name} of cluster {cluster} was prepared more than {} ago, and keeps its locks. Ask its \
                  coordinator how it should end; to roll it back, run `{}`{database}",
                 old.name,
-                count(minutes, "minute"),
+                pluralize(minutes, "minute"),
                 old.rollback
             ))
         }
@@ -191,8 +192,13 @@ mod tests {
                 nodes: vec![checked],
                 is_worked_on: false,
             };
-            let found =
-                conditions(&health, &Thresholds::default(), &[], &mut Pending::default(), at(0));
+            let found = conditions(
+                &health,
+                &Thresholds::default(),
+                &[],
+                &mut PendingAlerts::default(),
+                at(0),
+            );
             assert_eq!(
                 found.iter().map(|condition| condition.kind).collect::<Vec<_>>(),
                 Vec::from_iter(alert),

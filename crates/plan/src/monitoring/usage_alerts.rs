@@ -2,16 +2,16 @@
 
 use crate::{
     monitoring::{
-        alert_delays::{Delays, Pending},
+        alert_delays::{Delays, PendingAlerts},
         health::{ClusterHealth, NodeHealth},
     },
     nodes::stopped_replicas,
 };
 use mainstay_model::{
     ProjectId, Time,
-    alert::{Alert, AlertKind, Condition},
+    alert::{Alert, AlertCondition, AlertKind},
     amount,
-    cluster::{Cluster, Wanted},
+    cluster::{Cluster, DesiredState},
     node::{EngineState, NodeRole},
     threshold::{Threshold, Thresholds},
 };
@@ -22,7 +22,7 @@ pub const KINDS: [AlertKind; 3] =
 
 /// Resource use of a machine in percent; `None` is unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub struct Use {
+pub struct MachineUsage {
     pub processors: Option<f64>,
     pub memory: Option<f64>,
 }
@@ -41,18 +41,18 @@ fn delays(minutes: u64) -> Delays {
 }
 
 fn open_alert<'a>(open: &'a [Alert], kind: AlertKind, object: &str) -> Option<&'a Alert> {
-    open.iter().find(|a| a.condition.is(kind, object))
+    open.iter().find(|a| a.condition.is_about(kind, object))
 }
 
 /// One alert for each project, with the lowest thresholds of its clusters. `name` is the machine's.
 pub fn machine(
     clusters: &[Held<'_>],
     name: &str,
-    used: Use,
+    used: MachineUsage,
     open: &[Alert],
-    pending: &mut Pending,
+    pending: &mut PendingAlerts,
     now: Time,
-) -> Vec<Condition> {
+) -> Vec<AlertCondition> {
     let mut projects: Vec<&ProjectId> =
         clusters.iter().map(|(health, _)| &health.cluster.project).collect();
     projects.sort();
@@ -61,8 +61,9 @@ pub fn machine(
     for project in projects {
         let own: Vec<&Held<'_>> =
             clusters.iter().filter(|(health, _)| &health.cluster.project == project).collect();
-        let lowest =
-            |threshold| own.iter().map(|(_, held)| held.value(threshold)).min().unwrap_or(100);
+        let lowest = |threshold| {
+            own.iter().map(|(_, held)| held.get_or_default(threshold)).min().unwrap_or(100)
+        };
         for (kind, threshold, used, what) in [
             (AlertKind::CpuHigh, Threshold::CpuPercent, used.processors, "CPU"),
             (
@@ -102,8 +103,8 @@ fn of_machine(
     object: String,
     clusters: &[&Held<'_>],
     sentence: String,
-) -> Condition {
-    Condition {
+) -> AlertCondition {
+    AlertCondition {
         project: project.clone(),
         kind,
         object_kind: "machine".into(),
@@ -120,9 +121,9 @@ fn of_machine(
 pub fn lagging(
     clusters: &[Held<'_>],
     open: &[Alert],
-    pending: &mut Pending,
+    pending: &mut PendingAlerts,
     now: Time,
-) -> Vec<Condition> {
+) -> Vec<AlertCondition> {
     let replicas = clusters.iter().flat_map(|(health, held)| {
         let replicas = health.nodes.iter().filter(|n| n.role == NodeRole::Replica);
         replicas.map(move |node| (*health, node, held))
@@ -138,7 +139,7 @@ pub fn lagging(
         let kind = AlertKind::ReplicationLag;
         let id = node.node.id.as_str();
         let told = open_alert(open, kind, id);
-        let usual = delays(held.value(Threshold::LagMinutes));
+        let usual = delays(held.get_or_default(Threshold::LagMinutes));
         let delays = if error.is_some() || node.seen.is_ahead {
             Delays { raise: STOPPED_SECONDS, ..usual }
         } else {
@@ -167,15 +168,15 @@ pub fn lagging(
 /// `None` if unknown. A node that is down has an alert of its own.
 fn is_behind(cluster: &Cluster, node: &NodeHealth, held: &Thresholds) -> Option<bool> {
     let seen = &node.seen;
-    if cluster.wanted != Wanted::Running {
+    if cluster.desired_state != DesiredState::Running {
         return Some(false);
     }
     if seen.state != EngineState::Ready || node.node.phase.is_some() {
         return None;
     }
-    let bytes = seen.lag_bytes.map(|bytes| bytes > held.value(Threshold::LagBytes));
+    let bytes = seen.lag_bytes.map(|bytes| bytes > held.get_or_default(Threshold::LagBytes));
     let seconds =
-        seen.lag_seconds.map(|seconds| seconds > held.value(Threshold::LagSeconds) as f64);
+        seen.lag_seconds.map(|seconds| seconds > held.get_or_default(Threshold::LagSeconds) as f64);
     match (seen.link_up, bytes, seconds) {
         (Some(false), ..) => Some(true),
         (_, None, None) => None,
@@ -183,30 +184,30 @@ fn is_behind(cluster: &Cluster, node: &NodeHealth, held: &Thresholds) -> Option<
     }
 }
 
-fn ahead(cluster: &Cluster, node: &NodeHealth) -> Condition {
+fn ahead(cluster: &Cluster, node: &NodeHealth) -> AlertCondition {
     let cluster_name = cluster.name.as_str();
     let name = &node.node.name;
-    let hint = mainstay_model::remedy::hint(cluster_name);
+    let hint = mainstay_model::remedy::repair_hint(cluster_name);
     let sentence = format!(
         "the replica {name} of cluster {cluster_name} has writes that the primary lacks; {hint}"
     );
-    Condition::of_node(cluster, &node.node, AlertKind::ReplicationLag, sentence)
+    AlertCondition::for_node(cluster, &node.node, AlertKind::ReplicationLag, sentence)
 }
 
-fn stopped(cluster: &Cluster, node: &NodeHealth, error: &str) -> Condition {
+fn stopped(cluster: &Cluster, node: &NodeHealth, error: &str) -> AlertCondition {
     let cluster_name = &cluster.name;
     let name = &node.node.name;
     let sentence = format!(
         "the replica {name} of cluster {cluster_name} has stopped and will not catch up: {error}. Its data is old, so the read-only \
          endpoint sends it no clients; {}",
-        mainstay_model::remedy::hint(cluster_name.as_str())
+        mainstay_model::remedy::repair_hint(cluster_name.as_str())
     );
-    Condition::of_node(cluster, &node.node, AlertKind::ReplicationLag, sentence)
+    AlertCondition::for_node(cluster, &node.node, AlertKind::ReplicationLag, sentence)
 }
 
-fn behind(cluster: &Cluster, node: &NodeHealth, held: &Thresholds, since: Time) -> Condition {
-    let bytes = amount::about(held.value(Threshold::LagBytes));
-    let seconds = held.value(Threshold::LagSeconds);
+fn behind(cluster: &Cluster, node: &NodeHealth, held: &Thresholds, since: Time) -> AlertCondition {
+    let bytes = amount::approximate_size(held.get_or_default(Threshold::LagBytes));
+    let seconds = held.get_or_default(Threshold::LagSeconds);
     let how = match node.seen.link_up {
         Some(false) => "has not been connected to the primary".into(),
         _ => format!("has been more than {bytes} or {seconds} s behind the primary"),
@@ -217,13 +218,13 @@ fn behind(cluster: &Cluster, node: &NodeHealth, held: &Thresholds, since: Time) 
         "the replica {} of cluster {name} {how} since {since}: promoting it now would lose data. `mainstay node list {name}` shows how \
          far it is behind, and {}",
         node.name,
-        mainstay_model::remedy::hint(name.as_str())
+        mainstay_model::remedy::repair_hint(name.as_str())
     );
-    Condition {
+    AlertCondition {
         object_kind: "node".into(),
         object: node.id.to_string(),
         object_name: node.name.clone(),
-        ..Condition::of_cluster(cluster, AlertKind::ReplicationLag, sentence)
+        ..AlertCondition::for_cluster(cluster, AlertKind::ReplicationLag, sentence)
     }
 }
 
@@ -231,18 +232,18 @@ fn behind(cluster: &Cluster, node: &NodeHealth, held: &Thresholds, since: Time) 
 mod tests {
     use super::*;
     use crate::monitoring::health::tests::{at, cluster, node};
-    use mainstay_model::node::Observed;
+    use mainstay_model::node::NodeObservation;
 
     fn health(nodes: Vec<NodeHealth>) -> ClusterHealth {
         ClusterHealth { cluster: cluster("running", None), nodes, is_worked_on: false }
     }
 
     /// After how many minutes of constant use there is an alert.
-    fn minutes(used: Use, thresholds: &[(&str, u64)]) -> Option<i64> {
+    fn minutes(used: MachineUsage, thresholds: &[(&str, u64)]) -> Option<i64> {
         let mut held = Thresholds::default();
         thresholds.iter().for_each(|(name, value)| held.set(name, Some(*value)).unwrap());
         let health = health(vec![]);
-        let mut pending = Pending::default();
+        let mut pending = PendingAlerts::default();
         let one = [(&health, held)];
         (0..40).find(|minute| {
             !machine(&one, "vm", used, &[], &mut pending, at(minute * 60)).is_empty()
@@ -251,7 +252,7 @@ mod tests {
 
     #[test]
     fn a_machine_at_its_limits_for_a_quarter_of_an_hour() {
-        let used = |processors, memory| Use { processors, memory };
+        let used = |processors, memory| MachineUsage { processors, memory };
         assert_eq!(minutes(used(Some(91.0), None), &[]), Some(15));
         assert_eq!(minutes(used(None, Some(91.0)), &[]), Some(15));
         assert_eq!(minutes(used(Some(90.0), Some(89.0)), &[]), None);
@@ -268,7 +269,7 @@ mod tests {
         replica.seen.link_up = Some(false);
         replica.seen.apply_error = Some("Duplicate entry".into());
         let health = health(vec![replica]);
-        let mut pending = Pending::default();
+        let mut pending = PendingAlerts::default();
         let clusters = [(&health, Thresholds::default())];
         let raised = (0..60).find_map(|seconds| {
             Some((seconds, lagging(&clusters, &[], &mut pending, at(seconds)).pop()?))
@@ -292,14 +293,14 @@ mod tests {
             (None, None, None, None),
         ] {
             let replica = node(NodeRole::Replica, None, EngineState::Ready);
-            let seen = Observed { link_up, lag_bytes, lag_seconds, ..replica.seen.clone() };
+            let seen = NodeObservation { link_up, lag_bytes, lag_seconds, ..replica.seen.clone() };
             let health = health(vec![NodeHealth { seen, ..replica }]);
             assert_eq!(
                 is_behind(&health.cluster, &health.nodes[0], &Thresholds::default()),
                 behind,
                 "{link_up:?} {lag_bytes:?} {lag_seconds:?}"
             );
-            let mut pending = Pending::default();
+            let mut pending = PendingAlerts::default();
             let clusters = [(&health, Thresholds::default())];
             let after = (0..20)
                 .find(|minute| !lagging(&clusters, &[], &mut pending, at(minute * 60)).is_empty());

@@ -2,22 +2,22 @@
 
 use mainstay_model::{
     NodeId,
-    node::{EngineState, Node, NodeRole, Observed},
+    node::{EngineState, Node, NodeObservation, NodeRole},
 };
 
 /// A connected replica only seems ahead, as the two are not probed at the same moment.
-pub fn is_ahead(id: &NodeId, replica: &Observed, primary: &Observed) -> bool {
+pub fn is_ahead(id: &NodeId, replica: &NodeObservation, primary: &NodeObservation) -> bool {
     let lead = primary
         .position
         .as_ref()
         .zip(replica.position.as_ref())
-        .and_then(|(primary, replica)| primary.behind(replica));
+        .and_then(|(primary, replica)| primary.bytes_behind(replica));
     primary.held_back_for.contains(id) || replica.link_up == Some(false) && lead > Some(0)
 }
 
 /// Whether a node that should be a replica accepts writes. Positions cannot tell whether it has
 /// any, as the histories have parted.
-pub fn is_writable_replica(role: NodeRole, node: &Node, seen: &Observed) -> bool {
+pub fn is_writable_replica(role: NodeRole, node: &Node, seen: &NodeObservation) -> bool {
     role == NodeRole::Replica
         && !node.is_fenced()
         && seen.state == EngineState::Ready
@@ -34,7 +34,7 @@ pub fn how_to_save_writes(node: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use mainstay_model::{Time, node::Position};
+    use mainstay_model::{Time, node::WalPosition};
 
     #[test]
     fn a_replica_that_accepts_writes_is_told_from_all_other_nodes() {
@@ -66,7 +66,11 @@ mod tests {
                 phase,
                 created_at: Time(0),
             };
-            let seen = Observed { state, role: Some(seen_role), ..Observed::unknown(Time(0), "") };
+            let seen = NodeObservation {
+                state,
+                role: Some(seen_role),
+                ..NodeObservation::unknown(Time(0), "")
+            };
             assert_eq!(
                 is_writable_replica(role, &node, &seen),
                 expected,
@@ -78,10 +82,10 @@ mod tests {
     #[test]
     fn a_replica_is_ahead_if_it_is_cut_off_with_more_or_the_primary_is_held_back_for_it() {
         let id = NodeId::new();
-        let at = |history: &str, bytes, link_up| Observed {
-            position: Some(Position::in_bytes(history, "", bytes)),
+        let at = |history: &str, bytes, link_up| NodeObservation {
+            position: Some(WalPosition::from_bytes(history, "", bytes)),
             link_up,
-            ..Observed::unknown(Time(0), "")
+            ..NodeObservation::unknown(Time(0), "")
         };
         for (history, bytes, link_up, expected) in [
             ("h", 101, false, true),
@@ -95,11 +99,11 @@ mod tests {
                 "{history} {bytes} {link_up}"
             );
         }
-        let unknown = Observed::unknown(Time(0), "");
+        let unknown = NodeObservation::unknown(Time(0), "");
         assert!(is_ahead(
             &id,
             &unknown,
-            &Observed { held_back_for: vec![id.clone()], ..unknown.clone() }
+            &NodeObservation { held_back_for: vec![id.clone()], ..unknown.clone() }
         ));
         assert!(!is_ahead(&id, &at("h", 101, Some(false)), &unknown));
     }

@@ -1,12 +1,12 @@
 //! Decides whether a node can be promoted, and whether a backup can read from it.
 
-pub use mainstay_model::output::{Loss, stopped_applying};
+pub use mainstay_model::output::{DataLoss, apply_error_message};
 
 use crate::clusters::status::STALE_SECONDS;
 use mainstay_model::{
     Error, ErrorCode, NodeId, Result, Time,
     cluster::Cluster,
-    node::{EngineState, Node, NodeRole, Observed, Position},
+    node::{EngineState, Node, NodeObservation, NodeRole, WalPosition},
 };
 use std::cmp::Reverse;
 
@@ -29,8 +29,8 @@ pub fn is_about_loss(refused: &Error) -> bool {
 /// An error with numbers if the node is unhealthy, too far behind, or has another history.
 pub fn may_promote(
     name: &str,
-    candidate: &Observed,
-    primary: &Observed,
+    candidate: &NodeObservation,
+    primary: &NodeObservation,
     max_lag: u64,
 ) -> Result<u64> {
     let refuse = |code: ErrorCode, why: String| {
@@ -51,7 +51,7 @@ pub fn may_promote(
     if let Some(error) = &candidate.apply_error {
         return refuse(
             ErrorCode::CandidateDisconnected,
-            format!("{}{ANYWAY}", stopped_applying(error)),
+            format!("{}{ANYWAY}", apply_error_message(error)),
         );
     }
     if primary.state != EngineState::Ready {
@@ -73,7 +73,7 @@ pub fn may_promote(
             format!("its replication position is unknown{ANYWAY}"),
         );
     };
-    match theirs.behind(ours) {
+    match theirs.bytes_behind(ours) {
         None => refuse(
             ErrorCode::CandidateDiverged,
             format!(
@@ -90,15 +90,15 @@ pub fn may_promote(
 }
 
 /// The primary's position when it was last known, and when that was.
-pub type LastKnown = (Position, Time);
+pub type LastKnown = (WalPosition, Time);
 
 /// What may be lost if the node is promoted; an error if it cannot be promoted at all.
 pub fn may_force(
     node: &Node,
-    candidate: &Observed,
+    candidate: &NodeObservation,
     primary: Option<&LastKnown>,
     now: Time,
-) -> Result<Loss> {
+) -> Result<DataLoss> {
     let refuse = |code: ErrorCode, why: String| {
         Err(Error::conflict(code, format!("{} cannot be promoted: {why}", node.name)))
     };
@@ -121,10 +121,10 @@ pub fn may_force(
         );
     }
     let here = candidate.position.as_ref();
-    Ok(Loss {
+    Ok(DataLoss {
         bytes: here
             .zip(primary)
-            .and_then(|(here, (there, _))| here.behind(there))
+            .and_then(|(here, (there, _))| here.bytes_behind(there))
             .filter(|_| candidate.apply_error.is_none()),
         seconds: primary.map(|(_, at)| now.seconds_since(*at).max(0.0)),
         primary: primary.map(|(p, _)| p.text.clone()),
@@ -138,7 +138,7 @@ pub fn may_force(
 /// Whether the node may be started and promoted whatever its role is: it has data, and either the
 /// records do not say which node has the right data, or neither the primary nor a replica can
 /// serve. `looks` are all nodes with their probes.
-pub fn may_reinstate(cluster: &Cluster, node: &Node, looks: &[(&Node, Observed)]) -> bool {
+pub fn may_reinstate(cluster: &Cluster, node: &Node, looks: &[(&Node, NodeObservation)]) -> bool {
     let seen_of =
         |id: &NodeId| looks.iter().find(|(other, _)| other.id == *id).map(|(_, seen)| seen);
     let (Some(seen), Some(primary)) =
@@ -147,27 +147,29 @@ pub fn may_reinstate(cluster: &Cluster, node: &Node, looks: &[(&Node, Observed)]
         return false;
     };
     if cluster.has_own_failover()
-        || seen.lacks_data()
+        || seen.needs_data()
         || !matches!(seen.state, EngineState::Ready | EngineState::Stopped)
     {
         return false;
     }
     let is_read_only =
         primary.state == EngineState::Ready && primary.role == Some(NodeRole::Replica);
-    let is_down = !primary.serves() && cluster.primary.as_ref() != Some(&node.id);
+    let is_down = !primary.is_serving() && cluster.primary.as_ref() != Some(&node.id);
     let all: Vec<_> = looks.iter().map(|(node, seen)| (*node, seen)).collect();
     cluster.setup.interrupted_by.is_some() || is_read_only || is_down && best(&all).is_none()
 }
 
 /// Of the replicas that answer, the one with the most of the primary's data. One that has stopped
 /// applying comes last.
-pub fn best<'n, 'o>(replicas: &[(&'n Node, &'o Observed)]) -> Option<(&'n Node, &'o Observed)> {
-    let is_able = |(node, seen): &(&Node, &Observed)| {
+pub fn best<'n, 'o>(
+    replicas: &[(&'n Node, &'o NodeObservation)],
+) -> Option<(&'n Node, &'o NodeObservation)> {
+    let is_able = |(node, seen): &(&Node, &NodeObservation)| {
         node.phase.is_none()
             && seen.state == EngineState::Ready
             && seen.role == Some(NodeRole::Replica)
     };
-    let rank = |(node, seen): &(&Node, &Observed)| {
+    let rank = |(node, seen): &(&Node, &NodeObservation)| {
         (
             seen.apply_error.is_none(),
             seen.position.as_ref().map(|position| position.bytes),
@@ -182,8 +184,8 @@ pub fn best<'n, 'o>(replicas: &[(&'n Node, &'o Observed)]) -> Option<(&'n Node, 
 /// behind.
 pub fn no_better(
     cluster: &str,
-    (node, seen): (&Node, &Observed),
-    replicas: &[(&Node, &Observed)],
+    (node, seen): (&Node, &NodeObservation),
+    replicas: &[(&Node, &NodeObservation)],
     max_lag: u64,
 ) -> Result<()> {
     let comparable: Vec<_> = replicas
@@ -198,7 +200,7 @@ pub fn no_better(
     };
     let tolerated = if seen.link_up == Some(true) { max_lag } else { 0 };
     let why = match (&seen.apply_error, behind(seen, theirs)) {
-        (Some(error), _) => stopped_applying(error),
+        (Some(error), _) => apply_error_message(error),
         (None, Some(bytes)) if bytes > tolerated => {
             format!("{} has writes that it lacks", better.name)
         }
@@ -211,18 +213,18 @@ pub fn no_better(
     Err(Error::conflict(ErrorCode::BetterCandidate, sentence))
 }
 
-fn behind(node: &Observed, other: &Observed) -> Option<u64> {
-    node.position.as_ref()?.behind(other.position.as_ref()?)
+fn behind(node: &NodeObservation, other: &NodeObservation) -> Option<u64> {
+    node.position.as_ref()?.bytes_behind(other.position.as_ref()?)
 }
 
-fn detail(o: &Observed) -> String {
+fn detail(o: &NodeObservation) -> String {
     o.detail.as_ref().map(|d| format!(" ({d})")).unwrap_or_default()
 }
 
 /// Replicas that get no reads: those that are known to be disconnected, while another one is known
 /// to be connected.
-pub fn outdated(replicas: &[(&Node, Observed)], now: Time) -> Vec<NodeId> {
-    let link = |seen: &Observed| {
+pub fn outdated(replicas: &[(&Node, NodeObservation)], now: Time) -> Vec<NodeId> {
+    let link = |seen: &NodeObservation| {
         seen.link_up.filter(|_| {
             seen.state == EngineState::Ready && now.seconds_since(seen.at) <= STALE_SECONDS
         })
@@ -238,11 +240,11 @@ pub fn outdated(replicas: &[(&Node, Observed)], now: Time) -> Vec<NodeId> {
 
 /// Whether the replica is connected and has the primary's history, so that a backup can read from
 /// it.
-pub fn may_capture(replica: &Observed, primary: &Observed) -> bool {
+pub fn may_capture(replica: &NodeObservation, primary: &NodeObservation) -> bool {
     replica.state == EngineState::Ready
         && replica.role == Some(NodeRole::Replica)
         && replica.link_up == Some(true)
-        && matches!((&replica.position, &primary.position), (Some(r), Some(p)) if r.behind(p).is_some())
+        && matches!((&replica.position, &primary.position), (Some(r), Some(p)) if r.bytes_behind(p).is_some())
 }
 
 #[cfg(test)]
@@ -250,15 +252,21 @@ mod tests {
     use super::*;
     use mainstay_model::node::PositionUnit;
 
-    fn look(state: EngineState, role: NodeRole, link: bool, history: &str, bytes: u64) -> Observed {
-        let position = Some(Position::in_bytes(history, bytes.to_string(), bytes));
-        Observed {
+    fn look(
+        state: EngineState,
+        role: NodeRole,
+        link: bool,
+        history: &str,
+        bytes: u64,
+    ) -> NodeObservation {
+        let position = Some(WalPosition::from_bytes(history, bytes.to_string(), bytes));
+        NodeObservation {
             state,
             role: Some(role),
             link_up: Some(link),
             position,
             detail: None,
-            ..Observed::unknown(Time(0), "")
+            ..NodeObservation::unknown(Time(0), "")
         }
     }
 
@@ -301,7 +309,7 @@ mod tests {
             created_at: Time(0),
         };
         let known = |history: &str, bytes: u64| {
-            (Position::in_bytes(history, bytes.to_string(), bytes), Time(0))
+            (WalPosition::from_bytes(history, bytes.to_string(), bytes), Time(0))
         };
         let here = look(Ready, Replica, false, "h", 900);
         let now = Time(0).plus_seconds(40);
@@ -310,21 +318,21 @@ mod tests {
         let some = said(Some(&known("h", 1000)));
         assert_eq!((some.bytes, some.seconds), (Some(100), Some(40.0)));
         assert_eq!(
-            some.sentence("abc-2"),
+            some.warning("abc-2"),
             "100 bytes will be lost: abc-2 is at 900, the primary was at 1000 when it was last seen, 40 seconds ago; later writes may be \
              lost"
         );
-        let counted = Loss { unit: PositionUnit::Transactions, bytes: Some(4 * 1024), ..some };
-        assert!(counted.sentence("abc-2").starts_with("4 transactions will be lost"));
-        assert!(counted.outcome().starts_with("4 transactions"));
+        let counted = DataLoss { unit: PositionUnit::Transactions, bytes: Some(4 * 1024), ..some };
+        assert!(counted.warning("abc-2").starts_with("4 transactions will be lost"));
+        assert!(counted.outcome_message().starts_with("4 transactions"));
         assert!(
             said(Some(&known("h", 900)))
-                .sentence("abc-2")
+                .warning("abc-2")
                 .starts_with("the data loss is unknown: abc-2 has everything")
         );
         for unknown in [said(Some(&known("other", 1000))), said(None)] {
             assert!(unknown.bytes.is_none());
-            assert!(unknown.sentence("abc-2").starts_with("the data loss is unknown"));
+            assert!(unknown.warning("abc-2").starts_with("the data loss is unknown"));
         }
         for (node, seen, code) in [
             (node(Some(mainstay_model::node::NodeStatus::Fenced)), here.clone(), "fenced"),
@@ -346,8 +354,10 @@ mod tests {
             serde_json::from_value(value).unwrap()
         };
         let at = |link, bytes| look(Ready, Replica, link, "h", bytes);
-        let broken =
-            |bytes| Observed { apply_error: Some("Duplicate entry".into()), ..at(false, bytes) };
+        let broken = |bytes| NodeObservation {
+            apply_error: Some("Duplicate entry".into()),
+            ..at(false, bytes)
+        };
         let chosen = node(2);
         let other = node(3);
         for (what, seen, theirs, refusal) in [
@@ -391,7 +401,7 @@ mod tests {
         )
         .unwrap();
         assert!(loss.bytes.is_none(), "{loss:?}");
-        assert!(loss.sentence("shop-2").contains("Duplicate entry"), "{loss:?}");
+        assert!(loss.warning("shop-2").contains("Duplicate entry"), "{loss:?}");
     }
 
     #[test]

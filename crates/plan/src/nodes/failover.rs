@@ -7,10 +7,10 @@
 //!
 //! Refused settings cause no failover: the node starts with its previous settings instead.
 
-use crate::nodes::candidate::{LastKnown, best, may_force, stopped_applying};
+use crate::nodes::candidate::{LastKnown, apply_error_message, best, may_force};
 use mainstay_model::{
     NodeId, Time,
-    node::{Node, Observed},
+    node::{Node, NodeObservation},
     remedy,
 };
 
@@ -34,14 +34,14 @@ pub struct Outage {
 
 impl Outage {
     /// Starts with the first probe of a primary.
-    pub fn new(seen: &Observed) -> Outage {
+    pub fn new(seen: &NodeObservation) -> Outage {
         Outage { before: seen.crashes.unwrap_or_default(), ..Outage::default() }
     }
 
     /// Adds the result of another probe.
-    pub fn note(&mut self, seen: &Observed, now: Time) {
+    pub fn note(&mut self, seen: &NodeObservation, now: Time) {
         let Some(crashes) = seen.crashes else { return };
-        if seen.serves() || crashes < self.before {
+        if seen.is_serving() || crashes < self.before {
             *self = Outage::new(seen);
         } else if crashes > self.before {
             self.failed_starts = crashes - self.before - 1;
@@ -69,12 +69,12 @@ impl Outage {
 
 pub struct Candidate<'a> {
     pub node: &'a Node,
-    pub seen: Observed,
+    pub seen: NodeObservation,
     /// On the disk of its data.
     pub free_bytes: Option<u64>,
 }
 
-pub struct Facts<'a> {
+pub struct FailoverFacts<'a> {
     pub cluster: &'a str,
     /// Whether automatic failover is enabled.
     pub is_on: bool,
@@ -91,7 +91,7 @@ pub struct Facts<'a> {
 }
 
 #[derive(Debug, PartialEq)]
-pub enum Decision<'a> {
+pub enum FailoverDecision<'a> {
     /// The primary works, is being started again, or its state is unknown.
     Wait,
     Promote(&'a Node),
@@ -99,10 +99,10 @@ pub enum Decision<'a> {
     Tell(String),
 }
 
-pub fn decide<'a>(f: &Facts<'a>) -> Decision<'a> {
+pub fn decide<'a>(f: &FailoverFacts<'a>) -> FailoverDecision<'a> {
     let is_final = f.outage.is_final(f.now);
     if !is_final && f.outage.held_back_for.is_empty() {
-        return Decision::Wait;
+        return FailoverDecision::Wait;
     }
     let able = f.candidates.iter().map(|c| may_take_over(f, c).map(|()| (c.node, &c.seen)));
     let (able, unable): (Vec<_>, Vec<_>) = able.partition(Result::is_ok);
@@ -111,20 +111,20 @@ pub fn decide<'a>(f: &Facts<'a>) -> Decision<'a> {
     let why = match chosen {
         _ if !f.is_on => "automatic failover is turned off".into(),
         _ if lately => "the last automatic failover was less than 10 minutes ago".into(),
-        Some(node) => return Decision::Promote(node),
+        Some(node) => return FailoverDecision::Promote(node),
         // The replica may be starting too.
-        None if !is_final => return Decision::Wait,
+        None if !is_final => return FailoverDecision::Wait,
         None if unable.is_empty() => "no replica is connected to it".into(),
         None => unable.into_iter().filter_map(Result::err).collect::<Vec<_>>().join("; "),
     };
-    Decision::Tell(without_failover(f, &why))
+    FailoverDecision::Tell(without_failover(f, &why))
 }
 
 /// The error says why the replica cannot take over automatically.
-fn may_take_over(f: &Facts, c: &Candidate) -> Result<(), String> {
+fn may_take_over(f: &FailoverFacts, c: &Candidate) -> Result<(), String> {
     let name = &c.node.name;
     if let Some(error) = &c.seen.apply_error {
-        return Err(format!("{name} cannot take over, as {}", stopped_applying(error)));
+        return Err(format!("{name} cannot take over, as {}", apply_error_message(error)));
     }
     if f.outage.has_better_than(c.node) {
         return Err(format!("another replica has more than {name}"));
@@ -143,7 +143,7 @@ fn may_take_over(f: &Facts, c: &Candidate) -> Result<(), String> {
     }
 }
 
-fn without_failover(f: &Facts, why: &str) -> String {
+fn without_failover(f: &FailoverFacts, why: &str) -> String {
     let cluster = f.cluster;
     let primary = &f.primary.name;
     let what = if f.outage.held_back_for.is_empty() {
@@ -153,7 +153,7 @@ fn without_failover(f: &Facts, why: &str) -> String {
     };
     format!(
         "{primary}, the primary of {cluster}, {what}. No automatic failover: {why}. {}",
-        remedy::hint(cluster)
+        remedy::repair_hint(cluster)
     )
 }
 
@@ -161,14 +161,14 @@ fn without_failover(f: &Facts, why: &str) -> String {
 pub fn outcome(cluster: &str, (old, cause): (&str, &str), new: &str, lost: &str) -> String {
     format!(
         "{old} {cause}; {new} is now the primary of {cluster}. {lost}. {old} is fenced, and its files are left as they are; {}",
-        remedy::hint(cluster)
+        remedy::repair_hint(cluster)
     )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use mainstay_model::node::{EngineState, NodeRole, Position};
+    use mainstay_model::node::{EngineState, NodeRole, WalPosition};
 
     const MAX: u64 = 1000;
 
@@ -184,20 +184,24 @@ mod tests {
         serde_json::from_value(value).unwrap()
     }
 
-    fn seen(state: EngineState, crashes: Option<u32>, second: i64) -> Observed {
-        Observed { state, crashes, ..Observed::unknown(at(second), "") }
+    fn seen(state: EngineState, crashes: Option<u32>, second: i64) -> NodeObservation {
+        NodeObservation { state, crashes, ..NodeObservation::unknown(at(second), "") }
     }
 
-    fn position(history: &str, bytes: u64) -> Position {
-        Position::in_bytes(history, bytes.to_string(), bytes)
+    fn position(history: &str, bytes: u64) -> WalPosition {
+        WalPosition::from_bytes(history, bytes.to_string(), bytes)
     }
 
-    fn replica(history: &str, bytes: u64) -> Observed {
+    fn replica(history: &str, bytes: u64) -> NodeObservation {
         let position = Some(position(history, bytes));
-        Observed { role: Some(NodeRole::Replica), position, ..seen(EngineState::Ready, Some(0), 0) }
+        NodeObservation {
+            role: Some(NodeRole::Replica),
+            position,
+            ..seen(EngineState::Ready, Some(0), 0)
+        }
     }
 
-    fn outage(looks: &[Observed]) -> Outage {
+    fn outage(looks: &[NodeObservation]) -> Outage {
         let mut outage = Outage::new(&looks[0]);
         looks.iter().for_each(|look| outage.note(look, look.at));
         outage
@@ -279,18 +283,18 @@ mod tests {
     fn only_the_replica_that_a_primary_is_held_back_for_takes_over() {
         let primary = node(1);
         let nodes = [node(2), node(3)];
-        let held = Observed {
+        let held = NodeObservation {
             held_back_for: vec![nodes[1].id.clone()],
             ..seen(EngineState::Crashed, Some(0), 0)
         };
-        let decision = |best: Observed, is_on, second| {
+        let decision = |best: NodeObservation, is_on, second| {
             let candidates = nodes
                 .iter()
                 .zip([replica("h", 700), best])
                 .map(|(node, seen)| Candidate { node, seen, free_bytes: Some(1 << 40) });
             let outage = outage(std::slice::from_ref(&held));
             let candidates = candidates.collect();
-            decide(&Facts {
+            decide(&FailoverFacts {
                 cluster: "shop",
                 is_on,
                 last: None,
@@ -303,13 +307,13 @@ mod tests {
             })
         };
         let starting = || seen(EngineState::Starting, Some(0), 0);
-        assert_eq!(decision(replica("h", 800), true, 0), Decision::Promote(&nodes[1]));
-        assert_eq!(decision(starting(), true, 5), Decision::Wait);
+        assert_eq!(decision(replica("h", 800), true, 0), FailoverDecision::Promote(&nodes[1]));
+        assert_eq!(decision(starting(), true, 5), FailoverDecision::Wait);
         assert!(
-            matches!(decision(starting(), true, 11), Decision::Tell(text) if text.contains("held back") && !text.contains("promote shop"))
+            matches!(decision(starting(), true, 11), FailoverDecision::Tell(text) if text.contains("held back") && !text.contains("promote shop"))
         );
         assert!(
-            matches!(decision(replica("h", 800), false, 0), Decision::Tell(text) if text.contains("turned off"))
+            matches!(decision(replica("h", 800), false, 0), FailoverDecision::Tell(text) if text.contains("turned off"))
         );
     }
 
@@ -326,7 +330,7 @@ mod tests {
         let once = (true, Some(at(-700)));
         let known = Some((position("h", 900), at(0)));
         let stopped = seen(EngineState::Stopped, Some(0), 0);
-        let one = |seen: Observed, free_bytes| vec![(&nodes[0], seen, free_bytes)];
+        let one = |seen: NodeObservation, free_bytes| vec![(&nodes[0], seen, free_bytes)];
         let both = vec![(&nodes[0], replica("h", 700), room), (&nodes[1], replica("h", 800), room)];
         let cases = [
             (on, &known, one(replica("h", 900), room), Ok("shop-2")),
@@ -337,7 +341,10 @@ mod tests {
                 on,
                 &known,
                 one(
-                    Observed { apply_error: Some("Duplicate entry".into()), ..replica("h", 900) },
+                    NodeObservation {
+                        apply_error: Some("Duplicate entry".into()),
+                        ..replica("h", 900)
+                    },
                     room,
                 ),
                 Err("Duplicate entry"),
@@ -372,7 +379,7 @@ mod tests {
                 .into_iter()
                 .map(|(node, seen, free_bytes)| Candidate { node, seen, free_bytes })
                 .collect();
-            let facts = Facts {
+            let facts = FailoverFacts {
                 cluster: "shop",
                 is_on,
                 last,
@@ -384,8 +391,8 @@ mod tests {
                 now: at(2),
             };
             match (decide(&facts), expected) {
-                (Decision::Promote(node), Ok(name)) => assert_eq!(node.name, name),
-                (Decision::Tell(said), Err(why)) => assert!(said.contains(why), "{said}"),
+                (FailoverDecision::Promote(node), Ok(name)) => assert_eq!(node.name, name),
+                (FailoverDecision::Tell(said), Err(why)) => assert!(said.contains(why), "{said}"),
                 (other, _) => panic!("{other:?} instead of {expected:?}"),
             }
         }
@@ -397,7 +404,7 @@ mod tests {
         let other = node(2);
         let candidates =
             vec![Candidate { node: &other, seen: replica("h", 1), free_bytes: Some(0) }];
-        let facts = Facts {
+        let facts = FailoverFacts {
             cluster: "shop",
             is_on: true,
             last: None,
@@ -411,7 +418,7 @@ mod tests {
             max_loss_bytes: MAX,
             now: at(2),
         };
-        let Decision::Tell(said) = decide(&facts) else { panic!("it was decided") };
+        let FailoverDecision::Tell(said) = decide(&facts) else { panic!("it was decided") };
         assert_eq!(
             said,
             "shop-1, the primary of shop, crashed and does not start again. No automatic failover: the disk of shop-2 is full. \

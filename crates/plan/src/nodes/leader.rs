@@ -3,9 +3,9 @@
 
 use mainstay_model::{
     HostId, NodeId, Time,
-    cluster::{Cluster, Wanted},
+    cluster::{Cluster, DesiredState},
     fleet::Host,
-    leader::{Key, Phase, Replaced, Replication, Timeline},
+    leader::{FailoverTimings, LeaderPhase, LeaderRecord, ReplacedPrimary, ReplicationMode},
     node::{Node, PositionUnit},
     remedy,
 };
@@ -27,11 +27,11 @@ pub fn etcd_members(able: &[&Host], now: &[HostId]) -> Vec<HostId> {
     chosen.into_iter().map(|host| host.id.clone()).collect()
 }
 
-pub fn replication(cluster: &Cluster, can_wait: bool) -> Replication {
+pub fn replication(cluster: &Cluster, can_wait: bool) -> ReplicationMode {
     cluster.setup.replication.filter(|_| can_wait).unwrap_or(if can_wait {
-        Replication::Sync
+        ReplicationMode::Sync
     } else {
-        Replication::Async
+        ReplicationMode::Async
     })
 }
 
@@ -46,7 +46,7 @@ pub fn why_not(cluster: &Cluster, nodes: &[&Node], has_etcd: bool) -> Option<&'s
     let primary = nodes.iter().find(|node| cluster.primary.as_ref() == Some(&node.id));
     Some(match primary {
         _ if !cluster.auto_failover => "automatic failover is turned off",
-        _ if cluster.wanted != Wanted::Running => "the cluster is stopped",
+        _ if cluster.desired_state != DesiredState::Running => "the cluster is stopped",
         _ if cluster.phase.is_some() => "an operation is working on the cluster",
         _ if cluster.has_own_failover() => "its engine fails over by itself",
         Some(primary) if nodes.iter().any(|node| node.host != primary.host) => {
@@ -60,10 +60,10 @@ pub const NO_ETCD: &str = "it needs three hosts that have etcd; see `mainstay co
 
 /// What happens if the primary's host is lost now.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Outlook {
-    pub replication: Replication,
+pub struct FailoverForecast {
+    pub replication: ReplicationMode,
     /// What the primary does now, if that is known.
-    pub in_force: Option<Replication>,
+    pub in_force: Option<ReplicationMode>,
     pub is_ready: bool,
     pub sentence: String,
     /// For each node but the primary: its name, whether it can take over, and why.
@@ -81,14 +81,14 @@ pub struct Takeover {
     pub at: Option<Time>,
     pub from: String,
     pub to: Option<String>,
-    pub timeline: Option<Timeline>,
+    pub timeline: Option<FailoverTimings>,
     pub lost: Option<String>,
 }
 
 impl Takeover {
     /// Each with its seconds, once it has ended.
     pub fn steps(&self) -> [(&'static str, Option<f64>); 3] {
-        let seconds = |part: fn(Timeline) -> Option<u64>| {
+        let seconds = |part: fn(FailoverTimings) -> Option<u64>| {
             self.timeline.and_then(part).map(|ms| ms as f64 / 1000.0)
         };
         [
@@ -102,32 +102,33 @@ impl Takeover {
     }
 }
 
-fn under_way(f: &Facts) -> Option<Takeover> {
-    let key = f.key.filter(|key| !key.paused && key.phase != Phase::Open)?;
+fn under_way(f: &LeaderFacts) -> Option<Takeover> {
+    let key = f.key.filter(|key| !key.paused && key.phase != LeaderPhase::Open)?;
     let name = |id: &NodeId| {
         f.nodes.iter().find(|(node, _)| node.id == *id).map(|(node, _)| node.name.clone())
     };
     let old = key
         .replaced
         .last()
-        .filter(|_| key.phase == Phase::Held)
-        .map_or(&key.by, |replaced| &replaced.node);
-    let to = name(&key.node).filter(|_| matches!(key.phase, Phase::Given | Phase::Held));
+        .filter(|_| key.phase == LeaderPhase::Held)
+        .map_or(&key.last_primary, |replaced| &replaced.node);
+    let to =
+        name(&key.node).filter(|_| matches!(key.phase, LeaderPhase::Elected | LeaderPhase::Held));
     Some(Takeover {
         epoch: key.epoch,
         at: None,
         from: name(old)?,
         to,
-        timeline: key.timeline,
+        timeline: key.timings,
         lost: None,
     })
 }
 
 /// Why the cluster accepts no writes though its primary's host answers, and what to do.
-fn blockage(f: &Facts) -> Option<String> {
+fn blockage(f: &LeaderFacts) -> Option<String> {
     let key = f.key.filter(|key| !key.paused);
     let id = match key {
-        Some(key) => (key.phase == Phase::Open).then_some(&key.by)?,
+        Some(key) => (key.phase == LeaderPhase::Open).then_some(&key.last_primary)?,
         None => f.cluster.primary.as_ref().filter(|_| f.waits == Some(true))?,
     };
     let (primary, _) = f.nodes.iter().find(|(node, answers)| node.id == *id && *answers)?;
@@ -139,17 +140,17 @@ fn blockage(f: &Facts) -> Option<String> {
     };
     let name = &f.cluster.name;
     if f.etcd_answers == Some(false)
-        && f.nodes
-            .iter()
-            .any(|(node, answers)| key.is_some_and(|key| key.heirs.contains(&node.id)) && !answers)
+        && f.nodes.iter().any(|(node, answers)| {
+            key.is_some_and(|key| key.candidates.contains(&node.id)) && !answers
+        })
     {
         return Some(format!(
             "the primary of {name} was stopped, because it reaches neither etcd nor the hosts of all replicas. It starts by itself when one \
              of these hosts is back; {}",
-            remedy::hint(name.as_str())
+            remedy::repair_hint(name.as_str())
         ));
     }
-    (key.map_or(f.replication, |key| key.replication) == Replication::Strict && !f.nodes.iter().any(can_confirm)).then(|| {
+    (key.map_or(f.replication, |key| key.replication) == ReplicationMode::Strict && !f.nodes.iter().any(can_confirm)).then(|| {
         format!(
             "writes are waiting, because no replica on another host can confirm them; add one with `mainstay node add {name}`, or run \
              `mainstay cluster replication {name} sync`"
@@ -157,14 +158,14 @@ fn blockage(f: &Facts) -> Option<String> {
     })
 }
 
-pub struct Facts<'a> {
+pub struct LeaderFacts<'a> {
     pub cluster: &'a Cluster,
     /// Each with whether its host answers.
     pub nodes: &'a [(&'a Node, bool)],
-    pub replication: Replication,
+    pub replication: ReplicationMode,
     /// Whether the primary waits for a replica, if that is known.
     pub waits: Option<bool>,
-    pub key: Option<&'a Key>,
+    pub key: Option<&'a LeaderRecord>,
     /// `None` without an etcd.
     pub etcd_answers: Option<bool>,
     /// Replicas that are known not to follow a primary that runs.
@@ -174,11 +175,11 @@ pub struct Facts<'a> {
     pub last: Option<&'a Takeover>,
 }
 
-pub fn outlook(f: &Facts) -> Outlook {
+pub fn outlook(f: &LeaderFacts) -> FailoverForecast {
     let whole: Vec<&Node> =
         f.nodes.iter().map(|(node, _)| *node).filter(|node| node.phase.is_none()).collect();
-    let silent = |key: &Key| {
-        f.nodes.iter().filter(|(n, answers)| key.heirs.contains(&n.id) && !answers).count()
+    let silent = |key: &LeaderRecord| {
+        f.nodes.iter().filter(|(n, answers)| key.candidates.contains(&n.id) && !answers).count()
     };
     let hindrance = match (
         why_not(f.cluster, &whole, f.etcd_answers.is_some()),
@@ -191,15 +192,18 @@ pub fn outlook(f: &Facts) -> Outlook {
         (_, None) => Some(
             "failover is paused during an operation and for some seconds after it, or until the primary answers",
         ),
-        (_, Some(key)) if key.phase != Phase::Open => {
+        (_, Some(key)) if key.phase != LeaderPhase::Open => {
             Some("a failover is under way, or waits for a host that does not answer")
         }
         (_, Some(key))
-            if !key.can_be_taken() || key.heirs.iter().all(|heir| f.broken.contains(heir)) =>
+            if !key.allows_takeover()
+                || key.candidates.iter().all(|heir| f.broken.contains(heir)) =>
         {
             Some("no replica on another host is up to date")
         }
-        (_, Some(key)) if silent(key) == key.heirs.len() || key.confirmed && silent(key) > 0 => {
+        (_, Some(key))
+            if silent(key) == key.candidates.len() || key.confirmed && silent(key) > 0 =>
+        {
             Some("the host of a replica does not answer")
         }
         _ => None,
@@ -218,7 +222,7 @@ pub fn outlook(f: &Facts) -> Outlook {
             _ if f.broken.contains(&node.id) => {
                 Some("it has stopped applying changes; rebuild it with `cluster resync`")
             }
-            None if f.key.is_some_and(|key| !key.heirs.contains(&node.id)) => {
+            None if f.key.is_some_and(|key| !key.candidates.contains(&node.id)) => {
                 Some("it is not connected to the primary, or is behind")
             }
             other => other,
@@ -233,7 +237,7 @@ pub fn outlook(f: &Facts) -> Outlook {
         (Some(why), _) => {
             format!("no replica takes over by itself if the host of the primary is lost: {why}")
         }
-        (None, Replication::Async) => {
+        (None, ReplicationMode::Async) => {
             "a replica takes over if the host of the primary is lost; the last writes may be lost"
                 .into()
         }
@@ -253,11 +257,11 @@ pub fn outlook(f: &Facts) -> Outlook {
     let is_ready = hindrance.is_none() && blockage.is_none();
     let is_blocked = blockage.is_some();
     let in_force = match (f.replication, f.waits) {
-        (Replication::Async, None) | (_, Some(false)) => Some(Replication::Async),
-        (Replication::Async, Some(true)) => Some(Replication::Sync),
+        (ReplicationMode::Async, None) | (_, Some(false)) => Some(ReplicationMode::Async),
+        (ReplicationMode::Async, Some(true)) => Some(ReplicationMode::Sync),
         (mode, waits) => waits.map(|_| mode),
     };
-    Outlook {
+    FailoverForecast {
         in_force,
         replication: f.replication,
         is_ready,
@@ -268,12 +272,12 @@ pub fn outlook(f: &Facts) -> Outlook {
     }
 }
 
-pub fn lost(replaced: &Replaced, unit: PositionUnit) -> String {
+pub fn lost(replaced: &ReplacedPrimary, unit: PositionUnit) -> String {
     match replaced.lost_bytes {
         None => "No acknowledged write was lost".into(),
         Some(0) => "No data loss is known, but writes after the old primary's last sign of life may be missing".into(),
         Some(bytes) => {
-            let amount = unit.amount(bytes);
+            let amount = unit.format_amount(bytes);
             format!("About {amount} were lost, and writes after the old primary's last sign of life may be missing")
         }
     }

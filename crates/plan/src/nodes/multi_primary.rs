@@ -3,7 +3,7 @@
 
 use mainstay_model::{
     Error, ErrorCode, NodeId, Result,
-    node::{EngineState, Node, Observed, Position},
+    node::{EngineState, Node, NodeObservation, WalPosition},
 };
 
 /// Codes of nodes whose data is a part of a copy. The node that was copied has all of it.
@@ -26,8 +26,8 @@ pub fn too_few(nodes: u32) -> Option<String> {
 
 /// An error if a node does not answer: it may serve clients all the same, and a cluster that serves
 /// is not started anew.
-pub fn refuse_silent(cluster: &str, looks: &[(&Node, Observed)]) -> Result<()> {
-    let is_silent = |(node, seen): &&(&Node, Observed)| {
+pub fn refuse_silent(cluster: &str, looks: &[(&Node, NodeObservation)]) -> Result<()> {
+    let is_silent = |(node, seen): &&(&Node, NodeObservation)| {
         !node.is_fenced() && !seen.missing && seen.state == EngineState::Unknown
     };
     let Some((node, seen)) = looks.iter().find(is_silent) else { return Ok(()) };
@@ -42,7 +42,7 @@ pub fn refuse_silent(cluster: &str, looks: &[(&Node, Observed)]) -> Result<()> {
 /// The node with the newest data, the first of several. An error unless that is known of every
 /// node: one that is left out may have writes that no other node has. Only an unfinished copy has
 /// none.
-pub fn newest<'a>(cluster: &str, found: &[(&'a Node, Result<Position>)]) -> Result<&'a Node> {
+pub fn newest<'a>(cluster: &str, found: &[(&'a Node, Result<WalPosition>)]) -> Result<&'a Node> {
     let refuse = |why: String| {
         Err(Error::conflict(
             ErrorCode::NewestUnknown,
@@ -106,13 +106,13 @@ pub fn may_leave(node: &str, nodes: &[(&str, bool)]) -> Result<()> {
 
 /// The nodes that clients should not be sent to while others serve. One that does not answer may
 /// serve as long as the others see it.
-pub fn absent(looks: &[(&Node, Observed)]) -> Vec<NodeId> {
+pub fn absent(looks: &[(&Node, NodeObservation)]) -> Vec<NodeId> {
     let serving: Vec<_> = looks
         .iter()
         .map(|(_, seen)| seen)
         .filter(|seen| seen.state == EngineState::Ready)
         .collect();
-    let is_absent = |node: &Node, seen: &Observed| match seen.state {
+    let is_absent = |node: &Node, seen: &NodeObservation| match seen.state {
         EngineState::Ready => false,
         EngineState::Unknown => {
             !seen.slow && !serving.iter().any(|other| other.replicas.contains(&node.name))
@@ -138,14 +138,14 @@ mod tests {
         serde_json::from_value(value).unwrap()
     }
 
-    fn at(history: &str, bytes: u64) -> Result<Position> {
-        Ok(Position::in_bytes(history, bytes.to_string(), bytes))
+    fn at(history: &str, bytes: u64) -> Result<WalPosition> {
+        Ok(WalPosition::from_bytes(history, bytes.to_string(), bytes))
     }
 
     #[test]
     fn the_newest_begins_and_nobody_guesses() {
         let nodes = [node(1), node(2), node(3)];
-        let with = |positions: [Result<Position>; 3]| {
+        let with = |positions: [Result<WalPosition>; 3]| {
             let found: Vec<_> = nodes.iter().zip(positions).collect();
             newest("shop", &found).map(|n| n.name.clone())
         };
@@ -182,9 +182,10 @@ mod tests {
     fn a_node_that_may_serve_is_left_alone() {
         let one = node(1);
         let two = node(2);
-        let silent = Observed::unknown(mainstay_model::Time(0), "clients use all connections");
-        let stopped = Observed { state: EngineState::Stopped, ..silent.clone() };
-        let missing = Observed { missing: true, ..silent.clone() };
+        let silent =
+            NodeObservation::unknown(mainstay_model::Time(0), "clients use all connections");
+        let stopped = NodeObservation { state: EngineState::Stopped, ..silent.clone() };
+        let missing = NodeObservation { missing: true, ..silent.clone() };
         assert!(refuse_silent("shop", &[(&one, stopped.clone()), (&two, missing)]).is_ok());
         let refused = refuse_silent("shop", &[(&one, stopped), (&two, silent)]).unwrap_err();
         assert!(refused.message.contains("shop-2"), "{refused}");

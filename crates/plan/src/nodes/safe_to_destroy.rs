@@ -4,7 +4,7 @@
 use crate::nodes::better_copy;
 use mainstay_model::{
     Error, ErrorCode, Result, Time,
-    node::{EngineState, Node, NodeRole, Observed},
+    node::{EngineState, Node, NodeObservation, NodeRole},
 };
 use serde::{Deserialize, Serialize};
 
@@ -50,8 +50,8 @@ impl Coverage {
 /// What is known of a replica and its primary.
 pub struct Replica<'a> {
     pub node: &'a Node,
-    pub seen: &'a Observed,
-    pub primary: &'a Observed,
+    pub seen: &'a NodeObservation,
+    pub primary: &'a NodeObservation,
     /// When the replica was last seen connected to its primary.
     pub connected_at: Option<Time>,
     pub failed_over_at: Option<Time>,
@@ -64,7 +64,7 @@ pub fn of_replica(
 ) -> Coverage {
     let unknown = |why: &str| Coverage::Unknown(why.into());
     let primary_has_data =
-        primary.serves() || primary.state == EngineState::Stopped && !primary.lacks_data();
+        primary.is_serving() || primary.state == EngineState::Stopped && !primary.needs_data();
     let incidents = [primary.crash.as_ref().map(|crash| crash.at), *failed_over_at];
     let histories = seen
         .position
@@ -96,7 +96,7 @@ pub fn of_replica(
 /// `None` if there is no such node.
 pub fn of_member(
     node: &Node,
-    seen: &Observed,
+    seen: &NodeObservation,
     sole_copies: Option<Result<Option<String>>>,
 ) -> Coverage {
     without_data(seen).unwrap_or_else(|| match sole_copies {
@@ -108,8 +108,8 @@ pub fn of_member(
     })
 }
 
-fn without_data(seen: &Observed) -> Option<Coverage> {
-    seen.lacks_data().then_some(if seen.is_data_lost {
+fn without_data(seen: &NodeObservation) -> Option<Coverage> {
+    seen.needs_data().then_some(if seen.is_data_lost {
         Coverage::GivenUp
     } else {
         Coverage::Covered
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
     use crate::monitoring::health::tests::node;
     use EngineState::{Crashed, Ready, Stopped, Unknown};
-    use mainstay_model::node::{Crash, NodeStatus, Position};
+    use mainstay_model::node::{Crash, NodeStatus, WalPosition};
 
     fn word(coverage: &Coverage) -> &'static str {
         match coverage {
@@ -134,13 +134,15 @@ mod tests {
 
     #[test]
     fn a_replica_is_covered_only_if_its_primary_is_known_to_have_its_writes() {
-        let primary = |state| Observed {
-            position: Some(Position::in_bytes("h", "", 9)),
+        let primary = |state| NodeObservation {
+            position: Some(WalPosition::from_bytes("h", "", 9)),
             ..node(NodeRole::Primary, None, state).seen
         };
-        let replica =
-            |state, link_up| Observed { link_up, ..node(NodeRole::Replica, None, state).seen };
-        let crashed_at = |at| Observed {
+        let replica = |state, link_up| NodeObservation {
+            link_up,
+            ..node(NodeRole::Replica, None, state).seen
+        };
+        let crashed_at = |at| NodeObservation {
             crash: Some(Crash { at: Time(at), detail: String::new(), is_noticed_late: false }),
             ..primary(Ready)
         };
@@ -157,31 +159,36 @@ mod tests {
             (
                 "the primary has lost its data",
                 dead.clone(),
-                Observed { is_data_lost: true, ..primary(Stopped) },
+                NodeObservation { is_data_lost: true, ..primary(Stopped) },
                 "unknown",
             ),
-            ("ahead", Observed { is_ahead: true, ..cut_off.clone() }, primary(Ready), "only copy"),
+            (
+                "ahead",
+                NodeObservation { is_ahead: true, ..cut_off.clone() },
+                primary(Ready),
+                "only copy",
+            ),
             (
                 "writable",
-                Observed { role: Some(NodeRole::Primary), ..cut_off.clone() },
+                NodeObservation { role: Some(NodeRole::Primary), ..cut_off.clone() },
                 primary(Ready),
                 "unknown",
             ),
             (
                 "of another history",
-                Observed { position: Some(Position::in_bytes("g", "", 1)), ..cut_off },
+                NodeObservation { position: Some(WalPosition::from_bytes("g", "", 1)), ..cut_off },
                 primary(Ready),
                 "unknown",
             ),
             (
                 "without data",
-                Observed { missing: true, ..dead.clone() },
+                NodeObservation { missing: true, ..dead.clone() },
                 primary(Crashed),
                 "covered",
             ),
             (
                 "with remains of its data",
-                Observed { is_data_lost: true, ..dead },
+                NodeObservation { is_data_lost: true, ..dead },
                 primary(Crashed),
                 "given up",
             ),

@@ -4,10 +4,10 @@
 use mainstay_drivers::sharding::LargeKeys;
 use mainstay_model::{
     Error, ErrorCode, HostId, NodeId, Result,
-    amount::{about, size},
+    amount::{approximate_size, parse_size},
     cluster::{Cluster, ClusterStatus},
     engine::RecommendedSetting,
-    node::{EngineState, Node, NodeRole, Observed},
+    node::{EngineState, Node, NodeObservation, NodeRole},
     shard::{HashSlots, Shard, ShardState},
 };
 
@@ -17,13 +17,13 @@ pub const LEAST_FOR_FAILOVER: usize = 3;
 /// A plan names so many large keys of one node.
 const NAMED_KEYS: usize = 10;
 
-pub type Looks<'a> = [(&'a Node, Observed)];
+pub type Looks<'a> = [(&'a Node, NodeObservation)];
 
-fn state_as(seen: &Observed, role: NodeRole) -> Option<&ShardState> {
+fn state_as(seen: &NodeObservation, role: NodeRole) -> Option<&ShardState> {
     seen.shard.as_deref().filter(|_| seen.state == EngineState::Ready && seen.role == Some(role))
 }
 
-fn seen<'a>(looks: &'a Looks, node: &NodeId) -> Option<&'a Observed> {
+fn seen<'a>(looks: &'a Looks, node: &NodeId) -> Option<&'a NodeObservation> {
     looks.iter().find(|(other, _)| other.id == *node).map(|(_, seen)| seen)
 }
 
@@ -34,7 +34,7 @@ pub fn state<'a>(shard: &Shard, looks: &'a Looks) -> Option<&'a ShardState> {
 
 /// The shards with the primaries that the engine has elected. A node without slots counts for
 /// nothing: every node begins as such a primary.
-pub fn with_elected(shards: &[Shard], seen: impl Fn(&NodeId) -> Observed) -> Vec<Shard> {
+pub fn with_elected(shards: &[Shard], seen: impl Fn(&NodeId) -> NodeObservation) -> Vec<Shard> {
     let epoch = |node: &NodeId| {
         state_as(&seen(node), NodeRole::Primary)
             .filter(|state| !state.slots.is_empty())
@@ -109,7 +109,7 @@ pub fn status(
         let sentence = format!(
             "{why}, so {} keys are unavailable; {}",
             if any { "its" } else { "all" },
-            mainstay_model::remedy::hint(name.as_str())
+            mainstay_model::remedy::repair_hint(name.as_str())
         );
         return (if any { ClusterStatus::Degraded } else { ClusterStatus::Failed }, Some(sentence));
     }
@@ -156,7 +156,7 @@ pub fn may_force(cluster: &Cluster, node: &Node, looks: &Looks) -> Result<()> {
     let is_ahead = |other: &Node| {
         position(&node.id)
             .zip(position(&other.id))
-            .is_some_and(|(own, theirs)| own.behind(theirs) > Some(0))
+            .is_some_and(|(own, theirs)| own.bytes_behind(theirs) > Some(0))
     };
     let mut siblings = looks
         .iter()
@@ -249,8 +249,8 @@ pub fn lower_sizes(
     mut recommended: Vec<RecommendedSetting>,
 ) -> Vec<RecommendedSetting> {
     recommended.retain(|setting| {
-        let now = cluster.settings.get(&setting.name).and_then(|value| size(value));
-        size(&setting.value).zip(now).is_some_and(|(suitable, now)| suitable < now)
+        let now = cluster.settings.get(&setting.name).and_then(|value| parse_size(value));
+        parse_size(&setting.value).zip(now).is_some_and(|(suitable, now)| suitable < now)
     });
     recommended
 }
@@ -258,7 +258,7 @@ pub fn lower_sizes(
 /// What a conversion does with one of [`lower_sizes`].
 pub fn size_warning(cluster: &Cluster, setting: &RecommendedSetting) -> String {
     let RecommendedSetting { name, value, .. } = setting;
-    if !cluster.is_chosen(name) {
+    if !cluster.is_set_by_user(name) {
         return format!(
             "{name} is lowered to {value} for each node, as more nodes share the machine; it stays if a shard's data needs more"
         );
@@ -282,7 +282,7 @@ pub fn large_key_warnings(node: &str, found: Result<LargeKeys>) -> Vec<String> {
     let mut names: Vec<String> = keys
         .iter()
         .take(NAMED_KEYS)
-        .map(|key| format!("{} ({})", key.name, about(key.bytes)))
+        .map(|key| format!("{} ({})", key.name, approximate_size(key.bytes)))
         .collect();
     if keys.len() > NAMED_KEYS {
         names.push(format!("and {} more", keys.len() - NAMED_KEYS));
@@ -307,16 +307,16 @@ pub fn large_key_warnings(node: &str, found: Result<LargeKeys>) -> Vec<String> {
 pub(crate) mod tests {
     use super::*;
     use crate::monitoring::health::tests::{cluster, node};
-    use mainstay_model::cluster::Mode;
+    use mainstay_model::cluster::ClusterMode;
 
     /// Each shard as the hosts of its nodes, the primary first: `"ab bc ca"`.
-    pub fn sharded(layout: &str) -> (Cluster, Vec<(Node, Observed)>) {
-        let mut cluster = Cluster { mode: Mode::Sharded, ..cluster("running", None) };
+    pub fn sharded(layout: &str) -> (Cluster, Vec<(Node, NodeObservation)>) {
+        let mut cluster = Cluster { mode: ClusterMode::Sharded, ..cluster("running", None) };
         let mut all = vec![];
         let hosts = [(); 8].map(|()| HostId::new());
         let mut shards = vec![];
         for ((number, on), slots) in
-            (1..).zip(layout.split(' ')).zip(HashSlots::even(layout.split(' ').count()))
+            (1..).zip(layout.split(' ')).zip(HashSlots::split_evenly(layout.split(' ').count()))
         {
             let first = all.len();
             for (n, host) in on.bytes().enumerate() {
@@ -328,7 +328,7 @@ pub(crate) mod tests {
                     is_up: true,
                     ..ShardState::default()
                 }));
-                let seen = Observed {
+                let seen = NodeObservation {
                     role: Some(role),
                     link_up: (n > 0).then_some(true),
                     shard,
@@ -343,15 +343,17 @@ pub(crate) mod tests {
                     seen,
                 ));
             }
-            let nodes: Vec<NodeId> =
-                all[first..].iter().map(|(node, _): &(Node, Observed)| node.id.clone()).collect();
+            let nodes: Vec<NodeId> = all[first..]
+                .iter()
+                .map(|(node, _): &(Node, NodeObservation)| node.id.clone())
+                .collect();
             shards.push(Shard { number, primary: nodes[0].clone(), nodes });
         }
         cluster.set_shards(shards);
         (cluster, all)
     }
 
-    pub fn looks(all: &[(Node, Observed)]) -> Vec<(&Node, Observed)> {
+    pub fn looks(all: &[(Node, NodeObservation)]) -> Vec<(&Node, NodeObservation)> {
         all.iter().map(|(node, seen)| (node, seen.clone())).collect()
     }
 
@@ -438,7 +440,7 @@ pub(crate) mod tests {
         let (cluster, mut all) = sharded("abc");
         all[0].1.state = EngineState::Unknown;
         for (n, bytes) in [(1, 5), (2, 6)] {
-            all[n].1.position = Some(mainstay_model::node::Position::in_bytes(
+            all[n].1.position = Some(mainstay_model::node::WalPosition::from_bytes(
                 "one".to_string(),
                 bytes.to_string(),
                 bytes,

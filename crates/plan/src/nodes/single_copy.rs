@@ -4,30 +4,30 @@
 use crate::{
     clusters::status::STALE_SECONDS,
     monitoring::{
-        alert_delays::{Delays, Pending},
+        alert_delays::{Delays, PendingAlerts},
         health::ClusterHealth,
     },
     nodes::leader::spans_hosts,
 };
 use mainstay_model::{
     Time,
-    alert::{Alert, AlertKind, Condition},
-    cluster::Wanted,
-    leader::Replication,
+    alert::{Alert, AlertCondition, AlertKind},
+    cluster::DesiredState,
+    leader::ReplicationMode,
     node::{Node, NodeRole, NodeStatus},
 };
 
 pub fn condition(
     health: &ClusterHealth,
-    (open, pending, now): (&[Alert], &mut Pending, Time),
-) -> Option<Condition> {
+    (open, pending, now): (&[Alert], &mut PendingAlerts, Time),
+) -> Option<AlertCondition> {
     let cluster = &health.cluster;
     let kind = AlertKind::SingleCopy;
     let is_spread = spans_hosts(health.nodes.iter().map(|n| &n.node));
     let is_asked_for = match cluster.setup.replication {
-        Some(Replication::Async) => false,
-        Some(Replication::Strict) => true,
-        Some(Replication::Sync) | None => is_spread,
+        Some(ReplicationMode::Async) => false,
+        Some(ReplicationMode::Strict) => true,
+        Some(ReplicationMode::Sync) | None => is_spread,
     };
     let primary = health
         .nodes
@@ -39,14 +39,14 @@ pub fn condition(
     let is_worked_on = cluster.phase.is_some()
         || is_spread
             && !spans_hosts(health.nodes.iter().map(|n| &n.node).filter(|node| !is_built(node)));
-    let is_alone = match is_asked_for && cluster.wanted == Wanted::Running {
+    let is_alone = match is_asked_for && cluster.desired_state == DesiredState::Running {
         true => primary
             .filter(|_| !is_worked_on)
             .and_then(|n| n.seen.waits_for_replica)
             .map(|waits| !waits),
         false => Some(false),
     };
-    let told = open.iter().find(|a| a.condition.is(kind, cluster.id.as_str()));
+    let told = open.iter().find(|a| a.condition.is_about(kind, cluster.id.as_str()));
     let since = pending.lasts(
         (kind, cluster.id.as_str()),
         is_alone,
@@ -64,10 +64,8 @@ pub fn condition(
     let sentence = format!(
         "since {since}, the writes of {name} are acknowledged without a second copy, as {why}"
     );
-    Some(
-        told.map_or_else(
-            || Condition::of_cluster(cluster, kind, sentence),
-            |a| a.condition.clone(),
-        ),
-    )
+    Some(told.map_or_else(
+        || AlertCondition::for_cluster(cluster, kind, sentence),
+        |a| a.condition.clone(),
+    ))
 }

@@ -2,10 +2,10 @@
 
 use mainstay_model::{
     Error, ErrorCode, NodeId, Result,
-    amount::about,
-    backup::Facts,
+    amount::approximate_size,
+    backup::BackupMetadata,
     cluster::Cluster,
-    shard::{HashSlots, ShardFacts, ShardState},
+    shard::{HashSlots, ShardMetadata, ShardState},
 };
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ pub fn balanced(now: &SlotMap, numbers: &[u32]) -> SlotMap {
     let mut by_size = numbers.to_vec();
     by_size.sort_by_key(|number| std::cmp::Reverse(now.get(number).map_or(0, HashSlots::len)));
     let mut quotas: Vec<usize> =
-        HashSlots::even(numbers.len()).iter().map(HashSlots::len).collect();
+        HashSlots::split_evenly(numbers.len()).iter().map(HashSlots::len).collect();
     quotas.sort_by(|a, b| b.cmp(a));
     let keep = |(number, quota): (u32, usize)| {
         (
@@ -86,8 +86,8 @@ pub fn refuse_without_memory(states: &States, moves: &[Move]) -> Result<()> {
             .memory_limit_bytes
             .filter(|limit| gained > 0 && state.memory_bytes + gained > limit / 10 * 9)
         {
-            let needed = about(state.memory_bytes + gained);
-            let limit = about(limit);
+            let needed = approximate_size(state.memory_bytes + gained);
+            let limit = approximate_size(limit);
             let sentence = format!(
                 "shard {number} would hold about {needed}, more than 90 % of its limit of {limit}; raise the limit with `mainstay cluster \
                  resize` or `mainstay cluster settings`, or keep more shards"
@@ -100,11 +100,11 @@ pub fn refuse_without_memory(states: &States, moves: &[Move]) -> Result<()> {
 
 /// The primaries of a sharded cluster, each with the slots that it gets: those of the backup, if
 /// that has as many shards.
-pub fn for_restore(cluster: &Cluster, backup: Option<&Facts>) -> Vec<(NodeId, HashSlots)> {
+pub fn for_restore(cluster: &Cluster, backup: Option<&BackupMetadata>) -> Vec<(NodeId, HashSlots)> {
     let shards = &cluster.setup.shards;
-    let had = backup.into_iter().flat_map(|facts| &facts.shards).map(ShardFacts::slots);
+    let had = backup.into_iter().flat_map(|facts| &facts.shards).map(ShardMetadata::slots);
     let had: Vec<HashSlots> = had.filter(|slots| !slots.is_empty()).collect();
-    let slots = if had.len() == shards.len() { had } else { HashSlots::even(shards.len()) };
+    let slots = if had.len() == shards.len() { had } else { HashSlots::split_evenly(shards.len()) };
     shards.iter().map(|shard| shard.primary.clone()).zip(slots).collect()
 }
 
@@ -148,7 +148,8 @@ mod tests {
                 memory_limit_bytes: limit,
                 ..ShardState::default()
             };
-            let states: States = (1..).zip(HashSlots::even(2).into_iter().map(state)).collect();
+            let states: States =
+                (1..).zip(HashSlots::split_evenly(2).into_iter().map(state)).collect();
             let to = |numbers: &[u32]| {
                 refuse_without_memory(
                     &states,

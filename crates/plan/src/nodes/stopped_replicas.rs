@@ -2,15 +2,15 @@
 
 use mainstay_model::{
     NodeId,
-    node::{Node, Observed},
+    node::{Node, NodeObservation},
 };
 
 /// Why the replica has stopped. `cluster` has the probes of all nodes, as only a primary knows
 /// which WAL it has deleted.
 pub fn reason<'a>(
     node: &Node,
-    seen: &Observed,
-    mut cluster: impl Iterator<Item = &'a Observed>,
+    seen: &NodeObservation,
+    mut cluster: impl Iterator<Item = &'a NodeObservation>,
 ) -> Option<String> {
     if seen.link_up == Some(true) {
         return None;
@@ -22,7 +22,7 @@ pub fn reason<'a>(
 
 /// Whether this probe may show that a replica is disconnected or has stopped. Without such a probe,
 /// all replicas get reads.
-pub fn shows_trouble(seen: &Observed) -> bool {
+pub fn shows_trouble(seen: &NodeObservation) -> bool {
     seen.link_up == Some(false)
         || seen.apply_error.is_some()
         || seen.health.receive_error.is_some()
@@ -30,7 +30,7 @@ pub fn shows_trouble(seen: &Observed) -> bool {
 }
 
 /// `nodes` are all nodes of a cluster with their probes.
-pub fn all(nodes: &[(&Node, Observed)]) -> Vec<NodeId> {
+pub fn all(nodes: &[(&Node, NodeObservation)]) -> Vec<NodeId> {
     let stopped = nodes
         .iter()
         .filter(|(node, seen)| reason(node, seen, nodes.iter().map(|(_, other)| other)).is_some());
@@ -40,11 +40,11 @@ pub fn all(nodes: &[(&Node, Observed)]) -> Vec<NodeId> {
 /// The replicas that the read-only endpoint has to leave out, or `None` if it needs no change. One
 /// that is left out gets reads again only when it is known to be connected.
 pub fn without_reads(
-    replicas: &[(&Node, Observed)],
+    replicas: &[(&Node, NodeObservation)],
     stopped: &[NodeId],
     gets_reads: impl Fn(&Node) -> bool,
 ) -> Option<Vec<NodeId>> {
-    let should_get_reads = |node: &Node, seen: &Observed| {
+    let should_get_reads = |node: &Node, seen: &NodeObservation| {
         !stopped.contains(&node.id) && (gets_reads(node) || seen.link_up == Some(true))
     };
     let needs_change =
@@ -70,7 +70,7 @@ mod tests {
             let mut primary = node(NodeRole::Primary, None, EngineState::Ready);
             let replica = node(NodeRole::Replica, None, EngineState::Ready);
             primary.seen.health.lost_replicas.extend(is_lost.then(|| replica.node.name.clone()));
-            let seen = Observed {
+            let seen = NodeObservation {
                 link_up,
                 apply_error: apply_error.map(Into::into),
                 ..replica.seen.clone()
@@ -96,7 +96,7 @@ mod tests {
         ] {
             let replica = node(NodeRole::Replica, None, EngineState::Ready);
             let stopped = Vec::from_iter(has_stopped.then(|| replica.node.id.clone()));
-            let replicas = [(&replica.node, Observed { link_up, ..replica.seen.clone() })];
+            let replicas = [(&replica.node, NodeObservation { link_up, ..replica.seen.clone() })];
             let found = without_reads(&replicas, &stopped, |_| gets_reads);
             assert_eq!(
                 found.map(|nodes| nodes.len()),

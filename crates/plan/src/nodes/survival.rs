@@ -2,21 +2,23 @@
 //! nodes run now.
 
 use crate::nodes::{
-    leader::{Outlook, spans_hosts},
+    leader::{FailoverForecast, spans_hosts},
     shards::{LEAST_FOR_FAILOVER, Looks},
 };
 use mainstay_model::{
     HostId,
-    cluster::{Cluster, Wanted},
-    leader::Replication,
-    node::{Node, NodeRole, Observed},
+    cluster::{Cluster, DesiredState},
+    leader::ReplicationMode,
+    node::{Node, NodeObservation, NodeRole},
 };
 
 /// `partitions_data`: not every node has all data.
-pub fn outlook(cluster: &Cluster, looks: &Looks, partitions_data: bool) -> Outlook {
+pub fn outlook(cluster: &Cluster, looks: &Looks, partitions_data: bool) -> FailoverForecast {
     let hosts = || looks.iter().map(|(node, _)| &node.host);
     let hindrance = match () {
-        () if cluster.wanted != Wanted::Running => Some("the cluster is stopped".into()),
+        () if cluster.desired_state != DesiredState::Running => {
+            Some("the cluster is stopped".into())
+        }
         () if !spans_hosts(looks.iter().map(|(node, _)| *node)) => {
             Some("all nodes are on one host".into())
         }
@@ -31,8 +33,8 @@ pub fn outlook(cluster: &Cluster, looks: &Looks, partitions_data: bool) -> Outlo
         None => "a majority of the nodes continues if a host is lost".into(),
     };
     let is_ready = hindrance.is_none();
-    Outlook {
-        replication: Replication::Async,
+    FailoverForecast {
+        replication: ReplicationMode::Async,
         in_force: None,
         is_ready,
         sentence,
@@ -42,8 +44,8 @@ pub fn outlook(cluster: &Cluster, looks: &Looks, partitions_data: bool) -> Outlo
     }
 }
 
-fn stays((node, seen): &(&Node, Observed), lost: &Option<HostId>) -> bool {
-    node.host != *lost && node.phase.is_none() && seen.serves()
+fn stays((node, seen): &(&Node, NodeObservation), lost: &Option<HostId>) -> bool {
+    node.host != *lost && node.phase.is_none() && seen.is_serving()
 }
 
 fn without_members(looks: &Looks, lost: &Option<HostId>, partitions_data: bool) -> Option<String> {
@@ -87,7 +89,7 @@ fn without_shards(cluster: &Cluster, looks: &Looks, lost: &Option<HostId>) -> Op
 mod tests {
     use super::*;
     use crate::nodes::shards::tests::{looks, sharded};
-    use mainstay_model::{cluster::Mode, node::EngineState};
+    use mainstay_model::{cluster::ClusterMode, node::EngineState};
 
     #[test]
     fn shards_need_a_majority_of_primaries_and_a_replica_elsewhere() {
@@ -115,7 +117,7 @@ mod tests {
         ] {
             let (cluster, mut all) = sharded(hosts);
             all[..down].iter_mut().for_each(|(_, seen)| seen.state = EngineState::Unknown);
-            let cluster = Cluster { mode: Mode::MultiPrimary, ..cluster };
+            let cluster = Cluster { mode: ClusterMode::MultiPrimary, ..cluster };
             assert_eq!(
                 outlook(&cluster, &looks(&all), partitions).is_ready,
                 survives,

@@ -1,10 +1,10 @@
 //! Determines which database users exist in the data of an earlier point in time.
 
-use mainstay_model::{Time, db_user::DbUser, error::shown};
+use mainstay_model::{Time, db_user::DbUser, error::sanitize};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Deleted {
+pub struct DeletedDbUser {
     pub user: DbUser,
     pub at: Time,
 }
@@ -13,7 +13,7 @@ pub struct Deleted {
 #[derive(Debug, Clone, Default)]
 pub struct Origin {
     pub users: Vec<DbUser>,
-    pub deleted: Vec<Deleted>,
+    pub deleted: Vec<DeletedDbUser>,
 }
 
 /// The users of the moment `at`. `recorded` are those of its backup. One that the origin has
@@ -43,7 +43,7 @@ pub fn in_data(origin: Option<&Origin>, recorded: &[DbUser], at: Time) -> Vec<Db
 
 /// The warning about users that come with restored data, and that the cluster does not have.
 pub fn returning(cluster: &str, users: &[DbUser]) -> Option<String> {
-    let names = users.iter().map(|user| shown(&user.name)).collect::<Vec<_>>().join(", ");
+    let names = users.iter().map(|user| sanitize(&user.name)).collect::<Vec<_>>().join(", ");
     (!users.is_empty()).then(|| format!("database users that {cluster} does not have now come back with the data, disabled: {names}"))
 }
 
@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn data_has_the_users_of_its_moment_and_deleted_ones_are_disabled() {
-        let deleted = |name, created, at| Deleted { user: user(name, created), at: Time(at) };
+        let deleted = |name, created, at| DeletedDbUser { user: user(name, created), at: Time(at) };
         let origin = Origin {
             users: vec![user("stays", 1), user("later", 9)],
             deleted: vec![deleted("early", 1, 3), deleted("left", 4, 7)],

@@ -1,6 +1,6 @@
 //! The space needed by a restore that overwrites a cluster's files, and the warnings in its plan.
 
-use mainstay_model::{Error, ErrorCode, Kind, Result};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 
 /// The database needs this much for its log when it starts.
 const MARGIN_BYTES: u64 = 64 << 20;
@@ -18,7 +18,7 @@ pub fn space_needed(restored_bytes: u64, current_bytes: u64, free_bytes: u64) ->
     let why = format!(
         "the restored data does not fit on the disk, even in place of the current data; free {missing} MiB first"
     );
-    Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, why))
+    Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, why))
 }
 
 pub fn warnings(compares: bool) -> Vec<String> {

@@ -5,8 +5,8 @@ use crate::backups::pitr::Span;
 use mainstay_model::{
     BackupId, StorageId, Time,
     build::is_pinned,
-    cluster::{Cluster, Mode},
-    node::Position,
+    cluster::{Cluster, ClusterMode},
+    node::WalPosition,
 };
 use serde::Serialize;
 use sha2::{Digest, Sha256};
@@ -25,7 +25,7 @@ pub struct RestorePlan {
     pub loses: Vec<String>,
     pub steps: Vec<String>,
     pub recovery_point: Time,
-    pub position: Option<Position>,
+    pub position: Option<WalPosition>,
     /// The point in time, the recovery window that it is in, and the WAL that is replayed.
     pub until: Option<Time>,
     pub window: Option<Span>,
@@ -104,8 +104,11 @@ pub fn add_heritage(plan: &mut RestorePlan, of: &str, origin: Option<&Cluster>) 
         return;
     };
     let tls = if origin.setup.require_tls { "; it requires TLS" } else { "" };
-    let replicas =
-        if origin.mode == Mode::Single { "" } else { "; it has no replicas until you add them" };
+    let replicas = if origin.mode == ClusterMode::Single {
+        ""
+    } else {
+        "; it has no replicas until you add them"
+    };
     plan.notes.push(format!(
         "the new cluster gets the settings and the allow-list of {of}{tls}{replicas}"
     ));

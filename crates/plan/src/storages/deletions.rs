@@ -1,8 +1,8 @@
 //! Describes the deletions found in a versioned bucket, each with the point in time from which its
 //! objects can be recovered.
 
-use mainstay_drivers::versions::Deletion;
-use mainstay_model::{Time, backup::Check, text::count};
+use mainstay_drivers::object_versions::ForeignDeletion;
+use mainstay_model::{Time, backup::Check, text::pluralize};
 use std::collections::BTreeSet;
 
 pub const CHECK: &str = "deleted_backups";
@@ -16,12 +16,12 @@ pub struct Incident {
     pub detail: String,
 }
 
-fn incident(deletions: &[Deletion]) -> Option<Incident> {
+fn incident(deletions: &[ForeignDeletion]) -> Option<Incident> {
     let began = deletions.iter().map(|deletion| deletion.at).min()?;
     let clusters: BTreeSet<&str> =
         deletions.iter().map(|deletion| deletion.cluster.as_str()).collect();
     let more = if clusters.len() > 1 {
-        format!(" and {}", count(clusters.len() - 1, "other"))
+        format!(" and {}", pluralize(clusters.len() - 1, "other"))
     } else {
         String::new()
     };
@@ -41,7 +41,7 @@ fn incident(deletions: &[Deletion]) -> Option<Incident> {
 
 /// Newest first. An old deletion, perhaps an intended one, must not push the time for a new one
 /// back.
-pub fn incidents(mut deletions: Vec<Deletion>) -> Vec<Incident> {
+pub fn incidents(mut deletions: Vec<ForeignDeletion>) -> Vec<Incident> {
     deletions.sort_by_key(|deletion| deletion.at);
     deletions
         .chunk_by(|a, b| b.at.seconds_since(a.at) < PAUSE_SECONDS)
@@ -52,12 +52,12 @@ pub fn incidents(mut deletions: Vec<Deletion>) -> Vec<Incident> {
 
 /// With an offset: a time that ends with Z is rewritten for people, and loses its fraction.
 pub fn flag(as_of: Time) -> String {
-    format!("--as-of {}", as_of.for_flag())
+    format!("--as-of {}", as_of.format_for_flag())
 }
 
 /// The row for a storage's check. To undelete takes nothing away, so the earliest time is the best
 /// one.
-pub fn row(storage: &str, deletions: &[Deletion]) -> Check {
+pub fn row(storage: &str, deletions: &[ForeignDeletion]) -> Check {
     match incident(deletions) {
         None => Check::new(CHECK, true, "no sign that somebody else deleted or overwrote backups"),
         Some(Incident { as_of, detail }) => {
@@ -72,11 +72,11 @@ pub fn row(storage: &str, deletions: &[Deletion]) -> Check {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use mainstay_model::{ClusterId, moment};
+    use mainstay_model::{ClusterId, time_input};
 
     #[test]
     fn each_incident_has_a_time_just_before_it() {
-        let at = |seconds| Deletion {
+        let at = |seconds| ForeignDeletion {
             cluster: ClusterId::new(),
             what: "the config was deleted".into(),
             at: Time(0).plus_seconds(seconds),
@@ -89,7 +89,7 @@ mod tests {
         assert!(found[0].detail.ends_with("(the config was deleted) and 1 other"), "{found:?}");
         let typed = flag(found[1].as_of).replace("--as-of ", "");
         assert_eq!(
-            Time::from(moment::parse(&typed, Time(0), None).unwrap().timestamp()),
+            Time::from(time_input::parse(&typed, Time(0), None).unwrap().timestamp()),
             found[1].as_of
         );
     }

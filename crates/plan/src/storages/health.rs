@@ -3,7 +3,7 @@
 
 use mainstay_model::{
     Time,
-    backup::{Check, LastCheck},
+    backup::{Check, LastHealthCheck},
 };
 
 /// The name of the row that reports failed uploads.
@@ -35,7 +35,7 @@ pub struct FailedUpload {
     pub sentence: String,
 }
 
-fn is_outage(check: &LastCheck) -> bool {
+fn is_outage(check: &LastHealthCheck) -> bool {
     check.rows.iter().any(|row| row.failed() && OUTAGE_ROWS.contains(&row.name.as_str()))
 }
 
@@ -45,7 +45,10 @@ pub fn is_unreachable(rows: &[Check]) -> bool {
 
 /// The last check, with a failed row for the uploads that have failed since the storage last took
 /// data in a check.
-pub fn with_uploads(last: Option<&LastCheck>, failures: &[FailedUpload]) -> Option<LastCheck> {
+pub fn with_uploads(
+    last: Option<&LastHealthCheck>,
+    failures: &[FailedUpload],
+) -> Option<LastHealthCheck> {
     let worked_at = last.filter(|check| !is_outage(check)).map(|check| check.at);
     let current: Vec<&FailedUpload> =
         failures.iter().filter(|f| f.is_ongoing || worked_at.is_none_or(|at| at <= f.at)).collect();
@@ -58,12 +61,20 @@ pub fn with_uploads(last: Option<&LastCheck>, failures: &[FailedUpload]) -> Opti
     };
     let mut rows = last.map(|check| check.rows.clone()).unwrap_or_default();
     rows.push(Check::new(UPLOADS_ROW, false, detail));
-    Some(LastCheck { at: last.map_or(newest.at, |check| check.at.max(newest.at)), ok: false, rows })
+    Some(LastHealthCheck {
+        at: last.map_or(newest.at, |check| check.at.max(newest.at)),
+        ok: false,
+        rows,
+    })
 }
 
 /// Daily, every two minutes during an outage, after a backup to the storage has failed, and if the
 /// clock was set back.
-pub fn is_check_due(last: Option<&LastCheck>, backup_failed_at: Option<Time>, now: Time) -> bool {
+pub fn is_check_due(
+    last: Option<&LastHealthCheck>,
+    backup_failed_at: Option<Time>,
+    now: Time,
+) -> bool {
     let Some(last) = last else { return true };
     let period = if is_outage(last) { OUTAGE_SECONDS } else { DAY_SECONDS };
     !(0.0..period).contains(&now.seconds_since(last.at))
@@ -78,8 +89,8 @@ mod tests {
         Time(0).plus_seconds(seconds)
     }
 
-    fn check(seconds: i64, failed: Option<&str>) -> LastCheck {
-        LastCheck {
+    fn check(seconds: i64, failed: Option<&str>) -> LastHealthCheck {
+        LastHealthCheck {
             at: at(seconds),
             ok: failed.is_none(),
             rows: failed.map(|name| Check::new(name, false, "no")).into_iter().collect(),
@@ -90,7 +101,7 @@ mod tests {
     fn a_later_check_clears_a_failed_upload_unless_it_still_fails() {
         let failure =
             |is_ongoing| [FailedUpload { at: at(10), is_ongoing, sentence: "no space".into() }];
-        let is_healthy = |last: Option<LastCheck>, is_ongoing| {
+        let is_healthy = |last: Option<LastHealthCheck>, is_ongoing| {
             with_uploads(last.as_ref(), &failure(is_ongoing)).unwrap().ok
         };
         assert!(!is_healthy(None, false));
@@ -102,7 +113,7 @@ mod tests {
 
     #[test]
     fn checks_are_daily_but_follow_a_failure_and_an_outage() {
-        let is_due = |last: LastCheck, failed_at: Option<i64>, now| {
+        let is_due = |last: LastHealthCheck, failed_at: Option<i64>, now| {
             is_check_due(Some(&last), failed_at.map(at), at(now))
         };
         assert!(is_check_due(None, None, at(0)));

@@ -4,7 +4,7 @@ use mainstay_model::{Error, ErrorCode, Result};
 
 /// What matters about a storage here.
 #[derive(Debug, Clone, Copy)]
-pub struct Place<'a> {
+pub struct StorageRegion<'a> {
     pub name: &'a str,
     pub region: Option<&'a str>,
     /// Whether it is on this host, whatever its region label says.
@@ -12,7 +12,7 @@ pub struct Place<'a> {
 }
 
 /// The first two storages with different region labels. Storages on other hosts come first.
-pub fn two<'a>(storages: &[Place<'a>]) -> Result<(&'a str, &'a str)> {
+pub fn two<'a>(storages: &[StorageRegion<'a>]) -> Result<(&'a str, &'a str)> {
     let mut storages = storages.to_vec();
     storages.sort_by_key(|place| place.is_here);
     let labelled: Vec<(&'a str, &str)> =
@@ -43,9 +43,9 @@ mod tests {
             ("c", Some("us")),
             ("d", Some("asia")),
         ];
-        let all = all.map(|(name, region)| Place { name, region, is_here: false });
+        let all = all.map(|(name, region)| StorageRegion { name, region, is_here: false });
         assert_eq!(two(&all).unwrap(), ("a", "c"));
-        let mostly_here = [0, 1, 2, 3, 4].map(|at| Place { is_here: at < 3, ..all[at] });
+        let mostly_here = [0, 1, 2, 3, 4].map(|at| StorageRegion { is_here: at < 3, ..all[at] });
         assert_eq!(
             two(&mostly_here).unwrap(),
             ("c", "d"),

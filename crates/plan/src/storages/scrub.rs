@@ -2,9 +2,9 @@
 
 use mainstay_model::{
     Time,
-    alert::{AlertKind, Condition},
+    alert::{AlertCondition, AlertKind},
     cluster::Cluster,
-    reading::Reading,
+    scrub::ScrubRecord,
 };
 use mainstay_store::storages::StorageRow;
 
@@ -22,7 +22,7 @@ pub fn known_since(cluster: &Cluster, storage: &StorageRow) -> Time {
 
 /// `known_since` is when the first reading was possible. Readings with a date in the future were
 /// recorded with a wrong clock.
-pub fn is_due(now: Time, known_since: Time, last: Option<&Reading>, days: i64) -> bool {
+pub fn is_due(now: Time, known_since: Time, last: Option<&ScrubRecord>, days: i64) -> bool {
     let whole = (days * 86_400) as f64;
     match last.filter(|r| r.at <= now) {
         _ if days <= 0 => false,
@@ -34,15 +34,15 @@ pub fn is_due(now: Time, known_since: Time, last: Option<&Reading>, days: i64) -
 
 /// One condition for each cluster with data that could not be read. `readings` are sorted by
 /// cluster.
-pub fn conditions(readings: &[Reading]) -> Vec<Condition> {
+pub fn conditions(readings: &[ScrubRecord]) -> Vec<AlertCondition> {
     readings.chunk_by(|a, b| a.cluster == b.cluster).filter_map(condition).collect()
 }
 
-fn condition(of_cluster: &[Reading]) -> Option<Condition> {
+fn condition(of_cluster: &[ScrubRecord]) -> Option<AlertCondition> {
     let first = of_cluster.first()?;
     let bad: Vec<String> =
         of_cluster.iter().filter_map(|r| Some(sentence(r, r.error.as_deref()?))).collect();
-    (!bad.is_empty()).then(|| Condition {
+    (!bad.is_empty()).then(|| AlertCondition {
         project: first.project.clone(),
         kind: AlertKind::CopyUnreadable,
         object_kind: "cluster".into(),
@@ -59,7 +59,7 @@ fn condition(of_cluster: &[Reading]) -> Option<Condition> {
     })
 }
 
-fn sentence(reading: &Reading, why: &str) -> String {
+fn sentence(reading: &ScrubRecord, why: &str) -> String {
     let good = reading
         .good_at
         .map_or("it was never verified before".into(), |t| format!("it was last verified at {t}"));
@@ -77,8 +77,8 @@ mod tests {
         mainstay_model::StorageId,
     };
 
-    fn reading(cluster: &ClusterId, at: i64, error: Option<&str>) -> Reading {
-        Reading {
+    fn reading(cluster: &ClusterId, at: i64, error: Option<&str>) -> ScrubRecord {
+        ScrubRecord {
             project: ProjectId::new(),
             cluster: cluster.clone(),
             cluster_name: "shop".into(),
@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn weekly_and_the_next_day_where_it_failed() {
         let cluster = ClusterId::new();
-        let due = |now, last: Option<Reading>| is_due(days(now), days(1), last.as_ref(), 7);
+        let due = |now, last: Option<ScrubRecord>| is_due(days(now), days(1), last.as_ref(), 7);
         assert!(!due(7, None), "new ones have time");
         assert!(due(8, None), "new ones have time");
         assert!(!due(16, Some(reading(&cluster, 10, None))));

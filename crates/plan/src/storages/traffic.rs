@@ -2,7 +2,7 @@
 //! at zero with each process.
 
 use super::read_budget::MONTH_DAYS;
-use mainstay_drivers::traffic::{MeterReading, Traffic};
+use mainstay_drivers::traffic::{MeterReading, TrafficCounters};
 use mainstay_model::Time;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -11,16 +11,16 @@ const SLOT_MICROS: i64 = 15 * 60 * 1_000_000;
 const SLOTS: i64 = 24 * 4;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct History {
+pub struct TrafficHistory {
     /// When the first reading was taken.
     began: Option<Time>,
     meter: u64,
-    total: Traffic,
+    total: TrafficCounters,
     /// By the quarter of an hour.
-    slots: BTreeMap<i64, Traffic>,
+    slots: BTreeMap<i64, TrafficCounters>,
     /// By the day in UTC.
     #[serde(default)]
-    days: BTreeMap<i64, Traffic>,
+    days: BTreeMap<i64, TrafficCounters>,
 }
 
 fn month(now: Time) -> std::ops::RangeInclusive<i64> {
@@ -33,13 +33,14 @@ fn window(now: Time) -> std::ops::RangeInclusive<i64> {
     slot - SLOTS + 1..=slot
 }
 
-impl History {
+impl TrafficHistory {
     /// Returns whether there was new traffic. A reading that is repeated, or older than the last
     /// one, adds nothing.
     pub fn record(&mut self, reading: &MeterReading, now: Time) -> bool {
-        let before = if reading.meter == self.meter { self.total } else { Traffic::default() };
+        let before =
+            if reading.meter == self.meter { self.total } else { TrafficCounters::default() };
         let new = reading.total.minus(before);
-        if new == Traffic::default() {
+        if new == TrafficCounters::default() {
             return false;
         }
         (self.meter, self.total) = (reading.meter, before.plus(new));
@@ -53,18 +54,18 @@ impl History {
         true
     }
 
-    pub fn last_month(&self, now: Time) -> Traffic {
-        self.days.range(month(now)).fold(Traffic::default(), |sum, (_, day)| sum.plus(*day))
+    pub fn last_month(&self, now: Time) -> TrafficCounters {
+        self.days.range(month(now)).fold(TrafficCounters::default(), |sum, (_, day)| sum.plus(*day))
     }
 
     /// Since when it was counted, and the sum. `None` if nothing was ever counted.
-    pub fn last_day(&self, now: Time) -> Option<(Time, Traffic)> {
+    pub fn last_day(&self, now: Time) -> Option<(Time, TrafficCounters)> {
         let since = self.began?.max(Time(window(now).start() * SLOT_MICROS));
         Some((
             since,
             self.slots
                 .range(window(now))
-                .fold(Traffic::default(), |sum, (_, slot)| sum.plus(*slot)),
+                .fold(TrafficCounters::default(), |sum, (_, slot)| sum.plus(*slot)),
         ))
     }
 }
@@ -79,10 +80,10 @@ mod tests {
         let reading = |meter, reads| MeterReading {
             storage: StorageId::new(),
             meter,
-            total: Traffic { reads, ..Traffic::default() },
+            total: TrafficCounters { reads, ..TrafficCounters::default() },
         };
         let minute = |n: u64| Time(0).plus_seconds(n as i64 * 60);
-        let mut history = History::default();
+        let mut history = TrafficHistory::default();
         assert_eq!(history.last_day(minute(0)), None);
         for n in 0..3 * 1440 {
             // One request a minute, and a restart every 1,000 minutes.

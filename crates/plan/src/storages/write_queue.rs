@@ -12,7 +12,7 @@ use std::collections::{HashMap, HashSet};
 pub const HOST: usize = 3;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Order {
+pub struct QueueOrder {
     /// Whether Mainstay started it, not a user.
     pub by_itself: bool,
     /// The ID of the operation, or of the group that it belongs to.
@@ -20,12 +20,12 @@ pub struct Order {
 }
 
 #[derive(Debug, Clone)]
-pub struct Ticket {
+pub struct QueueTicket {
     pub storages: Vec<StorageId>,
     pub taken: bool,
 }
 
-impl Ticket {
+impl QueueTicket {
     fn weight(&self) -> usize {
         self.storages.len().clamp(1, HOST)
     }
@@ -33,7 +33,7 @@ impl Ticket {
 
 /// What an operation waits for, and how many are before it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Waits {
+pub struct QueuePosition {
     /// `None` is the limit of the host.
     pub storage: Option<StorageId>,
     pub before: usize,
@@ -41,7 +41,7 @@ pub struct Waits {
 
 /// The positions of the tickets that may write now. `tickets` are in order; `limit` is how many may
 /// write to a storage at once.
-pub fn next(tickets: &[Ticket], limit: impl Fn(&StorageId) -> Option<u32>) -> Vec<usize> {
+pub fn next(tickets: &[QueueTicket], limit: impl Fn(&StorageId) -> Option<u32>) -> Vec<usize> {
     let mut used: HashMap<&StorageId, u32> = HashMap::new();
     let mut host = 0;
     for ticket in tickets.iter().filter(|t| t.taken) {
@@ -70,17 +70,22 @@ pub fn next(tickets: &[Ticket], limit: impl Fn(&StorageId) -> Option<u32>) -> Ve
 }
 
 /// What the ticket at position `at` waits for.
-pub fn waits(tickets: &[Ticket], at: usize, limit: impl Fn(&StorageId) -> Option<u32>) -> Waits {
-    let first = |wanted: &dyn Fn(&Ticket) -> bool| {
-        let comes_first = |(n, t): &(usize, &Ticket)| *n != at && (t.taken || *n < at) && wanted(t);
+pub fn waits(
+    tickets: &[QueueTicket],
+    at: usize,
+    limit: impl Fn(&StorageId) -> Option<u32>,
+) -> QueuePosition {
+    let first = |wanted: &dyn Fn(&QueueTicket) -> bool| {
+        let comes_first =
+            |(n, t): &(usize, &QueueTicket)| *n != at && (t.taken || *n < at) && wanted(t);
         tickets.iter().enumerate().filter(comes_first).count()
     };
-    let of = |s: &StorageId| first(&|t: &Ticket| t.storages.contains(s));
+    let of = |s: &StorageId| first(&|t: &QueueTicket| t.storages.contains(s));
     let full =
         tickets[at].storages.iter().filter(|s| limit(s).is_some_and(|most| of(s) >= most as usize));
     match full.map(|s| (of(s), s)).max_by_key(|(before, _)| *before) {
-        Some((before, storage)) => Waits { storage: Some(storage.clone()), before },
-        None => Waits { storage: None, before: first(&|_| true) },
+        Some((before, storage)) => QueuePosition { storage: Some(storage.clone()), before },
+        None => QueuePosition { storage: None, before: first(&|_| true) },
     }
 }
 
@@ -89,8 +94,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn ticket(storages: &[&StorageId], taken: bool) -> Ticket {
-        Ticket { storages: storages.iter().map(|s| (*s).clone()).collect(), taken }
+    fn ticket(storages: &[&StorageId], taken: bool) -> QueueTicket {
+        QueueTicket { storages: storages.iter().map(|s| (*s).clone()).collect(), taken }
     }
 
     #[test]
@@ -105,8 +110,11 @@ mod tests {
             ticket(&[&quick], false),
         ];
         assert_eq!(next(&tickets, limit), [3]);
-        assert_eq!(waits(&tickets, 1, limit), Waits { storage: Some(slow.clone()), before: 1 });
-        assert_eq!(waits(&tickets, 2, limit), Waits { storage: Some(slow), before: 2 });
+        assert_eq!(
+            waits(&tickets, 1, limit),
+            QueuePosition { storage: Some(slow.clone()), before: 1 }
+        );
+        assert_eq!(waits(&tickets, 2, limit), QueuePosition { storage: Some(slow), before: 2 });
     }
 
     #[test]
@@ -120,7 +128,7 @@ mod tests {
             Vec::<usize>::new(),
             "the larger one is not passed by the smaller for ever"
         );
-        assert_eq!(waits(&tickets, 2, limit), Waits { storage: None, before: 2 });
+        assert_eq!(waits(&tickets, 2, limit), QueuePosition { storage: None, before: 2 });
         assert_eq!(next(&tickets[1..], limit), [0, 1]);
     }
 
@@ -135,15 +143,15 @@ mod tests {
         ) {
             let storages: Vec<StorageId> = (0..4).map(|_| StorageId::new()).collect();
             let limit = |s: &StorageId| storages.iter().position(|o| o == s).and_then(|n| limits[n]);
-            let mut left: Vec<(usize, Ticket)> = wants.iter().map(|of| {
+            let mut left: Vec<(usize, QueueTicket)> = wants.iter().map(|of| {
                 let mut of: Vec<_> = of.iter().map(|n| storages[*n].clone()).collect();
                 of.sort();
                 of.dedup();
-                Ticket { storages: of, taken: false }
+                QueueTicket { storages: of, taken: false }
             }).enumerate().collect();
             let (mut begun, mut round) = (vec![], 0);
             while !left.is_empty() {
-                let tickets: Vec<Ticket> = left.iter().map(|(_, t)| t.clone()).collect();
+                let tickets: Vec<QueueTicket> = left.iter().map(|(_, t)| t.clone()).collect();
                 for at in next(&tickets, limit) {
                     left[at].1.taken = true;
                     begun.push(left[at].0);

@@ -5,7 +5,7 @@ use crate::{
     names,
 };
 use jiff::Timestamp;
-use mainstay_logins::sigv4::{Signed, Signer, encoded};
+use mainstay_logins::sigv4::{CanonicalRequest, Signer, encoded};
 use mainstay_model::Result;
 use reqwest::{Method, Url};
 use roxmltree::{Document, Node};
@@ -79,7 +79,7 @@ impl Api {
             service,
         };
         let payload = hex::encode(Sha256::digest(&body));
-        let what = Signed {
+        let what = CanonicalRequest {
             method: "POST",
             host: &host,
             path: url.path(),

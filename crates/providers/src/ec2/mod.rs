@@ -15,7 +15,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use futures::future::try_join_all;
 use mainstay_drivers::provider::{
     AcceptedOrder, FirewallRule, FoundMachine, INSTALLATION_LABEL, MACHINE_LABEL, NewMachine,
-    Provider, ProviderSpec, Spread,
+    Provider, ProviderSpec, SpreadStrategy,
 };
 use mainstay_model::{
     Result,
@@ -296,7 +296,7 @@ impl Provider for Ec2 {
         Ok(self.find_image(region, architecture).await?.id)
     }
 
-    async fn find(&self, region: Option<&str>) -> Result<Vec<FoundMachine>> {
+    async fn list_machines(&self, region: Option<&str>) -> Result<Vec<FoundMachine>> {
         if let Some(region) = region {
             return self.find_in(region).await;
         }
@@ -311,7 +311,7 @@ impl Provider for Ec2 {
 
     /// For an instance that was terminated some time ago, EC2 may send an empty list in place of
     /// its error.
-    async fn get(&self, region: &str, remote_id: &str) -> Result<Option<FoundMachine>> {
+    async fn get_machine(&self, region: &str, remote_id: &str) -> Result<Option<FoundMachine>> {
         let query = Query::new("DescribeInstances").with("InstanceId.1", remote_id);
         match self
             .api
@@ -328,7 +328,7 @@ impl Provider for Ec2 {
         }
     }
 
-    async fn leftovers(&self) -> Result<Vec<String>> {
+    async fn orphaned_resources(&self) -> Result<Vec<String>> {
         let regions = self.regions().await?;
         let mut all = vec![];
         for some in regions.chunks(REGIONS_AT_ONCE) {
@@ -338,8 +338,8 @@ impl Provider for Ec2 {
         Ok(all)
     }
 
-    async fn spread(&self, region: &str, plan: &str) -> Result<Spread> {
-        self.zones(region, plan).await.map(Spread::Zones)
+    async fn spread_strategy(&self, region: &str, plan: &str) -> Result<SpreadStrategy> {
+        self.zones(region, plan).await.map(SpreadStrategy::Zones)
     }
 
     async fn check_order(&self, rules: &[FirewallRule], machines: usize) -> Result<Vec<String>> {

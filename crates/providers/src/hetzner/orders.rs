@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 pub(super) const GROUP_SIZE: usize = 10;
 
 #[derive(Deserialize)]
-struct Listed {
+struct ListedResource {
     id: u64,
     name: String,
 }
@@ -45,7 +45,7 @@ impl Hetzner {
     async fn ensure(&self, kind: &str, name: &str, mut body: Value) -> Result<u64> {
         let plural = format!("{kind}s");
         let path = format!("/{plural}");
-        let listed: Vec<Listed> = self.api.list(&path, &plural, &[("name", name)]).await?;
+        let listed: Vec<ListedResource> = self.api.list(&path, &plural, &[("name", name)]).await?;
         if let Some(found) = listed.iter().find(|found| found.name == name) {
             return Ok(found.id);
         }
@@ -53,7 +53,7 @@ impl Hetzner {
         body["labels"] = json!({ INSTALLATION_LABEL: self.installation });
         let reply = self.api.write(Method::POST, &path, Some(&body)).await?;
         let created = self.api.http.accept(reply)?;
-        Ok(self.api.read::<Listed>(&created, kind)?.id)
+        Ok(self.api.read::<ListedResource>(&created, kind)?.id)
     }
 
     pub(super) async fn delete_empty_groups(&self) -> Result<()> {
@@ -72,7 +72,7 @@ impl Hetzner {
 
     pub(super) async fn delete_keys(&self) -> Result<()> {
         let selector = self.selector();
-        let keys: Vec<Listed> = self
+        let keys: Vec<ListedResource> = self
             .api
             .list("/ssh_keys", "ssh_keys", &[("label_selector", selector.as_str())])
             .await?;

@@ -4,8 +4,8 @@ mod remote;
 
 use async_trait::async_trait;
 use mainstay_drivers::{
-    outgoing::Outgoing,
-    ssh::{PublicKey, Remote, SignIn, Ssh},
+    egress::EgressPolicy,
+    ssh::{RemoteMachine, SshClient, SshCredential, SshPublicKey},
 };
 use mainstay_logins::ssh::{self, NotConnected};
 use mainstay_model::{Error, ErrorCode, Result, Secret, fleet::SshLogin};
@@ -27,17 +27,17 @@ pub fn known_fingerprint(login: &SshLogin) -> Option<String> {
 pub struct OpenSsh;
 
 #[async_trait]
-impl Ssh for OpenSsh {
-    fn new_key(&self) -> Result<Secret> {
+impl SshClient for OpenSsh {
+    fn generate_key(&self) -> Result<Secret> {
         let key =
             PrivateKey::random(&mut rand::rng(), Algorithm::Ed25519).map_err(Error::internal)?;
         Ok(Secret::new(key.to_openssh(LineEnding::LF).map_err(Error::internal)?.as_str()))
     }
 
-    fn public_key(&self, private: &Secret) -> Result<PublicKey> {
+    fn public_key(&self, private: &Secret) -> Result<SshPublicKey> {
         let key = ssh::private_key(private.reveal())?;
         let line = key.public_key().to_openssh().map_err(Error::internal)?;
-        Ok(PublicKey {
+        Ok(SshPublicKey {
             line: format!("{} mainstay", line.trim()),
             fingerprint: ssh::fingerprint(key.public_key()),
         })
@@ -46,10 +46,10 @@ impl Ssh for OpenSsh {
     async fn connect(
         &self,
         to: &SshLogin,
-        with: &SignIn,
+        with: &SshCredential,
         own: Vec<SocketAddr>,
-    ) -> Result<Box<dyn Remote>> {
-        let addresses = Outgoing::new(own).resolve("ssh", &to.host, to.port).await?;
+    ) -> Result<Box<dyn RemoteMachine>> {
+        let addresses = EgressPolicy::new(own).resolve("ssh", &to.host, to.port).await?;
         let silent =
             |_| unreachable(to, format!("no answer within {} s", CONNECT_TIMEOUT.as_secs()));
         tokio::time::timeout(CONNECT_TIMEOUT, sign_in(to, with, addresses)).await.map_err(silent)?
@@ -58,9 +58,9 @@ impl Ssh for OpenSsh {
 
 async fn sign_in(
     to: &SshLogin,
-    with: &SignIn,
+    with: &SshCredential,
     addresses: Vec<SocketAddr>,
-) -> Result<Box<dyn Remote>> {
+) -> Result<Box<dyn RemoteMachine>> {
     // Hosts talk IPv4 to each other where they can.
     let peer = addresses
         .into_iter()
@@ -74,10 +74,10 @@ async fn sign_in(
             },
         )?;
     let (fits, what) = match with {
-        SignIn::Key(key) => {
+        SshCredential::Key(key) => {
             (ssh::key_fits(&mut connection, &to.user, ssh::private_key(key.reveal())?).await, "key")
         }
-        SignIn::Password(password) => {
+        SshCredential::Password(password) => {
             (ssh::password_fits(&mut connection, &to.user, password.reveal()).await, "password")
         }
     };

@@ -4,7 +4,7 @@
 use async_trait::async_trait;
 use mainstay_drivers::{
     progress::Progress,
-    ssh::{Joining, MachineEtcd, MachineFacts, PublicKey, Remote},
+    ssh::{JoinArguments, MachineEtcd, MachineInspection, RemoteMachine, SshPublicKey},
 };
 use mainstay_logins::ssh::Connection;
 use mainstay_model::{Error, ErrorCode, HostId, Result, Secret, fleet::SshLogin};
@@ -173,11 +173,11 @@ async fn own_sha256() -> Result<&'static str> {
 }
 
 /// The user's shell may print other lines too.
-fn facts(output: &str, own: &str, now: i64) -> Option<MachineFacts> {
+fn facts(output: &str, own: &str, now: i64) -> Option<MachineInspection> {
     let said: HashMap<&str, &str> =
         output.lines().filter_map(|line| line.trim().split_once('=')).collect();
     let has = |name: &str| said.get(name).copied().filter(|value| !value.is_empty());
-    Some(MachineFacts {
+    Some(MachineInspection {
         architecture: has("architecture")?.into(),
         glibc: has("libc").and_then(|libc| libc.strip_prefix("glibc ")).map(String::from),
         clock_seconds: has("time")?.parse::<i64>().ok()?.saturating_sub(now),
@@ -191,12 +191,12 @@ fn facts(output: &str, own: &str, now: i64) -> Option<MachineFacts> {
 }
 
 #[async_trait]
-impl Remote for Machine {
+impl RemoteMachine for Machine {
     fn addresses(&self) -> (IpAddr, IpAddr) {
         self.addresses
     }
 
-    async fn facts(&self) -> Result<MachineFacts> {
+    async fn inspect(&self) -> Result<MachineInspection> {
         let own = own_sha256().await?;
         let login = &self.login;
         let output = self.call("facts", &[]).await.map_err(|e| match e.code {
@@ -214,7 +214,7 @@ impl Remote for Machine {
         facts(&output, own, jiff::Timestamp::now().as_second()).ok_or_else(unread)
     }
 
-    async fn etcd(&self) -> Result<MachineEtcd> {
+    async fn inspect_etcd(&self) -> Result<MachineEtcd> {
         let output = self.call("etcd_facts", &[]).await?;
         let value = |prefix: &str| {
             output
@@ -229,13 +229,13 @@ impl Remote for Machine {
         })
     }
 
-    async fn authorize(&self, key: &PublicKey) -> Result<()> {
+    async fn authorize(&self, key: &SshPublicKey) -> Result<()> {
         self.run("sh -s", script("authorize", &[&key.line]).as_bytes(), &Progress::default())
             .await
             .map(drop)
     }
 
-    async fn revoke(&self, key: &PublicKey) -> Result<()> {
+    async fn revoke(&self, key: &SshPublicKey) -> Result<()> {
         let text = key
             .line
             .split_whitespace()
@@ -251,10 +251,10 @@ impl Remote for Machine {
     }
 
     async fn install(&self, progress: &Progress) -> Result<()> {
-        let MachineFacts { has_program, is_packaged, .. } = self.facts().await?;
+        let MachineInspection { has_program, is_packaged, .. } = self.inspect().await?;
         if !has_program {
             let program = tokio::fs::File::open(OWN_PROGRAM).await?;
-            progress.total(program.metadata().await?.len());
+            progress.set_total(program.metadata().await?.len());
             self.call("prepare_upload", &[]).await?;
             self.run(&self.as_root(UPLOAD), program, progress).await?;
             self.call("replace_program", &[own_sha256().await?]).await?;
@@ -273,7 +273,10 @@ impl Remote for Machine {
         self.call("roll_back", &[]).await.map(drop)
     }
 
-    async fn join(&self, Joining { server, token, name, address }: &Joining) -> Result<()> {
+    async fn join(
+        &self,
+        JoinArguments { server, token, name, address }: &JoinArguments,
+    ) -> Result<()> {
         let address = address.map(|address| address.to_string()).unwrap_or_default();
         self.call("join", &[&server.to_string(), token.reveal(), name, &address]).await.map(drop)
     }
@@ -282,7 +285,7 @@ impl Remote for Machine {
         self.call("restart", &[]).await.map(drop)
     }
 
-    async fn log(&self) -> Result<String> {
+    async fn last_log_message(&self) -> Result<String> {
         self.call("log", &[]).await.map(|output| last_lines(&output, 0))
     }
 
@@ -304,13 +307,13 @@ mod tests {
     fn facts_are_found_among_other_output() {
         let found =
             facts("Welcome\r\narchitecture=x86_64\nlibc=glibc 2.36\nnodes=\ninstalled=ab\nrunning=cd\ntime=90\n", "ab", 100).unwrap();
-        let expected = MachineFacts {
+        let expected = MachineInspection {
             architecture: "x86_64".into(),
             glibc: Some("2.36".into()),
             clock_seconds: -10,
             ..Default::default()
         };
-        assert_eq!(found, MachineFacts { has_program: true, ..expected });
+        assert_eq!(found, MachineInspection { has_program: true, ..expected });
         assert_eq!(facts("Please login as the user \"admin\"", "ab", 0), None);
     }
 }

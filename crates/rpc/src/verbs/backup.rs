@@ -1,19 +1,19 @@
 //! Verbs for backups and storages.
 
 use super::{
-    BuildOn, Deleted, Done, GroupBarrier, LagLimits, Locked, ShardSource, Verb, Verified,
-    peers::Rights,
+    DeleteOutcome, Done, GroupBarrier, IncrementalBase, LagLimits, ShardSource, SnapshotLock,
+    SnapshotVerification, Verb, peers::RepositoryRights,
 };
 use mainstay_drivers::{
     engine::NodePlan,
     storage::{
-        Depth, RepositoryKeys, RepositoryRef, Scrubbed, SnapshotLabel, StorageReport, StorageSpec,
-        StorageUsage, Stored,
+        RepositoryKeys, RepositoryRef, ScrubDepth, ScrubReport, SnapshotLabel, StorageReport,
+        StorageSpec, StorageUsage, StoredSnapshot,
     },
 };
 use mainstay_model::{
     BackupId, ClusterId, Error, NodeId, StorageId,
-    backup::{Facts, RestoreStep},
+    backup::{BackupMetadata, RestoreStep},
 };
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -21,11 +21,11 @@ use std::path::PathBuf;
 verbs! {
     /// Fails if backups may not be stored in the directory: it contains Mainstay's own files, is
     /// not below one of `roots` (if there are any), or overlaps with `taken`.
-    AdmitDirectory { path: PathBuf, roots: Vec<PathBuf>, taken: Vec<PathBuf> } -> Done;
+    CheckStorageDirectory as "AdmitDirectory" { path: PathBuf, roots: Vec<PathBuf>, taken: Vec<PathBuf> } -> Done;
     CheckStorage { storage: StorageSpec } -> StorageReport;
     /// Applies the storage's rate limits, including to running transfers.
     LimitStorage { storage: StorageSpec } -> Done;
-    StorageTraffic {} -> Vec<mainstay_drivers::traffic::MeterReading>;
+    GetStorageTraffic as "StorageTraffic" {} -> Vec<mainstay_drivers::traffic::MeterReading>;
     /// Backs up the running node to all these repositories in one pass, and returns a result for
     /// each. A repository that already has the backup is not written again, and the others get a
     /// copy of that same backup.
@@ -35,59 +35,59 @@ verbs! {
     /// with `source_behind` if the lag lasts. With `base`, only changes are read, if storages, node
     /// and engine support that. A storage that reports less free space than `expected` is skipped
     /// before reading begins.
-    Capture {
+    CaptureBackup as "Capture" {
         plan: NodePlan,
         repositories: Vec<RepositoryRef>,
         label: SnapshotLabel,
         #[serde(rename = "party")] barrier: Option<GroupBarrier>,
-        #[serde(default)] base: Option<BuildOn>,
-        #[serde(default)] giving_way: Option<LagLimits>,
+        #[serde(default)] base: Option<IncrementalBase>,
+        #[serde(default)] #[serde(rename = "giving_way")] lag_limits: Option<LagLimits>,
         /// The bytes that the backup is expected to add to each repository, estimated from earlier
         /// backups.
         #[serde(default)] expected: Vec<Option<u64>>,
         /// The primaries of a sharded cluster, which are captured at one point instead of `plan`.
         /// For the first host only.
         #[serde(default)] shards: Vec<ShardSource>,
-    } -> Vec<Result<Stored, Error>> where on plan.id, using of_capture;
+    } -> Vec<Result<StoredSnapshot, Error>> where on plan.id, using capture_repositories;
     /// Copies a backup to another repository of any kind, with the same point in time, label and
     /// facts.
-    CopySnapshot { from: RepositoryRef, snapshot: String, to: RepositoryRef, backup: BackupId } -> Stored;
-    VerifySnapshot { repository: RepositoryRef, snapshot: String, depth: Depth } -> Verified;
+    CopySnapshot { from: RepositoryRef, snapshot: String, to: RepositoryRef, backup: BackupId } -> StoredSnapshot;
+    VerifySnapshot { repository: RepositoryRef, snapshot: String, depth: ScrubDepth } -> SnapshotVerification;
     /// Copies a part of a WAL archive to another storage, under the ID `part`.
-    CopyLog { from: RepositoryRef, snapshot: String, to: RepositoryRef, part: BackupId } -> Stored;
-    ScrubRepository { repository: RepositoryRef, snapshots: Vec<String>, depth: Depth } -> Scrubbed;
+    CopyWalPart as "CopyLog" { from: RepositoryRef, snapshot: String, to: RepositoryRef, part: BackupId } -> StoredSnapshot;
+    ScrubRepository { repository: RepositoryRef, snapshots: Vec<String>, depth: ScrubDepth } -> ScrubReport;
     RepairRepository { repository: RepositoryRef } -> Done;
     /// Frees unreferenced data. Does nothing if the repository does not exist or was pruned
     /// recently.
     PruneRepository { repository: RepositoryRef } -> Done;
     /// Lists the repositories in which damage was noticed since they were last scrubbed.
-    NewDamage {} -> Vec<(StorageId, ClusterId)>;
-    SnapshotFacts { repository: RepositoryRef, snapshot: String } -> Facts;
+    ListNewDamage as "NewDamage" {} -> Vec<(StorageId, ClusterId)>;
+    GetBackupMetadata as "SnapshotFacts" { repository: RepositoryRef, snapshot: String } -> BackupMetadata;
     ListSnapshots { repository: RepositoryRef } -> Vec<mainstay_drivers::storage::Snapshot>;
     /// Prevents the deletion of the snapshot for this time, by the storage's own clock. The reply's
     /// `until` is `None` if the storage cannot lock.
-    LockSnapshot { repository: RepositoryRef, snapshot: String, keep_seconds: u64 } -> Locked;
+    LockSnapshot { repository: RepositoryRef, snapshot: String, keep_seconds: u64 } -> SnapshotLock;
     /// If the storage refuses deletions, the reply contains the reason; it is not an error.
-    DeleteSnapshots { repository: RepositoryRef, snapshots: Vec<String>, prune: bool } -> Deleted;
+    DeleteSnapshots { repository: RepositoryRef, snapshots: Vec<String>, prune: bool } -> DeleteOutcome;
     /// Deletes the whole repository, with all its backups.
-    RemoveRepository { repository: RepositoryRef } -> Deleted;
+    RemoveRepository { repository: RepositoryRef } -> DeleteOutcome;
     /// Adds and removes keys, so that exactly `keys` open the repository.
     EnsureKeys { repository: RepositoryRef, keys: RepositoryKeys } -> Done;
-    RepositoryUsage { repository: RepositoryRef } -> StorageUsage;
+    GetRepositoryUsage as "RepositoryUsage" { repository: RepositoryRef } -> StorageUsage;
     /// Streams the snapshot as one file (chunks): `.rdb`, or `.tar.zst` of the data directory or of
     /// the shards' directories.
     DownloadSnapshot { engine: String, repository: RepositoryRef, snapshot: String, #[serde(default)] is_sharded: bool } -> Done;
     /// Returns the commands that restore the snapshot without Mainstay.
-    ManualCommands { engine: String, version: String, repository: RepositoryRef, snapshot: String, #[serde(default)] is_sharded: bool } -> Vec<String>;
+    GetManualCommands as "ManualCommands" { engine: String, version: String, repository: RepositoryRef, snapshot: String, #[serde(default)] is_sharded: bool } -> Vec<String>;
     /// Fails unless the attached cluster could be backed up.
-    ExamineAttached { plan: NodePlan } -> Done;
+    CheckAttached as "ExamineAttached" { plan: NodePlan } -> Done;
     /// Returns the manual steps that restore a backup of an attached cluster.
-    RestoreSteps { facts: Facts } -> Vec<RestoreStep>;
+    GetRestoreSteps as "RestoreSteps" { facts: BackupMetadata } -> Vec<RestoreStep>;
 }
 
-fn of_capture(verb: &mut Capture) -> (Vec<&mut RepositoryRef>, Rights) {
+fn capture_repositories(verb: &mut CaptureBackup) -> (Vec<&mut RepositoryRef>, RepositoryRights) {
     (
         verb.repositories.iter_mut().collect(),
-        Rights { store: Some(verb.label.backup.clone()), delete: vec![] },
+        RepositoryRights { store: Some(verb.label.backup.clone()), delete: vec![] },
     )
 }

@@ -11,7 +11,7 @@ verbs! {
     /// Lists the builds that this host knows, and whether each is installed.
     ListBuilds {} -> Vec<EngineBuild>;
     /// Returns the names of the builds that must be installed before this one.
-    BuildLacks { id: String } -> Vec<String>;
+    ListMissingBuilds as "BuildLacks" { id: String } -> Vec<String>;
     /// Installs the build, or repairs its changed files. Only the first host downloads; other hosts
     /// fetch from it. Returns how many files were repaired.
     InstallBuild { id: String } -> u64;

@@ -2,13 +2,13 @@
 //! one does not know.
 
 use super::{Done, Verb};
-use mainstay_model::{ClusterId, NodeId, Secret, claim::Claim, node::NodeRole};
+use mainstay_model::{ClusterId, NodeId, Secret, claim::LeadershipClaim, node::NodeRole};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
 verbs! {
     /// Returns the highest claim that this host knows. A replaced control plane may call this too.
-    ShowClaim {} -> Claim;
+    ShowClaim {} -> LeadershipClaim;
     /// Lists the nodes of this host that other hosts may have to reach.
     ListHostedNodes {} -> Vec<HostedNode>;
     /// Starts the node with this name or ID unless it runs, and returns its address and login. Sent

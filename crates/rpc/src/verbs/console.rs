@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 verbs! {
     /// Opens a console session on the running node, and streams its output: each chunk is one
-    /// `ConsoleSaid` as JSON. `console` is a session ID that the caller generates and keeps secret.
-    /// When the caller stops reading, the session ends, and with it the running statement and any
-    /// open transaction.
+    /// `ConsoleOutput` as JSON. `console` is a session ID that the caller generates and keeps
+    /// secret. When the caller stops reading, the session ends, and with it the running statement
+    /// and any open transaction.
     OpenConsole {
         plan: NodePlan,
         console: String,
@@ -21,7 +21,7 @@ verbs! {
         full: bool,
     } -> Done where on plan.id;
     /// Queues one line of input. The reply means that it was accepted, not that it has run.
-    TellConsole { console: String, line: String } -> Done;
+    SendConsoleLine as "TellConsole" { console: String, line: String } -> Done;
     /// Cancels the running statement, in the server too.
     InterruptConsole { console: String } -> Done;
 }

@@ -3,15 +3,15 @@
 use mainstay_drivers::{
     engine::{Chunking, NodePlan},
     notifier::NotifierSpec,
-    runtime::{HostFacts, Usage},
-    storage::{RepositoryRef, Stored},
+    runtime::{HostResources, ResourceUsage},
+    storage::{RepositoryRef, StoredSnapshot},
 };
 use mainstay_model::{
     BackupId, HostId, NodeId, ProjectId, Time,
     assertion::Assertion,
-    backup::{Check, Facts},
+    backup::{BackupMetadata, Check},
     engine::EngineEntry,
-    node::{Observed, Position, PositionUnit},
+    node::{NodeObservation, PositionUnit, WalPosition},
     restore::DeltaBytes,
 };
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
 
 /// An earlier good backup to use as the base of an incremental one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BuildOn {
+pub struct IncrementalBase {
     pub backup: BackupId,
     /// The backup's snapshot in each of the target repositories, in their order.
     pub snapshots: Vec<Option<String>>,
@@ -60,13 +60,13 @@ pub struct GroupBarrier {
 
 /// The options of a restore test: what is checked in addition to the checks of every restore.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Drill {
+pub struct RestoreTestOptions {
     pub assertions: Vec<Assertion>,
 }
 
 /// The WAL to replay in a point-in-time restore.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Replay {
+pub struct WalReplay {
     /// The recovery target time.
     pub until: Time,
     /// Whether the target is the end of the archive, for which `until` is only a stand-in.
@@ -81,9 +81,9 @@ pub struct Replay {
 
 /// The state of a cluster's WAL spool.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct KeptLog {
+pub struct SpoolStatus {
     /// All WAL up to this position is in the spool.
-    pub position: Position,
+    pub position: WalPosition,
     /// Every write acknowledged up to this time is before `position`. `None` if the spool lags
     /// behind.
     pub at: Option<Time>,
@@ -92,36 +92,39 @@ pub struct KeptLog {
     pub spool_bytes: u64,
 }
 
-/// A stored part of a WAL archive. The fields are those of `FoundLog`.
+/// A stored part of a WAL archive. The fields are those of `DiscoveredWalPart`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct StoredLog {
-    pub stored: Stored,
+pub struct StoredWalPart {
+    pub stored: StoredSnapshot,
     pub from: u64,
-    pub to: Position,
+    pub to: WalPosition,
     pub until: Time,
     pub first: String,
     pub last: String,
-    pub pieces: u64,
+    #[serde(rename = "pieces")]
+    pub segments: u64,
     /// The result of deleting the superseded parts. `None` if that failed and is still to be done.
     #[serde(default)]
-    pub garbage: Option<Deleted>,
+    pub garbage: Option<DeleteOutcome>,
 }
 
 /// The result of a deletion that did not fail.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Deleted {
+pub struct DeleteOutcome {
     /// Why the storage refused the deletion; `None` if it succeeded.
     #[serde(default)]
-    pub stays: Option<String>,
+    #[serde(rename = "stays")]
+    pub refusal: Option<String>,
 }
 
 /// A stored backup of the control plane.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct StoredCopy {
-    pub stored: Stored,
+pub struct StoredControlPlane {
+    pub stored: StoredSnapshot,
     /// Why the storage refused to delete the expired backups.
     #[serde(default)]
-    pub stays: Option<String>,
+    #[serde(rename = "stays")]
+    pub refusal: Option<String>,
 }
 
 /// The empty reply of verbs that return only success.
@@ -130,7 +133,7 @@ pub struct Done {}
 
 /// The reply of `Describe`: an agent's version, host and engines.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Description {
+pub struct AgentDescription {
     pub version: String,
     #[serde(default = "first_protocol")]
     pub protocol: u32,
@@ -138,14 +141,14 @@ pub struct Description {
     #[serde(default)]
     pub old_gateway: Option<i32>,
     pub host_name: String,
-    pub host: HostFacts,
+    pub host: HostResources,
     pub engines: Vec<EngineEntry>,
     /// `127.A.B.0`: the address block from which nodes and endpoints get their addresses.
     pub block: IpAddr,
     pub runtime: String,
     pub storage_kinds: Vec<String>,
     /// By engine name, for every engine in the list, available or not.
-    pub facts: BTreeMap<String, EngineFacts>,
+    pub facts: BTreeMap<String, EngineProperties>,
 }
 
 /// The protocol version of hosts that report none.
@@ -155,7 +158,7 @@ pub(super) fn first_protocol() -> u32 {
 
 /// What a host needs to send the alert that the first host is unreachable.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Watch {
+pub struct FirstHostWatch {
     /// The name of the first host. `own` is that of this host.
     pub first: String,
     pub own: String,
@@ -191,7 +194,7 @@ pub struct ReportedNode {
     pub name: String,
     pub cluster: String,
     pub is_fenced: bool,
-    pub seen: Observed,
+    pub seen: NodeObservation,
 }
 
 /// The primary of a cluster with automatic failover, as etcd last named it.
@@ -209,7 +212,7 @@ pub struct ReportedPrimary {
 
 /// The properties of an engine that the control plane needs and users do not see.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct EngineFacts {
+pub struct EngineProperties {
     pub chunking: Chunking,
     pub url_scheme: String,
     /// As in `Info`; empty if the agent is too old to report it.
@@ -246,10 +249,12 @@ pub struct EngineFacts {
     pub shared_settings: Vec<String>,
     /// Whether the engine has a write barrier, so that it can be backed up at one point with the
     /// other members of a group.
-    pub consistent: bool,
+    #[serde(rename = "consistent")]
+    pub has_write_barrier: bool,
     /// Whether the engine needs a quorum: no node of a cluster serves before a majority runs.
     #[serde(default)]
-    pub votes: bool,
+    #[serde(rename = "votes")]
+    pub needs_quorum: bool,
     /// Whether the engine declares its ports between nodes, so that nodes can be on different hosts
     /// in every mode.
     #[serde(default)]
@@ -259,12 +264,14 @@ pub struct EngineFacts {
     pub partitions_data: bool,
     /// Describes the syntax of assertion queries for users. `None` if the engine has none.
     #[serde(default)]
-    pub questions: Option<String>,
+    #[serde(rename = "questions")]
+    pub assertion_syntax: Option<String>,
     #[serde(default)]
-    pub clients: mainstay_drivers::engine::Clients,
+    pub clients: mainstay_drivers::engine::ClientRouting,
     /// Whether a backup can be restored only with exactly the version that made it.
     #[serde(default)]
-    pub pinned: bool,
+    #[serde(rename = "pinned")]
+    pub needs_exact_version: bool,
     /// As in [`mainstay_drivers::engine::Info`].
     #[serde(default)]
     pub oldest_version: Option<String>,
@@ -288,7 +295,8 @@ pub struct EngineFacts {
     pub reads_backups_of: Vec<String>,
     /// For an attached engine: how many completed and how many failed backups a new cluster keeps.
     #[serde(default)]
-    pub keeps: Option<u32>,
+    #[serde(rename = "keeps")]
+    pub retention_count: Option<u32>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -305,7 +313,7 @@ pub struct FoundPort {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct ActedLast {
+pub struct AgentRecords {
     /// The highest generation that the agent has seen for a node or a backup.
     pub generation: i64,
     /// The names of the host's nodes, by ID.
@@ -314,14 +322,14 @@ pub struct ActedLast {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeUsageReply {
-    pub usage: Usage,
+    pub usage: ResourceUsage,
     pub data_bytes: u64,
     pub disk_free_bytes: u64,
     pub disk_total_bytes: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Disk {
+pub struct DiskStatus {
     /// The mount point.
     pub path: PathBuf,
     pub total_bytes: u64,
@@ -337,22 +345,22 @@ pub struct Disk {
 
 /// How much of the disk reserve was released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Given {
+pub struct ReleasedBytes {
     pub bytes: u64,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Measured {
+pub struct HostMeasurement {
     #[serde(default = "first_protocol")]
     pub protocol: u32,
-    pub nodes: BTreeMap<String, NodeMeasured>,
+    pub nodes: BTreeMap<String, NodeMeasurement>,
     /// The host's resources. The disk figures are for the file system of the agent's data
     /// directory.
     #[serde(default)]
-    pub host: Option<HostFacts>,
+    pub host: Option<HostResources>,
     /// The traffic through this host's gateway, by node address.
     #[serde(default)]
-    pub traffic: BTreeMap<String, mainstay_model::route::Traffic>,
+    pub traffic: BTreeMap<String, mainstay_model::route::NodeTraffic>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -366,31 +374,31 @@ pub struct FoundQueries {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct NodeMeasured {
-    pub usage: Usage,
+pub struct NodeMeasurement {
+    pub usage: ResourceUsage,
     /// The resources of the node's host. The disk figures are for the file system of the node's
     /// data.
-    pub host: HostFacts,
+    pub host: HostResources,
     #[serde(default)]
-    pub rates: mainstay_model::workload::Rates,
+    pub rates: mainstay_model::workload::ActivityRates,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Locked {
+pub struct SnapshotLock {
     /// When the lock ends; `None` if the storage cannot lock.
     pub until: Option<Time>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Verified {
+pub struct SnapshotVerification {
     pub bytes: u64,
 }
 
 /// The result of a restore or upgrade into a staging directory.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct RestoredBeside {
+pub struct StagedData {
     pub checks: Vec<Check>,
-    pub facts: Facts,
+    pub facts: BackupMetadata,
     pub bytes: u64,
     pub seconds: f64,
     /// From the start of the isolated engine until it answered.
@@ -398,7 +406,8 @@ pub struct RestoredBeside {
     /// The additional checks of a restore test, failed ones included: the engine's own tools, its
     /// server log and the user's assertions.
     #[serde(default)]
-    pub proof: Vec<Check>,
+    #[serde(rename = "proof")]
+    pub test_checks: Vec<Check>,
     /// For the restore test of a shard: its results for the assertions that name no key, by
     /// assertion name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -415,7 +424,8 @@ pub struct EtcdHealth {
     /// Whether each member answers this host, and is part of a majority.
     pub members: BTreeMap<String, bool>,
     /// The error of the first member that does not answer.
-    pub silence: Option<String>,
+    #[serde(rename = "silence")]
+    pub first_error: Option<String>,
     /// Whether a member has gone back to older data.
     #[serde(default)]
     pub is_set_back: bool,
@@ -424,5 +434,6 @@ pub struct EtcdHealth {
     /// The incarnation of etcd that this host knows, which grows each time etcd is rebuilt. Older
     /// hosts do not report it.
     #[serde(default)]
-    pub life: Option<i64>,
+    #[serde(rename = "life")]
+    pub incarnation: Option<i64>,
 }

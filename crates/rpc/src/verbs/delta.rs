@@ -1,31 +1,31 @@
 //! Verbs for restores that fetch only what differs.
 
-use super::{Done, RestoreBeside, RestoredBeside, Verb, peers::Rights};
+use super::{Done, StageRestore, StagedData, Verb, peers::RepositoryRights};
 use mainstay_drivers::{
     delta::DeltaMethod,
-    engine::{NodePlan, Upstream},
+    engine::{ClusterPeer, NodePlan},
     storage::RepositoryRef,
 };
-use mainstay_model::{NodeId, backup::Facts, restore::DeltaBytes};
+use mainstay_model::{NodeId, backup::BackupMetadata, restore::DeltaBytes};
 use serde::{Deserialize, Serialize};
 
 verbs! {
     /// Reports the node's support for delta restores. With `facts`, fails if the node's binaries
     /// cannot read that backup.
-    CheckDelta { plan: NodePlan, facts: Option<Facts> } -> DeltaSupport where on plan.id;
+    CheckDelta { plan: NodePlan, facts: Option<BackupMetadata> } -> DeltaSupport where on plan.id;
     /// Performs `restore`, but begins with existing files and fetches only what differs from them.
-    RestoreDelta { restore: RestoreBeside, basis: Basis } -> RestoredBeside where on restore.plan.id, using of_delta;
+    RestoreDelta { restore: StageRestore, basis: DeltaBasis } -> StagedData where on restore.plan.id, using delta_repositories;
     /// Makes `upstream` retain its WAL for the stopped replica from now on.
-    ReserveLog { plan: NodePlan, upstream: Upstream } -> Done where on plan.id;
+    ReserveWal as "ReserveLog" { plan: NodePlan, upstream: ClusterPeer } -> Done where on plan.id;
     /// Overwrites the files of a stopped replica with a backup of `upstream` that was made after
-    /// `ReserveLog`. `JoinNode` then starts the replica, or copies everything if this verb has not
+    /// `ReserveWal`. `JoinNode` then starts the replica, or copies everything if this verb has not
     /// finished.
-    RestoreReplica { plan: NodePlan, upstream: Upstream, repository: RepositoryRef, snapshot: String } -> DeltaBytes where on plan.id, using of_replica;
+    RestoreReplica { plan: NodePlan, upstream: ClusterPeer, repository: RepositoryRef, snapshot: String } -> DeltaBytes where on plan.id, using replica_repositories;
 }
 
 /// The files that a delta restore begins with.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Basis {
+pub enum DeltaBasis {
     /// Reflinks of the data of this node of the same host, which may run. What cannot be cloned is
     /// fetched.
     Clone(NodeId),
@@ -34,9 +34,9 @@ pub enum Basis {
     Overwrite,
 }
 
-/// The staging directory's label for [`Basis::Overwrite`]. It is fixed, so that a later restore
-/// finds the files of an abandoned one.
-pub const OVERWRITTEN: &str = "overwritten";
+/// The staging directory's label for [`DeltaBasis::Overwrite`]. It is fixed, so that a later
+/// restore finds the files of an abandoned one.
+pub const OVERWRITE_LABEL: &str = "overwritten";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct DeltaSupport {
@@ -45,7 +45,7 @@ pub struct DeltaSupport {
     /// Whether the engine supports [`RestoreReplica`].
     pub restores_replicas: bool,
     pub has_reflinks: bool,
-    /// The disk space of the files that [`Basis::Overwrite`] begins with.
+    /// The disk space of the files that [`DeltaBasis::Overwrite`] begins with.
     pub data_bytes: u64,
     pub free_bytes: u64,
 }
@@ -61,16 +61,16 @@ impl DeltaSupport {
         }
     }
 
-    /// Whether [`Basis::Clone`] saves anything.
+    /// Whether [`DeltaBasis::Clone`] saves anything.
     pub fn shares_blocks(&self) -> bool {
         self.has_reflinks && self.method == Some(DeltaMethod::Compare)
     }
 }
 
-fn of_delta(verb: &mut RestoreDelta) -> (Vec<&mut RepositoryRef>, Rights) {
+fn delta_repositories(verb: &mut RestoreDelta) -> (Vec<&mut RepositoryRef>, RepositoryRights) {
     verb.restore.repositories()
 }
 
-fn of_replica(verb: &mut RestoreReplica) -> (Vec<&mut RepositoryRef>, Rights) {
-    (vec![&mut verb.repository], Rights::default())
+fn replica_repositories(verb: &mut RestoreReplica) -> (Vec<&mut RepositoryRef>, RepositoryRights) {
+    (vec![&mut verb.repository], RepositoryRights::default())
 }

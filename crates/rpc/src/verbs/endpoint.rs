@@ -7,7 +7,7 @@ use mainstay_model::{
     connection::ConnectionReport,
     gateway::GatewayState,
     pooling::Pooling,
-    route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
+    route::{ClusterRoute, MovedSessions, PasswordVerifiers, RouteStatus},
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -17,13 +17,13 @@ verbs! {
     RemoveRoute { cluster: ClusterId } -> Done;
     /// Returns the password verifiers that gateways need to repeat the logins of open sessions.
     /// `None` if this engine's sessions cannot move.
-    SessionVerifiers { plan: NodePlan } -> Option<Verifiers> where on plan.id;
+    GetSessionVerifiers as "SessionVerifiers" { plan: NodePlan } -> Option<PasswordVerifiers> where on plan.id;
     /// Pauses open sessions where possible, so that they continue at the route's next target. Sent
     /// while new connections are held.
-    PauseSessions { cluster: ClusterId, verifiers: Verifiers, within_ms: u64 } -> Done;
+    PauseSessions { cluster: ClusterId, verifiers: PasswordVerifiers, within_ms: u64 } -> Done;
     /// Reports how many sessions of the last pause were kept and closed. `None` if there was no
     /// pause.
-    CountSessions { cluster: ClusterId } -> Option<MovedSessions>;
+    CountMovedSessions as "CountSessions" { cluster: ClusterId } -> Option<MovedSessions>;
     /// Reports the cluster's connections. A host that supports this verb can also require TLS.
     ListConnections { cluster: ClusterId } -> ConnectionReport;
     DescribeGateway {} -> GatewayState;
@@ -36,9 +36,9 @@ verbs! {
     /// An error unless this host can pool connections of this engine.
     CheckPooler { engine: String } -> Done;
     /// Reads the primary's logins, in the format of the pooler's user file.
-    PoolerUsers { plan: NodePlan } -> Secret where on plan.id;
+    GetPoolerUsers as "PoolerUsers" { plan: NodePlan } -> Secret where on plan.id;
     /// Starts or reconfigures the cluster's pooler. Without `users` it keeps its current users. A
     /// route without a pooled port stops it.
-    KeepPooler { cluster: ClusterId, engine: String, version: String, pooling: Pooling, users: Option<Secret> } -> Done;
-    RouteStatuses {} -> BTreeMap<String, RouteStatus>;
+    EnsurePooler as "KeepPooler" { cluster: ClusterId, engine: String, version: String, pooling: Pooling, users: Option<Secret> } -> Done;
+    ListRouteStatuses as "RouteStatuses" {} -> BTreeMap<String, RouteStatus>;
 }

@@ -2,14 +2,17 @@
 
 use super::{Done, EtcdHealth, GroupBarrier, Verb};
 use mainstay_drivers::{
-    engine::{LogTaken, NodePlan, Upstream, WritesStopped},
-    stored::ReplicaData,
+    disk_state::ReplicaPositions,
+    engine::{ClusterPeer, NodePlan, SalvagedWal, WritesStopped},
 };
 use mainstay_model::{
     ClusterId, HostId, NodeId, Secret,
-    leader::{Coordination, EtcdLogin, Members, Replication, Sealed, Versioned},
-    node::Position,
-    output::Rebuild,
+    leader::{
+        ClusterMembers, CoordinationConfig, ElectionReply, EtcdLogin, ReplicationMode,
+        VersionedRecord,
+    },
+    node::WalPosition,
+    output::RebuildResult,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -21,56 +24,56 @@ verbs! {
     /// Undoes `StopWrites`, starting the node again where that stopped it.
     ResumeWrites { plan: NodePlan } -> Done where on plan.id;
     /// Waits until the replica has reached `position`.
-    WaitFor { plan: NodePlan, position: Position, timeout_ms: u64 } -> Done where on plan.id;
+    WaitForPosition as "WaitFor" { plan: NodePlan, position: WalPosition, timeout_ms: u64 } -> Done where on plan.id;
     /// Replays on the replica the WAL that it lacks from `lost`, a fenced primary. `None` if the
     /// engine has no such WAL, or the WAL is of another history or on another host.
-    TakeLog { plan: NodePlan, lost: NodeId } -> Option<LogTaken> where on plan.id;
-    Promote { plan: NodePlan, replicas: Vec<Upstream> } -> Done where on plan.id;
+    SalvageWal as "TakeLog" { plan: NodePlan, lost: NodeId } -> Option<SalvagedWal> where on plan.id;
+    PromoteReplica as "Promote" { plan: NodePlan, replicas: Vec<ClusterPeer> } -> Done where on plan.id;
     /// Makes the node replicate from `upstream`, and starts it if it was stopped for the
     /// switchover.
-    Follow { plan: NodePlan, upstream: Upstream } -> Done where on plan.id;
+    FollowPrimary as "Follow" { plan: NodePlan, upstream: ClusterPeer } -> Done where on plan.id;
     /// Grants or revokes the access to the primary that other nodes need for a rewind. Fails if the
     /// engine has no rewind.
     AllowRewind { plan: NodePlan, is_allowed: bool } -> Done where on plan.id;
     /// Builds a replica's data from the former primary's data in `aside`, using the scratch
     /// directory `work`. If the reply's method is `copy`, the node has no data and needs
     /// `JoinNode`.
-    RewindNode { plan: NodePlan, upstream: Upstream, aside: String, work: String } -> Rebuild where on plan.id;
+    RewindNode { plan: NodePlan, upstream: ClusterPeer, aside: String, work: String } -> RebuildResult where on plan.id;
     /// After `RewindNode`, and with the same reply: starts the node, waits until it has caught up,
     /// and checks its data.
-    StartRewound { plan: NodePlan, aside: String } -> Rebuild where on plan.id;
+    StartRewound { plan: NodePlan, aside: String } -> RebuildResult where on plan.id;
 
     /// Sets the installation's hosts and etcd members. If etcd was rebuilt (a new `life`), fences
     /// the host's primaries that are not in `primaries`.
-    SetCoordination { own: HostId, coordination: Coordination, primaries: Vec<NodeId>, login: Option<EtcdLogin> } -> Done;
+    SetCoordination { own: HostId, coordination: CoordinationConfig, primaries: Vec<NodeId>, login: Option<EtcdLogin> } -> Done;
     CheckEtcd {} -> EtcdHealth;
     /// Installs etcd from the machine's packages, unless it is installed.
     InstallEtcd {} -> Done;
     /// Sets the cluster's failover members. Those on this host take part in failover, and its
     /// endpoint follows the cluster's leader key in etcd. With `primary`, the reply waits until
     /// that node, if it runs, enforces the members' replication mode.
-    SetMembers { members: Members, primary: Option<NodeId> } -> Done;
+    SetMembers { members: ClusterMembers, primary: Option<NodeId> } -> Done;
     /// Enables automatic failover with this node as the primary: the agents now decide the roles.
     /// Returns the resulting leader key.
-    BeginLead { node: NodeId, replication: Replication } -> Option<Versioned> where on node;
+    EnableFailover as "BeginLead" { node: NodeId, replication: ReplicationMode } -> Option<VersionedRecord> where on node;
     /// Pauses automatic failover, so that the control plane decides the roles, unless another node
     /// than this one has taken over. With `is_lost`, the node is cut off as soon as its lease ends.
     /// Returns the resulting leader key.
-    PauseLead { cluster: ClusterId, node: NodeId, is_lost: bool } -> Option<Versioned> where on node;
+    PauseFailover as "PauseLead" { cluster: ClusterId, node: NodeId, is_lost: bool } -> Option<VersionedRecord> where on node;
     /// Returns each cluster's leader key, as this host last saw it.
-    Leaders {} -> BTreeMap<ClusterId, Versioned>;
+    ListLeaders as "Leaders" {} -> BTreeMap<ClusterId, VersionedRecord>;
     /// Tells the host a value of the cluster's leader key that it may not have seen.
-    NoteKey { cluster: ClusterId, value: Versioned } -> Done;
+    NoteLeaderRecord as "NoteKey" { cluster: ClusterId, value: VersionedRecord } -> Done;
     /// Asks a failover candidate to take part in no takeover for one more lease, and returns
     /// whether it agrees. Sent by the primary's agent while it cannot reach etcd.
-    Promise { node: NodeId, epoch: u64 } -> bool;
+    DeferTakeover as "Promise" { node: NodeId, epoch: u64 } -> bool;
     /// Cuts the node off from `primary`, and returns its final position. Sent by the agent that
     /// chooses the new primary.
-    Seal { node: NodeId, epoch: u64, primary: NodeId } -> Option<Sealed>;
+    SealReplica as "Seal" { node: NodeId, epoch: u64, primary: NodeId } -> Option<ElectionReply>;
     /// Returns the positions of the cluster's replicas on this host. Sent by the host of a primary
     /// that is about to start. Stopped replicas count if `with_stopped` is set, or if the
     /// generation `stopped_by` stopped them.
-    ReplicasData { cluster: ClusterId, primary: NodeId, with_stopped: bool, stopped_by: Option<i64> } -> Vec<ReplicaData>;
+    GetReplicaPositions as "ReplicasData" { cluster: ClusterId, primary: NodeId, with_stopped: bool, stopped_by: Option<i64> } -> Vec<ReplicaPositions>;
     /// Streams a capture for a new replica, as frames of the agent's `relay`. `password` is the
     /// cluster's replication password. With `barrier`, it is the capture of a shard. With `lent`,
     /// the engine's files of that name are sent instead. Older hosts ignore `compress`.

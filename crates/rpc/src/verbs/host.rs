@@ -1,14 +1,15 @@
 //! Verbs for the host itself.
 
 use super::{
-    AccountNames, ActedLast, Description, Done, FoundPort, Given, HostReport, Verb, Watch,
+    AccountNames, AgentDescription, AgentRecords, Done, FirstHostWatch, FoundPort, HostReport,
+    ReleasedBytes, Verb,
 };
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
     ClusterId, ClusterName, NodeId,
-    backup::Facts,
+    backup::BackupMetadata,
     engine::{Extension, RecommendedSetting},
-    fleet::{Standby, TunnelProblems, Tunnels},
+    fleet::{StandbyConfig, TunnelConfig, TunnelProblems},
     size_plan::SizePlan,
 };
 use serde::{Deserialize, Serialize};
@@ -24,18 +25,18 @@ pub struct HostSetup {
 
 verbs! {
     /// Describes the agent, its host and its engines.
-    Describe {} -> Description;
+    DescribeAgent as "Describe" {} -> AgentDescription;
     /// Returns the names that this engine gives the cluster's user and database.
     NameAccounts { engine: String, cluster: ClusterName } -> AccountNames;
     /// Fails if the backup cannot be restored under these names. Returns warnings about the effect
     /// of these settings on its data.
-    CheckTarget { names: AccountNames, settings: BTreeMap<String, String>, facts: Facts } -> Vec<String>;
+    CheckRestoreTarget as "CheckTarget" { names: AccountNames, settings: BTreeMap<String, String>, facts: BackupMetadata } -> Vec<String>;
     /// Fails if the settings are invalid, or if one in `changed` contributes to needing more memory
     /// or disk than this machine allows.
     CheckSettings { engine: String, version: String, settings: BTreeMap<String, String>, changed: Vec<String> } -> Done;
     /// Returns a warning if the running node's data does not fit the settings of this plan. Changes
     /// nothing.
-    TrySettings { plan: NodePlan } -> Option<String> where on plan.id;
+    CheckSettingsFit as "TrySettings" { plan: NodePlan } -> Option<String> where on plan.id;
     /// Recommends settings for a node of the size `plan`, or without it for one of `nodes` nodes
     /// that share this machine.
     RecommendSettings { engine: String, version: String, nodes: u32, #[serde(default)] plan: Option<SizePlan> } -> Vec<RecommendedSetting>;
@@ -52,13 +53,13 @@ verbs! {
     SetExtensionIn { plan: NodePlan, database: String, name: String, wanted: bool } -> Done where on plan.id;
     /// Rebuilds the running primary's indexes whose collation version differs from the host's.
     /// Returns how many.
-    Reindex { plan: NodePlan } -> u64 where on plan.id;
+    RebuildIndexes as "Reindex" { plan: NodePlan } -> u64 where on plan.id;
     /// Finds the first free port at `address`, from `port` upward, and names the process that uses
     /// `port` if it is taken. A port that `node` or the endpoint of `cluster` already uses counts
     /// as free.
     FindPort { address: IpAddr, port: u16, #[serde(default)] node: Option<NodeId>, #[serde(default)] cluster: Option<ClusterId> } -> FoundPort;
     /// Returns the highest generation and the nodes in this agent's own records.
-    LastActs {} -> ActedLast;
+    GetAgentRecords as "LastActs" {} -> AgentRecords;
     /// Reports how the machine is set up. Older hosts refuse this verb.
     ExamineHost {} -> HostSetup;
 
@@ -67,25 +68,25 @@ verbs! {
     CheckEngine { engine: String, version: String } -> Done;
     /// Replaces the gateway's table of tunnels, through which nodes on this host and on other hosts
     /// reach each other.
-    SetTunnels { tunnels: Tunnels } -> TunnelProblems;
+    SetTunnels { tunnels: TunnelConfig } -> TunnelProblems;
     /// Installs the host's renewed certificate. `chain` has it and the CA's certificate, in PEM.
     SetCertificate { chain: String } -> Done;
     /// Stores the data with which this host can take over from the first host, or with `None`
     /// deletes it.
-    SetStandby { standby: Option<Standby> } -> Done;
+    SetStandby { standby: Option<StandbyConfig> } -> Done;
     /// Stores the channels that this host alerts when the first host is unreachable, or with `None`
     /// deletes them.
-    SetWatch { watch: Option<Watch> } -> Done;
+    SetFirstHostWatch as "SetWatch" { watch: Option<FirstHostWatch> } -> Done;
     /// Whether this host still hears from the first host, or has already sent the alert that it
     /// does not. Sent by another host.
     CoversFirstHost {} -> bool;
     /// Reports this host's status without the control plane.
-    LocalStatus {} -> HostReport;
+    GetLocalStatus as "LocalStatus" {} -> HostReport;
 
     /// Allocates a reserve file on the agent's disk, to be released when that disk is full. Does
     /// nothing if little space is free.
-    KeepReserve {} -> Done;
+    AllocateReserve as "KeepReserve" {} -> Done;
     /// Releases this many bytes of the reserve, or with `None` all of it. Returns 0 if there is no
     /// reserve.
-    GiveReserve { bytes: Option<u64> } -> Given;
+    ReleaseReserve as "GiveReserve" { bytes: Option<u64> } -> ReleasedBytes;
 }

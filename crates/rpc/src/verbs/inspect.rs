@@ -5,9 +5,9 @@ use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
     NodeId, Time,
     browse::{DataItems, DataRows, PageRequest},
-    server_log::{FoundEntries, LogFilter},
+    server_log::{LogFilter, LogSearchResult},
     size_plan::SizePlan,
-    workload::{DbSession, Largest, PreparedTransaction},
+    workload::{DbSession, LargestItems, PreparedTransaction},
 };
 use serde::{Deserialize, Serialize};
 
@@ -18,14 +18,14 @@ verbs! {
     /// Cancels the session's query, or ends the session. `false` if there is no such session.
     EndSession { plan: NodePlan, session: u64, terminates: bool } -> bool where on plan.id;
     /// The queries that took the most time in a period.
-    TopQueries { plan: NodePlan, since: Time, until: Time } -> FoundQueries where on plan.id;
+    ListTopQueries as "TopQueries" { plan: NodePlan, since: Time, until: Time } -> FoundQueries where on plan.id;
     /// Lists the largest tables or keys.
-    ListLargest { plan: NodePlan } -> Largest where on plan.id;
+    ListLargest { plan: NodePlan } -> LargestItems where on plan.id;
     BrowseItems { plan: NodePlan, request: PageRequest } -> DataItems where on plan.id;
     BrowseRows { plan: NodePlan, request: PageRequest } -> DataRows where on plan.id;
     /// Returns the newest `limit` entries that match. With the `cursor` of an earlier reply, only
     /// entries written since then.
-    SearchLogs { plan: NodePlan, filter: LogFilter, limit: u64, cursor: Option<String> } -> FoundEntries where on plan.id;
+    SearchLogs { plan: NodePlan, filter: LogFilter, limit: u64, cursor: Option<String> } -> LogSearchResult where on plan.id;
     /// Streams all entries that match as text (chunks).
     DownloadLogs { plan: NodePlan, filter: LogFilter } -> Done where on plan.id;
     /// An error unless the data of the running node, and the settings of its plan, fit into a node

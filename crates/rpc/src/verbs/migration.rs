@@ -3,7 +3,7 @@
 use super::{Done, Verb};
 use mainstay_drivers::{
     engine::NodePlan,
-    migration::{Arrived, Compared, Source, Survey},
+    migration::{MigratedData, MigrationComparison, MigrationPreflight, SourceDatabase},
 };
 use mainstay_model::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -11,36 +11,36 @@ use serde::{Deserialize, Serialize};
 verbs! {
     /// Checks whether the cluster's database can be migrated from this source, or with `None` from
     /// a dump. Changes nothing.
-    CheckMigration { plan: NodePlan, source: Option<Source> } -> Survey where on plan.id;
+    CheckMigration { plan: NodePlan, source: Option<SourceDatabase> } -> MigrationPreflight where on plan.id;
     /// Writes one piece of the cluster's dump, and truncates the file after it. Offset 0 starts a
     /// new file.
     StoreDump { cluster: ClusterId, offset: u64, #[serde(with = "mainstay_model::console::base64_text")] data: Vec<u8> } -> Done;
     DropDump { cluster: ClusterId } -> Done;
     /// Makes the source read-only. Returns a marker for `CompareSource`.
-    StopSourceWrites { plan: NodePlan, source: Source } -> String where on plan.id;
-    AllowSourceWrites { plan: NodePlan, source: Source, before: Option<String> } -> Done where on plan.id;
+    StopSourceWrites { plan: NodePlan, source: SourceDatabase } -> String where on plan.id;
+    AllowSourceWrites { plan: NodePlan, source: SourceDatabase, before: Option<String> } -> Done where on plan.id;
     /// Copies the source, or with `None` the dump, into the cluster's database. Returns what was
     /// left out.
-    CopySource { plan: NodePlan, source: Option<Source> } -> Vec<String> where on plan.id;
+    CopySource { plan: NodePlan, source: Option<SourceDatabase> } -> Vec<String> where on plan.id;
     /// Counts the contents of the cluster's database after a dump was loaded.
-    CountDatabase { plan: NodePlan } -> Arrived where on plan.id;
+    CountDatabase { plan: NodePlan } -> MigratedData where on plan.id;
     /// Deletes all data in the cluster's database.
     EmptyDatabase { plan: NodePlan } -> Done where on plan.id;
     /// Fails if source and cluster differ, or if the source was written to since `mark`.
-    CompareSource { plan: NodePlan, source: Source, mark: String, quickly: bool, before: Option<String> } -> Compared where on plan.id;
+    CompareSource { plan: NodePlan, source: SourceDatabase, mark: String, quickly: bool, before: Option<String> } -> MigrationComparison where on plan.id;
     /// Like `CopySource`, and then replicates from the source. `name` is the name of the objects
     /// that this creates on both sides.
-    FollowSource { plan: NodePlan, source: Source, name: String, before: Option<String> } -> Vec<String> where on plan.id;
+    FollowSource { plan: NodePlan, source: SourceDatabase, name: String, before: Option<String> } -> Vec<String> where on plan.id;
     /// Returns the replication lag behind the source, in bytes.
-    SourceLag { plan: NodePlan, source: Source, name: String } -> u64 where on plan.id;
+    GetSourceLag as "SourceLag" { plan: NodePlan, source: SourceDatabase, name: String } -> u64 where on plan.id;
     /// Fails if source and cluster differ at one position of the source's WAL. The source takes
     /// writes meanwhile.
-    VerifySource { plan: NodePlan, source: Source, name: String } -> mainstay_drivers::migration::Verified where on plan.id;
+    VerifySource { plan: NodePlan, source: SourceDatabase, name: String } -> mainstay_drivers::migration::LiveVerification where on plan.id;
     /// The cutover: like `StopSourceWrites`, and the cluster also gets the last changes. `verified`
     /// is the mark from `VerifySource`.
-    TakeOverSource { plan: NodePlan, source: Source, name: String, #[serde(default)] verified: String } -> String where on plan.id;
+    CutOverSource as "TakeOverSource" { plan: NodePlan, source: SourceDatabase, name: String, #[serde(default)] verified: String } -> String where on plan.id;
     /// Stops replicating from the source, which need not be reachable.
-    LeaveSource { plan: NodePlan, name: String } -> Done where on plan.id;
+    DetachSource as "LeaveSource" { plan: NodePlan, name: String } -> Done where on plan.id;
     /// Removes what `FollowSource` left at the source.
-    CleanSource { plan: NodePlan, source: Source, name: String, before: Option<String> } -> Done where on plan.id;
+    CleanSource { plan: NodePlan, source: SourceDatabase, name: String, before: Option<String> } -> Done where on plan.id;
 }

@@ -1,11 +1,11 @@
 //! Verbs for the lifecycle and state of nodes.
 
-use super::{Disk, Done, Measured, NodeUsageReply, Verb};
-use mainstay_drivers::engine::{Configured, NodePlan, Upstream};
+use super::{DiskStatus, Done, HostMeasurement, NodeUsageReply, Verb};
+use mainstay_drivers::engine::{ClusterPeer, ConfigureOutcome, NodePlan};
 use mainstay_model::{
     HostId, NodeId, Secret,
     backup::UnloggedTable,
-    node::{Observed, Position},
+    node::{NodeObservation, WalPosition},
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, path::PathBuf};
@@ -15,7 +15,7 @@ verbs! {
     /// another node.
     PrepareNode { plan: NodePlan } -> Done where on plan.id;
     /// Applies these CPU and memory limits to the node, also after a reboot of its host.
-    LimitNode { node: NodeId, limits: mainstay_drivers::runtime::Limits } -> Done where on node;
+    LimitNode { node: NodeId, limits: mainstay_drivers::runtime::ResourceLimits } -> Done where on node;
     /// Creates a new, empty primary: initializes its data, starts it, waits until it is ready, and
     /// creates its accounts. In a multi-primary cluster, the other nodes then join it.
     BootstrapNode { plan: NodePlan } -> Done where on plan.id;
@@ -23,7 +23,7 @@ verbs! {
     /// copies the data, starts the node, and waits until it is connected and has caught up once.
     JoinNode {
         plan: NodePlan,
-        upstream: Upstream,
+        upstream: ClusterPeer,
         /// The host of `upstream`, if it is not the node's own host.
         #[serde(default)] from: Option<HostId>,
     } -> Done where on plan.id;
@@ -32,14 +32,14 @@ verbs! {
     StartNode { plan: NodePlan } -> Done where on plan.id;
     /// Bootstraps a multi-primary cluster again from the stopped node's data, so that the other
     /// nodes can join it. Fails if one of them is running.
-    BeginCluster { plan: NodePlan } -> Done where on plan.id;
+    RebootstrapCluster as "BeginCluster" { plan: NodePlan } -> Done where on plan.id;
     /// Returns the last position in the data of a stopped node of a multi-primary cluster.
-    LastPosition { plan: NodePlan } -> Position where on plan.id;
+    GetLastPosition as "LastPosition" { plan: NodePlan } -> WalPosition where on plan.id;
     /// Fails if a quorum-based cluster cannot do without this node now.
-    MayStop { plan: NodePlan, purpose: mainstay_drivers::multi_primary::StopFor } -> Done where on plan.id;
+    CheckCanStop as "MayStop" { plan: NodePlan, purpose: mainstay_drivers::multi_primary::StopReason } -> Done where on plan.id;
     /// In a quorum-based cluster: describes the data that only `absent` has, as the serving node of
     /// `plan` sees it. `None` if the other nodes have all of its data.
-    FindSoleCopies { plan: NodePlan, absent: Upstream } -> Option<String> where on plan.id;
+    FindSoleCopies { plan: NodePlan, absent: ClusterPeer } -> Option<String> where on plan.id;
     /// In a quorum-based cluster: moves the node's data to the other nodes before its removal. Does
     /// nothing if the node does not serve.
     EvacuateNode { plan: NodePlan } -> Done where on plan.id;
@@ -53,7 +53,7 @@ verbs! {
     StopNode { node: NodeId } -> Done where on node;
     /// Moves a stopped node from its package's OS user to its cluster's own OS user. For a running
     /// node, that user is only created.
-    TakeOwnUser { plan: NodePlan } -> Done where on plan.id;
+    SwitchOsUser as "TakeOwnUser" { plan: NodePlan } -> Done where on plan.id;
     /// Kills the node, and keeps it from starting until its data is replaced: another node takes
     /// over its role, and may lack some of its writes.
     FenceNode { node: NodeId } -> Done where on node;
@@ -62,9 +62,9 @@ verbs! {
     /// Stops the node and deletes everything of it from this host, including its data.
     RemoveNode { node: NodeId } -> Done where on node;
     /// Makes the primary forget the node `leaving`: its slots, ACLs or membership.
-    LeaveNode { primary: NodePlan, leaving: Upstream } -> Done where on primary.id;
+    RemoveMember as "LeaveNode" { primary: NodePlan, leaving: ClusterPeer } -> Done where on primary.id;
     /// Applies the plan's settings, by a reload if that is enough.
-    ConfigureNode { plan: NodePlan } -> Configured where on plan.id;
+    ConfigureNode { plan: NodePlan } -> ConfigureOutcome where on plan.id;
     /// Installs the certificate for new connections, without a restart. `pem` has the chain and its
     /// private key.
     SetNodeCertificate { node: NodeId, pem: Secret } -> Done where on node;
@@ -75,15 +75,15 @@ verbs! {
     RefuseClients { plan: NodePlan } -> Done where on plan.id;
 
     /// Probes these nodes concurrently. Every node gets a result, within a time limit.
-    Probe { plans: Vec<NodePlan> } -> BTreeMap<String, Observed>;
+    ProbeNodes as "Probe" { plans: Vec<NodePlan> } -> BTreeMap<String, NodeObservation>;
     /// Lists the running primary's tables whose rows no replica and no backup has.
-    UnloggedTables { plan: NodePlan } -> Vec<UnloggedTable> where on plan.id;
-    NodeUsage { node: NodeId } -> NodeUsageReply where on node;
+    ListUnloggedTables as "UnloggedTables" { plan: NodePlan } -> Vec<UnloggedTable> where on plan.id;
+    GetNodeUsage as "NodeUsage" { node: NodeId } -> NodeUsageReply where on node;
     /// Measures the resource usage of these nodes concurrently. Nodes that are stopped or cannot be
     /// measured are left out.
-    Measure { nodes: Vec<NodeId>, #[serde(default)] with_traffic: bool } -> Measured;
-    NodeLogs { node: NodeId, lines: u64 } -> Vec<String> where on node;
+    MeasureNodes as "Measure" { nodes: Vec<NodeId>, #[serde(default)] with_traffic: bool } -> HostMeasurement;
+    GetNodeLogs as "NodeLogs" { node: NodeId, lines: u64 } -> Vec<String> where on node;
     /// Lists the file systems of the nodes, of the directories `places` and of the agent itself.
     /// Unresponsive ones are left out.
-    Disks { places: Vec<PathBuf> } -> Vec<Disk>;
+    ListDisks as "Disks" { places: Vec<PathBuf> } -> Vec<DiskStatus>;
 }

@@ -1,9 +1,9 @@
-//! Verbs that other machines send to the first host. All but [`Join`] are only for hosts of the
-//! installation.
+//! Verbs that other machines send to the first host. All but [`JoinInstallation`] are only for
+//! hosts of the installation.
 
 use super::{Done, GroupBarrier, Verb};
 use mainstay_drivers::{
-    chunks::ChunkRule,
+    chunks::ChunkerParams,
     storage::{RepositoryRef, SnapshotLabel},
 };
 use mainstay_model::{BackupId, HostId, Secret, Time, build::Build};
@@ -12,19 +12,19 @@ use std::net::IpAddr;
 
 verbs! {
     /// Registers the caller as a host. A caller with the key of a known host stays that host.
-    Join { secret: Secret, public_key: String, name: String, address: IpAddr, #[serde(default)] listen_address: Option<IpAddr>, has_nodes: bool, #[serde(default = "super::first_protocol")] protocol: u32 } -> Joined;
+    JoinInstallation as "Join" { secret: Secret, public_key: String, name: String, address: IpAddr, #[serde(default)] listen_address: Option<IpAddr>, has_nodes: bool, #[serde(default = "super::first_protocol")] protocol: u32 } -> JoinedHost;
     /// Switches the caller's primaries over to replicas on other hosts, as the caller is about to
     /// shut down. The reply says what happened.
-    HandOver {} -> Vec<String>;
+    HandOverPrimaries as "HandOver" {} -> Vec<String>;
     /// Reports that the caller has a host's identity but not its address. Returns whether that host
     /// runs elsewhere.
     ReportMissingAddress {} -> bool;
     /// Performs `work` in the ticket's repository on behalf of the caller. Input and chunks are
     /// frames of the agent's `relay`.
-    UseRepository { ticket: Secret, work: RepositoryWork, #[serde(default)] compress_reply: bool } -> Done;
+    UseRepository { ticket: Secret, work: RepositoryCall, #[serde(default)] compress_reply: bool } -> Done;
     /// Joins a capture on another host to a group's barrier, for as long as the call's input is
     /// open.
-    Meet { barrier: GroupBarrier, waits_for_transactions: bool } -> Done;
+    JoinBarrier as "Meet" { barrier: GroupBarrier, waits_for_transactions: bool } -> Done;
     /// Returns a build's catalogue entry. With `install`, the first host installs the build first,
     /// so that it has its packages.
     ProvideBuild { id: String, install: bool } -> Build;
@@ -35,16 +35,16 @@ verbs! {
 pub const ALL: &[&str] = NAMES;
 
 /// The verbs that a host may send to any other host, not only to the first.
-pub const OF_EVERY_HOST: [&str; 5] = [
-    super::Promise::NAME,
-    super::Seal::NAME,
-    super::ReplicasData::NAME,
+pub const HOST_TO_HOST: [&str; 5] = [
+    super::DeferTakeover::NAME,
+    super::SealReplica::NAME,
+    super::GetReplicaPositions::NAME,
     super::CopyNode::NAME,
     super::CoversFirstHost::NAME,
 ];
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Joined {
+pub struct JoinedHost {
     pub host: HostId,
     pub name: String,
     /// The host's certificate and that of the CA, in PEM.
@@ -53,8 +53,8 @@ pub struct Joined {
 
 /// A call of a `Storage` method that the first host performs for another host.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum RepositoryWork {
-    /// The reply is [`Opened`].
+pub enum RepositoryCall {
+    /// The reply is [`OpenReply`].
     Open {
         create: bool,
         #[serde(default)]
@@ -89,7 +89,7 @@ pub enum RepositoryWork {
         base: Option<String>,
         expected_bytes: Option<u64>,
         /// Whether the input offers its chunks before it sends them. This needs a `chunk_rule` in
-        /// [`Opened`].
+        /// [`OpenReply`].
         #[serde(default)]
         deduplicate: bool,
     },
@@ -100,7 +100,7 @@ pub enum RepositoryWork {
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
-pub enum Opened {
+pub enum OpenReply {
     /// Whether the storage supports incremental backups. This is the reply if either host is too
     /// old to compress.
     Plain(bool),
@@ -109,7 +109,7 @@ pub enum Opened {
         has_bases: bool,
         /// `None` if the storage needs all bytes, or the first host is too old to deduplicate.
         #[serde(default)]
-        chunk_rule: Option<ChunkRule>,
+        chunk_rule: Option<ChunkerParams>,
     },
 }
 
@@ -117,20 +117,20 @@ pub enum Opened {
 /// key. Only the first host can decrypt it, so no other host ever has a storage's credentials or a
 /// repository's key.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Ticket {
+pub struct RepositoryTicket {
     pub repository: RepositoryRef,
-    pub rights: Rights,
+    pub rights: RepositoryRights,
     pub until: Time,
 }
 
-impl Ticket {
+impl RepositoryTicket {
     /// The kind under which a ticket is encrypted for its host.
     pub const KIND: &str = "ticket";
 }
 
 /// What may be done in a repository besides reading.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Rights {
+pub struct RepositoryRights {
     /// The backup that may be stored, or replaced.
     pub store: Option<BackupId>,
     /// Snapshots that may be deleted.
@@ -143,23 +143,23 @@ mod tests {
 
     #[test]
     fn hosts_that_do_not_compress_are_understood() {
-        let work = |json| serde_json::from_str::<RepositoryWork>(json).unwrap();
+        let work = |json| serde_json::from_str::<RepositoryCall>(json).unwrap();
         assert!(matches!(
             work(r#"{"Open":{"create":true}}"#),
-            RepositoryWork::Open { create: true, can_compress: false }
+            RepositoryCall::Open { create: true, can_compress: false }
         ));
         assert!(matches!(
             work(r#"{"Get":{"snapshot":"a"}}"#),
-            RepositoryWork::Get { compress: false, .. }
+            RepositoryCall::Get { compress: false, .. }
         ));
-        assert_eq!(serde_json::from_str::<Opened>("true").unwrap(), Opened::Plain(true));
-        assert_eq!(serde_json::to_string(&Opened::Plain(false)).unwrap(), "false");
+        assert_eq!(serde_json::from_str::<OpenReply>("true").unwrap(), OpenReply::Plain(true));
+        assert_eq!(serde_json::to_string(&OpenReply::Plain(false)).unwrap(), "false");
     }
 
     #[test]
     fn hosts_that_do_not_deduplicate_are_understood() {
-        let opened: Opened = serde_json::from_str(r#"{"has_bases":true}"#).unwrap();
-        assert!(matches!(opened, Opened::Compressed { has_bases: true, chunk_rule: None, .. }));
+        let opened: OpenReply = serde_json::from_str(r#"{"has_bases":true}"#).unwrap();
+        assert!(matches!(opened, OpenReply::Compressed { has_bases: true, chunk_rule: None, .. }));
         let verb: UseRepository = serde_json::from_str(r#"{"ticket":"a","work":"List"}"#).unwrap();
         assert!(!verb.compress_reply);
     }

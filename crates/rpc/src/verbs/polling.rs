@@ -5,8 +5,8 @@ use super::Verb;
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
     ClusterId, NodeId,
-    leader::{Key, Versioned},
-    node::Observed,
+    leader::{LeaderRecord, VersionedRecord},
+    node::NodeObservation,
     route::RouteStatus,
 };
 use serde::{Deserialize, Serialize};
@@ -19,10 +19,10 @@ verbs! {
     /// Probes the nodes with the host's cached plans of these versions, and returns the results in
     /// the same order. The reply is `None` if the host lacks one of the plans. The caller then
     /// repeats the call with all `plans`, in the same order.
-    PollNodes { versions: Vec<(NodeId, u64)>, plans: Vec<NodePlan> } -> Option<Vec<Observed>>;
+    PollNodes { versions: Vec<(NodeId, u64)>, plans: Vec<NodePlan> } -> Option<Vec<NodeObservation>>;
     /// Returns the leader keys as last seen, or `None` if they still have this digest. Renewing a
     /// lease does not change the digest.
-    PollKeys { digest: Option<u64> } -> Option<Polled<Versioned>>;
+    PollLeaders as "PollKeys" { digest: Option<u64> } -> Option<Polled<VersionedRecord>>;
     /// Returns the states of the routes, or `None` if they still have this digest.
     PollRoutes { digest: Option<u64> } -> Option<Polled<RouteState>>;
 }
@@ -51,35 +51,35 @@ impl<T> Polled<T> {
     }
 }
 
-impl Polled<Versioned> {
-    pub fn keys(clusters: BTreeMap<ClusterId, Versioned>) -> Self {
+impl Polled<VersionedRecord> {
+    pub fn from_leaders(clusters: BTreeMap<ClusterId, VersionedRecord>) -> Self {
         let mut hasher = DefaultHasher::new();
         for (cluster, value) in &clusters {
-            let Key {
+            let LeaderRecord {
                 epoch,
                 phase,
                 node,
-                by,
-                heirs,
+                last_primary,
+                candidates,
                 confirmed,
                 replication,
                 paused,
                 position: _,
                 replaced,
-                timeline,
-            } = &value.key;
+                timings,
+            } = &value.record;
             (
                 cluster,
                 epoch,
                 phase,
                 node,
-                by,
-                heirs,
+                last_primary,
+                candidates,
                 confirmed,
                 replication,
                 paused,
                 replaced,
-                timeline,
+                timings,
             )
                 .hash(&mut hasher);
         }
@@ -88,7 +88,7 @@ impl Polled<Versioned> {
 }
 
 impl Polled<RouteState> {
-    pub fn routes(statuses: BTreeMap<String, RouteStatus>) -> Self {
+    pub fn from_routes(statuses: BTreeMap<String, RouteStatus>) -> Self {
         let mut clusters = BTreeMap::new();
         for (cluster, RouteStatus { generation, held, require_tls, problem, .. }) in statuses {
             clusters.extend(

@@ -1,17 +1,17 @@
 //! Verbs for restores.
 
-use super::{Done, Drill, Replay, RestoredBeside, Verb, peers::Rights};
+use super::{Done, RestoreTestOptions, StagedData, Verb, WalReplay, peers::RepositoryRights};
 use mainstay_drivers::{
     engine::NodePlan,
-    extract::{Copied, Part, Placing},
-    partial::Subset,
+    extract::{CopiedItem, ExtractAction, ExtractSpec},
+    partial::RestoreSubset,
     storage::RepositoryRef,
 };
 use mainstay_model::{
     NodeId,
     assertion::Assertion,
-    backup::{Check, Facts},
-    contents::{BackupContents, ExportFormat},
+    backup::{BackupMetadata, Check},
+    backup_contents::{BackupContents, ExportFormat},
     output::RestoredFiles,
     shard::HashSlots,
 };
@@ -26,60 +26,62 @@ verbs! {
     /// recovery with the plan's accounts and names, compares counts, and stops it. The directory is
     /// then ready for `SwapData`. After an interrupted call it starts over.
     ///
-    /// With `drill`, it also runs the checks of a restore test: see [`RestoredBeside::proof`]. With
+    /// With `drill`, it also runs the checks of a restore test: see [`StagedData::proof`]. With
     /// `replay`, WAL is fetched and replayed to the target time before the checks. With
     /// `accept_differences`, differing counts are failed checks in the reply instead of an error.
     /// With `slots`, only the keys of these hash slots are restored; otherwise those of all shards
     /// of the backup.
-    RestoreBeside { plan: NodePlan, repository: RepositoryRef, snapshot: String, label: String, #[serde(default)] drill: Option<Drill>, #[serde(default)] replay: Option<Replay>, #[serde(default)] accept_differences: bool, #[serde(default)] slots: Option<HashSlots> } -> RestoredBeside where on plan.id, using of_restore;
-    /// Runs a user's masking script on the data that `RestoreBeside` staged in `label`, in an
+    StageRestore as "RestoreBeside" { plan: NodePlan, repository: RepositoryRef, snapshot: String, label: String, #[serde(default)] drill: Option<RestoreTestOptions>, #[serde(default)] replay: Option<WalReplay>, #[serde(default)] accept_differences: bool, #[serde(default)] slots: Option<HashSlots> } -> StagedData where on plan.id, using restore_repositories;
+    /// Runs a user's masking script on the data that `StageRestore` staged in `label`, in an
     /// isolated instance. After a success it is not run again; after a failure the data must not be
     /// served. Returns what was left out because the script cannot reach it.
-    MaskBeside { plan: NodePlan, label: String, script: String, keep_databases: Vec<String> } -> Vec<String> where on plan.id;
+    MaskStagedData as "MaskBeside" { plan: NodePlan, label: String, script: String, keep_databases: Vec<String> } -> Vec<String> where on plan.id;
     /// Fails if the running node can never run one of these assertions, for example because of a
     /// syntax error.
     CheckAssertions { plan: NodePlan, assertions: Vec<Assertion> } -> Done where on plan.id;
     /// Runs a user's assertions on the running node. Returns one check for each, in their order.
-    Assert { plan: NodePlan, assertions: Vec<Assertion> } -> Vec<Check> where on plan.id;
+    RunAssertions as "Assert" { plan: NodePlan, assertions: Vec<Assertion> } -> Vec<Check> where on plan.id;
     /// Renames the stopped node's `data` to `aside`, and `label` to `data`. Does nothing if `label`
     /// is gone and `aside` exists. With an empty `label`, it only renames `data`.
     SwapData { plan: NodePlan, label: String, aside: String } -> Done where on plan.id;
     /// Undoes `SwapData`: renames `data` to `label`, and `aside` to `data`.
     SwapBack { plan: NodePlan, label: String, aside: String } -> Done where on plan.id;
-    /// Removes a directory that `RestoreBeside` or `SwapData` left under the node's root. Never
+    /// Removes a directory that `StageRestore` or `SwapData` left under the node's root. Never
     /// `data`.
-    DropBeside { node: NodeId, label: String } -> Done where on node;
+    RemoveInactiveData as "DropBeside" { node: NodeId, label: String } -> Done where on node;
 
     /// Fails if the running primary `target` cannot accept the part. Returns the part's row count,
     /// if the backup's facts have it.
-    CheckPart { target: NodePlan, facts: Facts, part: Part } -> Option<u64> where on target.id;
+    CheckExtract as "CheckPart" { target: NodePlan, facts: BackupMetadata, part: ExtractSpec } -> Option<u64> where on target.id;
     /// Like `restore`, on a temporary node, but only with the files that `subset` needs. If the
     /// reply is `Full`, nothing was restored, and the caller has to send `restore` itself.
-    RestorePart { restore: RestoreBeside, subset: Subset } -> RestoredFiles where on restore.plan.id, using of_part;
-    /// Copies the part from the data that `RestoreBeside` staged in `label` to `target`, under the
+    StagePartialRestore as "RestorePart" { restore: StageRestore, subset: RestoreSubset } -> RestoredFiles where on restore.plan.id, using partial_repositories;
+    /// Copies the part from the data that `StageRestore` staged in `label` to `target`, under the
     /// staging name `part.stage`.
-    CopyPart { plan: NodePlan, label: String, target: NodePlan, part: Part } -> Copied where on target.id;
+    CopyExtract as "CopyPart" { plan: NodePlan, label: String, target: NodePlan, part: ExtractSpec } -> CopiedItem where on target.id;
     /// Publishes, withdraws or finishes the copy, as `placing` says.
-    PlacePart { target: NodePlan, part: Part, placing: Placing } -> Done where on target.id;
+    ApplyExtractAction as "PlacePart" { target: NodePlan, part: ExtractSpec, placing: ExtractAction } -> Done where on target.id;
     /// Runs an isolated instance on the data staged in `label`, and returns after `seconds`. The
     /// next three verbs work only meanwhile.
-    KeepOpen { plan: NodePlan, label: String, seconds: u64 } -> Done where on plan.id;
+    OpenStagedData as "KeepOpen" { plan: NodePlan, label: String, seconds: u64 } -> Done where on plan.id;
     ListContents { plan: NodePlan, label: String } -> BackupContents where on plan.id;
-    /// Runs a read-only query on the instance of `KeepOpen`.
-    QueryOpened { plan: NodePlan, label: String, query: String } -> String where on plan.id;
+    /// Runs a read-only query on the instance of `OpenStagedData`.
+    QueryStagedData as "QueryOpened" { plan: NodePlan, label: String, query: String } -> String where on plan.id;
     /// Streams a table as a file (chunks).
-    ExportPart { plan: NodePlan, label: String, name: String, format: ExportFormat } -> Done where on plan.id;
+    ExportTable as "ExportPart" { plan: NodePlan, label: String, name: String, format: ExportFormat } -> Done where on plan.id;
 }
 
-fn of_part(verb: &mut RestorePart) -> (Vec<&mut RepositoryRef>, Rights) {
-    of_restore(&mut verb.restore)
+fn partial_repositories(
+    verb: &mut StagePartialRestore,
+) -> (Vec<&mut RepositoryRef>, RepositoryRights) {
+    restore_repositories(&mut verb.restore)
 }
 
-fn of_restore(verb: &mut RestoreBeside) -> (Vec<&mut RepositoryRef>, Rights) {
+fn restore_repositories(verb: &mut StageRestore) -> (Vec<&mut RepositoryRef>, RepositoryRights) {
     (
         std::iter::once(&mut verb.repository)
             .chain(verb.replay.as_mut().map(|replay| &mut replay.repository))
             .collect(),
-        Rights::default(),
+        RepositoryRights::default(),
     )
 }

@@ -2,7 +2,7 @@
 
 use super::{Done, Verb};
 use mainstay_drivers::{
-    engine::{NodePlan, Upstream},
+    engine::{ClusterPeer, NodePlan},
     sharding::LargeKeys,
 };
 use mainstay_model::{NodeId, shard::HashSlots};
@@ -15,17 +15,17 @@ verbs! {
     /// with shards.
     PrepareConversion { plan: NodePlan } -> Done where on plan.id;
     /// Assigns these hash slots to a running primary that no other node knows yet.
-    ClaimSlots { plan: NodePlan, slots: HashSlots } -> Done where on plan.id;
+    AssignSlots as "ClaimSlots" { plan: NodePlan, slots: HashSlots } -> Done where on plan.id;
     /// Introduces the running node to the others.
     MeetNodes { plan: NodePlan } -> Done where on plan.id;
     /// Makes the running node forget `leaving`, and nodes that were removed or rebuilt earlier.
-    ForgetNodes { plan: NodePlan, leaving: Vec<Upstream> } -> Done where on plan.id;
+    ForgetNodes { plan: NodePlan, leaving: Vec<ClusterPeer> } -> Done where on plan.id;
     /// Promotes the replica to primary of its shard; with `force` even if that loses writes.
     TakeOverShard { plan: NodePlan, force: bool } -> Done where on plan.id;
     /// Returns the slots of other shards that the primary is importing or has keys of.
-    IncomingSlots { plan: NodePlan } -> HashSlots where on plan.id;
+    ListIncomingSlots as "IncomingSlots" { plan: NodePlan } -> HashSlots where on plan.id;
     /// Moves slots with their keys from this primary to another.
-    MoveSlots { plan: NodePlan, target: Upstream, slots: HashSlots } -> Done where on plan.id;
+    MoveSlots { plan: NodePlan, target: ClusterPeer, slots: HashSlots } -> Done where on plan.id;
     /// Closes a primary's unfinished slot moves. None of their keys may be in transit.
     CloseSlots { plan: NodePlan } -> Done where on plan.id;
     /// Restores the settings that a move of slots has changed, on all nodes that the running node

@@ -1,6 +1,6 @@
 //! Verbs for upgrades.
 
-use super::{Drill, RestoredBeside, Verb};
+use super::{RestoreTestOptions, StagedData, Verb};
 use mainstay_drivers::{engine::NodePlan, upgrade::UpgradePlan};
 use mainstay_model::NodeId;
 use serde::{Deserialize, Serialize};
@@ -15,5 +15,5 @@ verbs! {
     /// is read from the directory `source`, or from `data` if `source` is empty, and is not
     /// changed. After an interrupted call it starts over. With `drill`, the checks of a restore
     /// test run too.
-    UpgradeBeside { plan: NodePlan, to: NodePlan, source: String, label: String, #[serde(default)] drill: Option<Drill> } -> RestoredBeside where on plan.id;
+    StageUpgrade as "UpgradeBeside" { plan: NodePlan, to: NodePlan, source: String, label: String, #[serde(default)] drill: Option<RestoreTestOptions> } -> StagedData where on plan.id;
 }

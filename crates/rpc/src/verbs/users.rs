@@ -37,8 +37,8 @@ verbs! {
     ListSlots { plan: NodePlan } -> Vec<ReplicationSlot> where on plan.id;
     /// Marks the running primary's slots for failover, so that they survive a promotion, and lists
     /// them.
-    KeepSlots { plan: NodePlan } -> Vec<ReplicationSlot> where on plan.id;
+    EnableSlotFailover as "KeepSlots" { plan: NodePlan } -> Vec<ReplicationSlot> where on plan.id;
     /// Lists the slots that this node has synced from a primary, and can serve after its promotion.
-    SyncedSlots { plan: NodePlan } -> Vec<String> where on plan.id;
+    ListSyncedSlots as "SyncedSlots" { plan: NodePlan } -> Vec<String> where on plan.id;
     RemoveSlot { plan: NodePlan, name: String } -> Done where on plan.id;
 }

@@ -7,21 +7,21 @@ use parking_lot::Mutex;
 use std::{collections::HashMap, path::Path, sync::Arc};
 use tokio::{sync::broadcast, task::AbortHandle};
 
-pub struct Traced {
+pub struct TracedRuntime {
     inner: Arc<dyn Runtime>,
     /// The pid each instance was last said to run as.
     said: Mutex<HashMap<InstanceId, i32>>,
     listener: AbortHandle,
 }
 
-impl Traced {
+impl TracedRuntime {
     /// Must be called within a Tokio runtime: crashes are heard of in a task of their own.
     pub fn new(inner: Arc<dyn Runtime>) -> Self {
-        let listener = tokio::spawn(listen(inner.watch())).abort_handle();
-        Traced { inner, said: Mutex::default(), listener }
+        let listener = tokio::spawn(listen(inner.subscribe())).abort_handle();
+        TracedRuntime { inner, said: Mutex::default(), listener }
     }
 
-    fn runs(&self, instance: &Instance) {
+    fn runs(&self, instance: &InstanceStatus) {
         let Some(pid) = instance.pid else { return };
         if self.said.lock().insert(instance.id.clone(), pid) != Some(pid) {
             tracing::info!(instance = %instance.id, pid, "{} runs as process {pid}", instance.id);
@@ -35,7 +35,7 @@ impl Traced {
     }
 }
 
-impl Drop for Traced {
+impl Drop for TracedRuntime {
     fn drop(&mut self) {
         self.listener.abort();
     }
@@ -62,12 +62,12 @@ async fn listen(mut events: broadcast::Receiver<InstanceEvent>) {
 }
 
 #[async_trait]
-impl Runtime for Traced {
+impl Runtime for TracedRuntime {
     fn name(&self) -> &'static str {
         self.inner.name()
     }
-    async fn ensure(&self, id: &InstanceId, spec: &InstanceSpec) -> Result<Instance> {
-        let instance = self.inner.ensure(id, spec).await?;
+    async fn ensure_running(&self, id: &InstanceId, spec: &InstanceSpec) -> Result<InstanceStatus> {
+        let instance = self.inner.ensure_running(id, spec).await?;
         self.runs(&instance);
         Ok(instance)
     }
@@ -86,25 +86,28 @@ impl Runtime for Traced {
         self.ended(id, "removed");
         Ok(())
     }
-    async fn inspect(&self, id: &InstanceId) -> Result<Instance> {
+    async fn inspect(&self, id: &InstanceId) -> Result<InstanceStatus> {
         self.inner.inspect(id).await
     }
-    async fn list(&self) -> Result<Vec<Instance>> {
+    async fn list(&self) -> Result<Vec<InstanceStatus>> {
         let instances = self.inner.list().await?;
         instances.iter().for_each(|instance| self.runs(instance));
         Ok(instances)
     }
-    fn watch(&self) -> broadcast::Receiver<InstanceEvent> {
-        self.inner.watch()
+    fn subscribe(&self) -> broadcast::Receiver<InstanceEvent> {
+        self.inner.subscribe()
     }
-    fn guard_restarts(&self, guard: std::sync::Weak<dyn mainstay_drivers::runtime::RestartGuard>) {
-        self.inner.guard_restarts(guard);
+    fn set_restart_guard(
+        &self,
+        guard: std::sync::Weak<dyn mainstay_drivers::runtime::RestartGuard>,
+    ) {
+        self.inner.set_restart_guard(guard);
     }
-    async fn exec(&self, exec: Exec) -> Result<ExecOutput> {
+    async fn exec(&self, exec: ToolCommand) -> Result<ToolOutput> {
         self.inner.exec(exec).await
     }
-    async fn exec_on(&self, exec: Exec, files: Streams) -> Result<ExecOutput> {
-        self.inner.exec_on(exec, files).await
+    async fn exec_with_streams(&self, exec: ToolCommand, files: ToolStreams) -> Result<ToolOutput> {
+        self.inner.exec_with_streams(exec, files).await
     }
     async fn put_files(&self, user: Option<&str>, files: Vec<FileSpec>) -> Result<()> {
         self.inner.put_files(user, files).await
@@ -112,8 +115,8 @@ impl Runtime for Traced {
     async fn put_dir(&self, user: Option<&str>, path: &Path, mode: u32) -> Result<()> {
         self.inner.put_dir(user, path, mode).await
     }
-    async fn limit(&self, id: &InstanceId, limits: Limits) -> Result<()> {
-        self.inner.limit(id, limits).await
+    async fn set_limits(&self, id: &InstanceId, limits: ResourceLimits) -> Result<()> {
+        self.inner.set_limits(id, limits).await
     }
     async fn check_limits(&self, id: &InstanceId) -> Option<LimitsReport> {
         self.inner.check_limits(id).await
@@ -121,13 +124,13 @@ impl Runtime for Traced {
     async fn logs(&self, id: &InstanceId, lines: usize) -> Result<Vec<String>> {
         self.inner.logs(id, lines).await
     }
-    async fn usage(&self, id: &InstanceId) -> Result<Usage> {
+    async fn usage(&self, id: &InstanceId) -> Result<ResourceUsage> {
         self.inner.usage(id).await
     }
     async fn replaced_files(&self, id: &InstanceId) -> Result<Vec<String>> {
         self.inner.replaced_files(id).await
     }
-    async fn host(&self, data_dir: &Path) -> Result<HostFacts> {
-        self.inner.host(data_dir).await
+    async fn host_resources(&self, data_dir: &Path) -> Result<HostResources> {
+        self.inner.host_resources(data_dir).await
     }
 }

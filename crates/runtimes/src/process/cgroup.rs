@@ -4,8 +4,8 @@
 //! The groups are not below the service's own: systemd before 254 cannot start a service again
 //! whose group has limited children.
 
-use super::doing::Doing;
-use mainstay_drivers::runtime::{InstanceId, Limits};
+use super::error_context::ErrorContext;
+use mainstay_drivers::runtime::{InstanceId, ResourceLimits};
 use mainstay_model::{Error, ErrorCode, Result};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -51,7 +51,7 @@ pub(super) fn require() -> Result<()> {
 /// Memory that the processes have already is not counted until they start again.
 pub(super) fn limit(
     id: &InstanceId,
-    limits: Limits,
+    limits: ResourceLimits,
     pids: impl FnOnce() -> Vec<i32>,
 ) -> Result<()> {
     require()?;

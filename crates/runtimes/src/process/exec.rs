@@ -3,17 +3,17 @@
 //! killed agent are found by their mark and killed at the next start.
 
 use super::{
-    doing::{Doing, blocking},
+    error_context::{ErrorContext, blocking},
     family::Family,
-    held::{Exit, Held},
-    mark::Mark,
+    mark::ProcessMark,
     owner, procs,
     record::Main,
     spawn::{self, Launch},
-    stillness::{Work, stands_still},
+    stall::{WorkKind, stands_still},
+    tracked_process::{Exit, TrackedProcess},
 };
-use mainstay_drivers::runtime::{Exec, ExecOutput, Streams};
-use mainstay_model::{Error, ErrorCode, Kind, Result};
+use mainstay_drivers::runtime::{ToolCommand, ToolOutput, ToolStreams};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use process_wrap::std::ChildWrapper;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use std::{
@@ -31,7 +31,11 @@ const MOST_STDOUT: usize = 64 << 20;
 const STDERR_KEPT: usize = 64 << 10;
 const END_WITHIN: Duration = Duration::from_secs(10);
 
-pub(crate) async fn run(state_dir: PathBuf, mut exec: Exec, files: Streams) -> Result<ExecOutput> {
+pub(crate) async fn run(
+    state_dir: PathBuf,
+    mut exec: ToolCommand,
+    files: ToolStreams,
+) -> Result<ToolOutput> {
     let name = exec.program.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let timeout = exec.timeout;
     let stdin = std::mem::take(&mut exec.stdin);
@@ -40,12 +44,12 @@ pub(crate) async fn run(state_dir: PathBuf, mut exec: Exec, files: Streams) -> R
         .map_or_else(|| if stdin.is_empty() { Stdio::null() } else { Stdio::piped() }, Stdio::from);
     let output = files.output.map_or_else(Stdio::piped, Stdio::from);
     let mut tool = blocking(move || Tool::start(&state_dir, &exec, input, output)).await?;
-    let held = Held::new(&tool.main)?
+    let held = TrackedProcess::new(&tool.main)?
         .ok_or_else(|| Error::internal("a child that was not waited for is gone"))?;
     let family = tool.family();
     let ended = tokio::select! {
         ended = converse(&mut tool, &held, stdin, &name) => ended,
-        still = stands_still(&family, timeout, Work::Any) => {
+        still = stands_still(&family, timeout, WorkKind::Any) => {
             let sentence = format!("{name} made no progress for {timeout:?} and was killed");
             still.and(Err(Error::timed_out(sentence)))
         }
@@ -54,7 +58,7 @@ pub(crate) async fn run(state_dir: PathBuf, mut exec: Exec, files: Streams) -> R
         Ok((stdout, stderr)) => {
             tool.reaped = true;
             let status = status_of(held.reap(), &name)?;
-            Ok(ExecOutput { status, stdout, stderr })
+            Ok(ToolOutput { status, stdout, stderr })
         }
         Err(e) => tool.end(&held).await.and(Err(e)),
     }
@@ -74,15 +78,15 @@ fn status_of(exit: Exit, name: &str) -> Result<i32> {
 /// A running tool. Until it is reaped, its pid is not reused, so its group can be killed by number.
 struct Tool {
     main: Main,
-    mark: Mark,
+    mark: ProcessMark,
     child: Box<dyn ChildWrapper>,
     reaped: bool,
 }
 
 impl Tool {
-    fn start(state_dir: &Path, exec: &Exec, stdin: Stdio, stdout: Stdio) -> Result<Tool> {
+    fn start(state_dir: &Path, exec: &ToolCommand, stdin: Stdio, stdout: Stdio) -> Result<Tool> {
         let owner = owner::resolve(exec.user.as_deref())?;
-        let mark = Mark::tool(state_dir);
+        let mark = ProcessMark::tool(state_dir);
         let child = spawn::spawn(Launch {
             program: &exec.program,
             args: &exec.args,
@@ -116,7 +120,7 @@ impl Tool {
     }
 
     /// Kills it with all that came of it and returns when nothing of it is left.
-    async fn end(&mut self, held: &Held) -> Result<()> {
+    async fn end(&mut self, held: &TrackedProcess) -> Result<()> {
         self.kill_group();
         let ended = self.family().end(END_WITHIN).await;
         if ended.is_ok() {
@@ -151,7 +155,7 @@ impl Drop for Tool {
 /// left behind cannot keep the pipes open.
 async fn converse(
     tool: &mut Tool,
-    held: &Held,
+    held: &TrackedProcess,
     input: Vec<u8>,
     name: &str,
 ) -> Result<(Vec<u8>, String)> {
@@ -214,7 +218,7 @@ async fn collect(pipe: Option<impl AsyncRead + Unpin>, name: &str) -> Result<Vec
             "{name} wrote more than {} MiB of unexpected output and was killed",
             MOST_STDOUT >> 20
         );
-        return Err(Error::new(Kind::TooLarge, ErrorCode::TooMuchOutput, sentence));
+        return Err(Error::new(ErrorKind::TooLarge, ErrorCode::TooMuchOutput, sentence));
     }
     Ok(bytes)
 }
@@ -239,13 +243,13 @@ async fn keep_end(pipe: Option<impl AsyncRead + Unpin>, name: &str) -> Result<St
 
 /// Kills the tools that a former life of this runtime left running.
 pub(crate) fn end_leftovers(state_dir: &Path) {
-    let family = Family { mark: Mark::tools(state_dir), main: None };
+    let family = Family { mark: ProcessMark::tools(state_dir), main: None };
     for _ in 0..100 {
         let members = family.members();
         if members.is_empty() {
             return;
         }
-        members.iter().for_each(super::held::kill);
+        members.iter().for_each(super::tracked_process::kill);
         std::thread::sleep(Duration::from_millis(20));
     }
     tracing::warn!("tools of an earlier run are still running after being killed");

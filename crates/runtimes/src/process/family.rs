@@ -6,11 +6,11 @@
 //! no process has reused the pid.
 
 use super::{
-    doing::blocking,
-    held,
-    mark::{Mark, Sight},
+    error_context::blocking,
+    mark::{MarkStatus, ProcessMark},
     procs,
     record::Main,
+    tracked_process,
 };
 use mainstay_model::{Error, Result};
 use procfs::process::Stat;
@@ -21,7 +21,7 @@ use std::{
 
 #[derive(Debug, Clone)]
 pub(crate) struct Family {
-    pub mark: Mark,
+    pub mark: ProcessMark,
     pub main: Option<Main>,
 }
 
@@ -35,9 +35,9 @@ impl Family {
         let belongs = |p: &&Stat| {
             near.contains(&p.pid)
                 || match self.mark.on(p.pid) {
-                    Sight::Marked => true,
-                    Sight::Unmarked => false,
-                    Sight::Hidden => {
+                    MarkStatus::Marked => true,
+                    MarkStatus::Unmarked => false,
+                    MarkStatus::Hidden => {
                         number_is_free && leader > 0 && (p.session == leader || p.pgrp == leader)
                     }
                 }
@@ -96,7 +96,7 @@ impl Family {
             let family = self.clone();
             let members = blocking(move || {
                 let members = family.members();
-                members.iter().for_each(held::kill);
+                members.iter().for_each(tracked_process::kill);
                 Ok(members)
             })
             .await?;

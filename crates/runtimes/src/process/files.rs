@@ -6,7 +6,7 @@
 //! write or a change of owner. All work is then relative to the opened directory, which can no
 //! longer be swapped.
 
-use super::{doing::Doing, owner::Owner};
+use super::{error_context::ErrorContext, owner::Owner};
 use mainstay_model::{Error, ErrorCode, Result};
 use rustix::{
     fs as rfs,

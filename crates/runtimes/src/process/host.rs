@@ -1,12 +1,12 @@
 //! The machine: processors, memory, space.
 
-use super::{doing::Doing, owner, procs};
-use mainstay_drivers::runtime::{HostFacts, ProcessorTime};
+use super::{error_context::ErrorContext, owner, procs};
+use mainstay_drivers::runtime::{CpuTime, HostResources};
 use mainstay_model::{Error, ErrorCode, Result};
 use procfs::{CurrentSI, FromRead, KernelStats, Meminfo};
 use std::path::{Path, PathBuf};
 
-pub(crate) fn look(data_dir: &Path) -> Result<HostFacts> {
+pub(crate) fn look(data_dir: &Path) -> Result<HostResources> {
     let space = rustix::fs::statvfs(data_dir)
         .doing(|| format!("could not read the file system of {}", data_dir.display()))?;
     let memory = Meminfo::from_file("/proc/meminfo").map_err(|e| {
@@ -16,7 +16,7 @@ pub(crate) fn look(data_dir: &Path) -> Result<HostFacts> {
     // What is set aside for root is neither free nor used, as `df` counts.
     let blocks = space.f_blocks.saturating_sub(space.f_bfree).saturating_add(space.f_bavail);
     let cpus = std::thread::available_parallelism().map_or(1, |n| n.get());
-    Ok(HostFacts {
+    Ok(HostResources {
         cpus: u32::try_from(cpus).unwrap_or(u32::MAX),
         memory_bytes: limit.as_ref().map_or(memory.mem_total, |(bytes, _)| *bytes),
         memory_used_bytes: match &limit {
@@ -31,11 +31,11 @@ pub(crate) fn look(data_dir: &Path) -> Result<HostFacts> {
     })
 }
 
-fn processors() -> Option<ProcessorTime> {
+fn processors() -> Option<CpuTime> {
     let time = KernelStats::current().ok()?.total;
     let rest = [time.irq, time.softirq, time.steal].into_iter().flatten().sum::<u64>();
     let busy = time.user + time.nice + time.system + rest;
-    Some(ProcessorTime { busy, total: busy + time.idle + time.iowait.unwrap_or(0) })
+    Some(CpuTime { busy, total: busy + time.idle + time.iowait.unwrap_or(0) })
 }
 
 /// The least that a control group around this process allows, and where that is written: containers

@@ -6,9 +6,8 @@
 
 use super::{
     Options,
-    doing::{blocking, to_the_end},
+    error_context::{blocking, to_the_end},
     files,
-    held::Held,
     limits::Limiter,
     lock_files,
     owner::{self, Owner},
@@ -16,10 +15,13 @@ use super::{
     record::{self, Main, Phase, Record, Records},
     slot::Slot,
     spawn::{self, Launch},
-    stillness::ask_to_end,
+    stall::ask_to_end,
     supervise,
+    tracked_process::TrackedProcess,
 };
-use mainstay_drivers::runtime::{Instance, InstanceEvent, InstanceId, InstanceSpec, StopMode};
+use mainstay_drivers::runtime::{
+    InstanceEvent, InstanceId, InstanceSpec, InstanceStatus, StopMode,
+};
 use mainstay_model::{Error, Result};
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal as Sig, WaitId, WaitIdOptions, kill_process_group, waitid};
@@ -54,7 +56,7 @@ impl Core {
         self: &Arc<Self>,
         id: &InstanceId,
         spec: &InstanceSpec,
-    ) -> Result<Instance> {
+    ) -> Result<InstanceStatus> {
         let slot = self.slot(id)?;
         let turn = slot.turn().await;
         let core = self.clone();
@@ -105,11 +107,11 @@ impl Core {
         .await
     }
 
-    pub async fn inspect(self: &Arc<Self>, id: &InstanceId) -> Result<Instance> {
+    pub async fn inspect(self: &Arc<Self>, id: &InstanceId) -> Result<InstanceStatus> {
         Ok(self.known(id).await?.view())
     }
 
-    pub async fn list(self: &Arc<Self>) -> Result<Vec<Instance>> {
+    pub async fn list(self: &Arc<Self>) -> Result<Vec<InstanceStatus>> {
         let mut instances = Vec::new();
         let records = self.records.clone();
         for id in blocking(move || records.ids()).await? {
@@ -184,7 +186,7 @@ impl Core {
             slot.loaded(None);
             return Ok(());
         };
-        let held = record.main.as_ref().map(Held::new).transpose()?.flatten();
+        let held = record.main.as_ref().map(TrackedProcess::new).transpose()?.flatten();
         let (held, gone) = match held {
             Some(held) if held.is_over() => (None, Some(held.reap().to_string())),
             Some(held) => (Some(held), None),
@@ -263,7 +265,7 @@ impl Core {
 
     /// Starts the process of an intent and completes the record. A process whose record cannot be
     /// completed is ended again.
-    async fn launch(&self, record: &mut Record) -> Result<Held> {
+    async fn launch(&self, record: &mut Record) -> Result<TrackedProcess> {
         let records = self.records.clone();
         let mut started = record.clone();
         let launched = blocking(move || {
@@ -278,7 +280,7 @@ impl Core {
             .main
             .as_ref()
             .ok_or_else(|| Error::internal("a started instance has no process"))?;
-        match Held::new(main) {
+        match TrackedProcess::new(main) {
             Ok(Some(held)) => Ok(held),
             Ok(None) => Err(Error::internal("a child that was not waited for is gone")),
             Err(e) => {
@@ -288,7 +290,7 @@ impl Core {
         }
     }
 
-    fn take_charge(self: &Arc<Self>, slot: &Arc<Slot>, held: Held) {
+    fn take_charge(self: &Arc<Self>, slot: &Arc<Slot>, held: TrackedProcess) {
         let held = Arc::new(held);
         slot.hold(held.clone());
         let watcher = tokio::spawn(supervise::watch(Arc::downgrade(self), slot.clone(), held));

@@ -4,11 +4,11 @@
 
 use super::{
     cgroup::{self, MemoryEvents},
-    doing::{Doing, blocking},
+    error_context::{ErrorContext, blocking},
     files, procs,
     record::{Phase, Record},
 };
-use mainstay_drivers::runtime::{InstanceId, Limits, LimitsReport};
+use mainstay_drivers::runtime::{InstanceId, LimitsReport, ResourceLimits};
 use mainstay_model::{Error, ErrorCode, Result, Time, kernel::MemoryKill};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -23,14 +23,14 @@ const KILLS_KEPT: usize = 5;
 const ENDS_WITHIN_SECONDS: f64 = 5.0;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Saved {
-    limits: Limits,
+struct SavedLimits {
+    limits: ResourceLimits,
     /// The kernel's counters at the last kill that is in `kills`.
     counted: Option<MemoryEvents>,
     kills: Vec<MemoryKill>,
 }
 
-impl Saved {
+impl SavedLimits {
     /// Returns whether there is a new kill.
     fn count(&mut self, events: MemoryEvents, at: Time) -> bool {
         let of_same_group = self.counted.as_ref().filter(|counted| counted.group == events.group);
@@ -69,12 +69,15 @@ impl Limiter {
 
     /// All processes of `record` are moved into the group, also those that were forked before their
     /// parent was in it.
-    pub async fn set(&self, limits: Limits, record: Option<Record>) -> Result<()> {
+    pub async fn set(&self, limits: ResourceLimits, record: Option<Record>) -> Result<()> {
         self.locked(move |limiter| {
             cgroup::require()?;
             // Kills from before there was a file have no time, so they are not reported.
-            let first =
-                || Saved { limits, counted: cgroup::memory_events(&limiter.id), kills: vec![] };
+            let first = || SavedLimits {
+                limits,
+                counted: cgroup::memory_events(&limiter.id),
+                kills: vec![],
+            };
             let before = limiter.read().ok().flatten();
             let mut saved = before.clone().unwrap_or_else(first);
             limiter.count_kills(&mut saved);
@@ -141,11 +144,11 @@ impl Limiter {
         .await
     }
 
-    fn count_kills(&self, saved: &mut Saved) -> bool {
+    fn count_kills(&self, saved: &mut SavedLimits) -> bool {
         cgroup::memory_events(&self.id).is_some_and(|events| saved.count(events, procs::now()))
     }
 
-    fn apply(&self, limits: Limits, record: Option<&Record>) -> Result<()> {
+    fn apply(&self, limits: ResourceLimits, record: Option<&Record>) -> Result<()> {
         let running = record.filter(|record| record.phase == Phase::Running);
         cgroup::limit(&self.id, limits, || {
             running
@@ -156,17 +159,17 @@ impl Limiter {
         })
     }
 
-    fn read(&self) -> Result<Option<Saved>> {
+    fn read(&self) -> Result<Option<SavedLimits>> {
         let bytes = match std::fs::read(&self.file) {
             Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
             read => read.doing(|| format!("could not read {}", self.file.display()))?,
         };
         serde_json::from_slice(&bytes).map(Some).map_err(|e| {
-            Error::integrity(format!("{} is damaged", self.file.display())).with_inside(e)
+            Error::integrity(format!("{} is damaged", self.file.display())).with_internal_detail(e)
         })
     }
 
-    fn write(&self, saved: &Saved) -> Result<()> {
+    fn write(&self, saved: &SavedLimits) -> Result<()> {
         files::write(
             &self.file,
             &serde_json::to_vec_pretty(saved).map_err(Error::internal)?,
@@ -182,8 +185,11 @@ mod tests {
 
     #[test]
     fn each_kill_is_counted_once_with_its_cause() {
-        let mut saved =
-            Saved { limits: Limits { cpus: 1, memory_bytes: 512 }, counted: None, kills: vec![] };
+        let mut saved = SavedLimits {
+            limits: ResourceLimits { cpus: 1, memory_bytes: 512 },
+            counted: None,
+            kills: vec![],
+        };
         for (group, limit_reached, kills, expected) in [
             ("a", 0, 0, None),
             // The kernel counts the limit first.

@@ -5,7 +5,7 @@
 //! lost; in return, there is no pipe that could block the engine's output.
 
 use super::{
-    doing::{Doing, blocking},
+    error_context::{ErrorContext, blocking},
     files,
     instances::Core,
     owner::Owner,

@@ -7,7 +7,7 @@
 //! is the standard input: an empty, sealed memfd named after the mark. It reads like `/dev/null`
 //! and children inherit it, but some children are given another input.
 
-use super::{doing::Doing, record};
+use super::{error_context::ErrorContext, record};
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::Result;
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
@@ -17,14 +17,14 @@ const INSTANCE: &str = "MAINSTAY_INSTANCE";
 const TOOL: &str = "MAINSTAY_TOOL";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Mark {
+pub(crate) struct ProcessMark {
     key: &'static str,
     value: OsString,
 }
 
 /// What a look at one process says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Sight {
+pub(crate) enum MarkStatus {
     Marked,
     Unmarked,
     /// We may not look: root without the right to trace, inside a container.
@@ -35,15 +35,15 @@ pub(crate) fn nonce() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 
-impl Mark {
+impl ProcessMark {
     /// The mark of one incarnation of an instance.
     pub fn instance(id: &InstanceId, nonce: &str) -> Self {
-        Mark { key: INSTANCE, value: format!("{id}:{nonce}").into() }
+        ProcessMark { key: INSTANCE, value: format!("{id}:{nonce}").into() }
     }
 
-    /// The mark of one run of a tool. It begins with [`Mark::tools`] of the same directory.
+    /// The mark of one run of a tool. It begins with [`ProcessMark::tools`] of the same directory.
     pub fn tool(state_dir: &Path) -> Self {
-        let mut mark = Mark::tools(state_dir);
+        let mut mark = ProcessMark::tools(state_dir);
         mark.value.push(nonce());
         mark
     }
@@ -52,18 +52,18 @@ impl Mark {
     pub fn tools(state_dir: &Path) -> Self {
         let mut value = state_dir.as_os_str().to_owned();
         value.push(":");
-        Mark { key: TOOL, value }
+        ProcessMark { key: TOOL, value }
     }
 
     /// The mark of the instance that a process belongs to, by its standard input.
-    pub fn carried_by(pid: i32) -> Option<(InstanceId, Mark)> {
+    pub fn carried_by(pid: i32) -> Option<(InstanceId, ProcessMark)> {
         let link = fs::read_link(format!("/proc/{pid}/fd/0")).ok()?;
         let value = link.to_str()?.strip_prefix("/memfd:mainstay:")?.strip_suffix(" (deleted)")?;
         let (id, nonce) = value.rsplit_once(':')?;
         let id = InstanceId(id.into());
         // The mark of a tool begins with a path.
         record::check(&id).ok()?;
-        let mark = Mark::instance(&id, nonce);
+        let mark = ProcessMark::instance(&id, nonce);
         Some((id, mark))
     }
 
@@ -81,14 +81,16 @@ impl Mark {
         Ok(file)
     }
 
-    pub fn on(&self, pid: i32) -> Sight {
+    pub fn on(&self, pid: i32) -> MarkStatus {
         let by_input = match fs::read_link(format!("/proc/{pid}/fd/0")) {
-            Ok(target) if target.as_os_str() == self.link().as_os_str() => return Sight::Marked,
-            Ok(_) => Sight::Unmarked,
+            Ok(target) if target.as_os_str() == self.link().as_os_str() => {
+                return MarkStatus::Marked;
+            }
+            Ok(_) => MarkStatus::Unmarked,
             Err(e) => hidden_if_denied(&e),
         };
         match fs::read(format!("/proc/{pid}/environ")) {
-            Ok(environ) if self.is_in(&environ) => Sight::Marked,
+            Ok(environ) if self.is_in(&environ) => MarkStatus::Marked,
             Ok(_) => by_input,
             Err(e) => hidden_if_denied(&e),
         }
@@ -113,8 +115,12 @@ impl Mark {
     }
 }
 
-fn hidden_if_denied(e: &std::io::Error) -> Sight {
-    if e.kind() == std::io::ErrorKind::PermissionDenied { Sight::Hidden } else { Sight::Unmarked }
+fn hidden_if_denied(e: &std::io::Error) -> MarkStatus {
+    if e.kind() == std::io::ErrorKind::PermissionDenied {
+        MarkStatus::Hidden
+    } else {
+        MarkStatus::Unmarked
+    }
 }
 
 #[cfg(test)]
@@ -123,11 +129,11 @@ mod tests {
 
     #[test]
     fn a_mark_is_found_in_an_environment_and_only_there() {
-        let mark = Mark::instance(&InstanceId("nd_a".into()), "77");
+        let mark = ProcessMark::instance(&InstanceId("nd_a".into()), "77");
         assert!(mark.is_in(b"PATH=/bin\0MAINSTAY_INSTANCE=nd_a:77\0"));
         assert!(!mark.is_in(b"MAINSTAY_INSTANCE=nd_a:78\0"));
         assert!(!mark.is_in(b"X=MAINSTAY_INSTANCE=nd_a:77\0"));
-        let tools = Mark::tools(Path::new("/var/x"));
+        let tools = ProcessMark::tools(Path::new("/var/x"));
         assert!(tools.is_in(b"MAINSTAY_TOOL=/var/x:9\0"));
         assert!(!tools.is_in(b"MAINSTAY_TOOL=/var/xy:9\0"));
     }
@@ -135,8 +141,9 @@ mod tests {
     #[test]
     fn this_process_carries_no_mark() {
         assert_eq!(
-            Mark::instance(&InstanceId("nd_a".into()), "1").on(std::process::id().cast_signed()),
-            Sight::Unmarked
+            ProcessMark::instance(&InstanceId("nd_a".into()), "1")
+                .on(std::process::id().cast_signed()),
+            MarkStatus::Unmarked
         );
     }
 }

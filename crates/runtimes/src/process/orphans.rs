@@ -8,10 +8,10 @@
 use super::{
     family::Family,
     files::is_same,
-    held::Held,
-    mark::Mark,
+    mark::ProcessMark,
     procs,
     record::{Main, Records},
+    tracked_process::TrackedProcess,
 };
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::Result;
@@ -34,20 +34,20 @@ pub struct Orphan {
 /// The orphans of a data directory. Processes that have a record in `state_dir` are none.
 pub fn orphans(data_dir: &Path, state_dir: &Path) -> Vec<Orphan> {
     let records = Records::new(state_dir.into());
-    let is_recorded = |(_, id, mark): &(Stat, InstanceId, Mark)| {
+    let is_recorded = |(_, id, mark): &(Stat, InstanceId, ProcessMark)| {
         records.load(id).ok().flatten().is_some_and(|r| r.mark() == *mark)
     };
     let marked = procs::all().into_iter().filter(procs::lives).filter_map(|stat| {
-        let (id, mark) = Mark::carried_by(stat.pid)?;
+        let (id, mark) = ProcessMark::carried_by(stat.pid)?;
         Some((stat, id, mark))
     });
     let marked: Vec<_> =
         marked.filter(|m| lost_directory(m.0.pid, data_dir) && !is_recorded(m)).collect();
-    let is_child = |stat: &Stat, mark: &Mark| {
+    let is_child = |stat: &Stat, mark: &ProcessMark| {
         marked.iter().any(|(parent, _, same)| parent.pid == stat.ppid && same == mark)
     };
     let first = marked.iter().filter(|(stat, _, mark)| !is_child(stat, mark));
-    let orphan = |(stat, id, mark): &(Stat, InstanceId, Mark)| Orphan {
+    let orphan = |(stat, id, mark): &(Stat, InstanceId, ProcessMark)| Orphan {
         id: id.clone(),
         pid: stat.pid,
         program: stat.comm.clone(),
@@ -59,7 +59,9 @@ pub fn orphans(data_dir: &Path, state_dir: &Path) -> Vec<Orphan> {
 impl Orphan {
     /// Stops the process and its children.
     pub async fn end(&self) -> Result<()> {
-        if let Some(held) = self.family.main.as_ref().map(Held::new).transpose()?.flatten() {
+        if let Some(held) =
+            self.family.main.as_ref().map(TrackedProcess::new).transpose()?.flatten()
+        {
             held.signal(Signal::INT)?;
             let _ = tokio::time::timeout(GRACE, held.over()).await;
         }
@@ -116,7 +118,7 @@ mod tests {
         for (dir, state) in [(&data, &state), (&other, &other_state)] {
             fs::create_dir_all(state).unwrap();
             let runtime = ProcessRuntime::new(state.clone(), Options::default()).unwrap();
-            runtime.ensure(&InstanceId("nd_a".into()), &sleeper(dir)).await.unwrap();
+            runtime.ensure_running(&InstanceId("nd_a".into()), &sleeper(dir)).await.unwrap();
             runtimes.push(runtime);
         }
         let mut shell = Command::new("/bin/sleep").arg("600").current_dir(&data).spawn().unwrap();

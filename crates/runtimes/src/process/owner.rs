@@ -1,7 +1,7 @@
 //! The OS user that files and processes are given to. Only root can do this; otherwise the user in
 //! a spec is ignored.
 
-use mainstay_model::{Error, ErrorCode, Result, error::shown};
+use mainstay_model::{Error, ErrorCode, Result, error::sanitize};
 use nix::unistd::User;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,12 +26,12 @@ pub(crate) fn resolve(user: Option<&str>) -> Result<Option<Owner>> {
             ErrorCode::NoSuchUser,
             format!(
                 "this host has no user \"{0}\"; install the package of the database engine, or create the user: useradd --system {0}",
-                shown(name)
+                sanitize(name)
             ),
         )),
         Err(e) => Err(Error::failed(
             ErrorCode::NoSuchUser,
-            format!("could not look up the user \"{}\": {e}", shown(name)),
+            format!("could not look up the user \"{}\": {e}", sanitize(name)),
         )),
     }
 }

@@ -1,6 +1,6 @@
 //! Reads `/proc`: which processes exist, their start times, and their parents and sessions.
 
-use super::{doing::Doing, record::Main};
+use super::{error_context::ErrorContext, record::Main};
 use mainstay_model::{Result, Time};
 use procfs::{FromRead, process::Stat};
 use std::{

@@ -2,14 +2,14 @@
 //! atomically and synced before the action that it describes.
 
 use super::{
-    doing::Doing,
+    error_context::ErrorContext,
     family::Family,
     files,
-    mark::{self, Mark},
+    mark::{self, ProcessMark},
     procs,
 };
 use mainstay_drivers::runtime::{InstanceId, InstanceSpec};
-use mainstay_model::{Error, ErrorCode, Kind, Result, Time, error::shown, node::Crash};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result, Time, error::sanitize, node::Crash};
 use procfs::process::Stat;
 use serde::{Deserialize, Serialize};
 use std::{fs, io, path::PathBuf};
@@ -98,8 +98,8 @@ impl Record {
         self.crash.iter_mut().for_each(|crash| crash.is_noticed_late = true);
     }
 
-    pub fn mark(&self) -> Mark {
-        Mark::instance(&self.id, &self.nonce)
+    pub fn mark(&self) -> ProcessMark {
+        ProcessMark::instance(&self.id, &self.nonce)
     }
 
     pub fn family(&self) -> Family {
@@ -148,7 +148,8 @@ impl Records {
                 "the record of {id} in {} is damaged; make sure that no process of it is running, delete the file and start it again",
                 path.display()
             );
-            Error::new(Kind::Integrity, ErrorCode::DamagedRecord, sentence).with_inside(e)
+            Error::new(ErrorKind::Integrity, ErrorCode::DamagedRecord, sentence)
+                .with_internal_detail(e)
         };
         serde_json::from_slice(&bytes).map(Some).map_err(unreadable)
     }
@@ -184,7 +185,7 @@ pub(crate) fn check(id: &InstanceId) -> Result<()> {
             "id",
             format!(
                 "\"{}\" is not a valid instance id; use letters, digits, _ - and . only, at most 100",
-                shown(&id.0)
+                sanitize(&id.0)
             ),
         )
     };

@@ -1,7 +1,7 @@
 //! Finds programs and libraries that were replaced on disk while a process runs them, as a package
 //! manager does.
 
-use super::doing::Doing;
+use super::error_context::ErrorContext;
 use mainstay_model::Result;
 use std::{collections::BTreeSet, fs, path::Path};
 

@@ -2,12 +2,12 @@
 //! state can be read without that lock, so a reader never waits for a slow stop.
 
 use super::{
-    held::Held,
     limits::Limiter,
     procs,
     record::{Phase, Record},
+    tracked_process::TrackedProcess,
 };
-use mainstay_drivers::runtime::{Instance, InstanceId, InstanceState};
+use mainstay_drivers::runtime::{InstanceId, InstanceState, InstanceStatus};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::{
@@ -19,16 +19,16 @@ pub(crate) struct Slot {
     pub id: InstanceId,
     pub limiter: Limiter,
     turn: Arc<Turn<()>>,
-    known: Mutex<Known>,
+    known: Mutex<SlotState>,
 }
 
 #[derive(Default)]
-struct Known {
+struct SlotState {
     /// Whether the record was read from disk and settled.
     loaded: bool,
     record: Option<Record>,
     /// The main process while it lives, and a moment longer until its end was noted.
-    held: Option<Arc<Held>>,
+    held: Option<Arc<TrackedProcess>>,
     watcher: Option<AbortHandle>,
 }
 
@@ -69,16 +69,16 @@ impl Slot {
         known.held = None;
     }
 
-    pub fn held(&self) -> Option<Arc<Held>> {
+    pub fn held(&self) -> Option<Arc<TrackedProcess>> {
         self.known.lock().held.clone()
     }
 
     /// Whether `held` is the process of now and not one that was dealt with.
-    pub fn holds(&self, held: &Arc<Held>) -> bool {
+    pub fn holds(&self, held: &Arc<TrackedProcess>) -> bool {
         self.known.lock().held.as_ref().is_some_and(|now| Arc::ptr_eq(now, held))
     }
 
-    pub fn hold(&self, held: Arc<Held>) {
+    pub fn hold(&self, held: Arc<TrackedProcess>) {
         self.known.lock().held = Some(held);
     }
 
@@ -98,7 +98,7 @@ impl Slot {
 
     /// What a caller is shown. An instance that is between a crash and its next start counts as
     /// running, without a pid.
-    pub fn view(&self) -> Instance {
+    pub fn view(&self) -> InstanceStatus {
         let known = self.known.lock();
         let main = known.held.as_ref().filter(|held| !held.is_over()).map(|held| &held.main);
         let state = match known.record.as_ref().map(|r| &r.phase) {
@@ -106,7 +106,7 @@ impl Slot {
             Some(Phase::Crashed { detail }) => InstanceState::Crashed { detail: detail.clone() },
             Some(_) => InstanceState::Running,
         };
-        Instance {
+        InstanceStatus {
             id: self.id.clone(),
             state,
             pid: main.map(|m| m.pid),

@@ -1,7 +1,7 @@
 //! The only place in the product where a program is started. It takes an argument list and a whole
 //! environment; there is no shell and nothing is inherited but three descriptors.
 
-use super::{mark::Mark, owner::Owner};
+use super::{mark::ProcessMark, owner::Owner};
 use mainstay_drivers::runtime::Sandbox;
 use mainstay_model::{Error, ErrorCode, Result};
 use process_wrap::std::{ChildWrapper, CommandWrap, ProcessSession};
@@ -19,7 +19,7 @@ pub(crate) struct Launch<'a> {
     pub env: &'a BTreeMap<String, String>,
     pub working_dir: &'a Path,
     pub owner: Option<&'a Owner>,
-    pub mark: &'a Mark,
+    pub mark: &'a ProcessMark,
     pub stdin: Stdio,
     pub stdout: Stdio,
     pub stderr: Stdio,

@@ -3,11 +3,11 @@
 
 use super::{
     Options,
-    held::{Exit, Held},
     instances::Core,
     procs,
     record::{Phase, Record},
     slot::Slot,
+    tracked_process::{Exit, TrackedProcess},
 };
 use mainstay_drivers::runtime::InstanceEvent;
 use std::{
@@ -16,26 +16,26 @@ use std::{
 };
 
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict {
+enum RestartDecision {
     StartAgain { attempt: u32, after: Duration },
     GiveUp,
 }
 
 /// One that ran for a while begins its count anew; one that keeps falling waits a little longer
 /// each time.
-fn judge(allowed: u32, restarted: u32, ran: Duration, options: &Options) -> Verdict {
+fn judge(allowed: u32, restarted: u32, ran: Duration, options: &Options) -> RestartDecision {
     let restarted = if ran >= options.steady_after { 0 } else { restarted };
     if restarted >= allowed {
-        return Verdict::GiveUp;
+        return RestartDecision::GiveUp;
     }
     let after =
         options.first_backoff.saturating_mul(1 << restarted.min(16)).min(options.longest_backoff);
-    Verdict::StartAgain { attempt: restarted + 1, after }
+    RestartDecision::StartAgain { attempt: restarted + 1, after }
 }
 
 /// Watches a process until it ends. The reference to the runtime is weak: after the runtime was
 /// dropped, the processes continue alone.
-pub(crate) async fn watch(core: Weak<Core>, slot: Arc<Slot>, held: Arc<Held>) {
+pub(crate) async fn watch(core: Weak<Core>, slot: Arc<Slot>, held: Arc<TrackedProcess>) {
     held.over().await;
     held.reap();
     let Some(after) = note_under_turn(&core, &slot, &held).await else { return };
@@ -45,7 +45,11 @@ pub(crate) async fn watch(core: Weak<Core>, slot: Arc<Slot>, held: Arc<Held>) {
     }
 }
 
-async fn note_under_turn(core: &Weak<Core>, slot: &Slot, held: &Arc<Held>) -> Option<Duration> {
+async fn note_under_turn(
+    core: &Weak<Core>,
+    slot: &Slot,
+    held: &Arc<TrackedProcess>,
+) -> Option<Duration> {
     let _turn = slot.turn().await;
     core.upgrade()?.note_end(slot, held).await
 }
@@ -64,7 +68,7 @@ async fn describe(exit: Exit, slot: &Slot) -> String {
 impl Core {
     /// Records the end of the main process and says so, once; needs the turn. Returns after what
     /// time it is to be started again.
-    pub async fn note_end(&self, slot: &Slot, held: &Arc<Held>) -> Option<Duration> {
+    pub async fn note_end(&self, slot: &Slot, held: &Arc<TrackedProcess>) -> Option<Duration> {
         let mut record = slot.record().filter(|_| slot.holds(held))?;
         let detail = describe(held.reap(), slot).await;
         let ran = procs::age(held.main.start_ticks);
@@ -74,12 +78,12 @@ impl Core {
                 record.phase = Phase::Stopped;
                 None
             }
-            Verdict::StartAgain { attempt, after } => {
+            RestartDecision::StartAgain { attempt, after } => {
                 record.restarted = attempt;
                 record.phase = Phase::Restarting { detail: detail.clone() };
                 Some(after)
             }
-            Verdict::GiveUp => {
+            RestartDecision::GiveUp => {
                 record.phase = Phase::Crashed { detail: detail.clone() };
                 None
             }
@@ -100,10 +104,10 @@ impl Core {
     }
 
     /// Restarts it, unless it was stopped or started in the meantime.
-    async fn restart(self: &Arc<Self>, slot: &Arc<Slot>, ended: &Held) {
+    async fn restart(self: &Arc<Self>, slot: &Arc<Slot>, ended: &TrackedProcess) {
         let guard = self.guard.borrow().as_ref().and_then(Weak::upgrade);
         let objection = match guard {
-            Some(guard) => guard.objection(&slot.id).await,
+            Some(guard) => guard.veto_reason(&slot.id).await,
             None => None,
         };
         let _turn = slot.turn().await;
@@ -144,18 +148,20 @@ mod tests {
         let soon = Duration::from_secs(1);
         let mut waits = vec![];
         let mut restarted = 0;
-        while let Verdict::StartAgain { attempt, after } = judge(3, restarted, soon, &options) {
+        while let RestartDecision::StartAgain { attempt, after } =
+            judge(3, restarted, soon, &options)
+        {
             restarted = attempt;
             waits.push(after);
         }
         assert_eq!(restarted, 3);
         assert!(waits.is_sorted(), "{waits:?}");
         assert!(waits[2] > waits[0], "{waits:?}");
-        assert_eq!(judge(0, 0, soon, &options), Verdict::GiveUp);
+        assert_eq!(judge(0, 0, soon, &options), RestartDecision::GiveUp);
         let again = judge(3, 3, options.steady_after, &options);
-        assert_eq!(again, Verdict::StartAgain { attempt: 1, after: options.first_backoff });
+        assert_eq!(again, RestartDecision::StartAgain { attempt: 1, after: options.first_backoff });
         assert!(
-            matches!(judge(u32::MAX, 1000, soon, &options), Verdict::StartAgain { after, .. } if after == options.longest_backoff)
+            matches!(judge(u32::MAX, 1000, soon, &options), RestartDecision::StartAgain { after, .. } if after == options.longest_backoff)
         );
     }
 }

@@ -7,15 +7,15 @@
 use super::{
     family::Family,
     procs,
-    stillness::{Moves, Work},
+    stall::{Moves, WorkKind},
 };
-use mainstay_drivers::runtime::Usage;
+use mainstay_drivers::runtime::ResourceUsage;
 use procfs::{
     FromRead,
     process::{Io, Stat, StatM},
 };
 
-pub(crate) fn of(families: &[Family]) -> Usage {
+pub(crate) fn of(families: &[Family]) -> ResourceUsage {
     let members: Vec<_> = families.iter().flat_map(Family::near).collect();
     let memory: Vec<StatM> = members
         .iter()
@@ -24,7 +24,7 @@ pub(crate) fn of(families: &[Family]) -> Usage {
     let private: u64 = memory.iter().map(|m| m.resident.saturating_sub(m.shared)).sum();
     let io: Vec<_> = members.iter().map(disk).collect();
     let shared = memory.iter().map(|m| m.shared).max().unwrap_or(0);
-    Usage {
+    ResourceUsage {
         cpu_seconds: members.iter().map(ticks).sum::<u64>() as f64
             / procfs::ticks_per_second().max(1) as f64,
         memory_bytes: (private + shared) * procfs::page_size(),
@@ -35,12 +35,12 @@ pub(crate) fn of(families: &[Family]) -> Usage {
 }
 
 /// Whether it works, from look to look.
-pub(crate) fn moves(family: &Family, work: Work) -> Moves {
+pub(crate) fn moves(family: &Family, work: WorkKind) -> Moves {
     let members = family.near();
     let bytes: Option<u64> =
         members.iter().map(|p| disk(p).map(|(read, written)| read + written)).sum();
     let time: u64 =
-        if work == Work::Any || bytes.is_none() { members.iter().map(ticks).sum() } else { 0 };
+        if work == WorkKind::Any || bytes.is_none() { members.iter().map(ticks).sum() } else { 0 };
     Moves {
         done: bytes.unwrap_or(0) + time,
         waits_for_disk: members.iter().any(|p| p.state == 'D'),

@@ -145,8 +145,8 @@ pub fn kill(pid: i32) {
     kill_process(Pid::from_raw(pid).expect("pid"), Sig::KILL).expect("kill");
 }
 
-pub fn exec(program: &str, args: &[&str]) -> Exec {
-    Exec {
+pub fn exec(program: &str, args: &[&str]) -> ToolCommand {
+    ToolCommand {
         program: program.into(),
         args: args.iter().map(|a| (*a).into()).collect(),
         env: BTreeMap::new(),

@@ -4,9 +4,9 @@
 //! Borg expands `{...}` in repository names and reads `::` as the start of an archive name; ssh
 //! reads a leading dash as an option. An address may contain none of these.
 
-use crate::place::sftp;
-use mainstay_drivers::storage::BorgPlace;
-use mainstay_model::{Error, Result, host};
+use crate::backends::sftp;
+use mainstay_drivers::storage::BorgLocation;
+use mainstay_model::{Error, Result, host_name};
 use std::path::{Component, Path, PathBuf};
 
 pub enum Address {
@@ -22,7 +22,7 @@ fn refused(why: &str) -> Error {
 }
 
 impl Address {
-    pub fn parse(place: &BorgPlace) -> Result<Address> {
+    pub fn parse(place: &BorgLocation) -> Result<Address> {
         let text = place.repository.trim_end_matches('/');
         if text.contains(['{', '}']) || text.chars().any(char::is_control) {
             return Err(refused(
@@ -42,7 +42,7 @@ impl Address {
         let path = plain_path(&format!("/{path}"))?;
         let (user, at) =
             authority.rsplit_once('@').ok_or_else(|| refused("the address has no user"))?;
-        let (host, port) = host::with_port("repository", at)?;
+        let (host, port) = host_name::parse_with_port("repository", at)?;
         let port = port.unwrap_or(22);
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
         if user.is_empty() || user.starts_with('-') || !user.chars().all(is_plain) {
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     fn parse(repository: &str) -> Result<Address> {
-        Address::parse(&BorgPlace {
+        Address::parse(&BorgLocation {
             repository: repository.into(),
             host_key: Some("ssh-ed25519 AAAA me@there".into()),
         })
@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn without_the_hosts_key_nobody_is_believed() {
-        let place = |host_key: Option<&str>| BorgPlace {
+        let place = |host_key: Option<&str>| BorgLocation {
             repository: "ssh://u@h/srv".into(),
             host_key: host_key.map(String::from),
         };

@@ -3,14 +3,14 @@
 
 use super::{child::QUICK, repo::Repo};
 use mainstay_drivers::{
-    runtime::ExecOutput,
-    storage::{LOG, Snapshot, SnapshotLabel},
+    runtime::ToolOutput,
+    storage::{Snapshot, SnapshotLabel, WAL_KIND},
 };
 use mainstay_model::{BackupId, Error, Result, Time};
 use serde::Deserialize;
 
 #[derive(Debug, Deserialize)]
-pub struct Archive {
+pub struct BorgArchive {
     pub name: String,
     #[serde(default)]
     comment: String,
@@ -19,7 +19,7 @@ pub struct Archive {
 
 #[derive(Deserialize)]
 struct Archives {
-    archives: Vec<Archive>,
+    archives: Vec<BorgArchive>,
 }
 
 pub const PENDING: &str = "pending-";
@@ -41,7 +41,7 @@ pub fn pending(backup: &BackupId) -> String {
     format!("{PENDING}{backup}")
 }
 
-impl Archive {
+impl BorgArchive {
     pub fn time(&self) -> Result<Time> {
         parse_time(&self.end)
     }
@@ -56,7 +56,8 @@ impl Archive {
     }
 
     pub fn has_wal(&self) -> bool {
-        serde_json::from_str::<SnapshotLabel>(&self.comment).is_ok_and(|label| label.kind == LOG)
+        serde_json::from_str::<SnapshotLabel>(&self.comment)
+            .is_ok_and(|label| label.kind == WAL_KIND)
     }
 }
 
@@ -76,7 +77,7 @@ pub fn comment(label: &SnapshotLabel) -> Result<String> {
 
 /// Oldest first. An archive with a backup's name and no label fails the whole list: one that leaves
 /// it out would look complete.
-pub fn published(all: &[Archive]) -> Result<Vec<Snapshot>> {
+pub fn published(all: &[BorgArchive]) -> Result<Vec<Snapshot>> {
     let mut list = Vec::new();
     for archive in all {
         let Some(backup) = archive.backup() else { continue };
@@ -101,13 +102,13 @@ pub fn oldest_first(mut list: Vec<Snapshot>) -> Vec<Snapshot> {
 /// How Borg is asked which archives there are.
 pub const LIST: [&str; 4] = ["list", "--json", "--format", "{comment}{end}"];
 
-pub fn all_of(out: &ExecOutput) -> Result<Vec<Archive>> {
+pub fn all_of(out: &ToolOutput) -> Result<Vec<BorgArchive>> {
     let said: Archives = serde_json::from_slice(&out.stdout).map_err(Error::internal)?;
     Ok(said.archives)
 }
 
 impl Repo {
-    pub async fn archives(&self) -> Result<Vec<Archive>> {
+    pub async fn archives(&self) -> Result<Vec<BorgArchive>> {
         all_of(&self.run(&LIST, std::slice::from_ref(&self.url), QUICK).await?)
     }
 

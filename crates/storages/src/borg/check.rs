@@ -4,24 +4,26 @@
 //! If the server refuses the deletion, the storage is append-only. It passes the check, but its old
 //! backups must be deleted by hand. The next check then reuses the test repository.
 
-use super::{address::Address, child::Borg, index::Index, plain::Plain, trouble};
-use crate::{
-    place::check as directory,
-    pool::{Lane, Pool},
+use super::{
+    address::Address, child::Borg, error_output, index::Index, unencrypted::UnencryptedRepo,
 };
-use mainstay_drivers::storage::{BorgPlace, StorageReport, StorageSpec};
-use mainstay_model::{Error, ErrorCode, Kind, Result, backup::Check};
+use crate::{
+    backends::check as directory,
+    pool::{Pool, PoolLane},
+};
+use mainstay_drivers::storage::{BorgLocation, StorageReport, StorageSpec};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result, backup::Check};
 use std::sync::Arc;
 
 const PROBE: &str = "mainstay-probe";
 
-struct Probe(Plain);
+struct Probe(UnencryptedRepo);
 
 pub async fn check(
     borg: &Arc<Borg>,
     pool: &Pool,
     spec: &StorageSpec,
-    place: &BorgPlace,
+    place: &BorgLocation,
 ) -> Result<StorageReport> {
     let mut report = StorageReport { rows: Vec::new(), free_bytes: None, total_bytes: None };
     let address = match Address::parse(place) {
@@ -33,14 +35,19 @@ pub async fn check(
     };
     if let Address::Local(path) = &*address {
         let path = path.clone();
-        report = pool.run(Lane::Ask, move |_| Ok(directory::check(&path))).await?;
+        report = pool.run(PoolLane::Ask, move |_| Ok(directory::check(&path))).await?;
     }
     if report.rows.iter().any(|row| !row.ok && row.name != "space") {
         return Ok(report);
     }
     let url = address.url(PROBE);
-    let plain =
-        Plain { borg: borg.clone(), pool: pool.clone(), url, address, login: spec.secret.clone() };
+    let plain = UnencryptedRepo {
+        borg: borg.clone(),
+        pool: pool.clone(),
+        url,
+        address,
+        login: spec.secret.clone(),
+    };
     let index = Index::of(&plain);
     report.rows.extend(Probe(plain).rows(&spec.name).await);
     if let Some(index) = index
@@ -130,10 +137,10 @@ impl Probe {
     async fn lets_go(&self) -> Check {
         match self.0.run(&["delete"], std::slice::from_ref(&self.0.url), "").await {
             Ok(_) => Check::new("deletion", true, "the test archive was deleted"),
-            Err(e) if e.kind == Kind::NotFound => {
+            Err(e) if e.kind == ErrorKind::NotFound => {
                 Check::new("deletion", true, "the test archive was already deleted")
             }
-            Err(e) if trouble::is_append_only(&e) => Check::new(
+            Err(e) if error_output::is_append_only(&e) => Check::new(
                 "deletion",
                 true,
                 "append-only: backups cannot be deleted from this host, not even by an attacker; delete old backups on the Borg server \

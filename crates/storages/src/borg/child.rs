@@ -2,13 +2,13 @@
 
 use super::{
     address::Address,
-    room::{Room, private_dir, trouble as io_trouble},
+    run_directory::{RunDirectory, private_dir, trouble as io_trouble},
 };
 use crate::{
-    place::sftp,
-    pool::{Lane, Pool},
+    backends::sftp,
+    pool::{Pool, PoolLane},
 };
-use mainstay_drivers::runtime::{Exec, ExecOutput, Runtime};
+use mainstay_drivers::runtime::{Runtime, ToolCommand, ToolOutput};
 use mainstay_model::{Error, ErrorCode, Result, Secret};
 use parking_lot::Mutex;
 use std::{
@@ -28,7 +28,7 @@ pub const LONG: Duration = Duration::from_secs(7 * 24 * 3600);
 /// owner was on this very host and is gone; after that it sleeps a tenth of this before it goes on.
 const LOCK_WAIT: &str = "5";
 /// How long to retry while another process uses the repository.
-pub const LOCK_PATIENCE: Duration = Duration::from_secs(300);
+pub const LOCK_TIMEOUT: Duration = Duration::from_secs(300);
 
 const PLACES: [&str; 3] = ["/usr/local/bin", "/usr/bin", "/bin"];
 
@@ -153,13 +153,13 @@ impl Borg {
         pool: &Pool,
         address: &Arc<Address>,
         login: Option<Secret>,
-    ) -> Result<Arc<Room>> {
+    ) -> Result<Arc<RunDirectory>> {
         self.program()?;
         self.host_id()?;
         let (runs, address, host_key) =
             (self.runs(), address.clone(), self.host_key(address).await?);
-        pool.run(Lane::Ask, move |_| {
-            Ok(Arc::new(Room::open(&runs, &address, &host_key, login.as_ref())?))
+        pool.run(PoolLane::Ask, move |_| {
+            Ok(Arc::new(RunDirectory::open(&runs, &address, &host_key, login.as_ref())?))
         })
         .await
     }
@@ -211,7 +211,7 @@ impl Borg {
         self.program.as_deref()?.metadata().ok()?.modified().ok()
     }
 
-    pub async fn version(&self, room: Arc<Room>) -> Result<String> {
+    pub async fn version(&self, room: Arc<RunDirectory>) -> Result<String> {
         let out = self
             .exec(Call {
                 room,
@@ -224,14 +224,14 @@ impl Borg {
         Ok(String::from_utf8_lossy(&out.stdout).trim().to_owned())
     }
 
-    pub async fn exec(&self, call: Call) -> Result<ExecOutput> {
+    pub async fn exec(&self, call: Call) -> Result<ToolOutput> {
         if self.is_read_only && !call.args.first().is_some_and(|verb| reads(verb)) {
-            return Err(crate::place::read_only::refusal());
+            return Err(crate::backends::read_only::refusal());
         }
         let installed = self.installed();
         let is_verb = call.args.first().is_some_and(|arg| !arg.starts_with('-'));
         let common = ["--log-json", "--lock-wait", LOCK_WAIT].map(String::from);
-        let exec = Exec {
+        let exec = ToolCommand {
             program: self.program()?.to_owned(),
             args: common.into_iter().chain(call.args).collect(),
             env: self.env(matches!(call.input, Input::Passphrase(_)))?,
@@ -256,11 +256,11 @@ impl Borg {
     }
 
     /// Borg tells that a connection was closed, and only with luck why: ssh itself does.
-    async fn why_closed(&self, room: &Room) -> Result<String> {
+    async fn why_closed(&self, room: &RunDirectory) -> Result<String> {
         let (Some(login), Some(program)) = (&room.login, find("ssh")) else {
             return Ok(String::new());
         };
-        let exec = Exec {
+        let exec = ToolCommand {
             program,
             args: SSH
                 .iter()
@@ -282,7 +282,7 @@ impl Borg {
 }
 
 pub struct Call {
-    pub room: Arc<Room>,
+    pub room: Arc<RunDirectory>,
     pub args: Vec<String>,
     pub input: Input,
     pub timeout: Duration,

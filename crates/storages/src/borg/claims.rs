@@ -1,17 +1,17 @@
 //! Claims on a Borg server. It stores no plain files, so each claim is an empty archive in a
 //! repository without encryption.
 
-use super::{Repositories, address::Address, plain::Plain};
+use super::{Repositories, address::Address, unencrypted::UnencryptedRepo};
 use crate::claim_files::DIRECTORY;
-use mainstay_drivers::storage::{BorgPlace, StorageSpec};
-use mainstay_model::{ErrorCode, Kind, Result};
+use mainstay_drivers::storage::{BorgLocation, StorageSpec};
+use mainstay_model::{ErrorCode, ErrorKind, Result};
 use std::sync::Arc;
 
 impl Repositories {
-    fn claims(&self, spec: &StorageSpec, place: &BorgPlace) -> Result<Plain> {
+    fn claims(&self, spec: &StorageSpec, place: &BorgLocation) -> Result<UnencryptedRepo> {
         let address = Address::parse(place)?;
         let url = address.url(DIRECTORY);
-        Ok(Plain {
+        Ok(UnencryptedRepo {
             borg: self.borg.clone(),
             pool: self.pool.clone(),
             address: Arc::new(address),
@@ -20,16 +20,25 @@ impl Repositories {
         })
     }
 
-    pub async fn list_claims(&self, spec: &StorageSpec, place: &BorgPlace) -> Result<Vec<String>> {
+    pub async fn list_claims(
+        &self,
+        spec: &StorageSpec,
+        place: &BorgLocation,
+    ) -> Result<Vec<String>> {
         match self.claims(spec, place)?.archives().await {
             // If the server does not allow this path, a recovered Mainstay cannot have written
             // there either.
-            Err(e) if e.kind == Kind::NotFound || e.code == ErrorCode::Forbidden => Ok(vec![]),
+            Err(e) if e.kind == ErrorKind::NotFound || e.code == ErrorCode::Forbidden => Ok(vec![]),
             archives => Ok(archives?.into_iter().map(|archive| archive.name).collect()),
         }
     }
 
-    pub async fn add_claim(&self, spec: &StorageSpec, place: &BorgPlace, name: &str) -> Result<()> {
+    pub async fn add_claim(
+        &self,
+        spec: &StorageSpec,
+        place: &BorgLocation,
+        name: &str,
+    ) -> Result<()> {
         let claims = self.claims(spec, place)?;
         claims.make().await?;
         claims

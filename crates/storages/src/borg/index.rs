@@ -3,31 +3,33 @@
 //! an empty archive for each, named `<project>.<cluster>`. That reveals no more than their paths
 //! do. The list is not trusted: each repository in it must still be opened with a key.
 
-use super::{address::Address, plain::Plain, trouble};
-use mainstay_drivers::storage::{Spot, directory_name, parse_directory};
-use mainstay_model::{Error, ErrorCode, Kind, ProjectId, Result, backup::Check, text::count};
+use super::{address::Address, error_output, unencrypted::UnencryptedRepo};
+use mainstay_drivers::storage::{RepositoryId, directory_name, parse_directory};
+use mainstay_model::{
+    Error, ErrorCode, ErrorKind, ProjectId, Result, backup::Check, text::pluralize,
+};
 
 const NAME: &str = "mainstay-index";
 
-pub struct Index(Plain);
+pub struct Index(UnencryptedRepo);
 
 impl Index {
     /// `None` where the place itself can be listed.
-    pub fn of(there: &Plain) -> Option<Index> {
+    pub fn of(there: &UnencryptedRepo) -> Option<Index> {
         match *there.address {
             Address::Local(_) => None,
             Address::Ssh { .. } => {
-                Some(Index(Plain { url: there.address.url(NAME), ..there.clone() }))
+                Some(Index(UnencryptedRepo { url: there.address.url(NAME), ..there.clone() }))
             }
         }
     }
 
     /// A place without one holds no repositories of ours, or only such that were not written to
     /// since there are indexes.
-    pub async fn list(&self) -> Result<Vec<Spot>> {
+    pub async fn list(&self) -> Result<Vec<RepositoryId>> {
         match self.0.archives().await {
             Ok(all) => Ok(all.iter().filter_map(|archive| parse(&archive.name)).collect()),
-            Err(e) if e.kind == Kind::NotFound => Err(Error::conflict(
+            Err(e) if e.kind == ErrorKind::NotFound => Err(Error::conflict(
                 ErrorCode::NotListable,
                 format!(
                     "there is no list of repositories at {}: it has no backups, or only backups of an old Mainstay version; list the \
@@ -40,12 +42,12 @@ impl Index {
     }
 
     /// Written down once; what is there already is done.
-    pub async fn note(&self, at: &Spot) -> Result<()> {
+    pub async fn note(&self, at: &RepositoryId) -> Result<()> {
         match self.0.archives().await {
             Ok(all) if all.iter().any(|archive| parse(&archive.name).as_ref() == Some(at)) => {
                 return Ok(());
             }
-            Err(e) if e.kind == Kind::NotFound => self.0.make().await?,
+            Err(e) if e.kind == ErrorKind::NotFound => self.0.make().await?,
             found => drop(found?),
         }
         // Of the empty directory it runs in: only the name matters.
@@ -59,9 +61,9 @@ impl Index {
             .map(drop)
     }
 
-    pub async fn forget(&self, at: &Spot) -> Result<()> {
+    pub async fn forget(&self, at: &RepositoryId) -> Result<()> {
         match self.0.run(&["delete"], &[self.0.archive(&name(at))], "").await {
-            Err(e) if e.kind == Kind::NotFound || trouble::is_append_only(&e) => Ok(()),
+            Err(e) if e.kind == ErrorKind::NotFound || error_output::is_append_only(&e) => Ok(()),
             done => done.map(drop),
         }
     }
@@ -73,7 +75,7 @@ impl Index {
                 true,
                 format!(
                     "the list that disaster recovery needs has {}",
-                    count(all.len(), "repository")
+                    pluralize(all.len(), "repository")
                 ),
             ),
             Err(e) if e.code == ErrorCode::NotListable => Check::new(
@@ -94,11 +96,11 @@ impl Index {
     }
 }
 
-fn name((project, cluster, edition): &Spot) -> String {
+fn name((project, cluster, edition): &RepositoryId) -> String {
     format!("{project}.{}", directory_name(cluster, *edition))
 }
 
-fn parse(name: &str) -> Option<Spot> {
+fn parse(name: &str) -> Option<RepositoryId> {
     let (project, directory) = name.split_once('.')?;
     let (cluster, edition) = parse_directory(directory)?;
     Some((ProjectId::parse(project)?, cluster, edition))

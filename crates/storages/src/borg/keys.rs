@@ -7,18 +7,18 @@
 //! read the passphrase still knows it, as with the master key of any repository.
 
 use super::{
-    archives::Archive,
+    archives::BorgArchive,
     child::QUICK,
+    error_output::{WRONG_KEY, broken, is_append_only as says_append_only, judge},
     pipe::{self, Writer},
     read::to_its_end,
     repo::Repo,
-    room::trouble as io_trouble,
-    trouble::{WRONG_KEY, broken, is_append_only as says_append_only, judge},
+    run_directory::trouble as io_trouble,
     upkeep,
 };
-use crate::pool::Lane;
+use crate::pool::PoolLane;
 use mainstay_drivers::storage::RepositoryKeys;
-use mainstay_model::{Error, Kind, Result, Secret};
+use mainstay_model::{Error, ErrorKind, Result, Secret};
 use sha2::{Digest, Sha256};
 use std::io::Write;
 
@@ -77,7 +77,7 @@ impl Repo {
         let passphrase = self
             .passphrase_by(key)
             .await
-            .map_err(|e| if e.kind == Kind::NotFound { none() } else { e })?;
+            .map_err(|e| if e.kind == ErrorKind::NotFound { none() } else { e })?;
         Ok(Repo { passphrase, ..self.clone() })
     }
 
@@ -95,7 +95,7 @@ impl Repo {
     }
 
     /// Makes these keys open it too, the passphrase itself aside.
-    pub async fn add(&self, keys: &RepositoryKeys, there: &[Archive]) -> Result<()> {
+    pub async fn add(&self, keys: &RepositoryKeys, there: &[BorgArchive]) -> Result<()> {
         for key in all(keys).filter(|key| **key != self.passphrase) {
             let mark = self.mark(key);
             if there.iter().any(|archive| archive.name == mark) {
@@ -132,7 +132,7 @@ impl Repo {
     /// Before the repository itself is removed.
     pub async fn drop_keys(&self) -> Result<()> {
         let there = match self.archives().await {
-            Err(e) if e.kind == Kind::NotFound => return Ok(()),
+            Err(e) if e.kind == ErrorKind::NotFound => return Ok(()),
             other => other?,
         };
         for mark in marks(&there) {
@@ -144,7 +144,7 @@ impl Repo {
     async fn drop_small(&self, mark: &str) -> Result<()> {
         let url = format!("{}.{mark}", self.url);
         match self.run(&["delete", "--force"], &[url], QUICK).await {
-            Err(e) if e.kind == Kind::NotFound => Ok(()),
+            Err(e) if e.kind == ErrorKind::NotFound => Ok(()),
             Err(e) if says_append_only(&e) => {
                 Err(upkeep::append_only(self, "keys cannot be removed"))
             }
@@ -156,7 +156,7 @@ impl Repo {
     /// never tried is none.
     async fn hold(&self, passphrase: &Secret) -> Result<()> {
         match self.archives().await {
-            Err(e) if e.kind == Kind::NotFound => self.create().await?,
+            Err(e) if e.kind == ErrorKind::NotFound => self.create().await?,
             // Left by an attempt that was interrupted.
             found => {
                 let names: Vec<String> = found?.into_iter().map(|archive| archive.name).collect();
@@ -170,11 +170,11 @@ impl Repo {
         let (over, _guard) = to_its_end();
         let content = passphrase.clone();
         let args = args.into_iter().chain([self.archive(ARCHIVE), FILE.into()]).collect();
-        let write = move |line: &pipe::Line| {
+        let write = move |line: &pipe::PipeSession| {
             let mut out = Writer::open(&fifo, line).map_err(broken)?;
             out.write_all(format!("{}\n", content.reveal()).as_bytes()).map_err(broken)
         };
-        self.beside(&room, args, (Lane::Ask, over), write).await?;
+        self.beside(&room, args, (PoolLane::Ask, over), write).await?;
         let out = self
             .run(&["extract", "--stdout"], &[self.archive(ARCHIVE), FILE.into()], QUICK)
             .await?;
@@ -192,6 +192,6 @@ fn all(keys: &RepositoryKeys) -> impl Iterator<Item = &Secret> {
     std::iter::once(&keys.own).chain(&keys.recovery)
 }
 
-fn marks(there: &[Archive]) -> impl Iterator<Item = String> {
+fn marks(there: &[BorgArchive]) -> impl Iterator<Item = String> {
     there.iter().map(|archive| archive.name.clone()).filter(|name| name.starts_with(MARK))
 }

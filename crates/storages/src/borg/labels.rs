@@ -2,7 +2,7 @@
 //! each label, during which no WAL can be stored. Whatever is missing here is read from the
 //! repository again, so errors only cost time.
 
-use super::room::private_dir;
+use super::run_directory::private_dir;
 use mainstay_drivers::storage::Snapshot;
 use sha2::{Digest, Sha256};
 use std::{

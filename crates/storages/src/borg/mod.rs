@@ -19,56 +19,56 @@ mod archives;
 mod check;
 mod child;
 mod claims;
-mod full;
+mod error_output;
+mod full_disk;
 mod index;
 mod keys;
 mod labels;
-mod log;
 mod pipe;
-mod plain;
 mod put;
 mod read;
 mod repo;
-mod room;
-mod trouble;
+mod run_directory;
+mod unencrypted;
 mod upkeep;
+mod wal_archive;
 
 pub use child::Borg;
 
 use crate::{
-    place::{local, quoted},
-    pool::{Lane, Pool},
+    backends::{local, quoted},
+    pool::{Pool, PoolLane},
     rate_limiter::RateLimiter,
-    repository::{Way, directory, handle_of},
+    repository::{OpenMode, directory, handle_of},
     source::admit_label,
 };
 use address::Address;
 use async_trait::async_trait;
 use child::LONG;
 use index::Index;
-use log::Log;
 use mainstay_drivers::{
     progress::Progress,
     storage::{
-        BorgPlace, Depth, Described, Keys, LOG, RepositoryKeys, RepositoryRef, Sink, Snapshot,
-        SnapshotEntry, SnapshotLabel, Source, Spot, Storage, StorageReport, StorageSpec,
-        StorageUsage, Stored,
+        BorgLocation, KeyManager, RepositoryId, RepositoryKeys, RepositoryRef, ScrubDepth,
+        Snapshot, SnapshotDescription, SnapshotEntry, SnapshotLabel, SnapshotSink, SnapshotSource,
+        Storage, StorageReport, StorageSpec, StorageUsage, StoredSnapshot, WAL_KIND,
     },
 };
-use mainstay_model::{Error, Kind, Result, Secret, backup::Facts};
+use mainstay_model::{Error, ErrorKind, Result, Secret, backup::BackupMetadata};
 use parking_lot::Mutex;
-use plain::Plain;
-use repo::{Opened, Repo, Site};
+use repo::{BorgRepoState, CachedPassphrase, Repo};
 use std::{collections::HashMap, sync::Arc};
+use unencrypted::UnencryptedRepo;
+use wal_archive::Log;
 
 /// All Borg repositories of this process.
 pub struct Repositories {
     borg: Arc<Borg>,
     pool: Pool,
-    sites: Mutex<HashMap<String, Arc<Site>>>,
+    sites: Mutex<HashMap<String, Arc<BorgRepoState>>>,
 }
 
-fn spot(repository: &RepositoryRef) -> Spot {
+fn spot(repository: &RepositoryRef) -> RepositoryId {
     (repository.project.clone(), repository.cluster.clone(), repository.storage.edition)
 }
 
@@ -81,17 +81,21 @@ impl Repositories {
         self.borg.is_here()
     }
 
-    pub async fn check(&self, spec: &StorageSpec, place: &BorgPlace) -> Result<StorageReport> {
+    pub async fn check(&self, spec: &StorageSpec, place: &BorgLocation) -> Result<StorageReport> {
         check::check(&self.borg, &self.pool, spec, place).await
     }
 
-    pub async fn discover(&self, spec: &StorageSpec, place: &BorgPlace) -> Result<Vec<Spot>> {
+    pub async fn discover(
+        &self,
+        spec: &StorageSpec,
+        place: &BorgLocation,
+    ) -> Result<Vec<RepositoryId>> {
         let address = Address::parse(place)?;
         if let Address::Local(path) = address {
-            return self.pool.run(Lane::Ask, move |_| local::repositories(&path)).await;
+            return self.pool.run(PoolLane::Ask, move |_| local::repositories(&path)).await;
         }
         let url = address.url("");
-        let plain = Plain {
+        let plain = UnencryptedRepo {
             borg: self.borg.clone(),
             pool: self.pool.clone(),
             address: Arc::new(address),
@@ -107,14 +111,14 @@ impl Repositories {
     fn repo(
         &self,
         repository: &RepositoryRef,
-        place: &BorgPlace,
+        place: &BorgLocation,
         pace: Arc<RateLimiter>,
     ) -> Result<Repo> {
         let address = Address::parse(place)?;
         if let Address::Local(root) = &address {
             directory(root, repository)?;
         }
-        let url = address.url(&repository.below());
+        let url = address.url(&repository.relative_path());
         let site = self.sites.lock().entry(url.clone()).or_default().clone();
         Ok(Repo {
             borg: self.borg.clone(),
@@ -135,9 +139,9 @@ impl Repositories {
     pub async fn open(
         &self,
         repository: &RepositoryRef,
-        place: &BorgPlace,
+        place: &BorgLocation,
         pace: Arc<RateLimiter>,
-        way: Way,
+        way: OpenMode,
     ) -> Result<Arc<dyn Storage>> {
         let repo = self.repo(repository, place, pace)?;
         let handle = handle_of(repository)?;
@@ -148,14 +152,14 @@ impl Repositories {
         }
         let alone = repo.site.gate.clone().write_owned().await;
         let repo = repo.opened(&keys, way).await?;
-        if way != Way::AsItIs {
+        if way != OpenMode::AsItIs {
             self.noted(&repo, repository).await;
             repo.set_aside().await;
         }
-        repo.site
-            .opened
-            .lock()
-            .insert(handle, Opened { key: keys.own.clone(), passphrase: repo.passphrase.clone() });
+        repo.site.opened.lock().insert(
+            handle,
+            CachedPassphrase { key: keys.own.clone(), passphrase: repo.passphrase.clone() },
+        );
         drop(alone);
         Ok(Arc::new(BorgStorage::new(repo, keys)))
     }
@@ -166,7 +170,7 @@ impl Repositories {
         let Some(index) = Index::of(&repo.plain()) else { return };
         if let Err(e) = index.note(&spot(repository)).await {
             tracing::warn!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "the repository at {} could not be added to the list of repositories: {e}",
                 repo.url
             );
@@ -176,7 +180,7 @@ impl Repositories {
     pub async fn remove(
         &self,
         repository: &RepositoryRef,
-        place: &BorgPlace,
+        place: &BorgLocation,
         pace: Arc<RateLimiter>,
     ) -> Result<()> {
         let repo = self.repo(repository, place, pace)?;
@@ -189,7 +193,7 @@ impl Repositories {
             && let Err(e) = index.forget(&spot(repository)).await
         {
             tracing::warn!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "a deleted repository is still in the list of repositories: {e}"
             );
         }
@@ -198,8 +202,8 @@ impl Repositories {
 }
 
 impl Repo {
-    fn plain(&self) -> Plain {
-        Plain {
+    fn plain(&self) -> UnencryptedRepo {
+        UnencryptedRepo {
             borg: self.borg.clone(),
             pool: self.pool.clone(),
             address: self.address.clone(),
@@ -212,7 +216,7 @@ impl Repo {
     fn noticed<T>(&self, outcome: Result<T>) -> Result<T> {
         if outcome
             .as_ref()
-            .is_err_and(|e| e.kind == Kind::NotFound && e.code == trouble::NO_REPOSITORY)
+            .is_err_and(|e| e.kind == ErrorKind::NotFound && e.code == error_output::NO_REPOSITORY)
         {
             self.site.opened.lock().clear();
         }
@@ -220,17 +224,17 @@ impl Repo {
     }
 
     /// Opened with its passphrase or with a key that leads there, or made.
-    async fn opened(self, keys: &RepositoryKeys, way: Way) -> Result<Repo> {
+    async fn opened(self, keys: &RepositoryKeys, way: OpenMode) -> Result<Repo> {
         let (repo, there) = match self.archives().await {
-            Err(e) if e.kind == Kind::NotFound && way == Way::OrNew => {
+            Err(e) if e.kind == ErrorKind::NotFound && way == OpenMode::OrNew => {
                 self.create().await?;
                 (self, Vec::new())
             }
-            Err(e) if e.code == trouble::WRONG_KEY => {
+            Err(e) if e.code == error_output::WRONG_KEY => {
                 let repo = self
                     .opened_by_any(keys)
                     .await
-                    .map_err(|by| if by.code == trouble::WRONG_KEY { e } else { by })?;
+                    .map_err(|by| if by.code == error_output::WRONG_KEY { e } else { by })?;
                 let there = repo.archives().await?;
                 (repo, there)
             }
@@ -242,7 +246,7 @@ impl Repo {
         repo.site.old_parts.lock().extend(
             there.iter().filter(|archive| archive.has_wal()).map(|archive| archive.name.clone()),
         );
-        if way != Way::AsItIs {
+        if way != OpenMode::AsItIs {
             repo.add(keys, &there).await?;
         }
         Ok(repo)
@@ -252,7 +256,7 @@ impl Repo {
     async fn opened_by_any(&self, keys: &RepositoryKeys) -> Result<Repo> {
         let mut opened = self.opened_by(&keys.own).await;
         for key in &keys.recovery {
-            if opened.as_ref().is_err_and(|e| e.code == trouble::WRONG_KEY) {
+            if opened.as_ref().is_err_and(|e| e.code == error_output::WRONG_KEY) {
                 opened = self.opened_by(key).await;
             }
         }
@@ -285,7 +289,7 @@ impl BorgStorage {
         self.repo.noticed(work.await)
     }
 
-    async fn contents(&self, snapshot: &str) -> Result<read::Contents> {
+    async fn contents(&self, snapshot: &str) -> Result<read::ArchiveContents> {
         self.reading(snapshot, read::contents(self.repo_of(snapshot), snapshot)).await
     }
 }
@@ -295,11 +299,11 @@ impl Storage for BorgStorage {
     async fn put(
         &self,
         label: &SnapshotLabel,
-        source: Box<dyn Source>,
+        source: Box<dyn SnapshotSource>,
         progress: &Progress,
-    ) -> Result<Stored> {
+    ) -> Result<StoredSnapshot> {
         admit_label(label)?;
-        if label.kind == LOG && self.repo.noticed(self.log.prepare(&self.repo).await)? {
+        if label.kind == WAL_KIND && self.repo.noticed(self.log.prepare(&self.repo).await)? {
             return self.log.put(label, source, progress).await;
         }
         let _alone = self.repo.site.gate.write().await;
@@ -311,18 +315,27 @@ impl Storage for BorgStorage {
         Ok(held.files.into_iter().map(|f| f.entry).collect())
     }
 
-    async fn get(&self, snapshot: &str, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
+    async fn get(
+        &self,
+        snapshot: &str,
+        sink: Arc<dyn SnapshotSink>,
+        progress: &Progress,
+    ) -> Result<()> {
         self.reading(snapshot, read::get(self.repo_of(snapshot), snapshot, sink, progress)).await
     }
 
-    async fn facts(&self, snapshot: &str) -> Result<(SnapshotLabel, Facts)> {
+    async fn metadata(&self, snapshot: &str) -> Result<(SnapshotLabel, BackupMetadata)> {
         let record = self.contents(snapshot).await?.record;
         Ok((record.label, record.facts))
     }
 
-    async fn describe(&self, snapshot: &str) -> Result<Described> {
+    async fn describe(&self, snapshot: &str) -> Result<SnapshotDescription> {
         let record = self.contents(snapshot).await?.record;
-        Ok(Described { label: record.label, facts: record.facts, data_bytes: record.data_bytes })
+        Ok(SnapshotDescription {
+            label: record.label,
+            facts: record.facts,
+            data_bytes: record.data_bytes,
+        })
     }
 
     async fn list(&self) -> Result<Vec<Snapshot>> {
@@ -331,7 +344,7 @@ impl Storage for BorgStorage {
         Ok(archives::oldest_first([backups, self.log.list().await?].concat()))
     }
 
-    async fn verify(&self, snapshot: &str, depth: Depth, progress: &Progress) -> Result<u64> {
+    async fn verify(&self, snapshot: &str, depth: ScrubDepth, progress: &Progress) -> Result<u64> {
         if archives::is_part(snapshot) {
             return self.log.verify(snapshot, depth, progress).await;
         }
@@ -350,7 +363,7 @@ impl Storage for BorgStorage {
         let is_wal = rest.iter().all(|snapshot| self.repo.site.old_parts.lock().contains(snapshot));
         let busy = |_| {
             Error::unavailable(
-                trouble::LOCKED,
+                error_output::LOCKED,
                 format!("{} is in use; old WAL is deleted from it later", self.repo.url),
             )
         };
@@ -379,17 +392,17 @@ impl Storage for BorgStorage {
     }
 
     /// Of a repository on another host nothing is known: Borg has no word for it.
-    async fn free(&self) -> Result<Option<u64>> {
+    async fn free_bytes(&self) -> Result<Option<u64>> {
         match *self.repo.address {
             Address::Local(_) => {
                 let place = std::path::PathBuf::from(&self.repo.url);
-                self.repo.pool.run(Lane::Ask, move |_| local::free(&place)).await.map(Some)
+                self.repo.pool.run(PoolLane::Ask, move |_| local::free(&place)).await.map(Some)
             }
             Address::Ssh { .. } => Ok(None),
         }
     }
 
-    fn moved(&self) -> u64 {
+    fn transferred_bytes(&self) -> u64 {
         self.repo.pace.moved()
     }
 
@@ -429,13 +442,13 @@ impl Storage for BorgStorage {
         lines
     }
 
-    fn keys(&self) -> Option<&dyn Keys> {
+    fn keys(&self) -> Option<&dyn KeyManager> {
         Some(self)
     }
 }
 
 #[async_trait]
-impl Keys for BorgStorage {
+impl KeyManager for BorgStorage {
     async fn ensure_keys(&self, keys: &RepositoryKeys) -> Result<()> {
         let _alone = self.repo.site.gate.write().await;
         self.repo.noticed(self.repo.keep_only(keys).await)?;
@@ -458,12 +471,12 @@ impl Keys for BorgStorage {
         self.repo.opened_by(key).await?.archives().await.map(drop)
     }
 
-    async fn key_export(&self) -> Result<Option<Secret>> {
+    async fn export_key(&self) -> Result<Option<Secret>> {
         let _with_others = self.repo.site.gate.read().await;
         self.repo.noticed(self.repo.key_export().await).map(Some)
     }
 
-    async fn log_key_export(&self) -> Result<Option<Secret>> {
+    async fn export_wal_key(&self) -> Result<Option<Secret>> {
         self.log.key_export().await
     }
 }
@@ -477,8 +490,8 @@ async fn destroy(repo: Repo, keys: &RepositoryKeys) -> Result<()> {
         }
         return upkeep::destroy_here(&repo).await;
     }
-    let repo = match repo.opened(keys, Way::AsItIs).await {
-        Err(e) if e.kind == Kind::NotFound => return Ok(()),
+    let repo = match repo.opened(keys, OpenMode::AsItIs).await {
+        Err(e) if e.kind == ErrorKind::NotFound => return Ok(()),
         other => other?,
     };
     if upkeep::is_append_only(&repo).await? {
@@ -487,7 +500,7 @@ async fn destroy(repo: Repo, keys: &RepositoryKeys) -> Result<()> {
     Log::beside(&repo).destroy().await?;
     repo.drop_keys().await?;
     match repo.run(&["delete"], std::slice::from_ref(&repo.url), LONG).await {
-        Err(e) if e.kind == Kind::NotFound => Ok(()),
+        Err(e) if e.kind == ErrorKind::NotFound => Ok(()),
         done => done.map(drop),
     }
 }

@@ -22,15 +22,15 @@ pub type Over = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// The state of a conversation with one run of a program.
 #[derive(Clone)]
-pub struct Line {
+pub struct PipeSession {
     ended: Arc<AtomicBool>,
     over: Over,
     kept: Arc<Mutex<Vec<File>>>,
 }
 
-impl Line {
+impl PipeSession {
     pub fn new(over: Over) -> Self {
-        Line { ended: Arc::default(), over, kept: Arc::default() }
+        PipeSession { ended: Arc::default(), over, kept: Arc::default() }
     }
     /// The program is gone.
     pub fn end(&self) {
@@ -74,12 +74,12 @@ fn wait(file: &File, what: PollFlags) -> io::Result<PollFlags> {
 
 pub struct Writer {
     file: File,
-    line: Line,
+    line: PipeSession,
 }
 
 impl Writer {
     /// Opens it once the program reads from it.
-    pub fn open(path: &Path, line: &Line) -> io::Result<Self> {
+    pub fn open(path: &Path, line: &PipeSession) -> io::Result<Self> {
         let mut pause = Duration::from_micros(50);
         loop {
             match OpenOptions::new().write(true).custom_flags(NONBLOCK).open(path) {
@@ -112,11 +112,11 @@ impl Write for Writer {
 
 pub struct Reader {
     file: File,
-    line: Line,
+    line: PipeSession,
 }
 
 impl Reader {
-    pub fn open(path: &Path, line: &Line) -> io::Result<Self> {
+    pub fn open(path: &Path, line: &PipeSession) -> io::Result<Self> {
         let file = OpenOptions::new().read(true).custom_flags(NONBLOCK).open(path)?;
         Ok(Reader { file, line: line.clone() })
     }

@@ -16,24 +16,27 @@
 use super::{
     archives::{self, pending},
     child::QUICK,
-    pipe::{self, Line, Over, Writer},
+    error_output::broken,
+    pipe::{self, Over, PipeSession, Writer},
     read,
     repo::Repo,
-    room::{Room, private_dir, trouble as io_trouble},
-    trouble::broken,
+    run_directory::{RunDirectory, private_dir, trouble as io_trouble},
     upkeep,
 };
 use crate::{
-    pool::Lane,
-    record::{self, Listed, Record},
-    source::{Order, Pending, Tally, Ticket},
+    pool::PoolLane,
+    record::{self, ListedFile, Record},
+    source::{FileTicket, PathOrderCheck, Tally, UnopenedFile},
 };
 use mainstay_drivers::{
     engine::Chunking,
     progress::Progress,
-    storage::{Entry, EntryKind, SnapshotEntry, SnapshotEntryKind, SnapshotLabel, Source, Stored},
+    storage::{
+        SnapshotEntry, SnapshotEntryKind, SnapshotLabel, SnapshotSource, SourceEntry,
+        SourceEntryKind, StoredSnapshot,
+    },
 };
-use mainstay_model::{Error, ErrorCode, Kind, Result, Time, backup::Check, text};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result, Time, backup::Check, text};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use std::{
@@ -59,9 +62,9 @@ impl Drop for Abandon {
 pub async fn put(
     repo: &Repo,
     label: &SnapshotLabel,
-    source: Box<dyn Source>,
+    source: Box<dyn SnapshotSource>,
     progress: &Progress,
-) -> Result<Stored> {
+) -> Result<StoredSnapshot> {
     let provisional = pending(&label.backup);
     let there = repo.archives().await?;
     if there.iter().any(|a| a.name == label.backup.as_str()) {
@@ -79,14 +82,14 @@ pub async fn put(
 pub async fn write(
     repo: &Repo,
     label: &SnapshotLabel,
-    source: Box<dyn Source>,
+    source: Box<dyn SnapshotSource>,
     progress: &Progress,
-) -> Result<(Stored, u64)> {
+) -> Result<(StoredSnapshot, u64)> {
     let provisional = pending(&label.backup);
     let abandon = Abandon(Arc::default());
     let tally = Tally::new(progress, abandon.0.clone());
-    progress.say("reading");
-    progress.total(source.expected_bytes().unwrap_or(0));
+    progress.start_phase("reading");
+    progress.set_total(source.expected_bytes().unwrap_or(0));
     let fed = create(repo, label, source, &tally).await?;
     let checked = read_back(repo, &provisional, &fed, progress, &tally)
         .await
@@ -110,7 +113,7 @@ pub async fn write(
 /// Borg does not store a chunk again that it believes it has, so another attempt would fail in the
 /// same way.
 fn with_remedy(repo: &Repo, mut e: Error) -> Error {
-    if e.kind == Kind::Integrity && !repo.is_log {
+    if e.kind == ErrorKind::Integrity && !repo.is_log {
         let remedy = format!(
             "New backups reuse damaged data and fail until you run: borg check --repair --verify-data {}",
             repo.url
@@ -121,7 +124,7 @@ fn with_remedy(repo: &Repo, mut e: Error) -> Error {
 }
 
 /// The same backup, when an earlier call published it and its reply was lost.
-pub async fn already(repo: &Repo, label: &SnapshotLabel) -> Result<Stored> {
+pub async fn already(repo: &Repo, label: &SnapshotLabel) -> Result<StoredSnapshot> {
     let name = repo.name_of(&label.backup);
     let contents = read::contents(repo, &name).await?;
     let out = repo.run(&["info", "--json"], &[repo.archive(&name)], QUICK).await?;
@@ -160,12 +163,17 @@ struct Stats {
 
 /// What `borg create --json` says.
 #[derive(Deserialize)]
-struct Created {
+struct CreateOutput {
     archive: Sizes,
 }
 
-fn stored(snapshot: String, record: &Record, added_bytes: u64, verified_at: Time) -> Stored {
-    Stored {
+fn stored(
+    snapshot: String,
+    record: &Record,
+    added_bytes: u64,
+    verified_at: Time,
+) -> StoredSnapshot {
+    StoredSnapshot {
         snapshot,
         facts: record.facts.clone(),
         data_bytes: record.data_bytes,
@@ -177,18 +185,18 @@ fn stored(snapshot: String, record: &Record, added_bytes: u64, verified_at: Time
 }
 
 /// What was fed, in order, our own files last.
-pub struct Fed {
+pub struct FedFiles {
     record: Record,
-    files: Vec<Listed>,
+    files: Vec<ListedFile>,
     stats: Stats,
 }
 
 async fn create(
     repo: &Repo,
     label: &SnapshotLabel,
-    source: Box<dyn Source>,
+    source: Box<dyn SnapshotSource>,
     tally: &Arc<Tally>,
-) -> Result<Fed> {
+) -> Result<FedFiles> {
     let room = repo.room().await?;
     room.pipe("paths")?;
     let mut args = vec![
@@ -216,10 +224,11 @@ async fn create(
     let repo = repo.clone();
     let over = over(&tally);
     let into = repo.clone();
-    let feed = move |line: &Line| Feed::open(&at, line, &tally, &into)?.run(label, source);
-    let ((record, files), out) = repo.beside(&room, args, (Lane::Write, over), feed).await?;
-    let created: Created = serde_json::from_slice(&out.stdout).map_err(Error::internal)?;
-    Ok(Fed { record, files, stats: created.archive.stats })
+    let feed =
+        move |line: &PipeSession| BorgFeeder::open(&at, line, &tally, &into)?.run(label, source);
+    let ((record, files), out) = repo.beside(&room, args, (PoolLane::Write, over), feed).await?;
+    let created: CreateOutput = serde_json::from_slice(&out.stdout).map_err(Error::internal)?;
+    Ok(FedFiles { record, files, stats: created.archive.stats })
 }
 
 impl Repo {
@@ -256,13 +265,13 @@ fn chunker(chunking: Chunking) -> String {
     }
 }
 
-struct Feed<'a> {
+struct BorgFeeder<'a> {
     repo: &'a Repo,
     tree: PathBuf,
-    line: &'a Line,
+    line: &'a PipeSession,
     tally: &'a Arc<Tally>,
     paths: Writer,
-    files: Vec<Listed>,
+    files: Vec<ListedFile>,
     links: Vec<(PathBuf, PathBuf)>,
 }
 
@@ -271,18 +280,23 @@ const BLOCK: usize = 4096;
 const LONGEST: usize = 3500;
 const OUR_MODE: u32 = 0o600;
 
-impl<'a> Feed<'a> {
-    fn open(room: &Room, line: &'a Line, tally: &'a Arc<Tally>, repo: &'a Repo) -> Result<Self> {
+impl<'a> BorgFeeder<'a> {
+    fn open(
+        room: &RunDirectory,
+        line: &'a PipeSession,
+        tally: &'a Arc<Tally>,
+        repo: &'a Repo,
+    ) -> Result<Self> {
         let tree = room.tree();
         let paths = Writer::open(&tree.with_file_name("paths"), line).map_err(broken)?;
-        Ok(Feed { repo, tree, line, tally, paths, files: Vec::new(), links: Vec::new() })
+        Ok(BorgFeeder { repo, tree, line, tally, paths, files: Vec::new(), links: Vec::new() })
     }
 
     fn run(
         mut self,
         label: SnapshotLabel,
-        source: Box<dyn Source>,
-    ) -> Result<(Record, Vec<Listed>)> {
+        source: Box<dyn SnapshotSource>,
+    ) -> Result<(Record, Vec<ListedFile>)> {
         match self.all(label, source) {
             Ok(record) => Ok((record, self.files)),
             Err(e) => {
@@ -292,8 +306,8 @@ impl<'a> Feed<'a> {
         }
     }
 
-    fn all(&mut self, label: SnapshotLabel, mut source: Box<dyn Source>) -> Result<Record> {
-        let mut order = Order::default();
+    fn all(&mut self, label: SnapshotLabel, mut source: Box<dyn SnapshotSource>) -> Result<Record> {
+        let mut order = PathOrderCheck::default();
         while let Some(entry) = source.next() {
             let entry = entry?;
             order.admit(&entry)?;
@@ -316,28 +330,28 @@ impl<'a> Feed<'a> {
         Ok(record)
     }
 
-    fn entry(&mut self, entry: Entry) -> Result<()> {
+    fn entry(&mut self, entry: SourceEntry) -> Result<()> {
         let path = entry.path;
         let mode = entry.mode & 0o7777;
         plain(&path)?;
         let (kind, sha256) = match entry.kind {
-            EntryKind::Dir => {
+            SourceEntryKind::Dir => {
                 self.make_dir(&path, Some(mode))?;
                 self.say(&path)?;
                 (SnapshotEntryKind::Dir, None)
             }
-            EntryKind::Symlink { target } => {
+            SourceEntryKind::Symlink { target } => {
                 self.tally.count_link();
                 self.links.push((path.clone(), target.clone()));
                 (SnapshotEntryKind::Symlink { target }, None)
             }
-            EntryKind::File { may_vanish, open, .. } => {
-                let pending = Pending {
+            SourceEntryKind::File { may_vanish, open, .. } => {
+                let pending = UnopenedFile {
                     path: path.clone(),
                     may_vanish,
                     open,
                     kept: 0,
-                    ticket: Ticket::new(self.tally),
+                    ticket: FileTicket::new(self.tally),
                 };
                 let Some(mut reader) = pending
                     .open()
@@ -349,8 +363,10 @@ impl<'a> Feed<'a> {
                 (SnapshotEntryKind::File { size }, Some(sha256))
             }
         };
-        self.files
-            .push(Listed { entry: SnapshotEntry { path, mode, mtime: entry.mtime, kind }, sha256 });
+        self.files.push(ListedFile {
+            entry: SnapshotEntry { path, mode, mtime: entry.mtime, kind },
+            sha256,
+        });
         Ok(())
     }
 
@@ -362,7 +378,7 @@ impl<'a> Feed<'a> {
             mtime,
             kind: SnapshotEntryKind::File { size },
         };
-        self.files.push(Listed { entry, sha256: Some(sha256) });
+        self.files.push(ListedFile { entry, sha256: Some(sha256) });
         Ok(())
     }
 
@@ -449,17 +465,17 @@ fn padded(path: &str) -> String {
 async fn read_back(
     repo: &Repo,
     archive: &str,
-    fed: &Fed,
+    fed: &FedFiles,
     progress: &Progress,
     tally: &Arc<Tally>,
 ) -> Result<Check> {
-    progress.say("verifying");
+    progress.start_phase("verifying");
     let (count, bytes) =
-        read::compare(repo, archive, fed.files.clone(), progress, (Lane::Write, over(tally)))
+        read::compare(repo, archive, fed.files.clone(), progress, (PoolLane::Write, over(tally)))
             .await?;
     let detail = format!(
         "{}, {bytes} bytes, read back from Borg and identical to the source",
-        text::count(count, "file")
+        text::pluralize(count, "file")
     );
     Ok(Check::new("read_back", true, detail))
 }

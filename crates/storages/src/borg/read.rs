@@ -4,21 +4,21 @@
 
 use super::{
     archives::backup_of,
-    pipe::{Line, Over, Reader},
+    error_output::{NO_REPOSITORY, broken},
+    pipe::{Over, PipeSession, Reader},
     repo::Repo,
-    trouble::{NO_REPOSITORY, broken},
 };
 use crate::{
-    pool::Lane,
+    pool::PoolLane,
     rate_limiter::{PIECE, RateLimiter},
-    record::{self, Listed, Record},
+    record::{self, ListedFile, Record},
     source::cancelled,
 };
 use mainstay_drivers::{
     progress::Progress,
-    storage::{Depth, FileSink, Sink, SnapshotEntry, SnapshotEntryKind},
+    storage::{FileSink, ScrubDepth, SnapshotEntry, SnapshotEntryKind, SnapshotSink},
 };
-use mainstay_model::{Error, Kind, Result};
+use mainstay_model::{Error, ErrorKind, Result};
 use sha2::{Digest, Sha256};
 use std::{
     cmp::Reverse,
@@ -33,30 +33,30 @@ use std::{
 };
 
 /// What a snapshot says of itself.
-pub struct Contents {
+pub struct ArchiveContents {
     pub record: Record,
     /// In path order, without our own files.
-    pub files: Vec<Listed>,
-    own: Vec<Listed>,
+    pub files: Vec<ListedFile>,
+    own: Vec<ListedFile>,
 }
 
 /// A conversation nobody stops before its end, other than by going away.
-pub fn to_its_end() -> (Over, Gone) {
+pub fn to_its_end() -> (Over, DropFlag) {
     let gone = Arc::new(AtomicBool::new(false));
     let flag = gone.clone();
-    (Arc::new(move || flag.load(Ordering::Acquire)), Gone(gone))
+    (Arc::new(move || flag.load(Ordering::Acquire)), DropFlag(gone))
 }
 
 /// Says so when it is dropped.
-pub struct Gone(Arc<AtomicBool>);
+pub struct DropFlag(Arc<AtomicBool>);
 
-impl Drop for Gone {
+impl Drop for DropFlag {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Release);
     }
 }
 
-fn until_cancelled(progress: &Progress) -> (Over, Gone) {
+fn until_cancelled(progress: &Progress) -> (Over, DropFlag) {
     let (gone, guard) = to_its_end();
     let progress = progress.clone();
     (Arc::new(move || progress.is_cancelled() || gone()), guard)
@@ -68,21 +68,24 @@ async fn export<T: Send + 'static>(
     repo: &Repo,
     archive: &str,
     names: &[&str],
-    (lane, over): (Lane, Over),
+    (lane, over): (PoolLane, Over),
     mut state: T,
     each: impl Fn(&mut T, &Path, &mut dyn Read) -> Result<()> + Send + 'static,
 ) -> Result<T> {
     // Uploads wait for this run, so it must not queue behind the reading of backups.
-    let lane =
-        if repo.is_log && matches!(lane, Lane::Read | Lane::Quiet) { Lane::Ask } else { lane };
+    let lane = if repo.is_log && matches!(lane, PoolLane::Read | PoolLane::Quiet) {
+        PoolLane::Ask
+    } else {
+        lane
+    };
     let room = repo.room().await?;
     let pipe = room.pipe("out")?;
     let mut args = vec!["export-tar".to_owned(), repo.archive(archive), "../out".into()];
     args.extend(names.iter().map(|&name| name.to_owned()));
     let pace = repo.pace.clone();
-    let work = move |line: &Line| {
+    let work = move |line: &PipeSession| {
         let inner = Reader::open(&pipe, line).map_err(broken)?;
-        let mut tar = tar::Archive::new(Paced { inner, pace });
+        let mut tar = tar::Archive::new(RateLimitedReader { inner, pace });
         for file in tar.entries().map_err(broken)? {
             let mut file = file.map_err(|e| torn(e, line))?;
             if !file.header().entry_type().is_file() {
@@ -90,7 +93,7 @@ async fn export<T: Send + 'static>(
             }
             let path = file.path().map_err(|e| torn(e, line))?.into_owned();
             let left = file.size();
-            each(&mut state, &path, &mut Whole { inner: &mut file, left })?;
+            each(&mut state, &path, &mut TarEntryReader { inner: &mut file, left })?;
         }
         // What fills up the last block: Borg must be able to write it.
         io::copy(&mut tar.into_inner(), &mut io::sink()).map_err(|e| torn(e, line))?;
@@ -100,12 +103,12 @@ async fn export<T: Send + 'static>(
 }
 
 /// Borg knows no limit for what it reads from a repository; what comes out of it is held to ours.
-struct Paced {
+struct RateLimitedReader {
     inner: Reader,
     pace: Arc<RateLimiter>,
 }
 
-impl Read for Paced {
+impl Read for RateLimitedReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let most = buf.len().min(PIECE);
         let read = self.inner.read(&mut buf[..most])?;
@@ -117,12 +120,12 @@ impl Read for Paced {
 
 /// A file of the stream. One that ends before its size is a stream that was cut off, which the
 /// archive reader calls an end.
-struct Whole<'a> {
+struct TarEntryReader<'a> {
     inner: &'a mut dyn Read,
     left: u64,
 }
 
-impl Read for Whole<'_> {
+impl Read for TarEntryReader<'_> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let read = self.inner.read(buf)?;
         self.left -= (read as u64).min(self.left);
@@ -134,7 +137,7 @@ impl Read for Whole<'_> {
 }
 
 /// A stream that ends early is the echo of what Borg has to say, or of our own going away.
-fn torn(e: io::Error, line: &Line) -> Error {
+fn torn(e: io::Error, line: &PipeSession) -> Error {
     match line.is_over() {
         true => cancelled(),
         false => broken(io::Error::new(io::ErrorKind::BrokenPipe, e)),
@@ -145,7 +148,7 @@ fn read_error(e: io::Error) -> Error {
     broken(io::Error::new(io::ErrorKind::BrokenPipe, e))
 }
 
-pub async fn contents(repo: &Repo, snapshot: &str) -> Result<Contents> {
+pub async fn contents(repo: &Repo, snapshot: &str) -> Result<ArchiveContents> {
     // Each run of Borg costs a login and two starts of Python: that there is such an archive is not
     // asked before.
     let missing = || Error::not_found("snapshot", snapshot);
@@ -156,7 +159,7 @@ pub async fn contents(repo: &Repo, snapshot: &str) -> Result<Contents> {
         repo,
         snapshot,
         &names,
-        (Lane::Ask, over),
+        (PoolLane::Ask, over),
         HashMap::<PathBuf, Vec<u8>>::new(),
         |found, path, file| {
             let mut bytes = Vec::new();
@@ -166,7 +169,9 @@ pub async fn contents(repo: &Repo, snapshot: &str) -> Result<Contents> {
         },
     )
     .await
-    .map_err(|e| if e.kind == Kind::NotFound && e.code != NO_REPOSITORY { missing() } else { e })?;
+    .map_err(|e| {
+        if e.kind == ErrorKind::NotFound && e.code != NO_REPOSITORY { missing() } else { e }
+    })?;
     let part = |name: &str| {
         let none = || {
             Error::integrity(format!(
@@ -184,14 +189,14 @@ pub async fn contents(repo: &Repo, snapshot: &str) -> Result<Contents> {
     }
     let files = record::from_lines(part(record::LIST)?, snapshot)?;
     let own = found.iter().map(|(path, bytes)| own(path, bytes, &record)).collect();
-    Ok(Contents { record, files, own })
+    Ok(ArchiveContents { record, files, own })
 }
 
-fn own(path: &Path, bytes: &[u8], record: &Record) -> Listed {
+fn own(path: &Path, bytes: &[u8], record: &Record) -> ListedFile {
     let kind = SnapshotEntryKind::File { size: bytes.len() as u64 };
     let entry =
         SnapshotEntry { path: path.to_owned(), mode: 0o600, mtime: record.label.created_at, kind };
-    Listed { entry, sha256: Some(hex::encode(Sha256::digest(bytes))) }
+    ListedFile { entry, sha256: Some(hex::encode(Sha256::digest(bytes))) }
 }
 
 /// Reads a file to its end, into `to`; its size and hash.
@@ -212,7 +217,7 @@ fn drain(file: &mut dyn Read, mut to: impl FnMut(&[u8]) -> Result<()>) -> Result
     }
 }
 
-fn size_of(listed: &Listed) -> u64 {
+fn size_of(listed: &ListedFile) -> u64 {
     if let SnapshotEntryKind::File { size } = listed.entry.kind { size } else { 0 }
 }
 
@@ -220,7 +225,7 @@ fn differs(archive: &str, path: &Path, why: &str) -> Error {
     Error::integrity(format!("{} in archive {archive} {why}", path.display()))
 }
 
-fn same(archive: &str, listed: &Listed, (size, sha256): (u64, String)) -> Result<()> {
+fn same(archive: &str, listed: &ListedFile, (size, sha256): (u64, String)) -> Result<()> {
     match listed.entry.kind == (SnapshotEntryKind::File { size })
         && listed.sha256.as_ref() == Some(&sha256)
     {
@@ -237,14 +242,14 @@ fn same(archive: &str, listed: &Listed, (size, sha256): (u64, String)) -> Result
 pub async fn compare(
     repo: &Repo,
     archive: &str,
-    files: Vec<Listed>,
+    files: Vec<ListedFile>,
     progress: &Progress,
-    on: (Lane, Over),
+    on: (PoolLane, Over),
 ) -> Result<(usize, u64)> {
-    let is_file = |l: &Listed| matches!(l.entry.kind, SnapshotEntryKind::File { .. });
-    let expected: HashMap<PathBuf, Listed> =
+    let is_file = |l: &ListedFile| matches!(l.entry.kind, SnapshotEntryKind::File { .. });
+    let expected: HashMap<PathBuf, ListedFile> =
         files.into_iter().filter(is_file).map(|l| (l.entry.path.clone(), l)).collect();
-    progress.total(expected.values().map(size_of).sum());
+    progress.set_total(expected.values().map(size_of).sum());
     let name = archive.to_owned();
     let count = expected.len();
     let progress = progress.clone();
@@ -269,8 +274,13 @@ pub async fn compare(
 }
 
 /// Whether the archive could be restored.
-pub async fn verify(repo: &Repo, snapshot: &str, depth: Depth, progress: &Progress) -> Result<u64> {
-    progress.say("checking the structure");
+pub async fn verify(
+    repo: &Repo,
+    snapshot: &str,
+    depth: ScrubDepth,
+    progress: &Progress,
+) -> Result<u64> {
+    progress.start_phase("checking the structure");
     let contents = contents(repo, snapshot).await?;
     let only = format!("--glob-archives={snapshot}");
     // It needs room to write; there all data is read instead. It goes through the whole index, for
@@ -283,35 +293,35 @@ pub async fn verify(repo: &Repo, snapshot: &str, depth: Depth, progress: &Progre
         )
         .await?;
     }
-    if depth == Depth::Structure {
+    if depth == ScrubDepth::Structure {
         return Ok(contents.own.iter().map(size_of).sum());
     }
-    progress.say("reading all data");
+    progress.start_phase("reading all data");
     let files = contents.files.into_iter().chain(contents.own).collect();
     let (over, _guard) = until_cancelled(progress);
-    compare(repo, snapshot, files, progress, (Lane::Quiet, over)).await.map(|(_, bytes)| bytes)
+    compare(repo, snapshot, files, progress, (PoolLane::Quiet, over)).await.map(|(_, bytes)| bytes)
 }
 
 /// Hands entries to the sink in path order, though links lie at the archive's end.
 struct Writer {
     archive: String,
-    rest: vec::IntoIter<Listed>,
-    sink: Arc<dyn Sink>,
+    rest: vec::IntoIter<ListedFile>,
+    sink: Arc<dyn SnapshotSink>,
     progress: Progress,
 }
 
 impl Writer {
     /// Everything up to the next file.
-    fn next_file(&mut self) -> Result<Option<Listed>> {
+    fn next_file(&mut self) -> Result<Option<ListedFile>> {
         for listed in self.rest.by_ref() {
             let entry = &listed.entry;
             let named = |e| write_error(&entry.path, e);
             match &entry.kind {
                 SnapshotEntryKind::File { .. } => return Ok(Some(listed)),
                 _ if !self.sink.wants(entry) => {}
-                SnapshotEntryKind::Dir => self.sink.dir(entry).map_err(named)?,
+                SnapshotEntryKind::Dir => self.sink.create_dir(entry).map_err(named)?,
                 SnapshotEntryKind::Symlink { target } => {
-                    self.sink.symlink(entry, target).map_err(named)?
+                    self.sink.create_symlink(entry, target).map_err(named)?
                 }
             }
         }
@@ -329,7 +339,7 @@ impl Writer {
             return Ok(());
         }
         let mut out: Box<dyn FileSink> =
-            self.sink.file(&listed.entry).map_err(|e| write_error(path, e))?;
+            self.sink.create_file(&listed.entry).map_err(|e| write_error(path, e))?;
         let got = drain(file, |block| {
             self.progress.add(block.len() as u64);
             out.write(block).map_err(|e| write_error(path, e))
@@ -345,7 +355,7 @@ fn write_error(path: &Path, e: io::Error) -> Error {
 
 /// Takes the largest files that the sink does not want off the list, and returns the arguments that
 /// keep Borg from reading them.
-fn exclude_unwanted(files: &mut Vec<Listed>, sink: &dyn Sink) -> Vec<String> {
+fn exclude_unwanted(files: &mut Vec<ListedFile>, sink: &dyn SnapshotSink) -> Vec<String> {
     // These many arguments of this length fit into a command line.
     const MOST: usize = 5000;
     const LONGEST: usize = 100;
@@ -353,7 +363,7 @@ fn exclude_unwanted(files: &mut Vec<Listed>, sink: &dyn Sink) -> Vec<String> {
         path.to_str()
             .is_some_and(|path| path.len() <= LONGEST && path.bytes().all(|b| b.is_ascii_graphic()))
     };
-    let mut unwanted: Vec<&Listed> = files
+    let mut unwanted: Vec<&ListedFile> = files
         .iter()
         .filter(|l| size_of(l) > 0 && is_plain(&l.entry.path) && !sink.wants(&l.entry))
         .collect();
@@ -367,17 +377,17 @@ fn exclude_unwanted(files: &mut Vec<Listed>, sink: &dyn Sink) -> Vec<String> {
 pub async fn get(
     repo: &Repo,
     snapshot: &str,
-    sink: Arc<dyn Sink>,
+    sink: Arc<dyn SnapshotSink>,
     progress: &Progress,
 ) -> Result<()> {
     if progress.is_cancelled() {
         return Err(cancelled());
     }
-    let Contents { record, mut files, .. } = contents(repo, snapshot).await?;
+    let ArchiveContents { record, mut files, .. } = contents(repo, snapshot).await?;
     let excludes = exclude_unwanted(&mut files, sink.as_ref());
     let excludes: Vec<&str> = excludes.iter().map(String::as_str).collect();
-    progress.say("restoring");
-    progress.total(record.data_bytes);
+    progress.start_phase("restoring");
+    progress.set_total(record.data_bytes);
     let (over, _guard) = until_cancelled(progress);
     let writer = Writer {
         archive: snapshot.into(),
@@ -385,9 +395,15 @@ pub async fn get(
         sink,
         progress: progress.clone(),
     };
-    let mut writer =
-        export(repo, snapshot, &excludes, (Lane::reading(progress), over), writer, Writer::file)
-            .await?;
+    let mut writer = export(
+        repo,
+        snapshot,
+        &excludes,
+        (PoolLane::reading(progress), over),
+        writer,
+        Writer::file,
+    )
+    .await?;
     match writer.next_file()? {
         None => Ok(()),
         Some(listed) => Err(differs(snapshot, &listed.entry.path, "is missing")),

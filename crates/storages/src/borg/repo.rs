@@ -2,18 +2,18 @@
 
 use super::{
     address::Address,
-    child::{Borg, Call, Input, LOCK_PATIENCE, LONG, QUICK, reads, words},
-    pipe::{Line, Over},
-    room::Room,
-    trouble,
+    child::{Borg, Call, Input, LOCK_TIMEOUT, LONG, QUICK, reads, words},
+    error_output,
+    pipe::{Over, PipeSession},
+    run_directory::RunDirectory,
 };
 use crate::{
-    pool::{Lane, Pool},
+    pool::{Pool, PoolLane},
     rate_limiter::RateLimiter,
     source::cancelled,
 };
-use mainstay_drivers::{engine::Chunking, runtime::ExecOutput};
-use mainstay_model::{ClusterId, Kind, Result, Secret};
+use mainstay_drivers::{engine::Chunking, runtime::ToolOutput};
+use mainstay_model::{ClusterId, ErrorKind, Result, Secret};
 use parking_lot::Mutex;
 use std::{
     collections::{HashMap, HashSet},
@@ -30,27 +30,27 @@ const SETTLE: Duration = Duration::from_secs(5);
 /// What all users of one repository in this process share. Borg's own lock keeps other processes
 /// away; this one keeps our own from waiting on it.
 #[derive(Default)]
-pub struct Site {
+pub struct BorgRepoState {
     pub gate: Arc<RwLock<()>>,
     /// Ways in that were found to open it.
-    pub opened: Mutex<HashMap<[u8; 32], Opened>>,
+    pub opened: Mutex<HashMap<[u8; 32], CachedPassphrase>>,
     pub append_only: OnceCell<bool>,
     /// There was no room when something was last written.
     pub full: AtomicBool,
     /// The site of the repository with the WAL archive, which uses `parts` in place of `gate`.
-    pub log: OnceLock<Arc<Site>>,
+    pub log: OnceLock<Arc<BorgRepoState>>,
     pub parts: Arc<tokio::sync::Mutex<LogState>>,
     /// Parts of the WAL archive that earlier versions stored beside the backups.
     pub old_parts: Mutex<HashSet<String>>,
 }
 
 /// A key that opened a repository, and the passphrase that it leads to.
-pub struct Opened {
+pub struct CachedPassphrase {
     pub key: Secret,
     pub passphrase: Secret,
 }
 
-impl Site {
+impl BorgRepoState {
     /// With other credentials a repository is opened anew, but not while a backup uses it: the WAL
     /// archive would wait for that.
     pub fn passphrase(&self, handle: &[u8; 32], key: &Secret) -> Option<Secret> {
@@ -76,7 +76,7 @@ pub struct LogState {
 pub struct Repo {
     pub borg: Arc<Borg>,
     pub pool: Pool,
-    pub site: Arc<Site>,
+    pub site: Arc<BorgRepoState>,
     pub address: Arc<Address>,
     pub cluster: ClusterId,
     /// As Borg is told it.
@@ -109,11 +109,11 @@ impl Repo {
         self.site.full.load(Ordering::Relaxed)
     }
 
-    pub async fn room(&self) -> Result<Arc<Room>> {
+    pub async fn room(&self) -> Result<Arc<RunDirectory>> {
         self.borg.room(&self.pool, &self.address, self.login.clone()).await
     }
 
-    pub fn call(&self, room: &Arc<Room>, mut args: Vec<String>, timeout: Duration) -> Call {
+    pub fn call(&self, room: &Arc<RunDirectory>, mut args: Vec<String>, timeout: Duration) -> Call {
         if (self.is_full() || self.borg.is_read_only)
             && args.first().is_some_and(|verb| reads(verb))
         {
@@ -134,13 +134,13 @@ impl Repo {
         head: &[&str],
         tail: &[String],
         timeout: Duration,
-    ) -> Result<ExecOutput> {
+    ) -> Result<ToolOutput> {
         let begun = Instant::now();
         loop {
             match self.run_once(head, tail, timeout).await {
-                Err(e) if e.code == trouble::LOCKED && begun.elapsed() < LOCK_PATIENCE => {}
+                Err(e) if e.code == error_output::LOCKED && begun.elapsed() < LOCK_TIMEOUT => {}
                 Err(e)
-                    if e.kind == Kind::NoSpace
+                    if e.kind == ErrorKind::NoSpace
                         && reads(head[0])
                         && !self.site.full.swap(true, Ordering::Relaxed) => {}
                 done => {
@@ -157,10 +157,10 @@ impl Repo {
         head: &[&str],
         tail: &[String],
         timeout: Duration,
-    ) -> Result<ExecOutput> {
+    ) -> Result<ToolOutput> {
         let room = self.room().await?;
         let out = self.borg.exec(self.call(&room, words(head, tail), timeout)).await?;
-        trouble::judge(head[0], &self.url, &out)?;
+        error_output::judge(head[0], &self.url, &out)?;
         Ok(out)
     }
 
@@ -168,13 +168,13 @@ impl Repo {
     /// to a good end. When either fails the other is ended.
     pub async fn beside<T: Send + 'static>(
         &self,
-        room: &Arc<Room>,
+        room: &Arc<RunDirectory>,
         args: Vec<String>,
-        (lane, over): (Lane, Over),
-        work: impl FnOnce(&Line) -> Result<T> + Send + 'static,
-    ) -> Result<(T, ExecOutput)> {
+        (lane, over): (PoolLane, Over),
+        work: impl FnOnce(&PipeSession) -> Result<T> + Send + 'static,
+    ) -> Result<(T, ToolOutput)> {
         let verb = args[0].clone();
-        let line = Line::new(over);
+        let line = PipeSession::new(over);
         let talking = line.clone();
         let worker = self.pool.run(lane, move |_| work(&talking));
         let child =
@@ -187,7 +187,7 @@ impl Repo {
             tokio::select! {
                 biased;
                 said = &mut worker, if worked.is_none() => {
-                    let failed = said.as_ref().is_err_and(|e| !trouble::is_broken_pipe(e));
+                    let failed = said.as_ref().is_err_and(|e| !error_output::is_broken_pipe(e));
                     worked = Some(said);
                     if failed {
                         break;
@@ -220,19 +220,19 @@ fn verdict<T>(
     verb: &str,
     url: &str,
     worked: Option<Result<T>>,
-    ran: Option<Result<ExecOutput>>,
-) -> Result<(T, ExecOutput)> {
+    ran: Option<Result<ToolOutput>>,
+) -> Result<(T, ToolOutput)> {
     match worked {
-        Some(Err(e)) if !trouble::is_broken_pipe(&e) => return Err(e),
+        Some(Err(e)) if !error_output::is_broken_pipe(&e) => return Err(e),
         _ => {}
     }
     match (worked, ran) {
         (_, Some(Err(e))) => Err(e),
         (Some(worked), Some(Ok(out))) => {
-            trouble::judge(verb, url, &out)?;
+            error_output::judge(verb, url, &out)?;
             Ok((worked?, out))
         }
-        (None, Some(Ok(out))) => trouble::judge(verb, url, &out).and(Err(cancelled())),
+        (None, Some(Ok(out))) => error_output::judge(verb, url, &out).and(Err(cancelled())),
         (_, None) => Err(cancelled()),
     }
 }

@@ -4,12 +4,12 @@
 //! but its record and data stay, and can be recovered, until the repository is compacted on the
 //! server. The archive would be neither kept nor gone, so the deletion is refused.
 
-use super::{address::Address, archives::Archive, child::QUICK, repo::Repo, trouble};
+use super::{address::Address, archives::BorgArchive, child::QUICK, error_output, repo::Repo};
 use crate::{
-    place::{Local, Objects},
-    pool::Lane,
+    backends::{LocalObjects, Objects},
+    pool::PoolLane,
 };
-use mainstay_drivers::{runtime::ExecOutput, storage::StorageUsage};
+use mainstay_drivers::{runtime::ToolOutput, storage::StorageUsage};
 use mainstay_model::{Error, ErrorCode, Result, Time};
 use serde::Deserialize;
 use std::{collections::HashSet, ffi::OsStr, fs, path::Path, sync::Arc};
@@ -100,8 +100,8 @@ pub async fn compact_once(repo: &Repo) -> Result<Option<u64>> {
     Ok(freed(&repo.make_room(&["compact", "--info"], std::slice::from_ref(&repo.url)).await?))
 }
 
-fn freed(out: &ExecOutput) -> Option<u64> {
-    trouble::notes(out).iter().find_map(|note| {
+fn freed(out: &ToolOutput) -> Option<u64> {
+    error_output::notes(out).iter().find_map(|note| {
         let (_, rest) = note.split_once("compaction freed about ")?;
         let mut words = rest.split_whitespace();
         let number: f64 = words.next()?.parse().ok()?;
@@ -123,7 +123,7 @@ pub async fn prune(repo: &Repo) -> Result<u64> {
         return Err(append_only(repo, "no space can be freed"));
     }
     let now = Time::from(jiff::Timestamp::now());
-    let stale = |a: &Archive| {
+    let stale = |a: &BorgArchive| {
         a.is_pending() && a.time().is_ok_and(|t| now.micros() - t.micros() > STALE_MICROS)
     };
     let left: Vec<String> =
@@ -166,7 +166,7 @@ pub async fn destroy_here(repo: &Repo) -> Result<()> {
         return Err(append_only(repo, "it was not deleted"));
     }
     let path = Path::new(&repo.url).to_owned();
-    repo.pool.run(Lane::Ask, move |_| remove_directories(&path)).await
+    repo.pool.run(PoolLane::Ask, move |_| remove_directories(&path)).await
 }
 
 fn remove_directories(path: &Path) -> Result<()> {
@@ -180,9 +180,9 @@ fn remove_directories(path: &Path) -> Result<()> {
         .flatten()
         .map(|e| e.file_name());
     for name in beside.filter(|name| name.to_string_lossy().starts_with(&mark)) {
-        Local::new(named(&name), Arc::default()).destroy()?;
+        LocalObjects::new(named(&name), Arc::default()).destroy()?;
     }
-    Local::new(path.to_owned(), Arc::default()).destroy()
+    LocalObjects::new(path.to_owned(), Arc::default()).destroy()
 }
 
 #[cfg(test)]
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn freed_space_is_read_from_what_borg_says() {
-        let out = |text: &str| ExecOutput { status: 0, stdout: vec![], stderr: text.into() };
+        let out = |text: &str| ToolOutput { status: 0, stdout: vec![], stderr: text.into() };
         let line =
             r#"{"message":"compaction freed about 12.50 MB repository space.","levelname":"INFO"}"#;
         assert_eq!(freed(&out(line)), Some(12_500_000));

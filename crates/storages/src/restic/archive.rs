@@ -11,11 +11,11 @@ use super::{
     spool::Spool,
 };
 use crate::{
-    source::Counted,
+    source::CountingReader,
     workers::{Workers, processors},
 };
 use mainstay_checksums::chunker::Chunker;
-use mainstay_drivers::chunks::{ChunkHead, ChunkId, ChunkIndex};
+use mainstay_drivers::chunks::{ChunkHeader, ChunkId, ChunkIndex};
 use mainstay_model::{Error, ErrorCode, Result};
 use rustic_core::repofile::BlobType;
 use std::{
@@ -30,23 +30,23 @@ const MOST_IN_BATCH: usize = 1024;
 /// Chunks of one or several files.
 struct Batch {
     bytes: Vec<u8>,
-    chunks: Vec<Cut>,
+    chunks: Vec<ChunkRange>,
 }
 
-struct Cut {
+struct ChunkRange {
     /// Where the content is in the batch.
     range: Range<usize>,
     /// What the source says, if it has cut the chunk itself.
-    claim: Option<ChunkHead>,
+    claim: Option<ChunkHeader>,
 }
 
 struct Chunk {
     id: BlobId,
     size: u32,
-    content: Content,
+    content: ChunkContent,
 }
 
-enum Content {
+enum ChunkContent {
     Sealed(Vec<u8>),
     /// The repository has it, or it repeats the chunk before it.
     Stored,
@@ -56,7 +56,7 @@ enum Content {
 
 impl ChunkIndex for Blobs {
     /// After an error the content is sent, and storing it reports that error.
-    fn has(&self, id: &ChunkId) -> bool {
+    fn contains(&self, id: &ChunkId) -> bool {
         matches!(self.index.find(BlobType::Data, id), Ok(Some(_)))
     }
 }
@@ -125,7 +125,7 @@ impl<'a> Archiver<'a> {
     }
 
     /// Does the same for a file that its source has cut.
-    pub fn chunked_file(&mut self, reader: &mut Counted) -> Result<(u64, Range<u64>)> {
+    pub fn chunked_file(&mut self, reader: &mut CountingReader) -> Result<(u64, Range<u64>)> {
         let first = self.count;
         let mut size = 0;
         while let Some(head) = reader.next_chunk()? {
@@ -161,8 +161,10 @@ impl<'a> Archiver<'a> {
         Ok(self.ids)
     }
 
-    fn cut(&mut self, length: usize, claim: Option<ChunkHead>) {
-        self.batch.chunks.push(Cut { range: self.uncut.start..self.uncut.start + length, claim });
+    fn cut(&mut self, length: usize, claim: Option<ChunkHeader>) {
+        self.batch
+            .chunks
+            .push(ChunkRange { range: self.uncut.start..self.uncut.start + length, claim });
         self.uncut.start += length;
         self.count += 1;
     }
@@ -191,13 +193,15 @@ impl<'a> Archiver<'a> {
         for Chunk { id, size, content } in chunks {
             self.ids.push(&id);
             match content {
-                Content::Sealed(sealed) => self.packer.add(BlobType::Data, id, sealed, size)?,
-                Content::Earlier
+                ChunkContent::Sealed(sealed) => {
+                    self.packer.add(BlobType::Data, id, sealed, size)?
+                }
+                ChunkContent::Earlier
                     if self.packer.size_of(BlobType::Data, &id)? != Some(u64::from(size)) =>
                 {
                     return Err(invalid_chunk("was left out, but the repository does not have it"));
                 }
-                Content::Earlier | Content::Stored => {}
+                ChunkContent::Earlier | ChunkContent::Stored => {}
             }
         }
         Ok(())
@@ -207,13 +211,13 @@ impl<'a> Archiver<'a> {
 fn seal(blobs: &Blobs, batch: &Batch) -> Result<Vec<Chunk>> {
     let mut chunks = Vec::<Chunk>::new();
     let mut previous = &[][..];
-    for Cut { range, claim } in &batch.chunks {
+    for ChunkRange { range, claim } in &batch.chunks {
         let plain = &batch.bytes[range.clone()];
         let chunk = match (claim, chunks.last()) {
             (Some(head), _) if !head.has_content => find_left_out(blobs, head)?,
             // Files of databases have long runs of zeros.
             (_, Some(last)) if plain == previous => {
-                Chunk { id: last.id, size: last.size, content: Content::Stored }
+                Chunk { id: last.id, size: last.size, content: ChunkContent::Stored }
             }
             _ => seal_if_new(blobs, plain)?,
         };
@@ -230,12 +234,15 @@ fn seal(blobs: &Blobs, batch: &Batch) -> Result<Vec<Chunk>> {
 fn seal_if_new(blobs: &Blobs, plain: &[u8]) -> Result<Chunk> {
     let id = hash(plain);
     let is_new = blobs.index.find(BlobType::Data, &id)?.is_none();
-    let content =
-        if is_new { Content::Sealed(blobs.repo.seal.close_blob(plain)?) } else { Content::Stored };
+    let content = if is_new {
+        ChunkContent::Sealed(blobs.repo.seal.close_blob(plain)?)
+    } else {
+        ChunkContent::Stored
+    };
     Ok(Chunk { id, size: plain.len() as u32, content })
 }
 
-fn find_left_out(blobs: &Blobs, head: &ChunkHead) -> Result<Chunk> {
+fn find_left_out(blobs: &Blobs, head: &ChunkHeader) -> Result<Chunk> {
     let is_stored = blobs
         .index
         .find(BlobType::Data, &head.id)?
@@ -243,7 +250,7 @@ fn find_left_out(blobs: &Blobs, head: &ChunkHead) -> Result<Chunk> {
     Ok(Chunk {
         id: head.id,
         size: head.size,
-        content: if is_stored { Content::Stored } else { Content::Earlier },
+        content: if is_stored { ChunkContent::Stored } else { ChunkContent::Earlier },
     })
 }
 

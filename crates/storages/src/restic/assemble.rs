@@ -9,9 +9,9 @@ use super::{
     packer::Packer,
     seal::BlobId,
     spool::Spool,
-    trees::{Content, Tree, TreeWriter},
+    trees::{FileChunks, Tree, TreeWriter},
 };
-use mainstay_drivers::{progress::Progress, storage::Keep};
+use mainstay_drivers::{progress::Progress, storage::BaseReuse};
 use mainstay_model::{Error, ErrorCode, Result};
 use rustic_core::{
     Id, TreeId,
@@ -25,18 +25,18 @@ use std::{
 };
 
 /// An entry that was read.
-pub struct Listed {
+pub struct ReadEntry {
     pub path: PathBuf,
     /// With the size that the file has in the snapshot.
     pub node: Node,
     /// Where the IDs of the chunks that were read lie.
     pub fresh: Range<u64>,
-    pub keep: Keep,
+    pub keep: BaseReuse,
 }
 
-impl Listed {
-    pub fn without_content(path: PathBuf, node: Node) -> Listed {
-        Listed { path, node, fresh: 0..0, keep: Keep::Nothing }
+impl ReadEntry {
+    pub fn without_content(path: PathBuf, node: Node) -> ReadEntry {
+        ReadEntry { path, node, fresh: 0..0, keep: BaseReuse::Nothing }
     }
 }
 
@@ -45,7 +45,7 @@ pub struct Assembler<'a> {
     pub packer: &'a mut Packer,
     pub ids: &'a Spool,
     /// In path order, but for our own record, which comes last.
-    pub listed: Peekable<std::vec::IntoIter<Listed>>,
+    pub listed: Peekable<std::vec::IntoIter<ReadEntry>>,
     pub progress: &'a Progress,
 }
 
@@ -91,19 +91,24 @@ impl Assembler<'_> {
     }
 
     /// The next entry of `dir`. A source need not name the directories that its files lie in.
-    fn next_in(&mut self, dir: &Path) -> Option<Listed> {
+    fn next_in(&mut self, dir: &Path) -> Option<ReadEntry> {
         let next = &self.listed.peek()?.path;
         let name = next.strip_prefix(dir).ok()?.iter().next()?;
         let path = dir.join(name);
         if *next == path {
             self.listed.next()
         } else {
-            Some(Listed::without_content(path, nodes::implied_dir(name)))
+            Some(ReadEntry::without_content(path, nodes::implied_dir(name)))
         }
     }
 
-    fn add(&self, writer: &mut TreeWriter, entry: Listed, old: Option<Content>) -> Result<()> {
-        let fresh = Content::new(self.ids, entry.fresh);
+    fn add(
+        &self,
+        writer: &mut TreeWriter,
+        entry: ReadEntry,
+        old: Option<FileChunks>,
+    ) -> Result<()> {
+        let fresh = FileChunks::new(self.ids, entry.fresh);
         let size = entry.node.meta.size;
         let lost = || {
             Error::failed(
@@ -113,8 +118,8 @@ impl Assembler<'_> {
         };
         let mut total = 0;
         match &entry.keep {
-            Keep::Nothing => return writer.add(entry.node, fresh),
-            Keep::Whole => {
+            BaseReuse::Nothing => return writer.add(entry.node, fresh),
+            BaseReuse::Whole => {
                 let counted = |id: Result<BlobId>| {
                     let id = id?;
                     total += self.size_of(&id)?.ok_or_else(lost)?;
@@ -122,7 +127,7 @@ impl Assembler<'_> {
                 };
                 writer.add(entry.node, old.ok_or_else(lost)?.map(counted))?;
             }
-            Keep::Except(changed) => {
+            BaseReuse::Except(changed) => {
                 self.weave(writer, entry.node, changed, (old.ok_or_else(lost)?, fresh), &lost)?;
                 total = size;
             }
@@ -144,7 +149,7 @@ impl Assembler<'_> {
         writer: &mut TreeWriter,
         node: Node,
         changed: &[Range<u64>],
-        chunks: (Content, Content),
+        chunks: (FileChunks, FileChunks),
         lost: &dyn Fn() -> Error,
     ) -> Result<()> {
         let (mut old, mut fresh) = chunks;

@@ -1,7 +1,7 @@
 //! Adapts a storage's objects to the backend traits of `rustic_core`, for opening and creating a
 //! repository.
 
-use crate::place::Objects;
+use crate::backends::Objects;
 use bytes::Bytes;
 use mainstay_model::Error;
 use rustic_core::{

@@ -1,7 +1,7 @@
 //! Lists the files of an earlier snapshot that a new one can reuse.
 
-use super::{blobs::Blobs, nodes, repo::Repo, snapshots, trees::Content};
-use mainstay_drivers::storage::{Base, Held, SnapshotEntryKind};
+use super::{blobs::Blobs, nodes, repo::Repo, snapshots, trees::FileChunks};
+use mainstay_drivers::storage::{BaseFile, BaseSnapshot, SnapshotEntryKind};
 use mainstay_model::{ErrorCode, Result};
 use rustic_core::repofile::BlobType;
 use std::{collections::HashMap, path::Path};
@@ -10,19 +10,20 @@ use std::{collections::HashMap, path::Path};
 pub const LOST: ErrorCode = ErrorCode::BaseLost;
 
 /// Every file whose pieces are all there. Of one that lacks a piece nothing is said, so it is read.
-pub fn base(repo: &Repo, snapshot: &str, lists: &[String]) -> Result<Base> {
+pub fn base(repo: &Repo, snapshot: &str, lists: &[String]) -> Result<BaseSnapshot> {
     let found = snapshots::get(repo, snapshot)?;
     let blobs = Blobs::open(repo)?;
     let record = snapshots::record(&blobs, &found)?;
-    let mut base = Base { facts: record.facts, files: HashMap::new(), lists: HashMap::new() };
+    let mut base =
+        BaseSnapshot { facts: record.facts, files: HashMap::new(), manifests: HashMap::new() };
     blobs.walk(&found.file.tree, |path, node, content| {
         let Some(entry) = nodes::entry(path, node) else { return Ok(()) };
         let SnapshotEntryKind::File { size } = entry.kind else { return Ok(()) };
         if lists.iter().any(|list| Path::new(list) == entry.path) {
-            base.lists.insert(entry.path.clone(), blobs.read(content.clone())?);
+            base.manifests.insert(entry.path.clone(), blobs.read(content.clone())?);
         }
-        if let Some(piece) = whole(&blobs, content, size) {
-            base.files.insert(entry.path, Held { size, mtime: entry.mtime, piece });
+        if let Some(chunk_size) = whole(&blobs, content, size) {
+            base.files.insert(entry.path, BaseFile { size, mtime: entry.mtime, chunk_size });
         }
         Ok(())
     })?;
@@ -31,7 +32,7 @@ pub fn base(repo: &Repo, snapshot: &str, lists: &[String]) -> Result<Base> {
 
 /// `Some` for a file that is there from its beginning to its end, with the size of its pieces where
 /// there are several, and all but the last are alike.
-fn whole(blobs: &Blobs, content: Content, size: u64) -> Option<Option<u64>> {
+fn whole(blobs: &Blobs, content: FileChunks, size: u64) -> Option<Option<u64>> {
     let mut total = 0;
     let mut count = 0;
     let mut first = None;

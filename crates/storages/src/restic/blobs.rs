@@ -2,15 +2,15 @@
 
 use super::{
     checked_read::{ADVICE, SLICE},
-    index::{Index, Pack, Scope, Standing},
+    index::{Index, Pack, PackHealth, Scope},
     nodes,
     repo::Repo,
     seal::{BlobId, raw},
     table::IndexBlob,
-    trees::{Content, Tree},
+    trees::{FileChunks, Tree},
     window::Windows,
 };
-use mainstay_model::{Error, Kind, Result};
+use mainstay_model::{Error, ErrorKind, Result};
 use parking_lot::Mutex;
 use rustic_core::{
     FileType, Id, TreeId,
@@ -59,7 +59,7 @@ impl Blobs {
     fn lost(&self, index: &Index, kind: BlobType, id: &BlobId) -> Error {
         let objects = &self.repo.objects;
         let state =
-            |pack: &Pack| if pack.standing == Standing::Missing { "missing" } else { "damaged" };
+            |pack: &Pack| if pack.standing == PackHealth::Missing { "missing" } else { "damaged" };
         let packs = index
             .copies(kind, id)
             .unwrap_or_default()
@@ -109,7 +109,7 @@ impl Blobs {
             }
         };
         self.try_copies(&later, kind, id, &open)
-            .map_err(|e| if e.kind == Kind::Integrity { failure } else { e })
+            .map_err(|e| if e.kind == ErrorKind::Integrity { failure } else { e })
     }
 
     fn try_copies<T>(
@@ -122,13 +122,13 @@ impl Blobs {
         let mut failure: Option<Error> = None;
         for row in index.copies(kind, id)? {
             let pack = &index.packs[row.pack as usize];
-            if pack.standing == Standing::Missing {
+            if pack.standing == PackHealth::Missing {
                 continue;
             }
             match open(&pack.id, &row.blob) {
                 // A copy that could not be read may be good.
                 Err(e) if !e.is_transient() => {
-                    failure = failure.filter(|first| first.kind != Kind::Integrity).or(Some(e))
+                    failure = failure.filter(|first| first.kind != ErrorKind::Integrity).or(Some(e))
                 }
                 done => return done,
             }
@@ -184,7 +184,7 @@ impl Blobs {
     }
 
     /// The bytes of a small file.
-    pub fn read(&self, content: Content) -> Result<Vec<u8>> {
+    pub fn read(&self, content: FileChunks) -> Result<Vec<u8>> {
         let mut all = Vec::new();
         for id in content {
             all.append(&mut self.data(&id?)?);
@@ -197,7 +197,7 @@ impl Blobs {
     pub fn walk(
         &self,
         root: &TreeId,
-        mut visit: impl FnMut(PathBuf, &Node, Content) -> Result<()>,
+        mut visit: impl FnMut(PathBuf, &Node, FileChunks) -> Result<()>,
     ) -> Result<()> {
         let mut open = vec![(PathBuf::new(), self.tree(root)?, 0)];
         while let Some((dir, tree, place)) = open.last_mut() {

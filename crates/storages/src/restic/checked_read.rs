@@ -1,7 +1,7 @@
 //! Reads objects and compares them with the hash in their name.
 
-use super::seal::{Hashing, name_of};
-use crate::place::Objects;
+use super::seal::{HashingStream, name_of};
+use crate::backends::Objects;
 use bytes::Bytes;
 use mainstay_model::{Error, Result};
 use rustic_core::{FileType, Id};
@@ -20,7 +20,7 @@ pub fn damaged(name: &str, why: &str) -> Error {
 
 /// Reads an object from its place and holds it against the name it was stored under, in slices.
 pub fn check_object(objects: &dyn Objects, kind: FileType, id: &Id, size: u64) -> Result<()> {
-    let mut hashing = Hashing::new(io::sink());
+    let mut hashing = HashingStream::new(io::sink());
     let slice = if objects.is_far() { SLICE } else { 1 << 20 };
     objects.drop_cached(kind, id);
     for at in (0..size).step_by(slice as usize) {

@@ -1,17 +1,17 @@
 //! How files are cut into the chunks that become blobs, as the repository's config says.
 
 use mainstay_checksums::chunker::Chunker;
-use mainstay_drivers::chunks::ChunkRule;
+use mainstay_drivers::chunks::ChunkerParams;
 use mainstay_model::{Error, Result};
 use rustic_core::repofile::{self, ConfigFile};
 
-pub fn rule(config: &ConfigFile) -> Option<ChunkRule> {
+pub fn rule(config: &ConfigFile) -> Option<ChunkerParams> {
     let average = config.chunk_size();
     Some(match config.chunker() {
         repofile::Chunker::FixedSize => {
-            ChunkRule { min: average, average, max: average, polynomial: None }
+            ChunkerParams { min: average, average, max: average, polynomial: None }
         }
-        repofile::Chunker::Rabin => ChunkRule {
+        repofile::Chunker::Rabin => ChunkerParams {
             min: config.chunk_min_size(),
             average,
             max: config.chunk_max_size(),

@@ -3,7 +3,7 @@
 //! is kept on this host until the storage takes it.
 
 use super::{checked_read::damaged, repo::Repo, seal::hash, table::IndexBlob};
-use crate::place::{
+use crate::backends::{
     DAMAGED,
     local::{make_dir, sync_dir},
 };

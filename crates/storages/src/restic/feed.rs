@@ -1,11 +1,13 @@
-//! The entries of a [`Source`], and after them our own record. The source runs in a thread of its
-//! own, because it may block until everything that it handed out was read, or hang.
+//! The entries of a [`SnapshotSource`], and after them our own record. The source runs in a thread
+//! of its own, because it may block until everything that it handed out was read, or hang.
 
 use crate::{
     record::{self, Record},
-    source::{Order, Tally, Ticket},
+    source::{FileTicket, PathOrderCheck, Tally},
 };
-use mainstay_drivers::storage::{Entry, EntryKind, Keep, SnapshotLabel, Source};
+use mainstay_drivers::storage::{
+    BaseReuse, SnapshotLabel, SnapshotSource, SourceEntry, SourceEntryKind,
+};
 use mainstay_model::{Error, Result};
 use std::{
     io,
@@ -22,21 +24,21 @@ const AHEAD: usize = 16;
 const TICK: Duration = Duration::from_millis(100);
 
 /// The ticket is given back when the entry was read.
-type Item = (Entry, Ticket);
+type Item = (SourceEntry, FileTicket);
 
-pub struct Feed {
+pub struct SourceFeed {
     items: Receiver<Item>,
     tally: Arc<Tally>,
     thread: JoinHandle<Option<Record>>,
 }
 
-impl Feed {
+impl SourceFeed {
     /// Every error of the source ends up in `tally`.
     pub fn start(
-        source: Box<dyn Source>,
+        source: Box<dyn SnapshotSource>,
         label: SnapshotLabel,
         tally: &Arc<Tally>,
-    ) -> Result<Feed> {
+    ) -> Result<SourceFeed> {
         let (sender, items) = sync_channel(AHEAD);
         let shared = tally.clone();
         let thread = thread::Builder::new().name("backup source".into()).spawn(move || {
@@ -47,7 +49,7 @@ impl Feed {
                 .ok()
                 .flatten()
         })?;
-        Ok(Feed { items, tally: tally.clone(), thread })
+        Ok(SourceFeed { items, tally: tally.clone(), thread })
     }
 
     /// `None` at the end, and after an error.
@@ -82,16 +84,16 @@ impl Feed {
 
 /// `Ok(None)` when it was told to stop.
 fn drain(
-    mut source: Box<dyn Source>,
+    mut source: Box<dyn SnapshotSource>,
     label: SnapshotLabel,
     sender: &SyncSender<Item>,
     tally: &Arc<Tally>,
 ) -> Result<Option<Record>> {
-    let mut order = Order::on_a_base(source.base().is_some());
+    let mut order = PathOrderCheck::on_a_base(source.base_snapshot().is_some());
     while let Some(entry) = source.next() {
         let entry = entry?;
         order.admit(&entry)?;
-        if tally.is_over() || sender.send((entry, Ticket::new(tally))).is_err() {
+        if tally.is_over() || sender.send((entry, FileTicket::new(tally))).is_err() {
             return Ok(None);
         }
     }
@@ -102,14 +104,14 @@ fn drain(
     let data_bytes = tally.bytes();
     let files = tally.files();
     let record = Record { version: 1, label, facts, data_bytes, files, checks: tally.checks() };
-    let sent = sender.send((record_entry(&record)?, Ticket::new(tally))).is_ok();
+    let sent = sender.send((record_entry(&record)?, FileTicket::new(tally))).is_ok();
     Ok(sent.then_some(record))
 }
 
-fn record_entry(record: &Record) -> Result<Entry> {
+fn record_entry(record: &Record) -> Result<SourceEntry> {
     let json = record.to_json()?;
     let size = Some(json.len() as u64);
     let open = Box::new(move || Ok(Box::new(io::Cursor::new(json)) as Box<dyn io::Read + Send>));
-    let kind = EntryKind::File { size, may_vanish: false, open, keep: Keep::Nothing };
-    Ok(Entry { path: record::NAME.into(), mode: 0o600, mtime: record.label.created_at, kind })
+    let kind = SourceEntryKind::File { size, may_vanish: false, open, reuse: BaseReuse::Nothing };
+    Ok(SourceEntry { path: record::NAME.into(), mode: 0o600, mtime: record.label.created_at, kind })
 }

@@ -10,9 +10,9 @@ use crate::{
 };
 use bytes::Bytes;
 use mainstay_drivers::{
-    delta::ChunkSum,
+    delta::ChunkChecksum,
     progress::Progress,
-    storage::{FileSink, Sink, SnapshotEntry, SnapshotEntryKind},
+    storage::{FileSink, SnapshotEntry, SnapshotEntryKind, SnapshotSink},
 };
 use mainstay_model::{Error, Result};
 use rustic_core::{FileType, Id, repofile::BlobType};
@@ -53,7 +53,7 @@ fn is_ours(entry: &SnapshotEntry) -> bool {
 
 /// Gives each wanted file with the list of its chunks as its content. Only trees and the index are
 /// read.
-pub fn chunk_sums(repo: &Repo, snapshot: &str, sink: &dyn Sink) -> Result<()> {
+pub fn chunk_sums(repo: &Repo, snapshot: &str, sink: &dyn SnapshotSink) -> Result<()> {
     let found = snapshots::get(repo, snapshot)?;
     let blobs = Blobs::open(repo)?;
     blobs.walk(&found.file.tree, |path, node, content| {
@@ -65,9 +65,9 @@ pub fn chunk_sums(repo: &Repo, snapshot: &str, sink: &dyn Sink) -> Result<()> {
         let mut list = vec![];
         for id in content {
             let (_, blob) = blobs.locate(BlobType::Data, &id?)?;
-            ChunkSum { size: blob.size() as u32, sha256: blob.id }.append_to(&mut list);
+            ChunkChecksum { size: blob.size() as u32, sha256: blob.id }.append_to(&mut list);
         }
-        let mut out = sink.file(&entry)?;
+        let mut out = sink.create_file(&entry)?;
         out.write(&list)?;
         Ok(out.finish()?)
     })
@@ -90,15 +90,15 @@ pub fn get(
     repo: &Repo,
     snapshot: &str,
     only: Option<&Ranges>,
-    sink: &dyn Sink,
+    sink: &dyn SnapshotSink,
     progress: &Progress,
     abandoned: &AtomicBool,
 ) -> Result<()> {
     let found = snapshots::get(repo, snapshot)?;
     let blobs = Arc::new(Blobs::open(repo)?);
-    progress.say("restoring");
+    progress.start_phase("restoring");
     let whole = found.file.summary.as_ref().map_or(0, |s| s.total_bytes_processed);
-    progress.total(only.map_or(whole, |only| {
+    progress.set_total(only.map_or(whole, |only| {
         only.values().map(|ranges| length(ranges)).fold(0, u64::saturating_add)
     }));
     let source = repo.clone();
@@ -188,21 +188,21 @@ impl Batch {
 }
 
 /// Some steps of a batch that was fetched.
-struct Part {
+struct BatchSlice {
     batch: Arc<Batch>,
     fetched: Arc<Vec<Fetched>>,
     steps: Range<usize>,
     size: u64,
 }
 
-impl Part {
+impl BatchSlice {
     fn steps(&self) -> &[Step] {
         &self.batch.steps[self.steps.clone()]
     }
 }
 
 /// The content of all blobs of the part, each checked.
-fn decode(blobs: &Blobs, part: &Part) -> Result<Vec<u8>> {
+fn decode(blobs: &Blobs, part: &BatchSlice) -> Result<Vec<u8>> {
     let mut plain = vec![0; part.size as usize];
     let mut at = 0;
     let mut previous = None;
@@ -231,7 +231,7 @@ struct Pipeline<'a> {
     batch: Batch,
     batch_bytes: u64,
     fetchers: Workers<Batch, Vec<Fetched>>,
-    decoders: Workers<Part, Vec<u8>>,
+    decoders: Workers<BatchSlice, Vec<u8>>,
     writer: Writer<'a>,
 }
 
@@ -260,7 +260,7 @@ impl Pipeline<'_> {
                 size += blob.size();
             }
             if size >= PART_BYTES || number + 1 == batch.steps.len() {
-                let part = Part {
+                let part = BatchSlice {
                     batch: batch.clone(),
                     fetched: fetched.clone(),
                     steps: first..number + 1,
@@ -287,22 +287,22 @@ impl Pipeline<'_> {
     }
 }
 
-struct Open {
+struct OpenFile {
     entry: SnapshotEntry,
     out: Box<dyn FileSink>,
     written: u64,
 }
 
 struct Writer<'a> {
-    sink: &'a dyn Sink,
+    sink: &'a dyn SnapshotSink,
     only: Option<&'a Ranges>,
     progress: &'a Progress,
     abandoned: &'a AtomicBool,
-    file: Option<Open>,
+    file: Option<OpenFile>,
 }
 
 impl Writer<'_> {
-    fn write(&mut self, part: &Part, plain: &[u8]) -> Result<()> {
+    fn write(&mut self, part: &BatchSlice, plain: &[u8]) -> Result<()> {
         if self.progress.is_cancelled() || self.abandoned.load(Ordering::Acquire) {
             return Err(cancelled());
         }
@@ -324,13 +324,13 @@ impl Writer<'_> {
         self.close()?;
         let named = |e| write_error(&entry.path, e);
         match &entry.kind {
-            SnapshotEntryKind::Dir => self.sink.dir(&entry).map_err(named),
+            SnapshotEntryKind::Dir => self.sink.create_dir(&entry).map_err(named),
             SnapshotEntryKind::Symlink { target } => {
-                self.sink.symlink(&entry, target).map_err(named)
+                self.sink.create_symlink(&entry, target).map_err(named)
             }
             SnapshotEntryKind::File { .. } => {
-                let out = self.sink.file(&entry).map_err(named)?;
-                self.file = Some(Open { entry, out, written: 0 });
+                let out = self.sink.create_file(&entry).map_err(named)?;
+                self.file = Some(OpenFile { entry, out, written: 0 });
                 Ok(())
             }
         }
@@ -348,7 +348,7 @@ impl Writer<'_> {
     }
 
     fn close(&mut self) -> Result<()> {
-        let Some(Open { entry, out, written }) = self.file.take() else { return Ok(()) };
+        let Some(OpenFile { entry, out, written }) = self.file.take() else { return Ok(()) };
         let is_complete = match self.only.and_then(|only| only.get(&entry.path)) {
             Some(ranges) => length(ranges) == written,
             None => entry.kind == SnapshotEntryKind::File { size: written },

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::workers::Workers;
 use jiff::Timestamp;
-use mainstay_model::{Error, ErrorCode, Kind, Result};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use rustic_core::{FileType, Id, repofile::BlobType};
 use std::{
     collections::{HashMap, HashSet},
@@ -34,7 +34,7 @@ pub enum Scope {
 
 /// The better a pack is as a source, the earlier it comes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Standing {
+pub enum PackHealth {
     /// Only these packs count as good, and only they are built on.
     Sound,
     /// It is marked for deletion, or no index file names it.
@@ -46,7 +46,7 @@ pub enum Standing {
 pub struct Pack {
     pub id: Id,
     pub size: u64,
-    pub standing: Standing,
+    pub standing: PackHealth,
     /// The index file that has it in one of its two lists.
     pub file: Option<Id>,
     pub is_marked: bool,
@@ -115,7 +115,7 @@ impl Index {
             }
         }
         for (id, e) in failures.into_iter().filter(|(id, _)| listed.contains(id)) {
-            if e.kind != Kind::Integrity {
+            if e.kind != ErrorKind::Integrity {
                 return Err(e);
             }
             tracing::warn!("{e}");
@@ -135,12 +135,12 @@ impl Index {
         }
         let damaged = repo.load_damage()?;
         for pack in index.packs.iter_mut().filter(|pack| damaged.contains(&pack.id)) {
-            pack.standing = pack.standing.max(Standing::Damaged);
+            pack.standing = pack.standing.max(PackHealth::Damaged);
         }
         let missing = index
             .packs
             .iter()
-            .filter(|pack| pack.standing == Standing::Missing && !pack.is_marked)
+            .filter(|pack| pack.standing == PackHealth::Missing && !pack.is_marked)
             .map(|pack| pack.id);
         repo.site.damage.lock().notice(missing.chain(index.damaged_files.iter().copied()));
         index.table.freeze();
@@ -203,7 +203,7 @@ impl Index {
                 self.table.extend(number as u32, &pack.blobs);
                 first..self.table.len()
             });
-        let standing = if is_marked { Standing::Unnamed } else { Standing::Sound };
+        let standing = if is_marked { PackHealth::Unnamed } else { PackHealth::Sound };
         let new = Pack {
             id: pack.id,
             size: pack.size(),
@@ -225,7 +225,7 @@ impl Index {
     fn compare(&mut self, repo: &Repo, named: usize, sizes: &HashMap<Id, u64>) {
         for (number, pack) in self.packs.iter_mut().enumerate() {
             match sizes.get(&pack.id) {
-                None if number < named => pack.standing = Standing::Missing,
+                None if number < named => pack.standing = PackHealth::Missing,
                 Some(&size) if pack.rows.is_empty() => pack.size = size,
                 Some(&size) if size != pack.size => repo.note_damaged(&pack.id),
                 _ => {}
@@ -238,13 +238,13 @@ impl Index {
         let source = repo.clone();
         let readers = repo.readers().min(packs.len());
         let read = move |&(id, size): &(Id, u64)| match header::read(&source, &id, size) {
-            Err(e) if e.kind != Kind::Integrity => Err(e),
+            Err(e) if e.kind != ErrorKind::Integrity => Err(e),
             blobs => Ok((IndexPack { id, blobs: blobs.unwrap_or_default(), time: None }, size)),
         };
         Workers::new(readers, readers, read)?.for_each(packs, |(pack, size)| {
             self.add(&pack, None, false);
             if let Some(added) = self.packs.last_mut() {
-                (added.size, added.standing) = (size, Standing::Unnamed);
+                (added.size, added.standing) = (size, PackHealth::Unnamed);
             }
             Ok(())
         })
@@ -264,7 +264,7 @@ impl Index {
             .find(kind, id)?
             .into_iter()
             .map(|row| (&self.packs[row.pack as usize], row.blob));
-        Ok(copies.into_iter().find(|(pack, _)| pack.standing == Standing::Sound))
+        Ok(copies.into_iter().find(|(pack, _)| pack.standing == PackHealth::Sound))
     }
 
     /// The pack as an index file has it.

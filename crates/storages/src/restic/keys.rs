@@ -14,9 +14,9 @@ use super::{
     repo::Repo,
     seal::{Seal, name_of},
 };
-use crate::place::Objects;
+use crate::backends::Objects;
 use mainstay_drivers::storage::RepositoryKeys;
-use mainstay_model::{Error, ErrorCode, Kind, Result, Secret};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result, Secret};
 use rand::Rng;
 use rustic_core::{
     Credentials, FileType, Id, Repository,
@@ -89,7 +89,7 @@ pub fn damaged(objects: &dyn Objects) -> Result<Vec<Id>> {
     let mut damaged = Vec::new();
     for object in objects.list(FileType::Key)? {
         match read_object(objects, FileType::Key, &object.id) {
-            Err(e) if e.kind == Kind::Integrity => damaged.push(object.id),
+            Err(e) if e.kind == ErrorKind::Integrity => damaged.push(object.id),
             read => drop(read?),
         }
     }
@@ -107,7 +107,7 @@ pub fn master(objects: &dyn Objects, keys: &RepositoryKeys) -> Result<Option<Mas
     };
     for object in objects.list(FileType::Key)? {
         let file = match read_object(objects, FileType::Key, &object.id) {
-            Err(e) if e.kind == Kind::Integrity => None,
+            Err(e) if e.kind == ErrorKind::Integrity => None,
             bytes => serde_json::from_slice::<KeyFile>(&bytes?).ok(),
         };
         let master = file.and_then(|file| {

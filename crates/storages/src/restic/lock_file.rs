@@ -1,7 +1,7 @@
 //! The content of one of restic's lock files, and whether it still counts.
 
 use jiff::{SignedDuration, Timestamp};
-use mainstay_model::error::shown;
+use mainstay_model::error::sanitize;
 use serde::{Deserialize, Serialize};
 use std::{fs, io, path::Path};
 
@@ -60,7 +60,7 @@ pub struct LockFile {
 
 /// What a lock is to us.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum LockStatus {
     /// Of this process, which has its own order inside.
     Mine,
     /// From an earlier process of ours, so it can be deleted.
@@ -94,16 +94,16 @@ impl LockFile {
         host: &str,
         now: Timestamp,
         lives: impl Fn(i64) -> bool,
-    ) -> Standing {
+    ) -> LockStatus {
         match &self.mainstay {
-            Some(owner) if owner.process == me.process => return Standing::Mine,
-            Some(owner) if owner.installation == me.installation => return Standing::Left,
+            Some(owner) if owner.process == me.process => return LockStatus::Mine,
+            Some(owner) if owner.installation == me.installation => return LockStatus::Left,
             _ => {}
         }
         let here = self.hostname.trim_end_matches(" (Mainstay)") == host;
         match now.duration_since(self.time) > STALE || here && !lives(self.pid) {
-            true => Standing::Stale,
-            false => Standing::Holds,
+            true => LockStatus::Stale,
+            false => LockStatus::Holds,
         }
     }
 
@@ -111,8 +111,8 @@ impl LockFile {
         let program = if self.mainstay.is_some() { "another Mainstay" } else { "restic" };
         format!(
             "{program} ({} on {}, process {}, since {:.0})",
-            shown(&self.username),
-            shown(&self.hostname),
+            sanitize(&self.username),
+            sanitize(&self.hostname),
             self.pid,
             self.time
         )
@@ -140,17 +140,20 @@ mod tests {
             |file: LockFile, alive: bool| file.standing(&me, "here", Timestamp::now(), |_| alive);
         assert_eq!(
             is(file(None, "there", 29), false),
-            Standing::Holds,
+            LockStatus::Holds,
             "of another host only the time tells"
         );
-        assert_eq!(is(file(None, "there", 31), true), Standing::Stale);
-        assert_eq!(is(file(None, "here", 1), true), Standing::Holds);
-        assert_eq!(is(file(None, "here", 1), false), Standing::Stale);
-        assert_eq!(is(file(Some(Owner::default()), "here (Mainstay)", 1), true), Standing::Holds);
-        assert_eq!(is(file(Some(Owner::default()), "here (Mainstay)", 1), false), Standing::Stale);
-        assert_eq!(is(file(Some(me.clone()), "here (Mainstay)", 1), true), Standing::Mine);
+        assert_eq!(is(file(None, "there", 31), true), LockStatus::Stale);
+        assert_eq!(is(file(None, "here", 1), true), LockStatus::Holds);
+        assert_eq!(is(file(None, "here", 1), false), LockStatus::Stale);
+        assert_eq!(is(file(Some(Owner::default()), "here (Mainstay)", 1), true), LockStatus::Holds);
+        assert_eq!(
+            is(file(Some(Owner::default()), "here (Mainstay)", 1), false),
+            LockStatus::Stale
+        );
+        assert_eq!(is(file(Some(me.clone()), "here (Mainstay)", 1), true), LockStatus::Mine);
         let earlier = Owner { process: "another".into(), ..me.clone() };
-        assert_eq!(is(file(Some(earlier), "elsewhere", 1), true), Standing::Left);
+        assert_eq!(is(file(Some(earlier), "elsewhere", 1), true), LockStatus::Left);
     }
 
     #[test]

@@ -2,14 +2,14 @@
 //! both are safe beside a backup.
 
 use super::{
-    index::{Index, Scope, Standing},
+    index::{Index, PackHealth, Scope},
     index_files::{IndexWriter, SMALL},
     index_format::IndexFile,
     repo::Repo,
     repository_lock::{self, Lock},
     upkeep::remove_unlocked,
 };
-use crate::{place::Object, workers::Workers};
+use crate::{backends::Object, workers::Workers};
 use mainstay_drivers::storage::refuses_deletion;
 use mainstay_model::Result;
 use rustic_core::{FileType, Id};
@@ -94,7 +94,7 @@ pub fn rebuild(repo: &Repo) -> Result<usize> {
     repo.site.archive.lock().doubt();
     let mut writer = IndexWriter::new(repo);
     let unnamed = index.packs.iter().filter(|pack| {
-        pack.file.is_none() && !pack.rows.is_empty() && pack.standing != Standing::Missing
+        pack.file.is_none() && !pack.rows.is_empty() && pack.standing != PackHealth::Missing
     });
     for pack in unnamed {
         repo.site.damage.lock().doubt_all();

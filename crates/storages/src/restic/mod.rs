@@ -19,10 +19,8 @@ mod index_files;
 mod index_format;
 mod keys;
 mod lock_file;
-mod log;
-mod log_cache;
 mod merge;
-mod needs;
+mod needed_blobs;
 mod nodes;
 mod object_lock;
 mod opening;
@@ -30,10 +28,10 @@ mod packer;
 mod prune;
 mod put;
 mod repo;
+mod repo_state;
 mod repository_lock;
 mod scrub;
 mod seal;
-mod site;
 mod snapshots;
 mod spool;
 mod survey;
@@ -42,32 +40,35 @@ mod traffic;
 mod trees;
 mod upkeep;
 mod verify;
+mod wal_archive;
+mod wal_cache;
 mod window;
 
 pub use lock_file::Owner;
-pub use opening::Opening;
+pub use opening::OpenParameters;
 pub use repo::Clock;
-pub use site::Site;
+pub use repo_state::RepoState;
 
 use crate::{
-    place::{Manual, quoted},
-    pool::{Lane, Pool},
+    backends::{Manual, quoted},
+    pool::{Pool, PoolLane},
     record::Record,
-    repository::Way,
+    repository::OpenMode,
 };
 use async_trait::async_trait;
 use blobs::Blobs;
 use jiff::SignedDuration;
 use mainstay_drivers::{
-    chunks::ChunkRule,
-    delta::Selection,
+    chunks::ChunkerParams,
+    delta::ContentSelection,
     progress::Progress,
     storage::{
-        Base, Bases, Depth, Described, Keys, LOG, Listing, Locks, RepositoryKeys, Scrubbed, Sink,
-        Snapshot, SnapshotEntry, SnapshotLabel, Source, Storage, StorageUsage, Stored,
+        BaseSnapshot, BaseSnapshots, KeyManager, ObjectLocks, RepositoryKeys, ScrubDepth,
+        ScrubReport, Snapshot, SnapshotDescription, SnapshotEntry, SnapshotLabel, SnapshotListing,
+        SnapshotSink, SnapshotSource, Storage, StorageUsage, StoredSnapshot, WAL_KIND,
     },
 };
-use mainstay_model::{Error, ErrorCode, Result, Secret, Time, backup::Facts};
+use mainstay_model::{Error, ErrorCode, Result, Secret, Time, backup::BackupMetadata};
 use parking_lot::Mutex;
 use repo::Repo;
 use rustic_core::{FileType, Id, repofile::BlobType};
@@ -95,7 +96,7 @@ pub struct Restic {
 }
 
 impl Restic {
-    pub(crate) fn open(opening: Opening, way: Way, pool: Pool) -> Result<Restic> {
+    pub(crate) fn open(opening: OpenParameters, way: OpenMode, pool: Pool) -> Result<Restic> {
         let patience = opening.patience;
         Ok(Restic { repo: opening.run(way)?, pool, patience, described: Arc::default() })
     }
@@ -103,15 +104,19 @@ impl Restic {
     /// Whether what it was opened from lies there still, and no other repository in its place:
     /// disks are swapped.
     pub async fn is_there(&self) -> Result<bool> {
-        self.run(Lane::Ask, |repo, _| match repo.objects.read(FileType::Config, &Id::default()) {
-            Ok(config) => Ok(repo.seal.open(&config).is_ok()),
-            Err(e) if e.is_transient() || Opening::exists(repo.objects.as_ref())? => Err(e),
-            Err(_) => Ok(false),
+        self.run(PoolLane::Ask, |repo, _| {
+            match repo.objects.read(FileType::Config, &Id::default()) {
+                Ok(config) => Ok(repo.seal.open(&config).is_ok()),
+                Err(e) if e.is_transient() || OpenParameters::exists(repo.objects.as_ref())? => {
+                    Err(e)
+                }
+                Err(_) => Ok(false),
+            }
         })
         .await
     }
 
-    async fn run<T, F>(&self, lane: Lane, work: F) -> Result<T>
+    async fn run<T, F>(&self, lane: PoolLane, work: F) -> Result<T>
     where
         T: Send + 'static,
         F: FnOnce(&Repo, Arc<AtomicBool>) -> Result<T> + Send + 'static,
@@ -122,7 +127,7 @@ impl Restic {
 
     /// Like `run`, for work that writes. `held` is kept to the end of the work, not of the call: a
     /// caller may go away earlier.
-    async fn write<T, F>(&self, lane: Lane, held: impl Send + 'static, work: F) -> Result<T>
+    async fn write<T, F>(&self, lane: PoolLane, held: impl Send + 'static, work: F) -> Result<T>
     where
         T: Send + 'static,
         F: FnOnce(&Repo, Arc<AtomicBool>) -> Result<T> + Send + 'static,
@@ -166,7 +171,7 @@ impl Restic {
         tokio::spawn(async move {
             let mut merged = Ok(false);
             while matches!(merged, Ok(false)) {
-                merged = restic.write(Lane::Write, (), |repo, _| merge::merge(repo)).await;
+                merged = restic.write(PoolLane::Write, (), |repo, _| merge::merge(repo)).await;
             }
             if let Err(e) = merged {
                 tracing::info!("index files will be merged later: {e}");
@@ -178,7 +183,7 @@ impl Restic {
     async fn record(&self, snapshot: &str) -> Result<Record> {
         let snapshot = snapshot.to_owned();
         let described = self.described.clone();
-        self.run(Lane::Ask, move |repo, _| {
+        self.run(PoolLane::Ask, move |repo, _| {
             let found = snapshots::get(repo, &snapshot)?;
             let known = described.lock().clone();
             if let Some(blobs) = known
@@ -203,16 +208,16 @@ impl Storage for Restic {
     async fn put(
         &self,
         label: &SnapshotLabel,
-        source: Box<dyn Source>,
+        source: Box<dyn SnapshotSource>,
         progress: &Progress,
-    ) -> Result<Stored> {
+    ) -> Result<StoredSnapshot> {
         let label = label.clone();
         let progress = progress.clone();
         let site = &self.repo.site;
-        if label.kind == LOG {
+        if label.kind == WAL_KIND {
             let stored = self
-                .write(Lane::Write, (), move |repo, abandoned| {
-                    log::put(repo, &label, source, &progress, abandoned)
+                .write(PoolLane::Write, (), move |repo, abandoned| {
+                    wal_archive::put(repo, &label, source, &progress, abandoned)
                 })
                 .await?;
             if site.archive.lock().index_files.len() >= merge::UPLOADS {
@@ -222,7 +227,7 @@ impl Storage for Restic {
         }
         site.is_wanted.store(true, Ordering::Relaxed);
         let held = site.backups.clone().read_owned().await;
-        self.write(Lane::Write, held, move |repo, abandoned| {
+        self.write(PoolLane::Write, held, move |repo, abandoned| {
             put::put(repo, &label, source, &progress, abandoned)
         })
         .await
@@ -230,13 +235,18 @@ impl Storage for Restic {
 
     async fn entries(&self, snapshot: &str) -> Result<Vec<SnapshotEntry>> {
         let snapshot = snapshot.to_owned();
-        self.run(Lane::Ask, move |repo, _| get::entries(repo, &snapshot)).await
+        self.run(PoolLane::Ask, move |repo, _| get::entries(repo, &snapshot)).await
     }
 
-    async fn get(&self, snapshot: &str, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
+    async fn get(
+        &self,
+        snapshot: &str,
+        sink: Arc<dyn SnapshotSink>,
+        progress: &Progress,
+    ) -> Result<()> {
         let snapshot = snapshot.to_owned();
         let progress = progress.clone();
-        self.run(Lane::reading(&progress), move |repo, abandoned| {
+        self.run(PoolLane::reading(&progress), move |repo, abandoned| {
             traffic::shown_while_reading(repo, &progress, || {
                 get::get(repo, &snapshot, None, sink.as_ref(), &progress, &abandoned)
             })
@@ -247,16 +257,16 @@ impl Storage for Restic {
     async fn get_selection(
         &self,
         snapshot: &str,
-        selection: Selection,
-        sink: Arc<dyn Sink>,
+        selection: ContentSelection,
+        sink: Arc<dyn SnapshotSink>,
         progress: &Progress,
     ) -> Result<()> {
         let snapshot = snapshot.to_owned();
         let progress = progress.clone();
-        self.run(Lane::reading(&progress), move |repo, abandoned| {
+        self.run(PoolLane::reading(&progress), move |repo, abandoned| {
             traffic::shown_while_reading(repo, &progress, || match &selection {
-                Selection::ChunkSums => get::chunk_sums(repo, &snapshot, sink.as_ref()),
-                Selection::Ranges(ranges) => {
+                ContentSelection::ChunkSums => get::chunk_sums(repo, &snapshot, sink.as_ref()),
+                ContentSelection::Ranges(ranges) => {
                     get::get(repo, &snapshot, Some(ranges), sink.as_ref(), &progress, &abandoned)
                 }
             })
@@ -264,12 +274,12 @@ impl Storage for Restic {
         .await
     }
 
-    async fn facts(&self, snapshot: &str) -> Result<(SnapshotLabel, Facts)> {
+    async fn metadata(&self, snapshot: &str) -> Result<(SnapshotLabel, BackupMetadata)> {
         self.record(snapshot).await.map(|record| (record.label, record.facts))
     }
 
-    async fn describe(&self, snapshot: &str) -> Result<Described> {
-        self.record(snapshot).await.map(|record| Described {
+    async fn describe(&self, snapshot: &str) -> Result<SnapshotDescription> {
+        self.record(snapshot).await.map(|record| SnapshotDescription {
             label: record.label,
             facts: record.facts,
             data_bytes: record.data_bytes,
@@ -277,17 +287,17 @@ impl Storage for Restic {
     }
 
     async fn list(&self) -> Result<Vec<Snapshot>> {
-        Ok(self.listing().await?.snapshots)
+        Ok(self.list_with_damage().await?.snapshots)
     }
 
-    async fn listing(&self) -> Result<Listing> {
-        self.run(Lane::Ask, |repo, _| snapshots::list(repo)).await
+    async fn list_with_damage(&self) -> Result<SnapshotListing> {
+        self.run(PoolLane::Ask, |repo, _| snapshots::list(repo)).await
     }
 
-    async fn verify(&self, snapshot: &str, depth: Depth, progress: &Progress) -> Result<u64> {
+    async fn verify(&self, snapshot: &str, depth: ScrubDepth, progress: &Progress) -> Result<u64> {
         let snapshot = snapshot.to_owned();
         let progress = progress.clone();
-        self.run(Lane::Quiet, move |repo, abandoned| {
+        self.run(PoolLane::Quiet, move |repo, abandoned| {
             traffic::shown_while_reading(repo, &progress, || {
                 verify::verify(repo, &snapshot, depth, &progress, abandoned)
             })
@@ -298,12 +308,12 @@ impl Storage for Restic {
     async fn scrub(
         &self,
         snapshots: &[String],
-        depth: Depth,
+        depth: ScrubDepth,
         progress: &Progress,
-    ) -> Result<Scrubbed> {
+    ) -> Result<ScrubReport> {
         let snapshots = snapshots.to_vec();
         let progress = progress.clone();
-        self.run(Lane::Quiet, move |repo, abandoned| {
+        self.run(PoolLane::Quiet, move |repo, abandoned| {
             traffic::shown_while_reading(repo, &progress, || {
                 scrub::scrub(repo, &snapshots, depth, &progress, abandoned)
             })
@@ -314,13 +324,15 @@ impl Storage for Restic {
     async fn repair(&self, progress: &Progress) -> Result<()> {
         let held = self.without_backups(|waited| {
             // Work that says nothing new for long counts as stuck.
-            progress
-                .say(&format!("waiting for a running backup, for {} min", waited.as_secs() / 60));
+            progress.start_phase(&format!(
+                "waiting for a running backup, for {} min",
+                waited.as_secs() / 60
+            ));
             !progress.is_cancelled()
         });
         let held = held.await?;
         let progress = progress.clone();
-        self.write(Lane::Write, held, move |repo, abandoned| {
+        self.write(PoolLane::Write, held, move |repo, abandoned| {
             scrub::repair(repo, &progress, abandoned)
         })
         .await
@@ -328,7 +340,7 @@ impl Storage for Restic {
 
     async fn delete(&self, snapshots: &[String]) -> Result<()> {
         let ids = snapshots.to_vec();
-        self.write(Lane::Ask, (), move |repo, _| upkeep::delete(repo, &ids)).await
+        self.write(PoolLane::Ask, (), move |repo, _| upkeep::delete(repo, &ids)).await
     }
 
     /// Waits for others a little while, and lets our own backups in meanwhile.
@@ -337,7 +349,7 @@ impl Storage for Restic {
         loop {
             let held = self.without_backups(|waited| waited < self.patience / 12).await?;
             match self
-                .write(Lane::Write, held, |repo, abandoned| {
+                .write(PoolLane::Write, held, |repo, abandoned| {
                     prune::prune(repo, &Progress::default(), abandoned)
                 })
                 .await
@@ -363,18 +375,18 @@ impl Storage for Restic {
     }
 
     async fn usage(&self) -> Result<StorageUsage> {
-        self.run(Lane::Ask, |repo, _| upkeep::usage(repo)).await
+        self.run(PoolLane::Ask, |repo, _| upkeep::usage(repo)).await
     }
 
-    async fn free(&self) -> Result<Option<u64>> {
-        self.run(Lane::Ask, |repo, _| repo.objects.free()).await
+    async fn free_bytes(&self) -> Result<Option<u64>> {
+        self.run(PoolLane::Ask, |repo, _| repo.objects.free()).await
     }
 
-    fn moved(&self) -> u64 {
+    fn transferred_bytes(&self) -> u64 {
         self.repo.objects.moved()
     }
 
-    fn chunk_rule(&self) -> Option<ChunkRule> {
+    fn chunker_params(&self) -> Option<ChunkerParams> {
         chunker::rule(&self.repo.config)
     }
 
@@ -395,50 +407,50 @@ impl Storage for Restic {
         before
     }
 
-    fn keys(&self) -> Option<&dyn Keys> {
+    fn keys(&self) -> Option<&dyn KeyManager> {
         Some(self)
     }
 
-    fn bases(&self) -> Option<&dyn Bases> {
+    fn bases(&self) -> Option<&dyn BaseSnapshots> {
         Some(self)
     }
 
-    fn locks(&self) -> Option<&dyn Locks> {
+    fn locks(&self) -> Option<&dyn ObjectLocks> {
         Some(self)
     }
 }
 
 #[async_trait]
-impl Keys for Restic {
+impl KeyManager for Restic {
     async fn ensure_keys(&self, keys: &RepositoryKeys) -> Result<()> {
         let keys = keys.clone();
-        self.write(Lane::Ask, (), move |repo, _| keys::ensure(repo, &keys, true)).await
+        self.write(PoolLane::Ask, (), move |repo, _| keys::ensure(repo, &keys, true)).await
     }
 
     async fn add_keys(&self, keys: &RepositoryKeys) -> Result<()> {
         let keys = keys.clone();
-        self.write(Lane::Ask, (), move |repo, _| keys::ensure(repo, &keys, false)).await
+        self.write(PoolLane::Ask, (), move |repo, _| keys::ensure(repo, &keys, false)).await
     }
 
     async fn try_key(&self, key: &Secret) -> Result<()> {
         let key = key.clone();
-        self.run(Lane::Ask, move |repo, _| keys::opens(repo, &key)).await
+        self.run(PoolLane::Ask, move |repo, _| keys::opens(repo, &key)).await
     }
 }
 
 #[async_trait]
-impl Bases for Restic {
-    async fn base(&self, snapshot: &str, lists: &[&str]) -> Result<Base> {
+impl BaseSnapshots for Restic {
+    async fn load_base(&self, snapshot: &str, lists: &[&str]) -> Result<BaseSnapshot> {
         let snapshot = snapshot.to_owned();
         let lists = lists.iter().map(ToString::to_string).collect::<Vec<_>>();
-        self.run(Lane::Ask, move |repo, _| base::base(repo, &snapshot, &lists)).await
+        self.run(PoolLane::Ask, move |repo, _| base::base(repo, &snapshot, &lists)).await
     }
 }
 
 #[async_trait]
-impl Locks for Restic {
+impl ObjectLocks for Restic {
     async fn lock(&self, snapshot: &str, keep: Duration) -> Result<Option<Time>> {
         let snapshot = snapshot.to_owned();
-        self.run(Lane::Ask, move |repo, _| object_lock::lock(repo, &snapshot, keep)).await
+        self.run(PoolLane::Ask, move |repo, _| object_lock::lock(repo, &snapshot, keep)).await
     }
 }

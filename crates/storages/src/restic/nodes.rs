@@ -1,7 +1,7 @@
 //! Converts between a source's entries and the nodes of a restic tree. Trees use Go's file modes,
 //! which have the type and set-id bits in other positions than Unix.
 
-use mainstay_drivers::storage::{Entry, EntryKind, SnapshotEntry, SnapshotEntryKind};
+use mainstay_drivers::storage::{SnapshotEntry, SnapshotEntryKind, SourceEntry, SourceEntryKind};
 use mainstay_model::Time;
 use rustic_core::{
     jiff::Timestamp,
@@ -28,11 +28,11 @@ fn unix_mode(mode: u32) -> u32 {
 }
 
 /// The size of a file is set when it was read.
-pub fn node(entry: &Entry) -> Node {
+pub fn node(entry: &SourceEntry) -> Node {
     let (kind, bits) = match &entry.kind {
-        EntryKind::Dir => (NodeType::Dir, GO_DIR),
-        EntryKind::Symlink { target } => (NodeType::from_link(target), GO_SYMLINK),
-        EntryKind::File { .. } => (NodeType::File, 0),
+        SourceEntryKind::Dir => (NodeType::Dir, GO_DIR),
+        SourceEntryKind::Symlink { target } => (NodeType::from_link(target), GO_SYMLINK),
+        SourceEntryKind::File { .. } => (NodeType::File, 0),
     };
     let mtime = Timestamp::from_microsecond(entry.mtime.micros()).ok();
     let meta = Metadata {

@@ -8,7 +8,7 @@ use super::{
     snapshots, survey,
 };
 use crate::workers::Workers;
-use mainstay_drivers::{progress::Progress, storage::LOG};
+use mainstay_drivers::{progress::Progress, storage::WAL_KIND};
 use mainstay_model::{Result, Time};
 use rustic_core::{FileType, Id};
 use std::{collections::HashSet, time::Duration};
@@ -37,7 +37,7 @@ pub fn lock(repo: &Repo, snapshot: &str, keep: Duration) -> Result<Option<Time>>
         Ok(packs.chain(files.into_iter().map(|id| (FileType::Index, id))).collect())
     };
     // A part of the archive is locked every hour, and the small index files name its packs.
-    let is_log = found.label.as_ref().is_some_and(|label| label.kind == LOG);
+    let is_log = found.label.as_ref().is_some_and(|label| label.kind == WAL_KIND);
     let recent: Option<Result<Vec<(FileType, Id)>>> = is_log.then(|| needed(Scope::SmallFiles));
     let mut work = recent.filter(Result::is_ok).unwrap_or_else(|| needed(Scope::Named))?;
     for kind in [FileType::Key, FileType::Config] {

@@ -5,16 +5,16 @@ use super::{
     keys,
     lock_file::Owner,
     repo::{Clock, PACK_BYTES, Repo},
+    repo_state::RepoState,
     seal::Seal,
-    site::Site,
 };
 use crate::{
-    place::{Object, Objects},
-    repository::Way,
+    backends::{Object, Objects},
+    repository::OpenMode,
 };
 use bytesize::ByteSize;
 use mainstay_drivers::{engine::Chunking, storage::RepositoryKeys};
-use mainstay_model::{Error, ErrorCode, Kind, Result, Secret};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result, Secret};
 use rustic_core::{
     ConfigOptions, Credentials, FileType, Id, KeyOptions, OpenStatus, Repository,
     RepositoryBackends, RusticError,
@@ -26,11 +26,11 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 const STALE: Duration = Duration::from_secs(24 * 3600);
 
 /// How a repository is opened; `keep_delete` is how long unused packs are kept.
-pub struct Opening {
+pub struct OpenParameters {
     pub objects: Arc<dyn Objects>,
     pub keys: RepositoryKeys,
     pub chunking: Chunking,
-    pub site: Arc<Site>,
+    pub site: Arc<RepoState>,
     pub keep_delete: Duration,
     pub owner: Owner,
     /// How long space that is not needed any more waits for others to be done with the repository;
@@ -41,15 +41,15 @@ pub struct Opening {
     pub clock: Clock,
 }
 
-struct Unlocked {
+struct UnlockedRepo {
     master: MasterKey,
     config: ConfigFile,
     key_file: Option<Id>,
 }
 
-impl From<Repository<OpenStatus>> for Unlocked {
+impl From<Repository<OpenStatus>> for UnlockedRepo {
     fn from(library: Repository<OpenStatus>) -> Self {
-        Unlocked {
+        UnlockedRepo {
             master: library.key(),
             config: library.config().clone(),
             key_file: library.key_id().map(|id| id.into_inner()),
@@ -57,26 +57,27 @@ impl From<Repository<OpenStatus>> for Unlocked {
     }
 }
 
-impl Opening {
+impl OpenParameters {
     pub fn exists(objects: &dyn Objects) -> Result<bool> {
         Ok(!objects.list(FileType::Config)?.is_empty())
     }
 
     /// Opens what is there, or makes it. Blocks for the key derivation.
-    pub fn run(mut self, way: Way) -> Result<Repo> {
+    pub fn run(mut self, way: OpenMode) -> Result<Repo> {
         let keys = self.keys.clone();
         let backends = Backend::plain(&self.objects);
-        let Unlocked { master, config, key_file } = match Self::exists(self.objects.as_ref())? {
+        let UnlockedRepo { master, config, key_file } = match Self::exists(self.objects.as_ref())? {
             true => self
                 .open(&backends)
-                .map(Unlocked::from)
+                .map(UnlockedRepo::from)
                 .or_else(|e| self.open_damaged(&backends, way, e))?,
-            false if way == Way::OrNew => self.create(&backends)?.into(),
+            false if way == OpenMode::OrNew => self.create(&backends)?.into(),
             false => return Err(Error::not_found("repository", &self.objects.location())),
         };
         let seal = Seal::new(master);
         let opened = (seal.fingerprint(self.keys.own.reveal()), key_file);
-        let Opening { objects, scratch, state_dir, clock, site, keep_delete, owner, .. } = self;
+        let OpenParameters { objects, scratch, state_dir, clock, site, keep_delete, owner, .. } =
+            self;
         let repo = Repo {
             objects,
             seal,
@@ -90,7 +91,7 @@ impl Opening {
             opened,
             reads: Arc::default(),
         };
-        if way != Way::AsItIs {
+        if way != OpenMode::AsItIs {
             keys::ensure(&repo, &keys, false)?;
             repo.set_aside();
         }
@@ -124,12 +125,12 @@ impl Opening {
     fn open_damaged(
         &self,
         backends: &RepositoryBackends,
-        way: Way,
+        way: OpenMode,
         refusal: Error,
-    ) -> Result<Unlocked> {
+    ) -> Result<UnlockedRepo> {
         let objects = self.objects.as_ref();
         let location = self.objects.location();
-        if refusal.kind != Kind::Integrity
+        if refusal.kind != ErrorKind::Integrity
             && (refusal.code != ErrorCode::WrongKey || keys::damaged(objects)?.is_empty())
         {
             return Err(refusal);
@@ -147,14 +148,14 @@ impl Opening {
         };
         let seal = Seal::new(master.clone());
         if let Ok(plain) = seal.open_object(&objects.read(FileType::Config, &Id::default())?) {
-            return Ok(Unlocked {
+            return Ok(UnlockedRepo {
                 master,
                 config: serde_json::from_slice(&plain).map_err(|_| refusal)?,
                 key_file: None,
             });
         }
-        if way == Way::AsItIs {
-            return Ok(Unlocked { master, config: ConfigFile::default(), key_file: None });
+        if way == OpenMode::AsItIs {
+            return Ok(UnlockedRepo { master, config: ConfigFile::default(), key_file: None });
         }
         let index_files = objects.list(FileType::Index)?;
         let opens = |file: &Object| {
@@ -167,7 +168,7 @@ impl Opening {
         }
         tracing::warn!("replacing the damaged config of the repository at {location}");
         objects.remove(FileType::Config, &Id::default())?;
-        self.write_config(backends, master).map(Unlocked::from)
+        self.write_config(backends, master).map(UnlockedRepo::from)
     }
 
     fn wrong_key(&self) -> Error {

@@ -32,14 +32,14 @@ const FAR_UPLOADS: usize = 4;
 
 /// The objects that one backup wrote, with their sizes.
 #[derive(Default, Clone)]
-pub struct Written {
+pub struct WrittenObjects {
     pub packs: Vec<(Id, u64)>,
     pub indexes: Vec<(Id, u64)>,
     /// The packs that an index file names, or may name because the reply to its write was lost.
     named: HashSet<Id>,
 }
 
-impl Written {
+impl WrittenObjects {
     pub fn bytes(&self) -> u64 {
         self.packs.iter().chain(&self.indexes).map(|(_, size)| size).sum()
     }
@@ -49,7 +49,7 @@ impl Written {
 pub struct Uploader {
     repo: Repo,
     tally: Arc<Tally>,
-    written: Mutex<Written>,
+    written: Mutex<WrittenObjects>,
     under_way: AtomicUsize,
 }
 
@@ -67,7 +67,7 @@ impl Uploader {
         self.under_way.load(Ordering::Relaxed) > 0
     }
 
-    pub fn written(&self) -> MutexGuard<'_, Written> {
+    pub fn written(&self) -> MutexGuard<'_, WrittenObjects> {
         self.written.lock()
     }
 

@@ -9,10 +9,10 @@
 
 use super::{
     blobs::Blobs,
-    index::{Index, Pack, Scope, Standing},
+    index::{Index, Pack, PackHealth, Scope},
     index_files::{IndexWriter, SMALL},
     index_format::IndexPack,
-    needs::Needs,
+    needed_blobs::NeededBlobs,
     packer::{Packer, Uploader},
     put,
     repo::{PACK_BYTES, Repo},
@@ -22,7 +22,7 @@ use super::{
 };
 use crate::source::Tally;
 use mainstay_drivers::progress::Progress;
-use mainstay_model::{Error, Kind, Result};
+use mainstay_model::{Error, ErrorKind, Result};
 use rustic_core::{FileType, Id, repofile::BlobType};
 use std::{
     collections::HashSet,
@@ -39,14 +39,14 @@ const UNUSED_SHARE: u64 = 20;
 /// Small packs are joined when there are more than this.
 const SMALL_PACKS: usize = 20;
 
-pub struct Pruned {
+pub struct PruneReport {
     pub freed: u64,
     /// Why all data was kept.
     pub doubt: Option<Error>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum PackAction {
     /// The index names it as being in use.
     Keep,
     /// Its entry stays as it is, if it has one.
@@ -61,7 +61,7 @@ struct Prune<'a> {
     repo: &'a Repo,
     lock: Lock,
     blobs: Blobs,
-    needs: Needs,
+    needs: NeededBlobs,
     /// The packs of the archive's current part, and the index files that were written during this
     /// prune.
     pinned: HashSet<Id>,
@@ -70,14 +70,14 @@ struct Prune<'a> {
     progress: &'a Progress,
 }
 
-pub fn prune(repo: &Repo, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<Pruned> {
+pub fn prune(repo: &Repo, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<PruneReport> {
     let _one = repo.site.index_files.lock();
     let lock = Lock::take(repo, true, |by| Err(repository_lock::locked(repo, by)))?;
     let tally = Tally::new(progress, abandoned);
     // In this order: a part that is published in between has its packs in one of the two.
     let uploads = repo.site.uploads.watch();
     let mut pinned = repo.site.archive.lock().packs();
-    progress.say("finding the data that is still needed");
+    progress.start_phase("finding the data that is still needed");
     let records = snapshots::all(repo)?;
     let blobs = Blobs::new(repo, Index::read(repo, Scope::Everything)?);
     pinned.extend(
@@ -89,19 +89,19 @@ pub fn prune(repo: &Repo, progress: &Progress, abandoned: Arc<AtomicBool>) -> Re
             .chain(blobs.index.files.keys().copied())
             .filter(|id| uploads.has(id)),
     );
-    let needs = Needs::find(&blobs, &records, progress, &tally)?;
+    let needs = NeededBlobs::find(&blobs, &records, progress, &tally)?;
     let mut prune = Prune { repo, lock, blobs, needs, pinned, emptied: HashSet::new(), progress };
     let free = repo.objects.free().ok().flatten();
     let repacked = prune.repack(free, &tally);
-    let is_full = repacked.as_ref().is_err_and(|e| e.kind == Kind::NoSpace);
+    let is_full = repacked.as_ref().is_err_and(|e| e.kind == ErrorKind::NoSpace);
     let added = if is_full { 0 } else { repacked? };
     let deleted = match prune.apply(is_full || free.is_some_and(|free| free < LITTLE)) {
-        Err(e) if e.kind == Kind::NoSpace => prune.apply(true)?,
+        Err(e) if e.kind == ErrorKind::NoSpace => prune.apply(true)?,
         deleted => deleted?,
     };
     repo.set_aside();
     *repo.site.pruned_at.lock() = Some(repo.now());
-    Ok(Pruned { freed: deleted.saturating_sub(added), doubt: prune.needs.doubt })
+    Ok(PruneReport { freed: deleted.saturating_sub(added), doubt: prune.needs.doubt })
 }
 
 impl Prune<'_> {
@@ -145,8 +145,8 @@ impl Prune<'_> {
     /// Returns the bytes that were written.
     fn repack(&mut self, free: Option<u64>, tally: &Arc<Tally>) -> Result<u64> {
         let candidates = self.candidates(free);
-        self.progress.say("rewriting packs");
-        self.progress.total(candidates.iter().map(|n| self.needs.bytes[*n]).sum());
+        self.progress.start_phase("rewriting packs");
+        self.progress.set_total(candidates.iter().map(|n| self.needs.bytes[*n]).sum());
         let uploader = Uploader::new(self.repo, tally);
         let copy_all = || {
             let mut packer = Packer::new(self.repo, &uploader)?;
@@ -202,7 +202,7 @@ impl Prune<'_> {
         Ok(is_complete)
     }
 
-    fn fate(&self, number: usize, at_once: bool) -> Fate {
+    fn fate(&self, number: usize, at_once: bool) -> PackAction {
         let pack = &self.blobs.index.packs[number];
         let is_needed = self.needs.bytes[number] > 0 && !self.emptied.contains(&number);
         let age = pack.time.map(|marked| self.repo.now().duration_since(marked));
@@ -211,28 +211,28 @@ impl Prune<'_> {
         let may_have_lost_data =
             pack.rows.is_empty() && (self.needs.has_lost || self.needs.doubt.is_some());
         match pack.standing {
-            Standing::Missing => Fate::Forget,
+            PackHealth::Missing => PackAction::Forget,
             _ if is_needed
                 || self.pinned.contains(&pack.id)
                     && !pack.rows.is_empty()
                     && !self.is_damaged(pack) =>
             {
-                Fate::Keep
+                PackAction::Keep
             }
-            _ if may_have_lost_data => Fate::Leave,
-            _ if at_once || pack.is_marked && is_due => Fate::Delete,
-            _ if pack.is_marked && age.is_some() => Fate::Leave,
-            _ => Fate::Mark,
+            _ if may_have_lost_data => PackAction::Leave,
+            _ if at_once || pack.is_marked && is_due => PackAction::Delete,
+            _ if pack.is_marked && age.is_some() => PackAction::Leave,
+            _ => PackAction::Mark,
         }
     }
 
     /// Rewrites the index and deletes packs. Returns their size.
     fn apply(&self, at_once: bool) -> Result<u64> {
-        self.progress.say("deleting unused data");
+        self.progress.start_phase("deleting unused data");
         let index = &self.blobs.index;
-        let fates: Vec<Fate> =
+        let fates: Vec<PackAction> =
             (0..index.packs.len()).map(|number| self.fate(number, at_once)).collect();
-        let with_fate = |wanted: Fate| {
+        let with_fate = |wanted: PackAction| {
             index
                 .packs
                 .iter()
@@ -240,15 +240,15 @@ impl Prune<'_> {
                 .filter(move |(_, fate)| **fate == wanted)
                 .map(|(pack, _)| pack)
         };
-        let doomed: Vec<Id> = with_fate(Fate::Delete).map(|pack| pack.id).collect();
+        let doomed: Vec<Id> = with_fate(PackAction::Delete).map(|pack| pack.id).collect();
         let mut locked = None;
         match self.rewrite_index(&fates) {
             // Without room for an index file, the packs have to go first. Until the index is
             // rewritten, `restic check` misses them.
-            Err(e) if e.kind == Kind::NoSpace && at_once => {
+            Err(e) if e.kind == ErrorKind::NoSpace && at_once => {
                 locked = Some(self.remove(FileType::Pack, &doomed)?);
                 match self.rewrite_index(&fates) {
-                    Err(e) if e.kind == Kind::NoSpace => tracing::warn!(
+                    Err(e) if e.kind == ErrorKind::NoSpace => tracing::warn!(
                         "the index can only be reduced when there is free space: {e}"
                     ),
                     done => done?,
@@ -258,23 +258,24 @@ impl Prune<'_> {
         }
         let locked: HashSet<Id> =
             locked.map_or_else(|| self.remove(FileType::Pack, &doomed), Ok)?.into_iter().collect();
-        let deleted = || with_fate(Fate::Delete).filter(|pack| !locked.contains(&pack.id));
+        let deleted = || with_fate(PackAction::Delete).filter(|pack| !locked.contains(&pack.id));
         let gone: HashSet<Id> =
-            deleted().chain(with_fate(Fate::Forget)).map(|pack| pack.id).collect();
+            deleted().chain(with_fate(PackAction::Forget)).map(|pack| pack.id).collect();
         let known = self.repo.load_damage()?;
         known.intersection(&gone).for_each(|pack| self.repo.clear_damage(pack));
         self.repo.site.damage.lock().retain(|pack| !gone.contains(pack));
-        if with_fate(Fate::Forget).any(|pack| self.pinned.contains(&pack.id)) {
+        if with_fate(PackAction::Forget).any(|pack| self.pinned.contains(&pack.id)) {
             self.repo.site.archive.lock().doubt();
         }
         Ok(deleted().map(|pack| pack.size).sum())
     }
 
     /// Replaces the files that are small, damaged or out of date.
-    fn rewrite_index(&self, fates: &[Fate]) -> Result<()> {
+    fn rewrite_index(&self, fates: &[PackAction]) -> Result<()> {
         let index = &self.blobs.index;
-        let is_unchanged = |pack: &Pack, fate: Fate| {
-            fate == Fate::Leave || fate == Fate::Keep && pack.file.is_some() && !pack.is_marked
+        let is_unchanged = |pack: &Pack, fate: PackAction| {
+            fate == PackAction::Leave
+                || fate == PackAction::Keep && pack.file.is_some() && !pack.is_marked
         };
         let changed: Vec<&Pack> = index
             .packs
@@ -306,13 +307,13 @@ impl Prune<'_> {
             .filter(|(pack, _)| pack.file.is_none_or(|file| files.contains(&file)))
         {
             match fate {
-                Fate::Keep => writer.add(index.entry(pack)?, false)?,
-                Fate::Leave if pack.file.is_some() => {
+                PackAction::Keep => writer.add(index.entry(pack)?, false)?,
+                PackAction::Leave if pack.file.is_some() => {
                     writer.add(index.entry(pack)?, pack.is_marked)?
                 }
-                Fate::Mark => writer
+                PackAction::Mark => writer
                     .add(IndexPack { time: Some(self.repo.now()), ..index.entry(pack)? }, true)?,
-                Fate::Leave | Fate::Delete | Fate::Forget => {}
+                PackAction::Leave | PackAction::Delete | PackAction::Forget => {}
             }
         }
         writer.flush()?;

@@ -7,32 +7,34 @@
 
 use super::{
     archive::Archiver,
-    assemble::{Assembler, Listed},
+    assemble::{Assembler, ReadEntry},
     backend::unwrapped,
     base::LOST,
     blobs::Blobs,
     checked_read::read_object,
-    feed::Feed,
+    feed::SourceFeed,
     index_format::IndexFile,
     merge, nodes,
-    packer::{Packer, Uploader, Written},
+    packer::{Packer, Uploader, WrittenObjects},
     repo::Repo,
     repository_lock::{self, Lock},
     snapshots,
     spool::Spool,
-    survey::{self, Survey},
+    survey::{self, SnapshotStats},
     traffic,
-    verify::{self, Reading},
+    verify::{self, VerifyProgress},
 };
 use crate::{
     record::{self, Record},
-    source::{Pending, Tally, admit_label},
+    source::{Tally, UnopenedFile, admit_label},
 };
 use mainstay_drivers::{
     progress::Progress,
-    storage::{Depth, EntryKind, Keep, SnapshotLabel, Source, Stored},
+    storage::{
+        BaseReuse, ScrubDepth, SnapshotLabel, SnapshotSource, SourceEntryKind, StoredSnapshot,
+    },
 };
-use mainstay_model::{Error, ErrorCode, Kind, Result, Time, backup::Check, text::count};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result, Time, backup::Check, text::pluralize};
 use rustic_core::{
     FileType, Id, SnapshotOptions,
     jiff::{Timestamp, tz::TimeZone},
@@ -47,11 +49,11 @@ use std::{
 };
 
 /// How long another process may delay a backup.
-const LOCK_PATIENCE: Duration = Duration::from_secs(3600);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(3600);
 const LOCK_LOOK: Duration = Duration::from_secs(2);
 
 /// All of a snapshot but its record.
-pub struct Contents {
+pub struct SnapshotContents {
     snapshot: SnapshotFile,
     record: Record,
     /// The IDs of the chunks that were read.
@@ -63,10 +65,10 @@ pub struct Contents {
 pub fn put(
     repo: &Repo,
     label: &SnapshotLabel,
-    source: Box<dyn Source>,
+    source: Box<dyn SnapshotSource>,
     progress: &Progress,
     abandoned: Arc<AtomicBool>,
-) -> Result<Stored> {
+) -> Result<StoredSnapshot> {
     admit_label(label)?;
     let earlier = snapshots::ids_in(repo)?;
     if let Some(stored) = find_published(repo, label, earlier.clone())? {
@@ -107,8 +109,8 @@ fn open_mended(repo: &Repo, progress: &Progress) -> Result<(Blobs, String)> {
         return Ok((blobs, String::new()));
     }
     drop(blobs);
-    progress.say("rebuilding a damaged index file");
-    let rebuilt = count(merge::rebuild(repo)?, "damaged index file");
+    progress.start_phase("rebuilding a damaged index file");
+    let rebuilt = pluralize(merge::rebuild(repo)?, "damaged index file");
     Ok((Blobs::open(repo)?, format!("; {rebuilt} had to be rebuilt, so check the storage")))
 }
 
@@ -117,11 +119,11 @@ pub fn locked(repo: &Repo, progress: &Progress, tally: &Tally) -> Result<Lock> {
     let begun = Instant::now();
     Lock::take(repo, false, |by| {
         tally.verdict()?;
-        if begun.elapsed() >= LOCK_PATIENCE {
+        if begun.elapsed() >= LOCK_TIMEOUT {
             return Err(repository_lock::locked(repo, by));
         }
         // Said anew each minute: who says nothing for long is taken to hang.
-        progress.say(&format!(
+        progress.start_phase(&format!(
             "waiting for {by}, which has locked the repository, for {} min",
             begun.elapsed().as_secs() / 60
         ));
@@ -144,64 +146,65 @@ pub fn store(
     blobs: Arc<Blobs>,
     mut packer: Packer,
     label: &SnapshotLabel,
-    mut source: Box<dyn Source>,
+    mut source: Box<dyn SnapshotSource>,
     progress: &Progress,
     tally: &Arc<Tally>,
-) -> Result<Contents> {
-    progress.say("reading");
-    progress.total(source.expected_bytes().unwrap_or(0));
+) -> Result<SnapshotContents> {
+    progress.start_phase("reading");
+    progress.set_total(source.expected_bytes().unwrap_or(0));
     let mut snapshot = blank(label)?;
     let write = || {
         let lost = |e: Error| {
             Error::failed(LOST, format!("the previous backup is missing: {}", e.message))
         };
         let base = source
-            .base()
+            .base_snapshot()
             .map(|id| snapshots::get(&blobs.repo, id).map(|found| found.file.tree))
             .transpose()
             .map_err(lost)?;
         let archiver = Archiver::new(&blobs.repo, &blobs, &mut packer)?;
-        let is_chunked = source.deduplicate(blobs.clone());
-        let feed = Feed::start(source, label.clone(), tally)?;
+        let is_chunked = source.offer_chunk_index(blobs.clone());
+        let feed = SourceFeed::start(source, label.clone(), tally)?;
         let read =
             read_files(&feed, archiver, is_chunked, tally).inspect_err(|e| tally.fail(e.clone()));
         let record = feed.finish()?;
         let (listed, chunks) = read?;
-        progress.say("writing the list of files");
-        progress.total(tally.bytes());
+        progress.start_phase("writing the list of files");
+        progress.set_total(tally.bytes());
         let listed = listed.into_iter().peekable();
         snapshot.tree =
             Assembler { blobs: &blobs, packer: &mut packer, ids: &chunks, listed, progress }
                 .tree(Path::new(""), base)?;
-        progress.say("uploading and reading back the last packs");
-        Ok(Contents { snapshot, record, chunks, index_files: packer.finish()? })
+        progress.start_phase("uploading and reading back the last packs");
+        Ok(SnapshotContents { snapshot, record, chunks, index_files: packer.finish()? })
     };
     write().or_else(|e| tally.verdict().and(Err(e)))
 }
 
 /// Returns the entries, and the IDs of their chunks.
 fn read_files(
-    feed: &Feed,
+    feed: &SourceFeed,
     mut archiver: Archiver,
     is_chunked: bool,
     tally: &Tally,
-) -> Result<(Vec<Listed>, Spool)> {
+) -> Result<(Vec<ReadEntry>, Spool)> {
     let mut listed = vec![];
     while let Some((entry, ticket)) = feed.next() {
         let mut node = nodes::node(&entry);
         let path = entry.path;
-        let EntryKind::File { size, may_vanish, open, keep } = entry.kind else {
+        let SourceEntryKind::File { size, may_vanish, open, reuse } = entry.kind else {
             if node.is_symlink() {
                 tally.count_link();
             }
-            listed.push(Listed::without_content(path, node));
+            listed.push(ReadEntry::without_content(path, node));
             continue;
         };
         let no_size = || Error::failed(ErrorCode::SourceInvalid, "an unchanged file has no size");
-        let kept_size = (keep != Keep::Nothing).then(|| size.ok_or_else(no_size)).transpose()?;
-        let kept = keep.bytes(kept_size.unwrap_or(0));
+        let kept_size =
+            (reuse != BaseReuse::Nothing).then(|| size.ok_or_else(no_size)).transpose()?;
+        let kept = reuse.reused_bytes(kept_size.unwrap_or(0));
         if let Some(mut reader) =
-            (Pending { path: path.clone(), may_vanish, open, kept, ticket }).open()?
+            (UnopenedFile { path: path.clone(), may_vanish, open, kept, ticket }).open()?
         {
             // Our own record does not come from the source.
             let has_heads = is_chunked && path != Path::new(record::NAME);
@@ -213,7 +216,7 @@ fn read_files(
             // Before the reader is dropped, which would else be the first error.
             let (read, fresh) = archived.inspect_err(|e| tally.fail(e.clone()))?;
             node.meta.size = kept_size.unwrap_or(read);
-            listed.push(Listed { path, node, fresh, keep });
+            listed.push(ReadEntry { path, node, fresh, keep: reuse });
         }
     }
     tally.verdict()?;
@@ -237,7 +240,7 @@ fn blank(label: &SnapshotLabel) -> Result<SnapshotFile> {
 }
 
 /// What the trees hold must be what was read, our own file included.
-fn compare(survey: &Survey, tally: &Tally) -> Result<()> {
+fn compare(survey: &SnapshotStats, tally: &Tally) -> Result<()> {
     let read = (tally.files(), tally.links(), tally.bytes());
     let stored = (survey.files, survey.links, survey.bytes);
     if read == stored {
@@ -254,13 +257,13 @@ fn compare(survey: &Survey, tally: &Tally) -> Result<()> {
 /// that it uses.
 fn check(
     repo: &Repo,
-    contents: &Contents,
-    written: &Written,
+    contents: &SnapshotContents,
+    written: &WrittenObjects,
     progress: &Progress,
     tally: &Tally,
 ) -> Result<String> {
-    progress.say("verifying");
-    progress.total(tally.bytes());
+    progress.start_phase("verifying");
+    progress.set_total(tally.bytes());
     let blobs = Blobs::open(repo)?;
     let survey = survey::take(&blobs, &contents.snapshot.tree, progress)?;
     compare(&survey, tally)?;
@@ -273,19 +276,25 @@ fn check(
         }
         older.iter().copied().filter(|id| damage.doubts(id)).collect()
     };
-    let mut reading = Reading::default();
+    let mut reading = VerifyProgress::default();
     // Where one pack was damaged, others may be.
     if !doubted.is_empty() {
-        progress.say("reading older packs, as this storage had damage");
+        progress.start_phase("reading older packs, as this storage had damage");
     }
     let is_good = doubted.is_empty()
-        || reading.read(&blobs, |pack| doubted.contains(&pack.id), Depth::Data, progress, tally)?;
+        || reading.read(
+            &blobs,
+            |pack| doubted.contains(&pack.id),
+            ScrubDepth::Data,
+            progress,
+            tally,
+        )?;
     if !is_good || survey.packs.keys().any(|id| repo.site.damage.lock().has(id)) {
         // The error is transient: the next attempt stores that data again.
         let why = reading.first_damage.map_or("a pack could not be read".into(), |e| e.message);
         return Err(Error::unavailable(LOST, format!("this backup would use damaged data: {why}")));
     }
-    let used = format!("; it also uses {}, checked by size", count(older.len(), "older pack"));
+    let used = format!("; it also uses {}, checked by size", pluralize(older.len(), "older pack"));
     Ok(match (older.len(), doubted.len()) {
         (0, _) => String::new(),
         (_, 0) => used,
@@ -294,9 +303,9 @@ fn check(
 }
 
 /// The content of older packs is what `verify` with depth `Data` reads.
-pub fn read_back(written: &Written, more: &str) -> Check {
-    let packs = count(written.packs.len(), "pack");
-    let files = count(written.indexes.len(), "index file");
+pub fn read_back(written: &WrittenObjects, more: &str) -> Check {
+    let packs = pluralize(written.packs.len(), "pack");
+    let files = pluralize(written.indexes.len(), "index file");
     Check::new(
         "read_back",
         true,
@@ -310,12 +319,12 @@ pub fn read_back(written: &Written, more: &str) -> Check {
 /// Writes the record, the one step that makes the backup exist, and reads it again.
 pub fn write_record(
     repo: &Repo,
-    contents: Contents,
-    written: &Written,
+    contents: SnapshotContents,
+    written: &WrittenObjects,
     tally: &Tally,
     read_back: Check,
-) -> Result<(Id, Stored)> {
-    let Contents { mut snapshot, record, .. } = contents;
+) -> Result<(Id, StoredSnapshot)> {
+    let SnapshotContents { mut snapshot, record, .. } = contents;
     let verified_at = (repo.clock)();
     if let Some(summary) = &mut snapshot.summary {
         summary.data_added_packed = written.bytes();
@@ -344,10 +353,10 @@ fn stored(
     added_bytes: u64,
     verified_at: Time,
     read_back: Check,
-) -> Stored {
+) -> StoredSnapshot {
     let Record { facts, data_bytes, files, mut checks, .. } = record;
     checks.push(read_back);
-    Stored {
+    StoredSnapshot {
         snapshot: snapshot.to_hex().to_string(),
         facts,
         data_bytes,
@@ -364,7 +373,7 @@ pub fn find_published(
     repo: &Repo,
     label: &SnapshotLabel,
     candidates: Vec<Id>,
-) -> Result<Option<Stored>> {
+) -> Result<Option<StoredSnapshot>> {
     if candidates.is_empty() {
         return Ok(None);
     }
@@ -375,7 +384,7 @@ pub fn find_published(
     };
     let mut blobs = Blobs::open(repo)?;
     match verify::structure(&mut blobs, &found, &Progress::default()) {
-        Err(e) if e.kind == Kind::Integrity => {
+        Err(e) if e.kind == ErrorKind::Integrity => {
             return repo.objects.remove(FileType::Snapshot, &found.id).map(|()| None);
         }
         checked => drop(checked?),

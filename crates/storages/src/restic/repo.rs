@@ -1,9 +1,9 @@
 //! An opened repository: its objects, its key, and what its users share.
 
-use super::{lock_file::Owner, seal::Seal, site::Site};
-use crate::{place::Objects, workers::processors};
+use super::{lock_file::Owner, repo_state::RepoState, seal::Seal};
+use crate::{backends::Objects, workers::processors};
 use jiff::Timestamp;
-use mainstay_model::{Kind, Result, Time};
+use mainstay_model::{ErrorKind, Result, Time};
 use rustic_core::{Id, repofile::ConfigFile};
 use std::{
     path::PathBuf,
@@ -32,7 +32,7 @@ pub(crate) struct Repo {
     /// Where damage is noted that the storage does not let us note.
     pub state_dir: Option<PathBuf>,
     pub clock: Clock,
-    pub site: Arc<Site>,
+    pub site: Arc<RepoState>,
     pub keep_delete: Duration,
     pub owner: Owner,
     /// The fingerprint of the password it was opened with, and its key file.
@@ -67,7 +67,7 @@ impl Repo {
     /// Does small work that frees space, or adds a key, even if the disk is full.
     pub fn with_reserve<T>(&self, work: impl Fn() -> Result<T>) -> Result<T> {
         match work() {
-            Err(e) if e.kind == Kind::NoSpace && self.objects.give_reserve()? => work(),
+            Err(e) if e.kind == ErrorKind::NoSpace && self.objects.give_reserve()? => work(),
             done => done,
         }
     }

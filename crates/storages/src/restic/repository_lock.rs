@@ -10,15 +10,15 @@
 //! signal to see whether it is alive.
 
 use super::{
-    lock_file::{LockFile, Owner, STALE, Standing, host},
+    lock_file::{LockFile, LockStatus, Owner, STALE, host},
     repo::Repo,
+    repo_state::RepoState,
     seal::{Seal, name_of},
-    site::Site,
 };
-use crate::place::{LOCKS, Object, Objects};
+use crate::backends::{LOCKS, Object, Objects};
 use jiff::{SignedDuration, Timestamp};
 use mainstay_drivers::storage::refuses_deletion;
-use mainstay_model::{Error, ErrorCode, Kind, Result};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use parking_lot::{Condvar, Mutex};
 use rustic_core::Id;
 use std::{
@@ -55,8 +55,8 @@ fn in_the_way(repo: &Repo, exclusive: bool) -> Result<Option<String>> {
         }
         let Some(file) = read(repo, &object)? else { continue };
         match file.standing(&repo.owner, &host, now, lives) {
-            Standing::Left => drop(repo.objects.remove_in(LOCKS, &object.id)),
-            Standing::Holds if exclusive || file.exclusive => return Ok(Some(file.whose())),
+            LockStatus::Left => drop(repo.objects.remove_in(LOCKS, &object.id)),
+            LockStatus::Holds if exclusive || file.exclusive => return Ok(Some(file.whose())),
             _ => {}
         }
     }
@@ -96,15 +96,15 @@ pub fn locked(repo: &Repo, by: &str) -> Error {
 
 /// A lock that is held, and kept alive, until it is dropped.
 pub struct Lock {
-    shared: Arc<Shared>,
+    shared: Arc<LockShared>,
     keeper: Option<JoinHandle<()>>,
 }
 
-struct Shared {
+struct LockShared {
     objects: Arc<dyn Objects>,
     seal: Seal,
     owner: Owner,
-    site: Arc<Site>,
+    site: Arc<RepoState>,
     exclusive: bool,
     state: Mutex<State>,
     over: Condvar,
@@ -147,8 +147,15 @@ impl Lock {
         let owner = repo.owner.clone();
         let site = repo.site.clone();
         let state = Mutex::new(State { written: Timestamp::now(), ..State::default() });
-        let shared =
-            Arc::new(Shared { objects, seal, owner, site, exclusive, state, over: Condvar::new() });
+        let shared = Arc::new(LockShared {
+            objects,
+            seal,
+            owner,
+            site,
+            exclusive,
+            state,
+            over: Condvar::new(),
+        });
         if repo.site.keeps_locks.load(Ordering::Relaxed) {
             return Ok(Lock { shared, keeper: None });
         }
@@ -156,7 +163,7 @@ impl Lock {
         let written = if exclusive { repo.with_reserve(|| shared.renew()) } else { shared.renew() };
         match written {
             // If there is no space for a lock file, other processes cannot write either.
-            Err(e) if e.kind == Kind::NoSpace && exclusive => {
+            Err(e) if e.kind == ErrorKind::NoSpace && exclusive => {
                 return Ok(Lock { shared, keeper: None });
             }
             done => done?,
@@ -179,7 +186,7 @@ fn is_old(written: Timestamp) -> bool {
     Timestamp::now().duration_since(written) > STALE - SignedDuration::from_mins(1)
 }
 
-impl Shared {
+impl LockShared {
     /// The new one is there before the old one goes.
     fn renew(&self) -> Result<()> {
         let file = LockFile::new(&self.owner, self.exclusive);

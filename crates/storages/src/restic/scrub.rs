@@ -3,18 +3,18 @@
 
 use super::{
     blobs::Blobs,
-    index::Standing,
+    index::PackHealth,
     keys, prune,
     repo::Repo,
     snapshots,
-    verify::{Reading, find_repaired, structure},
+    verify::{VerifyProgress, find_repaired, structure},
 };
 use crate::source::Tally;
 use mainstay_drivers::{
     progress::Progress,
-    storage::{Depth, Scrubbed},
+    storage::{ScrubDepth, ScrubReport},
 };
-use mainstay_model::{Error, Kind, Result};
+use mainstay_model::{Error, ErrorKind, Result};
 use rustic_core::{FileType, Id};
 use std::{
     collections::HashMap,
@@ -24,11 +24,12 @@ use std::{
 pub fn scrub(
     repo: &Repo,
     wanted: &[String],
-    depth: Depth,
+    depth: ScrubDepth,
     progress: &Progress,
     abandoned: Arc<AtomicBool>,
-) -> Result<Scrubbed> {
-    let was_new = depth == Depth::Structure && std::mem::take(&mut repo.site.damage.lock().is_new);
+) -> Result<ScrubReport> {
+    let was_new =
+        depth == ScrubDepth::Structure && std::mem::take(&mut repo.site.damage.lock().is_new);
     check(repo, wanted, depth, progress, &Tally::new(progress, abandoned))
         .inspect_err(|_| repo.site.damage.lock().is_new |= was_new)
 }
@@ -36,36 +37,36 @@ pub fn scrub(
 fn check(
     repo: &Repo,
     wanted: &[String],
-    depth: Depth,
+    depth: ScrubDepth,
     progress: &Progress,
     tally: &Tally,
-) -> Result<Scrubbed> {
-    let mut reading = Reading::default();
+) -> Result<ScrubReport> {
+    let mut reading = VerifyProgress::default();
     let mut blobs = Blobs::open(repo)?;
-    if depth != Depth::Structure {
+    if depth != ScrubDepth::Structure {
         if find_repaired(&blobs, depth, progress)? {
             blobs = Blobs::open(repo)?;
         }
-        progress.say("reading all data");
+        progress.start_phase("reading all data");
         while !reading.read(&blobs, |_| true, depth, progress, tally)? {
             blobs = Blobs::open(repo)?;
         }
     }
-    progress.say("checking the structure of all backups");
+    progress.start_phase("checking the structure of all backups");
     let mut damaged = HashMap::new();
     for snapshot in wanted {
         tally.verdict()?;
         let checked = snapshots::get(repo, snapshot)
             .and_then(|found| structure(&mut blobs, &found, progress));
         match checked {
-            Err(e) if matches!(e.kind, Kind::Integrity | Kind::NotFound) => {
-                drop(damaged.insert(snapshot.clone(), e.message))
+            Err(e) if matches!(e.kind, ErrorKind::Integrity | ErrorKind::NotFound) => {
+                _ = damaged.insert(snapshot.clone(), e.message);
             }
             checked => drop(checked?),
         }
     }
     let is_bad =
-        |id: &Id, standing| standing == Standing::Missing || repo.site.damage.lock().has(id);
+        |id: &Id, standing| standing == PackHealth::Missing || repo.site.damage.lock().has(id);
     let packs = blobs
         .index
         .packs
@@ -73,13 +74,13 @@ fn check(
         .filter(|pack| is_bad(&pack.id, pack.standing))
         .map(|pack| (FileType::Pack, pack.id));
     let index_files = blobs.index.damaged_files.iter().map(|id| (FileType::Index, *id));
-    let small_files = if depth == Depth::Data { damaged_small_files(repo)? } else { vec![] };
+    let small_files = if depth == ScrubDepth::Data { damaged_small_files(repo)? } else { vec![] };
     let damaged_files = packs
         .chain(index_files)
         .chain(small_files)
         .map(|(kind, id)| repo.objects.name(kind, &id))
         .collect();
-    Ok(Scrubbed { bytes: reading.bytes, damaged: damaged.into_iter().collect(), damaged_files })
+    Ok(ScrubReport { bytes: reading.bytes, damaged: damaged.into_iter().collect(), damaged_files })
 }
 
 /// Records, key files and the config.

@@ -217,15 +217,15 @@ pub fn raw(id: &Id) -> BlobId {
 }
 
 /// Hashes and counts what is read from a stream or written to it.
-pub struct Hashing<T> {
+pub struct HashingStream<T> {
     stream: T,
     context: Context,
     length: u64,
 }
 
-impl<T> Hashing<T> {
-    pub fn new(stream: T) -> Hashing<T> {
-        Hashing { stream, context: Context::new(&SHA256), length: 0 }
+impl<T> HashingStream<T> {
+    pub fn new(stream: T) -> HashingStream<T> {
+        HashingStream { stream, context: Context::new(&SHA256), length: 0 }
     }
 
     pub fn len(&self) -> u64 {
@@ -243,13 +243,13 @@ impl<T> Hashing<T> {
     }
 }
 
-impl<T: Read> Read for Hashing<T> {
+impl<T: Read> Read for HashingStream<T> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.stream.read(buffer).map(|read| self.note(&buffer[..read]))
     }
 }
 
-impl<T: Write> Write for Hashing<T> {
+impl<T: Write> Write for HashingStream<T> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.stream.write(bytes).map(|written| self.note(&bytes[..written]))
     }

@@ -7,16 +7,16 @@ use super::{
     seal::Seal,
 };
 use crate::{
-    place::Objects,
+    backends::Objects,
     record::{self, Record},
     workers::Workers,
 };
-use mainstay_drivers::storage::{Listing, Snapshot, SnapshotLabel};
-use mainstay_model::{BackupId, ClusterId, Error, Kind, Result, Time};
+use mainstay_drivers::storage::{Snapshot, SnapshotLabel, SnapshotListing};
+use mainstay_model::{BackupId, ClusterId, Error, ErrorKind, Result, Time};
 use rustic_core::{FileType, Id, repofile::SnapshotFile};
 use std::collections::HashSet;
 
-pub struct Found {
+pub struct FoundSnapshot {
     pub id: Id,
     pub file: SnapshotFile,
     /// `None` for a snapshot that another tool made.
@@ -41,19 +41,19 @@ fn label(file: &SnapshotFile) -> Option<SnapshotLabel> {
     })
 }
 
-fn read(objects: &dyn Objects, seal: &Seal, id: &Id) -> Result<Found> {
+fn read(objects: &dyn Objects, seal: &Seal, id: &Id) -> Result<FoundSnapshot> {
     let sealed = read_object(objects, FileType::Snapshot, id)?;
     let name = || objects.name(FileType::Snapshot, id);
     let plain = seal.open_object(&sealed).map_err(|e| damaged(&name(), &e.message))?;
     let file: SnapshotFile =
         serde_json::from_slice(&plain).map_err(|e| damaged(&name(), &e.to_string()))?;
-    Ok(Found { id: *id, label: label(&file), file })
+    Ok(FoundSnapshot { id: *id, label: label(&file), file })
 }
 
 /// The records that were read.
 #[derive(Default)]
 pub struct Records {
-    pub sound: Vec<Found>,
+    pub sound: Vec<FoundSnapshot>,
     pub damaged: Vec<(Id, Error)>,
 }
 
@@ -77,7 +77,7 @@ pub fn read_all(repo: &Repo, ids: impl IntoIterator<Item = Id>) -> Result<Record
         let there: HashSet<Id> = ids_in(repo)?.into_iter().collect();
         records.damaged.retain(|(id, _)| there.contains(id));
     }
-    match records.damaged.iter().find(|(_, e)| e.kind != Kind::Integrity) {
+    match records.damaged.iter().find(|(_, e)| e.kind != ErrorKind::Integrity) {
         Some((_, unreadable)) => Err(unreadable.clone()),
         None => {
             repo.site.damage.lock().notice(records.damaged.iter().map(|(id, _)| *id));
@@ -96,7 +96,7 @@ pub fn all(repo: &Repo) -> Result<Records> {
 }
 
 /// Ours, oldest first, and the errors of the records that are damaged.
-pub fn list(repo: &Repo) -> Result<Listing> {
+pub fn list(repo: &Repo) -> Result<SnapshotListing> {
     let records = all(repo)?;
     let ours = records.sound.into_iter().filter_map(|found| {
         let label = found.label?;
@@ -107,7 +107,10 @@ pub fn list(repo: &Repo) -> Result<Listing> {
     snapshots.sort_by(|a, b| {
         (a.label.created_at, &a.label.backup).cmp(&(b.label.created_at, &b.label.backup))
     });
-    Ok(Listing { snapshots, damaged: records.damaged.into_iter().map(|(_, e)| e).collect() })
+    Ok(SnapshotListing {
+        snapshots,
+        damaged: records.damaged.into_iter().map(|(_, e)| e).collect(),
+    })
 }
 
 pub fn parse_id(snapshot: &str) -> Result<Id> {
@@ -117,7 +120,7 @@ pub fn parse_id(snapshot: &str) -> Result<Id> {
     }
 }
 
-pub fn get(repo: &Repo, snapshot: &str) -> Result<Found> {
+pub fn get(repo: &Repo, snapshot: &str) -> Result<FoundSnapshot> {
     let id = parse_id(snapshot)?;
     match read(repo.objects.as_ref(), &repo.seal, &id) {
         Err(e) if !e.is_transient() && !ids_in(repo)?.contains(&id) => {
@@ -128,7 +131,7 @@ pub fn get(repo: &Repo, snapshot: &str) -> Result<Found> {
 }
 
 /// Our own file in the snapshot.
-pub fn record(blobs: &Blobs, found: &Found) -> Result<Record> {
+pub fn record(blobs: &Blobs, found: &FoundSnapshot) -> Result<Record> {
     let root = blobs.tree(&found.file.tree)?;
     let (_, content) =
         root.nodes().find(|(node, _)| node.name == record::NAME).ok_or_else(|| {

@@ -14,7 +14,7 @@ use rustic_core::{
 use std::collections::HashMap;
 
 #[derive(Default)]
-pub struct Survey {
+pub struct SnapshotStats {
     pub files: u64,
     pub links: u64,
     pub bytes: u64,
@@ -25,8 +25,8 @@ pub struct Survey {
 
 /// Walks the whole snapshot: every tree is read and hashed, the pieces of every file add up to its
 /// size, and every pack that has any of them is there and as long as the index says.
-pub fn take(blobs: &Blobs, root: &TreeId, progress: &Progress) -> Result<Survey> {
-    let mut survey = Survey::default();
+pub fn take(blobs: &Blobs, root: &TreeId, progress: &Progress) -> Result<SnapshotStats> {
+    let mut survey = SnapshotStats::default();
     survey.tree_bytes += survey.need(blobs, BlobType::Tree, &raw(root))?;
     blobs.walk(root, |path, node, mut content| {
         match node.node_type {
@@ -55,7 +55,7 @@ pub fn take(blobs: &Blobs, root: &TreeId, progress: &Progress) -> Result<Survey>
     Ok(survey)
 }
 
-impl Survey {
+impl SnapshotStats {
     /// Returns the blob's size.
     fn need(&mut self, blobs: &Blobs, kind: BlobType, id: &BlobId) -> Result<u64> {
         let (pack, blob) = blobs.find(kind, id)?;

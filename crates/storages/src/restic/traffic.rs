@@ -26,11 +26,11 @@ pub fn shown<T>(
 ) -> Result<T> {
     let (running, ended) = bounded::<()>(0);
     let start = repo.objects.moved();
-    let mut done = progress.look().done;
+    let mut done = progress.sample().done;
     let mut since = Instant::now();
     let watch = move || {
         while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-            let now = progress.look().done;
+            let now = progress.sample().done;
             let moved = repo.objects.moved().saturating_sub(start);
             if std::mem::replace(&mut done, now) != now {
                 since = Instant::now();

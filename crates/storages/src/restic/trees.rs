@@ -3,7 +3,7 @@
 //! stream, and the IDs lie in a [`Spool`].
 
 use super::{
-    seal::{BlobId, Hashing, LEVEL, NONCE, Seal},
+    seal::{BlobId, HashingStream, LEVEL, NONCE, Seal},
     spool::Spool,
 };
 use mainstay_model::{Error, ErrorCode, Result};
@@ -26,20 +26,20 @@ const BUFFER: usize = 128 << 10;
 
 /// The chunks of one file.
 #[derive(Clone)]
-pub struct Content<'a> {
+pub struct FileChunks<'a> {
     ids: &'a Spool,
     /// Of the spool's bytes.
     unread: Range<u64>,
     block: std::vec::IntoIter<BlobId>,
 }
 
-impl<'a> Content<'a> {
-    pub fn new(ids: &'a Spool, bytes: Range<u64>) -> Content<'a> {
-        Content { ids, unread: bytes, block: vec![].into_iter() }
+impl<'a> FileChunks<'a> {
+    pub fn new(ids: &'a Spool, bytes: Range<u64>) -> FileChunks<'a> {
+        FileChunks { ids, unread: bytes, block: vec![].into_iter() }
     }
 }
 
-impl Iterator for Content<'_> {
+impl Iterator for FileChunks<'_> {
     type Item = Result<BlobId>;
 
     fn next(&mut self) -> Option<Result<BlobId>> {
@@ -69,7 +69,7 @@ impl Tree {
     /// An error unless `json` has the hash `id`.
     pub fn parse(json: impl Read, id: &BlobId, scratch: Option<&Path>) -> Result<Tree> {
         let mut tree = Tree { nodes: vec![], ids: Spool::new(scratch) };
-        let mut json = Hashing::new(json);
+        let mut json = HashingStream::new(json);
         let mut parser =
             serde_json::Deserializer::from_reader(BufReader::with_capacity(BUFFER, &mut json));
         let parsed =
@@ -82,11 +82,11 @@ impl Tree {
         }
     }
 
-    pub fn get(&self, place: usize) -> Option<(&Node, Content<'_>)> {
-        self.nodes.get(place).map(|(node, bytes)| (node, Content::new(&self.ids, bytes.clone())))
+    pub fn get(&self, place: usize) -> Option<(&Node, FileChunks<'_>)> {
+        self.nodes.get(place).map(|(node, bytes)| (node, FileChunks::new(&self.ids, bytes.clone())))
     }
 
-    pub fn nodes(&self) -> impl Iterator<Item = (&Node, Content<'_>)> {
+    pub fn nodes(&self) -> impl Iterator<Item = (&Node, FileChunks<'_>)> {
         (0..).map_while(|place| self.get(place))
     }
 }
@@ -172,7 +172,7 @@ pub struct SealedTree {
 
 /// Nodes have to come in the order of their names, as readers search by them.
 pub struct TreeWriter {
-    json: BufWriter<Hashing<zstd::Encoder<'static, Vec<u8>>>>,
+    json: BufWriter<HashingStream<zstd::Encoder<'static, Vec<u8>>>>,
     has_nodes: bool,
 }
 
@@ -180,7 +180,7 @@ impl TreeWriter {
     pub fn new() -> Result<TreeWriter> {
         let mut json = BufWriter::with_capacity(
             BUFFER,
-            Hashing::new(zstd::Encoder::new(vec![0; NONCE], LEVEL)?),
+            HashingStream::new(zstd::Encoder::new(vec![0; NONCE], LEVEL)?),
         );
         json.write_all(br#"{"nodes":["#)?;
         Ok(TreeWriter { json, has_nodes: false })
@@ -281,7 +281,7 @@ mod tests {
                 Tree::parse(&json[..], &hash(&json), None),
                 serde_json::from_slice::<repofile::Tree>(&json),
             ) {
-                let with_content = |(node, content): (&Node, Content)| {
+                let with_content = |(node, content): (&Node, FileChunks)| {
                     (node.name.clone(), content.map(|id| Id::new(id.unwrap())).collect())
                 };
                 let wanted = theirs.nodes.into_iter().map(|n| {

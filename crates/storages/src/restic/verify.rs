@@ -6,16 +6,16 @@
 use super::{
     blobs::Blobs,
     checked_read::{SLICE, check_object},
-    index::{Index, Pack, Scope, Standing},
+    index::{Index, Pack, PackHealth, Scope},
     index_format::IndexPack,
     repo::Repo,
     seal::name_of,
-    snapshots::{self, Found},
-    survey::{self, Survey},
+    snapshots::{self, FoundSnapshot},
+    survey::{self, SnapshotStats},
 };
 use crate::{source::Tally, workers::Workers};
-use mainstay_drivers::{progress::Progress, storage::Depth};
-use mainstay_model::{Error, Kind, Result};
+use mainstay_drivers::{progress::Progress, storage::ScrubDepth};
+use mainstay_model::{Error, ErrorKind, Result};
 use rustic_core::{FileType, Id, repofile::BlobType};
 use std::{
     collections::HashSet,
@@ -28,33 +28,33 @@ const READERS: usize = 2;
 pub fn verify(
     repo: &Repo,
     snapshot: &str,
-    depth: Depth,
+    depth: ScrubDepth,
     progress: &Progress,
     abandoned: Arc<AtomicBool>,
 ) -> Result<u64> {
     let tally = Tally::new(progress, abandoned);
-    let mut reading = Reading::default();
+    let mut reading = VerifyProgress::default();
     let mut found = snapshots::get(repo, snapshot)?;
     let mut blobs = Blobs::open(repo)?;
-    if depth != Depth::Structure && find_repaired(&blobs, depth, progress)? {
+    if depth != ScrubDepth::Structure && find_repaired(&blobs, depth, progress)? {
         blobs = Blobs::open(repo)?;
     }
     // Another copy of the data in a bad pack may be good. Each round knows more bad packs than the
     // one before.
     loop {
-        progress.say("checking the structure");
+        progress.start_phase("checking the structure");
         let survey = match structure(&mut blobs, &found, progress) {
-            Err(e) if e.kind == Kind::Integrity => {
+            Err(e) if e.kind == ErrorKind::Integrity => {
                 // The snapshot itself may have been deleted and pruned meanwhile.
                 snapshots::get(repo, snapshot)?;
                 return Err(reading.first_damage.unwrap_or(e));
             }
             survey => survey?,
         };
-        if depth == Depth::Structure {
+        if depth == ScrubDepth::Structure {
             return Ok(survey.tree_bytes);
         }
-        progress.say("reading all data");
+        progress.start_phase("reading all data");
         if reading.read(
             &blobs,
             |pack| survey.packs.contains_key(&pack.id),
@@ -71,7 +71,11 @@ pub fn verify(
 
 /// Reads the snapshot's trees and facts. An error unless all that it needs is in sound packs.
 /// `blobs` is replaced if it turns out to be out of date.
-pub fn structure(blobs: &mut Blobs, found: &Found, progress: &Progress) -> Result<Survey> {
+pub fn structure(
+    blobs: &mut Blobs,
+    found: &FoundSnapshot,
+    progress: &Progress,
+) -> Result<SnapshotStats> {
     let attempt = |blobs: &Blobs| {
         let survey = survey::take(blobs, &found.file.tree, progress)?;
         snapshots::record(blobs, found).map(|_| survey)
@@ -90,34 +94,34 @@ pub fn structure(blobs: &mut Blobs, found: &Found, progress: &Progress) -> Resul
     // later. Nothing can be repaired there.
     if repo.objects.is_past()
         && blobs.index.scope != Scope::Everything
-        && survey.as_ref().is_err_and(|e| e.kind == Kind::Integrity)
+        && survey.as_ref().is_err_and(|e| e.kind == ErrorKind::Integrity)
     {
         let mut index = Index::read(repo, Scope::Everything)?;
         index
             .packs
             .iter_mut()
-            .filter(|pack| pack.standing == Standing::Unnamed)
-            .for_each(|pack| pack.standing = Standing::Sound);
+            .filter(|pack| pack.standing == PackHealth::Unnamed)
+            .for_each(|pack| pack.standing = PackHealth::Sound);
         *blobs = Blobs::new(repo, index);
         survey = attempt(blobs);
     }
     survey.inspect_err(|e| {
-        if e.kind == Kind::Integrity {
+        if e.kind == ErrorKind::Integrity {
             repo.site.archive.lock().doubt();
         }
     })
 }
 
 /// A damaged pack may have been put back from elsewhere. Returns whether one was.
-pub fn find_repaired(blobs: &Blobs, depth: Depth, progress: &Progress) -> Result<bool> {
+pub fn find_repaired(blobs: &Blobs, depth: ScrubDepth, progress: &Progress) -> Result<bool> {
     let mut is_any = false;
     for pack in blobs
         .index
         .packs
         .iter()
-        .filter(|pack| pack.standing == Standing::Damaged && depth == Depth::Data)
+        .filter(|pack| pack.standing == PackHealth::Damaged && depth == ScrubDepth::Data)
     {
-        progress.say("reading damaged packs again");
+        progress.start_phase("reading damaged packs again");
         match check_pack(&blobs.repo, &blobs.index.entry(pack)?) {
             Err(e) if e.is_transient() => return Err(e),
             Err(_) => {}
@@ -132,21 +136,21 @@ pub fn find_repaired(blobs: &Blobs, depth: Depth, progress: &Progress) -> Result
 
 /// What one verification has read so far.
 #[derive(Default)]
-pub struct Reading {
+pub struct VerifyProgress {
     good: HashSet<Id>,
     failed: HashSet<Id>,
     pub first_damage: Option<Error>,
     pub bytes: u64,
 }
 
-impl Reading {
+impl VerifyProgress {
     /// Reads the wanted packs whole, and returns whether all were good. It goes on after damage, so
     /// that the next backup builds on none.
     pub fn read(
         &mut self,
         blobs: &Blobs,
         wants: impl Fn(&Pack) -> bool,
-        depth: Depth,
+        depth: ScrubDepth,
         progress: &Progress,
         tally: &Tally,
     ) -> Result<bool> {
@@ -154,14 +158,15 @@ impl Reading {
         let index: &Index = &blobs.index;
         let is_known = |id: &Id| {
             self.good.contains(id)
-                || depth == Depth::Unread && repo.site.damage.lock().was_read_lately(id, repo.now())
+                || depth == ScrubDepth::Unread
+                    && repo.site.damage.lock().was_read_lately(id, repo.now())
         };
         let unread: Vec<&Pack> = index
             .packs
             .iter()
-            .filter(|pack| pack.standing == Standing::Sound && wants(pack) && !is_known(&pack.id))
+            .filter(|pack| pack.standing == PackHealth::Sound && wants(pack) && !is_known(&pack.id))
             .collect();
-        progress.total(unread.iter().map(|pack| pack.size).sum());
+        progress.set_total(unread.iter().map(|pack| pack.size).sum());
         let source = repo.clone();
         let mut readers =
             Workers::new(READERS, READERS, move |pack: &IndexPack| Ok(check_pack(&source, pack)))?;
@@ -197,7 +202,7 @@ impl Reading {
         }
         // The second time, the storage has listed it in between.
         if !self.failed.insert(pack.id) {
-            if e.kind != Kind::Integrity {
+            if e.kind != ErrorKind::Integrity {
                 return Err(e);
             }
             repo.note_damaged(&pack.id);

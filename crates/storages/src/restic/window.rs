@@ -1,7 +1,7 @@
 //! Combines small reads from a remote storage into large ones. A snapshot's trees are adjacent in a
 //! pack, and reading them one by one would take a round trip each.
 
-use crate::place::Objects;
+use crate::backends::Objects;
 use bytes::Bytes;
 use mainstay_model::Result;
 use parking_lot::Mutex;

@@ -1,10 +1,10 @@
 //! Borg repositories against Borg itself, against damage, and against interruption.
 
-mod log;
+mod wal_archive;
 
 use crate::common::{borg::*, *};
 use mainstay_drivers::{engine::Chunking, progress::Progress, storage::*};
-use mainstay_model::{BackupId, Error, Kind, Secret};
+use mainstay_model::{BackupId, Error, ErrorKind, Secret};
 use mainstay_storages::OpenStorages;
 use mainstay_testkit::{eventually, saw};
 use std::{
@@ -138,7 +138,7 @@ async fn no_backup_builds_on_damage_until_it_is_repaired() {
     damage(&bed.url());
     let restarted = storages(bed.dir.path()).open(&bed.reference, true).await.unwrap();
     let error = restarted.put(&label(), data(), &quiet()).await.unwrap_err();
-    assert!(error.kind == Kind::Integrity, "{error:?}");
+    assert!(error.kind == ErrorKind::Integrity, "{error:?}");
     assert!(error.message.contains("borg check --repair --verify-data"), "{error:?}");
     assert_eq!(restarted.list().await.unwrap().len(), 1);
     let mut repair = command("borg");
@@ -153,11 +153,11 @@ async fn no_backup_builds_on_damage_until_it_is_repaired() {
         .unwrap();
     assert!(repaired.status.success(), "{}", text(&repaired));
     let new = restarted.put(&label(), data(), &quiet()).await.unwrap();
-    restarted.verify(&new.snapshot, Depth::Data, &quiet()).await.unwrap();
+    restarted.verify(&new.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     // Borg has put zeroes in place of what it lost.
     assert_eq!(
-        restarted.verify(&old.snapshot, Depth::Data, &quiet()).await.unwrap_err().kind,
-        Kind::Integrity
+        restarted.verify(&old.snapshot, ScrubDepth::Data, &quiet()).await.unwrap_err().kind,
+        ErrorKind::Integrity
     );
 }
 
@@ -166,16 +166,16 @@ async fn a_damaged_segment_fails_verification_and_borgs_own_check() {
     let Some(bed) = bed().await else { return };
     let stored =
         bed.storage.put(&label(), list([file("big", noise(3, 4 << 20))]), &quiet()).await.unwrap();
-    bed.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+    bed.storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     assert!(bed.stock(&["check", "--verify-data", "REPO"]).status.success());
     let largest = damage(&bed.url());
-    let error = bed.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap_err();
-    assert_eq!(error.kind, Kind::Integrity, "{error:?}");
+    let error = bed.storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap_err();
+    assert_eq!(error.kind, ErrorKind::Integrity, "{error:?}");
     let segment = largest.file_name().unwrap().to_str().unwrap();
     assert!(error.message.contains(&format!("segment {segment}")), "{error:?}");
     let error =
         bed.storage.get(&stored.snapshot, Arc::new(Void::default()), &quiet()).await.unwrap_err();
-    assert_eq!(error.kind, Kind::Integrity, "{error:?}");
+    assert_eq!(error.kind, ErrorKind::Integrity, "{error:?}");
     assert!(!bed.stock(&["check", "REPO"]).status.success());
 }
 
@@ -197,8 +197,8 @@ async fn an_archive_that_is_not_what_was_fed_fails_verification() {
         &format!("REPO::{}", stored.snapshot),
     ]);
     assert!(recreated.status.success(), "{}", text(&recreated));
-    let error = bed.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap_err();
-    assert_eq!(error.kind, Kind::Integrity);
+    let error = bed.storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap_err();
+    assert_eq!(error.kind, ErrorKind::Integrity);
     assert!(error.message.contains("a in archive"), "{error:?}");
 }
 
@@ -262,7 +262,10 @@ async fn a_killed_borg_leaves_nothing_visible_and_the_next_backup_works() {
     assert!(bed.storage.list().await.unwrap().is_empty());
     let stored =
         bed.storage.put(&label, list([file("a", noise(1, 1 << 20))]), &quiet()).await.unwrap();
-    assert_eq!(bed.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap() >> 20, 1);
+    assert_eq!(
+        bed.storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap() >> 20,
+        1
+    );
     assert!(bed.stock(&["check", "--verify-data", "REPO"]).status.success());
     assert!(bed.is_tidy());
 }
@@ -307,7 +310,7 @@ async fn only_published_archives_are_backups() {
         assert!(made.status.success(), "{}", text(&made));
     }
     assert!(bed.storage.list().await.unwrap().is_empty());
-    assert_eq!(bed.storage.facts("mine").await.unwrap_err().kind, Kind::NotFound);
+    assert_eq!(bed.storage.metadata("mine").await.unwrap_err().kind, ErrorKind::NotFound);
     let stored = bed.storage.put(&label, list([file("a", vec![1; 100])]), &quiet()).await.unwrap();
     bed.storage.delete(&["mine".into()]).await.unwrap();
     bed.storage.prune().await.unwrap();
@@ -319,7 +322,7 @@ async fn only_published_archives_are_backups() {
     let made =
         bed.stock(&["create", &format!("REPO::{}", BackupId::new()), half.to_str().unwrap()]);
     assert!(made.status.success());
-    assert_eq!(bed.storage.list().await.unwrap_err().kind, Kind::Integrity);
+    assert_eq!(bed.storage.list().await.unwrap_err().kind, ErrorKind::Integrity);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -346,7 +349,7 @@ async fn another_key_does_not_open_it() {
         .await
         .err()
         .unwrap();
-    assert_eq!((error.kind, error.code.as_str()), (Kind::Forbidden, "wrong_key"));
+    assert_eq!((error.kind, error.code.as_str()), (ErrorKind::Forbidden, "wrong_key"));
     assert!(!format!("{error:?}").contains("another\""));
 }
 
@@ -365,7 +368,7 @@ async fn recovery_keys_come_and_go() {
     // Another process on another machine, with the recovery key and nothing else.
     let far = tempfile::tempdir().unwrap();
     let opened = borg::storages(far.path()).open(&by(RECOVERY), false).await.unwrap();
-    assert_eq!(opened.facts(&stored.snapshot).await.unwrap().1, facts());
+    assert_eq!(opened.metadata(&stored.snapshot).await.unwrap().1, facts());
     storage.keys().unwrap().try_key(&Secret::new(RECOVERY)).await.unwrap();
 
     let keys =
@@ -382,7 +385,7 @@ async fn recovery_keys_come_and_go() {
         .open(&by("the next one"), false)
         .await
         .unwrap()
-        .verify(&stored.snapshot, Depth::Data, &quiet())
+        .verify(&stored.snapshot, ScrubDepth::Data, &quiet())
         .await
         .unwrap();
     assert_eq!(storage.list().await.unwrap().len(), 1, "keys are no backups");
@@ -408,7 +411,11 @@ async fn keeps_everything(storage: &dyn Storage, snapshot: &str) {
         storage.delete(&[snapshot.to_owned()]).await.unwrap_err(),
         storage.prune().await.unwrap_err(),
     ] {
-        assert_eq!((error.kind, error.code.as_str()), (Kind::Conflict, "append_only"), "{error:?}");
+        assert_eq!(
+            (error.kind, error.code.as_str()),
+            (ErrorKind::Conflict, "append_only"),
+            "{error:?}"
+        );
         assert!(error.message.contains("borg compact"));
     }
     assert_eq!(storage.list().await.unwrap()[0].id, snapshot);
@@ -447,12 +454,16 @@ async fn a_host_with_another_key_and_a_key_that_is_not_let_in_are_refused() {
     let error = storages.open(&wrong_host, true).await.err().unwrap();
     assert_eq!(
         (error.kind, error.code.as_str()),
-        (Kind::Forbidden, "host_key_mismatch"),
+        (ErrorKind::Forbidden, "host_key_mismatch"),
         "{error:?}"
     );
     let wrong_key = reference_to(sshd.place("host"), Some(sshd.key("other")), PAGES);
     let error = storages.open(&wrong_key, true).await.err().unwrap();
-    assert_eq!((error.kind, error.code.as_str()), (Kind::Forbidden, "login_refused"), "{error:?}");
+    assert_eq!(
+        (error.kind, error.code.as_str()),
+        (ErrorKind::Forbidden, "login_refused"),
+        "{error:?}"
+    );
     let report = storages.check(&wrong_key.storage).await.unwrap();
     assert!(
         report.rows.iter().any(|row| !row.ok && row.detail.contains("authorized_keys")),
@@ -460,12 +471,12 @@ async fn a_host_with_another_key_and_a_key_that_is_not_let_in_are_refused() {
         report.rows
     );
     let without = reference_to(sshd.place("host"), None, PAGES);
-    assert_eq!(storages.open(&without, true).await.err().unwrap().kind, Kind::Invalid);
+    assert_eq!(storages.open(&without, true).await.err().unwrap().kind, ErrorKind::Invalid);
     let mut elsewhere = sshd.reference(PAGES);
-    let Place::Borg(place) = &mut elsewhere.storage.place else { unreachable!() };
+    let StorageLocation::Borg(place) = &mut elsewhere.storage.place else { unreachable!() };
     place.repository = place.repository.replace("/repositories", "/elsewhere");
     let error = storages.open(&elsewhere, true).await.err().unwrap();
-    assert_eq!(error.kind, Kind::Forbidden, "{error:?}");
+    assert_eq!(error.kind, ErrorKind::Forbidden, "{error:?}");
 }
 
 /// `borg serve` lists nothing, so a list is kept beside the repositories, and whoever has lost
@@ -556,7 +567,7 @@ async fn a_cancelled_backup_ends_borg_at_once() {
     let label = label();
     let put = bed.storage.put(&label, list([endless]), &progress);
     let stop = async {
-        eventually("some progress", async || saw(cancel.look().done) > 1 << 20).await;
+        eventually("some progress", async || saw(cancel.sample().done) > 1 << 20).await;
         cancel.cancel();
     };
     let (put, ()) = tokio::join!(put, stop);

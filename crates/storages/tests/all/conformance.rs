@@ -2,7 +2,7 @@
 
 use crate::common::{borg, s3::S3Server, *};
 use mainstay_drivers::{engine::Chunking, progress::Progress, storage::*};
-use mainstay_model::{Error, Kind};
+use mainstay_model::{Error, ErrorKind};
 use mainstay_storages::{MemoryStorages, OpenStorages};
 use mainstay_testkit::Disk;
 use mainstay_testkit::{saw, until};
@@ -31,7 +31,7 @@ enum Whole {
 
 async fn conforms_at(storages: &dyn Storages, reference: RepositoryRef, whole: Whole) {
     let missing = storages.open(&reference, false).await.err().expect("not there yet");
-    assert_eq!(missing.kind, Kind::NotFound, "{missing}");
+    assert_eq!(missing.kind, ErrorKind::NotFound, "{missing}");
     let storage = storages.open(&reference, true).await.unwrap();
     assert!(storage.list().await.unwrap().is_empty());
 
@@ -46,7 +46,7 @@ async fn conforms_at(storages: &dyn Storages, reference: RepositoryRef, whole: W
     deletes(&*storage).await;
     storages.remove(&reference).await.unwrap();
     storages.remove(&reference).await.unwrap();
-    assert_eq!(storages.open(&reference, false).await.err().unwrap().kind, Kind::NotFound);
+    assert_eq!(storages.open(&reference, false).await.err().unwrap().kind, ErrorKind::NotFound);
 }
 
 async fn puts_and_gets(storage: &dyn Storage) {
@@ -63,7 +63,7 @@ async fn puts_and_gets(storage: &dyn Storage) {
 
     let listed = storage.list().await.unwrap();
     assert_eq!((listed[0].id.as_str(), &listed[0].label), (stored.snapshot.as_str(), &label));
-    assert_eq!(storage.facts(&stored.snapshot).await.unwrap(), (label, facts()));
+    assert_eq!(storage.metadata(&stored.snapshot).await.unwrap(), (label, facts()));
 
     let entries = storage.entries(&stored.snapshot).await.unwrap();
     let paths: Vec<_> = entries.iter().map(|e| e.path.to_str().unwrap()).collect();
@@ -91,10 +91,10 @@ async fn puts_and_gets(storage: &dyn Storage) {
     assert_eq!(got.links["a/link"].to_str(), Some("exact"));
     assert_eq!((&got.order, got.finished), (&entries, files.len()));
 
-    assert!(storage.verify(&stored.snapshot, Depth::Structure, &progress).await.is_ok());
-    assert!(storage.verify(&stored.snapshot, Depth::Data, &progress).await.unwrap() > 0);
-    let unknown = storage.facts(&"ab".repeat(32)).await.unwrap_err();
-    assert_eq!(unknown.kind, Kind::NotFound);
+    assert!(storage.verify(&stored.snapshot, ScrubDepth::Structure, &progress).await.is_ok());
+    assert!(storage.verify(&stored.snapshot, ScrubDepth::Data, &progress).await.unwrap() > 0);
+    let unknown = storage.metadata(&"ab".repeat(32)).await.unwrap_err();
+    assert_eq!(unknown.kind, ErrorKind::NotFound);
 }
 
 async fn is_idempotent(storage: &dyn Storage) {
@@ -140,7 +140,7 @@ async fn refuses_bad_sources(storage: &dyn Storage) {
         Box::new(|| Err(io::Error::from(io::ErrorKind::PermissionDenied))),
     );
     let before = storage.list().await.unwrap();
-    let mut bad: Vec<(&str, Box<dyn Source>)> = vec![
+    let mut bad: Vec<(&str, Box<dyn SnapshotSource>)> = vec![
         (
             "error from next",
             list([
@@ -174,7 +174,7 @@ async fn refuses_bad_sources(storage: &dyn Storage) {
             .err()
             .unwrap_or_else(|| panic!("{what} was accepted"));
         assert!(!error.message.is_empty(), "{what}: {error:?}");
-        assert!(error.kind != Kind::Internal, "{what}: {error:?}");
+        assert!(error.kind != ErrorKind::Internal, "{what}: {error:?}");
     }
     assert_eq!(storage.list().await.unwrap(), before);
 
@@ -202,15 +202,16 @@ async fn builds_on_an_earlier_one(storage: &dyn Storage) {
         )
         .await
         .unwrap();
-    let none = storage.put(&label(), list([kept("d", 1000, Keep::Whole, vec![])]), &quiet()).await;
+    let none =
+        storage.put(&label(), list([kept("d", 1000, BaseReuse::Whole, vec![])]), &quiet()).await;
     assert!(none.is_err(), "kept from nowhere");
     let Some(bases) = storage.bases() else { return };
-    let base = bases.base(&first.snapshot, &["d/same"]).await.unwrap();
+    let base = bases.load_base(&first.snapshot, &["d/same"]).await.unwrap();
     assert_eq!(base.facts, facts());
-    assert_eq!(base.lists[std::path::Path::new("d/same")], small);
+    assert_eq!(base.manifests[std::path::Path::new("d/same")], small);
     let held = base.files[std::path::Path::new("d/big")];
     assert_eq!((held.size, held.mtime), (old.len() as u64, MTIME));
-    let same = |size| kept("d/same", size, Keep::Whole, vec![]);
+    let same = |size| kept("d/same", size, BaseReuse::Whole, vec![]);
 
     // The second and the last piece are new, and the file has grown; where pieces are not all alike
     // it is read.
@@ -220,11 +221,16 @@ async fn builds_on_an_earlier_one(storage: &dyn Storage) {
     new.extend(noise(34, PIECE + 5));
     let changed = PIECE as u64..2 * PIECE as u64;
     let size = new.len() as u64;
-    let big = match held.piece {
+    let big = match held.chunk_size {
         Some(piece) => {
             assert_eq!(piece, PIECE as u64);
             let fresh = [&new[PIECE..2 * PIECE], &new[5 * PIECE..]].concat();
-            kept("d/big", size, Keep::Except(vec![changed.clone(), 5 * PIECE as u64..size]), fresh)
+            kept(
+                "d/big",
+                size,
+                BaseReuse::Except(vec![changed.clone(), 5 * PIECE as u64..size]),
+                fresh,
+            )
         }
         None => file("d/big", new.clone()),
     };
@@ -235,13 +241,13 @@ async fn builds_on_an_earlier_one(storage: &dyn Storage) {
     assert_eq!((second.data_bytes, second.files), (size + 1000, 2));
     for (what, step) in [
         ("of another size", same(999)),
-        ("that was not there", kept("d/other", 1000, Keep::Whole, vec![])),
+        ("that was not there", kept("d/other", 1000, BaseReuse::Whole, vec![])),
         (
             "with too little that is new",
             kept(
                 "d/big",
                 size,
-                Keep::Except(vec![changed.clone(), 5 * PIECE as u64..size]),
+                BaseReuse::Except(vec![changed.clone(), 5 * PIECE as u64..size]),
                 new[..PIECE].to_vec(),
             ),
         ),
@@ -256,7 +262,7 @@ async fn builds_on_an_earlier_one(storage: &dyn Storage) {
     let got = std::mem::take(&mut *sink.0.lock().unwrap());
     assert!(got.files["d/big"] == new, "it is not what it should be");
     assert!(got.files["d/same"] == small, "it is not what it should be");
-    storage.verify(&second.snapshot, Depth::Data, &quiet()).await.unwrap();
+    storage.verify(&second.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     storage.delete(&[second.snapshot]).await.unwrap();
 }
 
@@ -266,7 +272,7 @@ async fn waits_for_late_entries(storage: &dyn Storage, entries: usize) {
     let mut steps = vec![dir("base")];
     for n in 0..entries {
         let told = dropped.clone();
-        let open: Opener =
+        let open: FileOpener =
             Box::new(move || Ok(Box::new(Told(Noise { state: n as u64 + 1, left: 100 }, told))));
         steps.push(file_with(&format!("base/{n:04}"), Some(100), false, open));
     }
@@ -315,14 +321,14 @@ async fn deletes(storage: &dyn Storage) {
     let ids: Vec<_> = all.iter().map(|s| s.id.clone()).collect();
     assert_eq!(storage.usage().await.unwrap().snapshots, ids.len() as u64);
     assert!(
-        storage.free().await.unwrap().is_none_or(|bytes| bytes > 0),
+        storage.free_bytes().await.unwrap().is_none_or(|bytes| bytes > 0),
         "it says how much room there is, or nothing"
     );
     storage.delete(&ids[..1]).await.unwrap();
     storage.delete(&ids[..1]).await.unwrap();
     assert_eq!(storage.list().await.unwrap(), all[1..]);
     storage.prune().await.unwrap();
-    storage.verify(&ids[1], Depth::Data, &quiet()).await.unwrap();
+    storage.verify(&ids[1], ScrubDepth::Data, &quiet()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -398,7 +404,7 @@ async fn snapshots() {
             Some(None) => continue,
         };
         let mut reference = reference(&place, Chunking::ContentDefined);
-        reference.storage.place = Place::Snapshot { path: place.clone() };
+        reference.storage.place = StorageLocation::Reflink { path: place.clone() };
         conforms_at(&OpenStorages::new(), reference, Whole::With(2000)).await;
         assert!(
             std::fs::read_dir(&place).unwrap().next().is_none(),

@@ -6,7 +6,7 @@ mod borg;
 mod common;
 mod conformance;
 mod moto;
+mod reflink;
 mod restic;
 mod s3;
 mod sftp;
-mod snapshot;

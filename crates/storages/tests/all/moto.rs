@@ -11,7 +11,7 @@ use std::{sync::Arc, time::Duration};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-fn source(seed: u64) -> Box<dyn Source> {
+fn source(seed: u64) -> Box<dyn SnapshotSource> {
     list([file("a", noise(seed, 400_000)), file("b", noise(seed + 1, 1000))])
 }
 
@@ -30,7 +30,7 @@ async fn the_ordinary_life_of_a_repository() {
     let sink = Collect::default();
     storage.get(&stored.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap();
     assert!(sink.0.lock().unwrap().files == files, "what came back is not what was stored");
-    storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+    storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     assert_eq!(
         storages.discover(&reference.storage).await.unwrap(),
         [(reference.project.clone(), reference.cluster.clone(), 1)]
@@ -44,7 +44,7 @@ async fn the_ordinary_life_of_a_repository() {
     storage.delete(std::slice::from_ref(&stored.snapshot)).await.unwrap();
     storage.prune().await.unwrap();
     storage.prune().await.unwrap();
-    storage.verify(&kept.snapshot, Depth::Data, &quiet()).await.unwrap();
+    storage.verify(&kept.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     storages.remove(&reference).await.unwrap();
     assert_eq!(server.versions("plain"), []);
 
@@ -123,7 +123,7 @@ async fn what_is_locked_outlives_whoever_has_the_key() {
     let left = server.versions("vault");
     assert!(all.iter().all(|object| left.contains(object)), "{left:?}");
     let third = storage.put(&label(), source(5), &quiet()).await.unwrap();
-    storage.verify(&third.snapshot, Depth::Data, &quiet()).await.unwrap();
+    storage.verify(&third.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,7 +10,7 @@ mod prune;
 
 use crate::common::*;
 use mainstay_drivers::{engine::Chunking, progress::Progress, storage::*};
-use mainstay_model::{Kind, Secret};
+use mainstay_model::{ErrorKind, Secret};
 use mainstay_storages::OpenStorages;
 use std::{
     fs,
@@ -264,7 +264,7 @@ async fn an_abandoned_backup_is_invisible_and_can_be_taken_again() {
     assert_eq!(place.count("snapshots"), 0);
     let stored =
         place.storage.put(&label, list([file("a", noise(1, 20 << 20))]), &quiet()).await.unwrap();
-    place.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+    place.storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
 }
 
 /// What a killed process leaves: packs without an index, packs in an index without a record, and
@@ -294,7 +294,7 @@ async fn remnants_of_a_crash_are_collected() {
     assert!(freed >= 8 << 20, "{freed}");
     assert!(!stray.exists());
     assert!(place.storage.usage().await.unwrap().repository_bytes < before + 20_000);
-    place.storage.verify(&kept.snapshot, Depth::Data, &quiet()).await.unwrap();
+    place.storage.verify(&kept.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     if let Some(check) = restic(&place, RECOVERY, &["check", "--read-data"]) {
         assert!(check.status.success(), "{}", text(&check));
     }
@@ -315,7 +315,7 @@ async fn space_that_may_be_in_use_is_not_freed_at_once() {
     let again =
         place.storage.put(&label(), list([file("a", noise(2, 8 << 20))]), &quiet()).await.unwrap();
     place.storage.prune().await.unwrap();
-    place.storage.verify(&again.snapshot, Depth::Data, &quiet()).await.unwrap();
+    place.storage.verify(&again.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -348,7 +348,7 @@ async fn two_backups_at_once() {
     };
     let (a, b) = tokio::join!(put(1), put(2));
     for stored in [a.unwrap(), b.unwrap()] {
-        place.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+        place.storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     }
     // The same backup twice at once is one backup.
     let twice = label();
@@ -377,9 +377,9 @@ async fn keys_come_and_go() {
         async move { OpenStorages::new().open(&reference, false).await }
     };
     let wrong = opens("another").await.err().unwrap();
-    assert_eq!((wrong.kind, wrong.code.as_str()), (Kind::Forbidden, "wrong_key"));
+    assert_eq!((wrong.kind, wrong.code.as_str()), (ErrorKind::Forbidden, "wrong_key"));
     assert!(!format!("{wrong:?}").contains("another\""));
-    opens(RECOVERY).await.unwrap().facts(&stored.snapshot).await.unwrap();
+    opens(RECOVERY).await.unwrap().metadata(&stored.snapshot).await.unwrap();
 
     let keys = |own: &str, recovery: &[&str]| RepositoryKeys {
         own: Secret::new(own),
@@ -396,7 +396,12 @@ async fn keys_come_and_go() {
     assert_eq!(place.count("keys"), 1);
     place.storage.list().await.unwrap();
     assert!(opens(OWN).await.is_err());
-    opens("own-2").await.unwrap().verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+    opens("own-2")
+        .await
+        .unwrap()
+        .verify(&stored.snapshot, ScrubDepth::Data, &quiet())
+        .await
+        .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -405,7 +410,7 @@ async fn an_interrupted_creation_is_done_again() {
     fs::remove_file(place.repository().join("config")).unwrap();
     assert_eq!(
         place.storages.open(&place.reference, false).await.err().unwrap().kind,
-        Kind::NotFound
+        ErrorKind::NotFound
     );
     let storage = place.storages.open(&place.reference, true).await.unwrap();
     assert_eq!(place.count("keys"), 2);
@@ -417,7 +422,7 @@ async fn an_interrupted_creation_is_done_again() {
     fs::remove_file(place.repository().join("config")).unwrap();
     assert_eq!(
         place.storages.open(&place.reference, true).await.err().unwrap().kind,
-        Kind::Integrity
+        ErrorKind::Integrity
     );
     assert_eq!(place.count("keys"), 2);
 }
@@ -453,9 +458,12 @@ async fn nothing_is_followed_out_of_the_place() {
     std::os::unix::fs::symlink(&elsewhere, &repository).unwrap();
     assert_eq!(
         place.storages.open(&place.reference, true).await.err().unwrap().kind,
-        Kind::Forbidden
+        ErrorKind::Forbidden
     );
-    assert_eq!(place.storages.remove(&place.reference).await.unwrap_err().kind, Kind::Forbidden);
+    assert_eq!(
+        place.storages.remove(&place.reference).await.unwrap_err().kind,
+        ErrorKind::Forbidden
+    );
     assert!(elsewhere.join("file").exists());
     fs::remove_file(&repository).unwrap();
     place.storages.open(&place.reference, true).await.unwrap();
@@ -485,7 +493,7 @@ async fn a_disk_that_went_away_is_missed_and_known_again() {
         }
         for create in [true, false] {
             let e = place.storages.open(&known, create).await.err().unwrap();
-            assert_eq!((e.kind, e.code.clone()), (Kind::Unavailable, STORAGE_EMPTY), "{e}");
+            assert_eq!((e.kind, e.code.clone()), (ErrorKind::Unavailable, STORAGE_EMPTY), "{e}");
         }
         let rows = place.storages.check(&known.storage).await.unwrap().rows;
         assert!(rows.len() == 1, "{rows:?}");
@@ -504,7 +512,7 @@ async fn a_disk_that_went_away_is_missed_and_known_again() {
     fs::rename(&mounted, place.dir.path().join("other")).unwrap();
     fs::rename(&away, &mounted).unwrap();
     let back = place.storages.open(&known, true).await.unwrap();
-    back.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+    back.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -527,7 +535,7 @@ async fn a_place_is_looked_at_before_it_is_used() {
     let dir = tempfile::tempdir().unwrap();
     let look = |path: &Path| {
         let spec = StorageSpec {
-            place: Place::Local { path: path.into() },
+            place: StorageLocation::Local { path: path.into() },
             ..reference(path, PAGES).storage
         };
         async move { OpenStorages::new().check(&spec).await.unwrap() }
@@ -588,7 +596,11 @@ async fn a_full_disk_is_an_error_that_says_so() {
     let reference = reference(&mount, PAGES);
     let storage = OpenStorages::new().open(&reference, true).await.unwrap();
     assert!(
-        storage.free().await.unwrap().is_some_and(|free| (16 << 20..=24 << 20).contains(&free))
+        storage
+            .free_bytes()
+            .await
+            .unwrap()
+            .is_some_and(|free| (16 << 20..=24 << 20).contains(&free))
     );
     let small =
         storage.put(&label(), list([file("a", noise(1, 1 << 20))]), &quiet()).await.unwrap();
@@ -600,14 +612,14 @@ async fn a_full_disk_is_an_error_that_says_so() {
         )
         .await
         .unwrap_err();
-    assert!(error.kind == Kind::NoSpace, "{error:?}");
+    assert!(error.kind == ErrorKind::NoSpace, "{error:?}");
     assert!(error.message.contains(mount.to_str().unwrap()), "{error:?}");
     let repository = repository_path(&reference);
     assert_eq!(fs::read_dir(repository.join("tmp")).unwrap().count(), 0);
     // What the failed one wrote is given back, and the place goes on working.
     assert!(storage.usage().await.unwrap().repository_bytes < 2 << 20);
     storage.put(&label(), list([file("c", noise(3, 1 << 20))]), &quiet()).await.unwrap();
-    storage.verify(&small.snapshot, Depth::Data, &quiet()).await.unwrap();
+    storage.verify(&small.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
 }
 
 /// Two repositories of one cluster beside each other: what opens one says nothing of the other's
@@ -633,8 +645,8 @@ async fn another_edition_is_another_repository_with_another_master_key() {
     for (storage, snapshot, other) in
         [(&place.storage, &one.snapshot, &two.snapshot), (&beside, &two.snapshot, &one.snapshot)]
     {
-        storage.verify(snapshot, Depth::Data, &quiet()).await.unwrap();
-        assert!(storage.verify(other, Depth::Data, &quiet()).await.is_err());
+        storage.verify(snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+        assert!(storage.verify(other, ScrubDepth::Data, &quiet()).await.is_err());
     }
     let commands = beside.manual_commands(&two.snapshot, "key", "out").join(" ");
     assert!(commands.contains(&format!("{}.2", next.cluster)), "{commands}");
@@ -659,5 +671,5 @@ async fn another_edition_is_another_repository_with_another_master_key() {
     assert!(masters[0] != masters[1]);
     assert!(masters.iter().all(|m| !m.is_empty()));
     place.storages.remove(&place.reference).await.unwrap();
-    beside.verify(&two.snapshot, Depth::Data, &quiet()).await.unwrap();
+    beside.verify(&two.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
 }

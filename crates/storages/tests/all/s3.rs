@@ -8,7 +8,7 @@ use crate::common::{
     *,
 };
 use mainstay_drivers::{engine::Chunking, storage::*};
-use mainstay_model::{Kind, Secret};
+use mainstay_model::{ErrorKind, Secret};
 use mainstay_storages::OpenStorages;
 use std::{
     fs,
@@ -128,7 +128,7 @@ async fn impatient(server: &S3Server) -> (OpenStorages, RepositoryRef, Arc<dyn S
     (storages, reference, storage)
 }
 
-fn source() -> Box<dyn Source> {
+fn source() -> Box<dyn SnapshotSource> {
     list([file("a", noise(21, 900_000)), file("b", noise(22, 1000))])
 }
 
@@ -147,7 +147,7 @@ async fn a_bad_day_of_the_server_is_sat_out() {
     });
     let stored = storage.put(&label(), source(), &quiet()).await.unwrap();
     assert_eq!(storage.list().await.unwrap().len(), 1);
-    storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+    storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -178,15 +178,15 @@ async fn damage_on_the_way_back_is_never_taken_for_data() {
         server.script(move |s| if s.is("GET", "/data/") { bad.clone() } else { Fault::None });
         let error =
             storage.put(&label(), list([file("c", noise(5, 70_000))]), &quiet()).await.unwrap_err();
-        assert_eq!(error.kind, Kind::Integrity, "{error:?}");
+        assert_eq!(error.kind, ErrorKind::Integrity, "{error:?}");
         let storage = storages.open(&reference, false).await.unwrap();
         assert_eq!(storage.list().await.unwrap().len(), 1, "only the good one is there");
         let error =
             storage.get(&good.snapshot, Arc::new(Collect::default()), &quiet()).await.unwrap_err();
-        assert_eq!(error.kind, Kind::Integrity, "{error:?}");
+        assert_eq!(error.kind, ErrorKind::Integrity, "{error:?}");
         assert_eq!(
-            storage.verify(&good.snapshot, Depth::Data, &quiet()).await.unwrap_err().kind,
-            Kind::Integrity
+            storage.verify(&good.snapshot, ScrubDepth::Data, &quiet()).await.unwrap_err().kind,
+            ErrorKind::Integrity
         );
     }
 }
@@ -284,7 +284,7 @@ async fn connections_that_break_in_the_middle_are_taken_up_again() {
             .unwrap_or_else(|e| panic!("{what}: {e:?}"));
         assert!(times.load(Ordering::SeqCst) >= 2, "{what}: it never happened");
         server.script(|_| Fault::None);
-        storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+        storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
         let sink = Collect::default();
         storage.get(&stored.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap();
         assert!(sink.0.lock().unwrap().files["a"] == noise(21, 12 << 20), "{what}");
@@ -313,7 +313,7 @@ async fn a_line_that_always_breaks_publishes_nothing() {
         server.script(|_| Fault::None);
         assert!(storage.list().await.unwrap().is_empty(), "{fault:?}: something was published");
         let stored = storage.put(&label(), source(), &quiet()).await.unwrap();
-        storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+        storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     }
 }
 
@@ -342,7 +342,7 @@ async fn an_upload_whose_end_was_not_heard_of_is_found() {
             "it was asked again"
         );
         server.script(|_| Fault::None);
-        storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+        storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
         let parts: Vec<_> =
             server.left().into_iter().filter(|name| name.contains("upload")).collect();
         assert!(parts.is_empty(), "{parts:?}");
@@ -365,7 +365,7 @@ async fn what_a_server_cannot_do_is_done_without_it() {
     });
     let stored = storage.put(&label(), source(), &quiet()).await.unwrap();
     assert!(!server.seen().iter().any(|s| s.is("HEAD", "/data/")));
-    storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+    storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -375,7 +375,7 @@ async fn wrong_credentials_and_buckets_are_named() {
     let mut wrong = server.reference("", PAGES);
     wrong.storage.secret = Some(Secret::new("rotated-away"));
     let error = storages.open(&wrong, true).await.err().unwrap();
-    assert!(error.kind == Kind::Forbidden, "{error:?}");
+    assert!(error.kind == ErrorKind::Forbidden, "{error:?}");
     assert!(!error.message.contains("rotated-away"), "{error:?}");
     let mut none = server.reference("", PAGES);
     none.storage.secret = None;
@@ -384,7 +384,7 @@ async fn wrong_credentials_and_buckets_are_named() {
         Some("secret_key")
     );
     let mut nowhere = server.reference("", PAGES);
-    let Place::S3(place) = &mut nowhere.storage.place else { unreachable!() };
+    let StorageLocation::S3(place) = &mut nowhere.storage.place else { unreachable!() };
     place.bucket = "no-such-bucket".into();
     let error = storages.open(&nowhere, true).await.err().unwrap();
     assert_eq!(error.code, "no_bucket", "{error:?}");
@@ -447,7 +447,7 @@ async fn every_wrong_answer_fails_by_name_and_the_next_backup_is_fine() {
             .put(&label(), source(), &quiet())
             .await
             .unwrap_or_else(|e| panic!("after {what}: {e:?}"));
-        storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+        storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     }
 }
 

@@ -5,7 +5,7 @@ mod providers;
 
 use crate::common::{sftp::SftpServer, *};
 use mainstay_drivers::{engine::Chunking, storage::*};
-use mainstay_model::{Kind, Secret};
+use mainstay_model::{ErrorKind, Secret};
 use mainstay_storages::OpenStorages;
 use std::{
     fs,
@@ -85,17 +85,17 @@ async fn strangers_are_not_spoken_to() {
     let Some(server) = SftpServer::start() else { return };
     let storages = OpenStorages::new().with_patience(Duration::from_secs(10));
     let mut other = server.reference(PAGES);
-    let Place::Sftp(place) = &mut other.storage.place else { unreachable!() };
+    let StorageLocation::Sftp(place) = &mut other.storage.place else { unreachable!() };
     let real = place.host_key.clone();
     place.host_key = fs::read_to_string(server.dir.path().join("other.pub")).unwrap().trim().into();
     let error = storages.open(&other, true).await.err().unwrap();
     assert_eq!(error.code, "host_key_changed", "{error:?}");
     assert_eq!(error.message.matches("SHA256:").count(), 2, "both fingerprints: {error}");
-    let Place::Sftp(place) = &mut other.storage.place else { unreachable!() };
+    let StorageLocation::Sftp(place) = &mut other.storage.place else { unreachable!() };
     place.host_key = real;
     other.storage.secret = Some(server.key("other"));
     let error = storages.open(&other, true).await.err().unwrap();
-    assert!(error.kind == Kind::Forbidden, "{error:?}");
+    assert!(error.kind == ErrorKind::Forbidden, "{error:?}");
     assert!(error.message.contains("authorized_keys"), "{error:?}");
     other.storage.secret = Some(Secret::new("nonsense"));
     assert_eq!(storages.open(&other, true).await.err().unwrap().field.as_deref(), Some("ssh_key"));
@@ -111,7 +111,7 @@ async fn a_lost_connection_is_made_again_and_a_dead_server_given_up() {
         storage.put(&label(), list([file("a", noise(4, 900_000))]), &quiet()).await.unwrap();
     server.stop();
     assert!(server.listen());
-    storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+    storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     server.stop();
     let start = Instant::now();
     let error =
@@ -146,7 +146,7 @@ async fn damage_is_found_and_named() {
             .get(&stored.snapshot, Arc::new(Collect::default()), &quiet())
             .await
             .unwrap_err();
-        assert_eq!(error.kind, Kind::Integrity, "{error:?}");
+        assert_eq!(error.kind, ErrorKind::Integrity, "{error:?}");
     }
 }
 
@@ -189,21 +189,22 @@ async fn a_throttled_backup_lets_small_requests_pass() {
     let storage = storages.open(&reference, true).await.unwrap();
     let small = storage.put(&label(), list([file("a", noise(1, 1000))]), &quiet()).await.unwrap();
     reference.storage.limits.bandwidth = Some(100_000);
-    storages.limit(&reference.storage);
-    let before = storage.moved();
+    storages.set_limits(&reference.storage);
+    let before = storage.transferred_bytes();
     let backups = storage.clone();
     let backup = tokio::spawn(async move {
         backups.put(&label(), list([file("big", noise(2, 24 << 20))]), &quiet()).await
     });
     mainstay_testkit::eventually("the backup sends packs", async || {
-        storage.moved() > before + 200_000
+        storage.transferred_bytes() > before + 200_000
     })
     .await;
     // One transfer has up to 2 MiB on its way, which take 20 s at this rate.
-    let read = tokio::time::timeout(Duration::from_secs(15), storage.facts(&small.snapshot)).await;
+    let read =
+        tokio::time::timeout(Duration::from_secs(15), storage.metadata(&small.snapshot)).await;
     assert!(!backup.is_finished());
     reference.storage.limits.bandwidth = None;
-    storages.limit(&reference.storage);
+    storages.set_limits(&reference.storage);
     backup.await.unwrap().unwrap();
     assert_eq!(read.expect("small requests wait behind the backup").unwrap().1, facts());
 }

@@ -45,12 +45,16 @@ pub fn storages(dir: &Path) -> OpenStorages {
     OpenStorages::new().with_borg(agent(dir))
 }
 
-pub fn reference_to(place: BorgPlace, secret: Option<Secret>, chunking: Chunking) -> RepositoryRef {
+pub fn reference_to(
+    place: BorgLocation,
+    secret: Option<Secret>,
+    chunking: Chunking,
+) -> RepositoryRef {
     RepositoryRef {
         storage: StorageSpec {
             id: StorageId::new(),
             name: "far".into(),
-            place: Place::Borg(place),
+            place: StorageLocation::Borg(place),
             secret,
             limits: Default::default(),
             edition: 1,
@@ -72,14 +76,16 @@ pub fn with_recovery(reference: RepositoryRef) -> RepositoryRef {
 
 pub fn in_directory(path: &Path, chunking: Chunking) -> RepositoryRef {
     reference_to(
-        BorgPlace { repository: path.to_str().unwrap().into(), host_key: None },
+        BorgLocation { repository: path.to_str().unwrap().into(), host_key: None },
         None,
         chunking,
     )
 }
 
 pub fn directory_of(reference: &RepositoryRef) -> PathBuf {
-    let Place::Borg(place) = &reference.storage.place else { panic!("no Borg repository") };
+    let StorageLocation::Borg(place) = &reference.storage.place else {
+        panic!("no Borg repository")
+    };
     Path::new(&place.repository).join(reference.project.as_str()).join(reference.cluster.as_str())
 }
 
@@ -117,8 +123,8 @@ impl Sshd {
         .map(Sshd)
     }
 
-    pub fn place(&self, host_key: &str) -> BorgPlace {
-        BorgPlace {
+    pub fn place(&self, host_key: &str) -> BorgLocation {
+        BorgLocation {
             repository: format!(
                 "ssh://{}@{}{}",
                 SshServer::user(),

@@ -43,7 +43,7 @@ pub async fn is_read_and_emptied(storages: &OpenStorages, reference: &Repository
     let fresh = OpenStorages::new();
     let opened = fresh.open(&with_key(reference, RECOVERY), false).await.unwrap();
     assert_eq!(opened.list().await.unwrap().len(), 2);
-    opened.verify(&old.snapshot, Depth::Data, &quiet()).await.unwrap();
+    opened.verify(&old.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     let sink = Collect::default();
     opened.get(&kept.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap();
     assert!(sink.0.lock().unwrap().files["new"] == noise(3, 6 * MIB));
@@ -65,10 +65,10 @@ pub async fn is_read_and_emptied(storages: &OpenStorages, reference: &Repository
     storage.delete(&[old.snapshot]).await.unwrap();
     storage.prune().await.unwrap();
     assert!(free(mount) > 11 * MIB as u64, "{} bytes came back", free(mount));
-    storage.verify(&kept.snapshot, Depth::Data, &quiet()).await.unwrap();
+    storage.verify(&kept.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     let next = storage
         .put(&label(), list([file("next", noise(4, MIB)), shared()]), &quiet())
         .await
         .unwrap();
-    storage.verify(&next.snapshot, Depth::Data, &quiet()).await.unwrap();
+    storage.verify(&next.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
 }

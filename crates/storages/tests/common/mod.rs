@@ -9,7 +9,7 @@ pub mod sftp;
 
 use mainstay_drivers::{Result, engine::Chunking, progress::Progress, storage::*};
 use mainstay_model::{
-    BackupId, ClusterId, Error, ProjectId, Secret, StorageId, Time, backup::Facts,
+    BackupId, ClusterId, Error, ProjectId, Secret, StorageId, Time, backup::BackupMetadata,
 };
 use mainstay_storages::OpenStorages;
 use std::{
@@ -32,14 +32,14 @@ pub struct List {
 }
 
 pub enum Step {
-    Entry(Entry),
+    Entry(SourceEntry),
     Error(Error),
     /// Runs before the step after it: may block.
     Wait(Box<dyn FnOnce() + Send>),
 }
 
-impl Source for List {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for List {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         loop {
             match self.entries.pop_front()? {
                 Step::Entry(e) => return Some(Ok(e)),
@@ -48,7 +48,7 @@ impl Source for List {
             }
         }
     }
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         match self.finish.take() {
             Some(e) => Err(e),
             None => Ok(facts()),
@@ -57,19 +57,19 @@ impl Source for List {
     fn expected_bytes(&self) -> Option<u64> {
         None
     }
-    fn base(&self) -> Option<&str> {
+    fn base_snapshot(&self) -> Option<&str> {
         self.base.as_deref()
     }
 }
 
 /// A file of which only `fresh` is read.
-pub fn kept(path: &str, size: u64, keep: Keep, fresh: Vec<u8>) -> Step {
-    let open: Opener = Box::new(move || Ok(Box::new(io::Cursor::new(fresh))));
-    let kind = EntryKind::File { size: Some(size), may_vanish: false, open, keep };
-    Step::Entry(Entry { path: path.into(), mode: 0o640, mtime: MTIME, kind })
+pub fn kept(path: &str, size: u64, reuse: BaseReuse, fresh: Vec<u8>) -> Step {
+    let open: FileOpener = Box::new(move || Ok(Box::new(io::Cursor::new(fresh))));
+    let kind = SourceEntryKind::File { size: Some(size), may_vanish: false, open, reuse };
+    Step::Entry(SourceEntry { path: path.into(), mode: 0o640, mtime: MTIME, kind })
 }
 
-pub fn on(base: &str, steps: impl IntoIterator<Item = Step>) -> Box<dyn Source> {
+pub fn on(base: &str, steps: impl IntoIterator<Item = Step>) -> Box<dyn SnapshotSource> {
     Box::new(List {
         entries: steps.into_iter().collect(),
         base: Some(base.into()),
@@ -77,36 +77,41 @@ pub fn on(base: &str, steps: impl IntoIterator<Item = Step>) -> Box<dyn Source> 
     })
 }
 
-pub fn facts() -> Facts {
-    Facts {
+pub fn facts() -> BackupMetadata {
+    BackupMetadata {
         engine: "test".into(),
         engine_version: "1".into(),
         exact: [("rows.t".into(), 42)].into(),
-        ..Facts::default()
+        ..BackupMetadata::default()
     }
 }
 
 pub const MTIME: Time = Time(1_700_000_000_123_456);
 
 pub fn dir(path: &str) -> Step {
-    Step::Entry(Entry { path: path.into(), mode: 0o700, mtime: MTIME, kind: EntryKind::Dir })
-}
-
-pub fn link(path: &str, target: &str) -> Step {
-    Step::Entry(Entry {
+    Step::Entry(SourceEntry {
         path: path.into(),
-        mode: 0o777,
+        mode: 0o700,
         mtime: MTIME,
-        kind: EntryKind::Symlink { target: target.into() },
+        kind: SourceEntryKind::Dir,
     })
 }
 
-pub fn file_with(path: &str, size: Option<u64>, may_vanish: bool, open: Opener) -> Step {
-    Step::Entry(Entry {
+pub fn link(path: &str, target: &str) -> Step {
+    Step::Entry(SourceEntry {
+        path: path.into(),
+        mode: 0o777,
+        mtime: MTIME,
+        kind: SourceEntryKind::Symlink { target: target.into() },
+    })
+}
+
+pub fn file_with(path: &str, size: Option<u64>, may_vanish: bool, open: FileOpener) -> Step {
+    Step::Entry(SourceEntry {
         path: path.into(),
         mode: 0o640,
         mtime: MTIME,
-        kind: EntryKind::File { size, may_vanish, open, keep: Keep::Nothing },
+        kind: SourceEntryKind::File { size, may_vanish, open, reuse: BaseReuse::Nothing },
     })
 }
 
@@ -123,7 +128,7 @@ pub fn stream(path: &str, bytes: Vec<u8>) -> Step {
     file_with(path, None, false, Box::new(move || Ok(Box::new(io::Cursor::new(bytes)))))
 }
 
-pub fn list(steps: impl IntoIterator<Item = Step>) -> Box<dyn Source> {
+pub fn list(steps: impl IntoIterator<Item = Step>) -> Box<dyn SnapshotSource> {
     Box::new(List { entries: steps.into_iter().collect(), ..List::default() })
 }
 
@@ -240,18 +245,18 @@ pub struct Got {
     pub finished: usize,
 }
 
-impl Sink for Collect {
-    fn dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
+impl SnapshotSink for Collect {
+    fn create_dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
         self.0.lock().unwrap().order.push(entry.clone());
         Ok(())
     }
-    fn symlink(&self, entry: &SnapshotEntry, target: &Path) -> io::Result<()> {
+    fn create_symlink(&self, entry: &SnapshotEntry, target: &Path) -> io::Result<()> {
         let mut got = self.0.lock().unwrap();
         got.order.push(entry.clone());
         got.links.insert(entry.path.to_str().unwrap().into(), target.into());
         Ok(())
     }
-    fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
+    fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
         let mut got = self.0.lock().unwrap();
         got.order.push(entry.clone());
         let path: String = entry.path.to_str().unwrap().into();
@@ -277,14 +282,14 @@ impl FileSink for CollectFile {
 #[derive(Default, Clone)]
 pub struct Void(pub Arc<std::sync::atomic::AtomicU64>);
 
-impl Sink for Void {
-    fn dir(&self, _: &SnapshotEntry) -> io::Result<()> {
+impl SnapshotSink for Void {
+    fn create_dir(&self, _: &SnapshotEntry) -> io::Result<()> {
         Ok(())
     }
-    fn symlink(&self, _: &SnapshotEntry, _: &Path) -> io::Result<()> {
+    fn create_symlink(&self, _: &SnapshotEntry, _: &Path) -> io::Result<()> {
         Ok(())
     }
-    fn file(&self, _: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
+    fn create_file(&self, _: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
         Ok(Box::new(self.clone()))
     }
 }
@@ -307,7 +312,7 @@ pub fn reference(path: &Path, chunking: Chunking) -> RepositoryRef {
         storage: StorageSpec {
             id: StorageId::new(),
             name: "here".into(),
-            place: Place::Local { path: path.into() },
+            place: StorageLocation::Local { path: path.into() },
             secret: None,
             limits: Default::default(),
             edition: 1,
@@ -361,7 +366,7 @@ impl Place1 {
 }
 
 pub fn repository_path(r: &RepositoryRef) -> PathBuf {
-    let Place::Local { path } = &r.storage.place else {
+    let StorageLocation::Local { path } = &r.storage.place else {
         panic!("{:?} is no directory", r.storage.place)
     };
     path.join(r.project.as_str()).join(r.cluster.as_str())

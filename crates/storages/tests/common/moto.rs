@@ -36,7 +36,7 @@ impl Moto {
     }
 
     pub fn reference(&self, bucket: &str) -> RepositoryRef {
-        let place = S3Place {
+        let place = S3Location {
             endpoint: format!("http://{}", self.0.address),
             bucket: bucket.into(),
             prefix: "backups".into(),
@@ -49,7 +49,7 @@ impl Moto {
         let storage = StorageSpec {
             id: StorageId::new(),
             name: "vault".into(),
-            place: Place::S3(place),
+            place: StorageLocation::S3(place),
             secret: Some(Secret::new("secret")),
             limits: Default::default(),
             edition: 1,

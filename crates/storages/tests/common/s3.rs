@@ -119,7 +119,7 @@ impl S3Server {
         StorageSpec {
             id: StorageId::new(),
             name: "cloud".into(),
-            place: Place::S3(S3Place {
+            place: StorageLocation::S3(S3Location {
                 endpoint: format!("http://{}", self.address),
                 bucket: BUCKET.into(),
                 prefix: prefix.into(),

@@ -34,7 +34,7 @@ impl SftpServer {
     }
 
     pub fn spec(&self) -> StorageSpec {
-        let place = SftpPlace {
+        let place = SftpLocation {
             host: "127.0.0.1".into(),
             port: self.address.port(),
             user: SshServer::user(),
@@ -44,7 +44,7 @@ impl SftpServer {
         StorageSpec {
             id: StorageId::new(),
             name: "far".into(),
-            place: Place::Sftp(place),
+            place: StorageLocation::Sftp(place),
             secret: Some(self.key("user")),
             limits: Default::default(),
             edition: 1,

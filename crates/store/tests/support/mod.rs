@@ -5,8 +5,8 @@
 use mainstay_model::{
     AuditEntry, AuditId, AuditResult, BackupId, ClusterId, ClusterName, Name, NodeId, Project,
     ProjectId, RestoreId, StorageId, Time,
-    backup::{Backup, BackupKind, BackupStatus, Copy, Proof},
-    cluster::{Cluster, Mode, SocketAddress, Wanted},
+    backup::{Backup, BackupKind, BackupStatus, StoredCopy, Verification},
+    cluster::{Cluster, ClusterMode, DesiredState, SocketAddress},
     node::Node,
     restore::{Restore, RestoreStatus},
 };
@@ -161,8 +161,8 @@ pub fn cluster(project: &ProjectId, name: &str, created_at: Time) -> Cluster {
         name: ClusterName::parse(name).unwrap(),
         engine: "postgres".into(),
         version: "15".into(),
-        mode: Mode::PrimaryReplica,
-        wanted: Wanted::Running,
+        mode: ClusterMode::PrimaryReplica,
+        desired_state: DesiredState::Running,
         phase: None,
         phase_reason: None,
         primary: None,
@@ -179,7 +179,7 @@ pub fn cluster(project: &ProjectId, name: &str, created_at: Time) -> Cluster {
         bin: None,
         setup: Default::default(),
         failover: None,
-        log: None,
+        pitr: None,
     }
 }
 
@@ -222,7 +222,7 @@ pub fn storage(project: &ProjectId, name: &str) -> StorageRow {
 }
 
 pub fn backup(cluster: &Cluster, created_at: Time, storages: &[&StorageRow]) -> Backup {
-    let copy = |s: &&StorageRow| Copy {
+    let copy = |s: &&StorageRow| StoredCopy {
         storage: s.id.clone(),
         storage_name: s.name.to_string(),
         kind: s.kind.clone(),
@@ -246,7 +246,7 @@ pub fn backup(cluster: &Cluster, created_at: Time, storages: &[&StorageRow]) -> 
         schedule: None,
         part_of: None,
         status: BackupStatus::Completed,
-        proof: Proof::Verified,
+        verification: Verification::Verified,
         description: HOSTILE[4].into(),
         engine: "postgres".into(),
         engine_version: "15".into(),
@@ -257,9 +257,9 @@ pub fn backup(cluster: &Cluster, created_at: Time, storages: &[&StorageRow]) -> 
         pinned: false,
         deleting: None,
         data_bytes: Some(1),
-        facts: None,
+        metadata: None,
         checks: vec![],
-        drill: None,
+        restore_test: None,
         error: None,
         copies: storages.iter().map(copy).collect(),
     }

@@ -4,12 +4,12 @@ use super::{FakeEngine, REFUSES, Style, accounts_of};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Node},
+    engine::{AccountManager, Node},
 };
 use mainstay_model::{ClusterName, Error, Secret, credentials::Credentials};
 
 #[async_trait]
-impl AccountKeeper for FakeEngine {
+impl AccountManager for FakeEngine {
     fn credentials_for(&self, cluster: &ClusterName, password: Secret) -> Credentials {
         match self.style {
             Style::Pausing => Credentials { user: "default".into(), password, database: None },

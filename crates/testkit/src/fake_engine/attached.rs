@@ -4,11 +4,11 @@ use super::{FakeEngine, Style};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    attached::{Attached, URL},
+    attached::{AttachedBackups, URL_SETTING},
     engine::Node,
 };
 use mainstay_model::{
-    backup::{Facts, RestoreStep},
+    backup::{BackupMetadata, RestoreStep},
     engine::{Parameter, ParameterKind},
 };
 
@@ -25,7 +25,7 @@ pub(super) fn parameters() -> Vec<Parameter> {
     let kind = ParameterKind::Text { form: None };
     let default = "http://127.0.0.1:7001".into();
     vec![Parameter {
-        name: URL.into(),
+        name: URL_SETTING.into(),
         kind,
         default,
         needs_restart: false,
@@ -34,12 +34,12 @@ pub(super) fn parameters() -> Vec<Parameter> {
 }
 
 #[async_trait]
-impl Attached for FakeEngine {
-    async fn examine(&self, _: &Node) -> Result<()> {
+impl AttachedBackups for FakeEngine {
+    async fn check_ready(&self, _: &Node) -> Result<()> {
         Ok(())
     }
 
-    fn restore_steps(&self, _: &Facts) -> Vec<RestoreStep> {
+    fn restore_steps(&self, _: &BackupMetadata) -> Vec<RestoreStep> {
         vec![]
     }
 }

@@ -9,14 +9,14 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     delta::DeltaMethod,
-    engine::{Backups, Consistency, Exposure, Incremental, Node},
-    gate::Gate,
+    engine::{Backups, Exposure, IncrementalBackups, Node, WriteBarrier},
+    gate::CaptureGate,
     progress::Progress,
-    storage::{Entry, EntryKind, Keep, Known, Source},
+    storage::{BaseBackup, BaseReuse, SnapshotSource, SourceEntry, SourceEntryKind},
 };
 use mainstay_model::{
     Error, Time,
-    backup::{Captured as How, Check, Facts},
+    backup::{BackupMetadata, Check, IncrementalState as How},
     node::NodeRole,
 };
 use std::{
@@ -35,7 +35,7 @@ pub(super) struct Captured {
     entries: std::vec::IntoIter<(&'static str, Option<Vec<u8>>)>,
     /// The rows are those of an earlier backup: whether they need not be read by anybody.
     same_rows: Option<bool>,
-    facts: Facts,
+    facts: BackupMetadata,
     at: Time,
     bytes: u64,
 }
@@ -52,29 +52,29 @@ impl io::Read for Failing {
     }
 }
 
-impl Source for Captured {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for Captured {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         let (path, content) = self.entries.next()?;
         if let Err(e) = self.faults.before_blocking("source.next") {
             return Some(Err(e));
         }
         let bad = self.faults.is_on("source.fails");
         let kind = match content {
-            None => EntryKind::Dir,
+            None => SourceEntryKind::Dir,
             Some(bytes) if path == LOG && self.same_rows.is_some() => {
                 let everywhere = self.same_rows == Some(true);
                 let read = if everywhere { vec![] } else { bytes.clone() };
                 let open = Box::new(move || {
                     Ok(Box::new(io::Cursor::new(read)) as Box<dyn io::Read + Send>)
                 });
-                EntryKind::File {
+                SourceEntryKind::File {
                     size: Some(bytes.len() as u64),
                     may_vanish: false,
                     open,
-                    keep: Keep::Whole,
+                    reuse: BaseReuse::Whole,
                 }
             }
-            Some(bytes) => EntryKind::File {
+            Some(bytes) => SourceEntryKind::File {
                 size: Some(bytes.len() as u64),
                 may_vanish: false,
                 open: Box::new(move || {
@@ -85,12 +85,12 @@ impl Source for Captured {
                         Box::new(bytes)
                     })
                 }),
-                keep: Keep::Nothing,
+                reuse: BaseReuse::Nothing,
             },
         };
-        Some(Ok(Entry { path: path.into(), mode: 0o700, mtime: self.at, kind }))
+        Some(Ok(SourceEntry { path: path.into(), mode: 0o700, mtime: self.at, kind }))
     }
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         self.faults.before_blocking("source.finish")?;
         Ok(self.facts.clone())
     }
@@ -107,7 +107,7 @@ impl FakeEngine {
         let db = read_db(&node.paths.data)?;
         let rows = read_log(&node.paths.data);
         let position = position_of(&db, rows.len());
-        let facts = Facts {
+        let facts = BackupMetadata {
             engine: self.name().into(),
             engine_version: node.installed.version.clone(),
             history: db.history.clone(),
@@ -117,7 +117,7 @@ impl FakeEngine {
             exact: [("rows".to_string(), rows.len() as u64)].into(),
             names: db.name.iter().map(|n| ("database".to_string(), n.clone())).collect(),
             node: node.plan.name.clone(),
-            captured: Some(How {
+            incremental: Some(How {
                 began_at: crate::now(),
                 identity: db.history.clone(),
                 token: String::new(),
@@ -127,7 +127,7 @@ impl FakeEngine {
             }),
             stopped_at: Some(crate::now()),
             role: Some(if db.upstream.is_some() { NodeRole::Replica } else { NodeRole::Primary }),
-            ..Facts::default()
+            ..BackupMetadata::default()
         };
         let log = std::fs::read(node.paths.data.join("log"))?;
         let mut entries = vec![
@@ -155,24 +155,24 @@ impl FakeEngine {
 }
 
 #[async_trait]
-impl Incremental for FakeEngine {
-    fn lists(&self) -> &'static [&'static str] {
+impl IncrementalBackups for FakeEngine {
+    fn manifest_paths(&self) -> &'static [&'static str] {
         &["late/mark"]
     }
 
     /// The rows are kept where the position is still that of the earlier backup.
-    async fn capture_on(
+    async fn capture_incremental(
         &self,
         node: &Node,
-        known: Arc<Known>,
-        gate: Option<Arc<dyn Gate>>,
+        known: Arc<BaseBackup>,
+        gate: Option<Arc<dyn CaptureGate>>,
         progress: &Progress,
-    ) -> Result<Box<dyn Source>> {
+    ) -> Result<Box<dyn SnapshotSource>> {
         if let Some(gate) = gate {
-            return self.capture_at(node, gate, progress).await;
+            return self.capture_at_gate(node, gate, progress).await;
         }
         self.faults.before("engine.capture").await?;
-        progress.say("reading");
+        progress.start_phase("reading");
         let mut taken = self.take(node)?;
         let before = &known.base.facts;
         let same = before.start == taken.facts.start
@@ -180,9 +180,9 @@ impl Incremental for FakeEngine {
             && before.history == taken.facts.history;
         let held =
             known.base.files.get(Path::new(LOG)).is_some_and(|held| held.size == taken.bytes);
-        if same && held && known.base.lists.len() == self.lists().len() {
-            taken.same_rows = Some(known.everywhere);
-            taken.facts.captured = taken.facts.captured.map(|how| How {
+        if same && held && known.base.manifests.len() == self.manifest_paths().len() {
+            taken.same_rows = Some(known.is_in_all_storages);
+            taken.facts.incremental = taken.facts.incremental.map(|how| How {
                 base: Some(known.backup.clone()),
                 kept_bytes: taken.bytes,
                 ..how
@@ -194,13 +194,13 @@ impl Incremental for FakeEngine {
 
 #[async_trait]
 impl Backups for FakeEngine {
-    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         self.faults.before("engine.capture").await?;
-        progress.say("reading");
+        progress.start_phase("reading");
         Ok(Box::new(self.take(node)?))
     }
 
-    async fn prepare(&self, node: &Node, _: &Facts) -> Result<Vec<Check>> {
+    async fn prepare_restore(&self, node: &Node, _: &BackupMetadata) -> Result<Vec<Check>> {
         self.faults.before("engine.prepare").await?;
         assert_eq!(
             node.exposure,
@@ -218,7 +218,7 @@ impl Backups for FakeEngine {
         )])
     }
 
-    async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+    async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         self.faults.before("engine.check").await?;
         let server = self.server_on(&node.paths.data).ok_or_else(|| {
             Error::unavailable("connect".into(), "the isolated server does not answer")
@@ -238,7 +238,7 @@ impl Backups for FakeEngine {
         Ok(vec![Check::new("row_counts", equal, format!("{rows} rows, {wanted} were captured"))])
     }
 
-    async fn settle(&self, node: &Node) -> Result<()> {
+    async fn finish_restore(&self, node: &Node) -> Result<()> {
         self.faults.before("engine.settle").await?;
         if self.server_on(&node.paths.data).is_some() {
             return Err(Error::conflict("running".into(), "the isolated server still runs"));

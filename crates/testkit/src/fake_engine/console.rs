@@ -8,14 +8,14 @@ use super::FakeEngine;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    console::{Console, Conversation, Interrupter, Listener},
+    console::{Console, ConsoleSession, ConsoleSink, Interrupter},
     engine::Node,
 };
 use mainstay_model::{
     Error, ErrorCode,
     console::{
-        ConsoleColumn, ConsoleDone, ConsoleError, ConsoleOpened, ConsolePlace, ConsolePrompt,
-        ConsoleSaid, Language,
+        ConsoleColumn, ConsoleDone, ConsoleError, ConsoleLanguage, ConsoleOpened, ConsoleOutput,
+        ConsolePrompt, ErrorPosition,
     },
 };
 use std::{
@@ -26,11 +26,11 @@ use tokio::sync::Notify;
 
 #[async_trait]
 impl Console for FakeEngine {
-    fn language(&self) -> Language {
-        Language::Sql
+    fn language(&self) -> ConsoleLanguage {
+        ConsoleLanguage::Sql
     }
 
-    async fn open(&self, node: &Node) -> Result<Box<dyn Conversation>> {
+    async fn open(&self, node: &Node) -> Result<Box<dyn ConsoleSession>> {
         self.faults.before("engine.console").await?;
         self.serving(&node.plan.id)?;
         let begun = None;
@@ -64,9 +64,9 @@ impl Interrupter for Interrupts {
     }
 }
 
-fn failed(message: &str, statement: &str) -> ConsoleSaid {
-    let place = Some(ConsolePlace { line: 1, column: 1, text: statement.into() });
-    ConsoleSaid::Error(ConsoleError {
+fn failed(message: &str, statement: &str) -> ConsoleOutput {
+    let place = Some(ErrorPosition { line: 1, column: 1, text: statement.into() });
+    ConsoleOutput::Error(ConsoleError {
         message: message.into(),
         code: Some("42601".into()),
         place,
@@ -75,17 +75,17 @@ fn failed(message: &str, statement: &str) -> ConsoleSaid {
 }
 
 impl Talk {
-    fn done(&self, tag: String, rows: Option<u64>) -> ConsoleSaid {
-        ConsoleSaid::Done(ConsoleDone { tag: Some(tag), rows, ..ConsoleDone::default() })
+    fn done(&self, tag: String, rows: Option<u64>) -> ConsoleOutput {
+        ConsoleOutput::Done(ConsoleDone { tag: Some(tag), rows, ..ConsoleDone::default() })
     }
 
-    async fn rows(&self, rows: Vec<String>, to: &mut dyn Listener) -> Result<ConsoleSaid> {
+    async fn rows(&self, rows: Vec<String>, to: &mut dyn ConsoleSink) -> Result<ConsoleOutput> {
         let columns =
             vec![ConsoleColumn { name: "row".into(), r#type: Some("text".into()), numeric: false }];
-        to.say(ConsoleSaid::Columns { columns }).await?;
+        to.send(ConsoleOutput::Columns { columns }).await?;
         let count = rows.len() as u64;
         for part in rows.chunks(100) {
-            to.say(ConsoleSaid::Rows {
+            to.send(ConsoleOutput::Rows {
                 rows: part.iter().map(|r| vec![Some(r.clone())]).collect(),
             })
             .await?;
@@ -93,7 +93,7 @@ impl Talk {
         Ok(self.done(format!("ROWS {count}"), Some(count)))
     }
 
-    fn write(&mut self, row: &str, statement: &str) -> ConsoleSaid {
+    fn write(&mut self, row: &str, statement: &str) -> ConsoleOutput {
         if let Some(begun) = &mut self.begun {
             begun.push(row.into());
             return self.done("WRITE 1".into(), None);
@@ -104,7 +104,7 @@ impl Talk {
         }
     }
 
-    fn commit(&mut self, statement: &str) -> ConsoleSaid {
+    fn commit(&mut self, statement: &str) -> ConsoleOutput {
         for row in self.begun.take().unwrap_or_default() {
             if let Err(e) = self.engine.write(&self.node.plan.id, &row) {
                 return failed(&e.message, statement);
@@ -115,8 +115,8 @@ impl Talk {
 }
 
 #[async_trait]
-impl Conversation for Talk {
-    fn opened(&self) -> ConsoleOpened {
+impl ConsoleSession for Talk {
+    fn greeting(&self) -> ConsoleOpened {
         let user = &self.node.plan.accounts.user;
         let writable = crate::fake_engine::read_db(&self.node.paths.data)
             .is_ok_and(|db| db.upstream.is_none());
@@ -126,7 +126,7 @@ impl Conversation for Talk {
             version: self.node.plan.version.clone(),
             user: user.user.clone(),
             database: user.database.clone(),
-            language: Language::Sql,
+            language: ConsoleLanguage::Sql,
             writable,
         }
     }
@@ -137,7 +137,7 @@ impl Conversation for Talk {
         ConsolePrompt { text, more, in_transaction: self.begun.is_some(), confirm: None }
     }
 
-    fn take(&mut self, line: &str) -> Result<Vec<String>> {
+    fn push_line(&mut self, line: &str) -> Result<Vec<String>> {
         self.text.push_str(line);
         self.text.push('\n');
         let Some((whole, rest)) = self.text.rsplit_once(';') else { return Ok(vec![]) };
@@ -147,11 +147,11 @@ impl Conversation for Talk {
         Ok(all)
     }
 
-    fn clear(&mut self) {
+    fn clear_input(&mut self) {
         self.text.clear();
     }
 
-    async fn run(&mut self, statement: &str, to: &mut dyn Listener) -> Result<()> {
+    async fn run(&mut self, statement: &str, to: &mut dyn ConsoleSink) -> Result<()> {
         self.engine.serving(&self.node.plan.id)?;
         let (word, rest) = statement.split_once(' ').unwrap_or((statement, ""));
         let end = match word {
@@ -169,16 +169,16 @@ impl Conversation for Talk {
             "sleep" => {
                 let begun = Instant::now();
                 self.interrupts.0.notified().await;
-                to.say(ConsoleSaid::notice(format!("slept {:?}", begun.elapsed()))).await?;
+                to.send(ConsoleOutput::notice(format!("slept {:?}", begun.elapsed()))).await?;
                 failed("it was interrupted", statement)
             }
             "quit" => return Err(Error::conflict(ErrorCode::ConsoleQuit, "ended")),
             _ => failed("nobody knows that word", statement),
         };
-        to.say(end).await
+        to.send(end).await
     }
 
-    async fn idle(&mut self) -> Result<ConsoleSaid> {
+    async fn wait_for_message(&mut self) -> Result<ConsoleOutput> {
         loop {
             self.engine.serving(&self.node.plan.id)?;
             tokio::time::sleep(Duration::from_millis(20)).await;

@@ -1,8 +1,8 @@
 //! Reads and writes the files of a fake database: `db.json` and `log`.
 
 use super::extract::Staged;
-use mainstay_drivers::{Result, engine::Upstream};
-use mainstay_model::{Error, node::Position, shard::HashSlots};
+use mainstay_drivers::{Result, engine::ClusterPeer};
+use mainstay_model::{Error, node::WalPosition, shard::HashSlots};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +17,7 @@ pub struct Database {
     pub history: String,
     pub timeline: u32,
     /// Whom it replicates from; a primary from nobody.
-    pub upstream: Option<Upstream>,
+    pub upstream: Option<ClusterPeer>,
     /// Passwords by user.
     pub accounts: BTreeMap<String, String>,
     pub name: Option<String>,
@@ -76,8 +76,8 @@ pub(crate) fn write_log(data: &Path, rows: &[String]) -> Result<()> {
     Ok(std::fs::write(data.join("log"), text)?)
 }
 
-pub(crate) fn position_of(db: &Database, rows: usize) -> Position {
-    Position::in_bytes(
+pub(crate) fn position_of(db: &Database, rows: usize) -> WalPosition {
+    WalPosition::from_bytes(
         format!("{}/{}", db.history, db.timeline),
         format!("row {rows}"),
         rows as u64,

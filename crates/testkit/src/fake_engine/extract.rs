@@ -8,13 +8,13 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    extract::{Copied, Extract, Part, Placing},
+    extract::{CopiedItem, ExtractAction, ExtractSpec, Extractor},
     progress::Progress,
 };
 use mainstay_model::{
     Error, ErrorCode,
-    backup::Facts,
-    contents::{BackupContents, BackupItem, ExportFormat},
+    backup::BackupMetadata,
+    backup_contents::{BackupContents, BackupItem, ExportFormat},
 };
 use serde::{Deserialize, Serialize};
 use std::{fs::File, io::Write};
@@ -27,13 +27,18 @@ pub struct Staged {
 }
 
 /// Every row begins with nothing.
-fn name(part: &Part) -> &str {
+fn name(part: &ExtractSpec) -> &str {
     part.name.as_deref().unwrap_or_default()
 }
 
 #[async_trait]
-impl Extract for FakeEngine {
-    async fn check(&self, target: &Node, facts: &Facts, part: &Part) -> Result<Option<u64>> {
+impl Extractor for FakeEngine {
+    async fn check(
+        &self,
+        target: &Node,
+        facts: &BackupMetadata,
+        part: &ExtractSpec,
+    ) -> Result<Option<u64>> {
         self.faults.before("engine.extract.check").await?;
         let wanted = part.rename.as_deref().unwrap_or(name(part));
         if !part.replace && read_log(&target.paths.data).iter().any(|row| row == wanted) {
@@ -49,9 +54,9 @@ impl Extract for FakeEngine {
         &self,
         source: &Node,
         target: &Node,
-        part: &Part,
+        part: &ExtractSpec,
         _: &Progress,
-    ) -> Result<Copied> {
+    ) -> Result<CopiedItem> {
         self.faults.before("engine.extract.copy").await?;
         self.server_on(&source.paths.data)
             .ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
@@ -70,16 +75,21 @@ impl Extract for FakeEngine {
             db.staged.insert(part.stage.clone(), staged);
         })?;
         self.faults.after("engine.extract.copy")?;
-        Ok(Copied { name: name(part).into(), rows: found.len() as u64, left_out: vec![] })
+        Ok(CopiedItem { name: name(part).into(), rows: found.len() as u64, left_out: vec![] })
     }
 
-    async fn place(&self, target: &Node, part: &Part, placing: Placing) -> Result<()> {
+    async fn apply_action(
+        &self,
+        target: &Node,
+        part: &ExtractSpec,
+        placing: ExtractAction,
+    ) -> Result<()> {
         self.faults.before("engine.extract.place").await?;
         self.place_rows(target, part, placing)?;
         self.faults.after("engine.extract.place")
     }
 
-    async fn contents(&self, source: &Node) -> Result<BackupContents> {
+    async fn list_contents(&self, source: &Node) -> Result<BackupContents> {
         let item = |name: String| BackupItem {
             rows: Some(1),
             query: name.clone(),
@@ -107,25 +117,25 @@ impl Extract for FakeEngine {
 }
 
 impl FakeEngine {
-    fn place_rows(&self, target: &Node, part: &Part, placing: Placing) -> Result<()> {
+    fn place_rows(&self, target: &Node, part: &ExtractSpec, placing: ExtractAction) -> Result<()> {
         let _world = self.world.lock();
         let data = &target.paths.data;
         let mut db = read_db(data)?;
         let mut rows = read_log(data);
         match (placing, db.staged.get_mut(&part.stage)) {
-            (Placing::Publish, None) => {
+            (ExtractAction::Publish, None) => {
                 return Err(Error::conflict(ErrorCode::CopyGone, "the copy was deleted"));
             }
-            (Placing::Publish, Some(staged)) if !staged.is_published => {
+            (ExtractAction::Publish, Some(staged)) if !staged.is_published => {
                 staged.is_published = true;
                 rows.extend(staged.rows.iter().cloned());
             }
-            (Placing::Withdraw, Some(staged)) if staged.is_published => {
+            (ExtractAction::Withdraw, Some(staged)) if staged.is_published => {
                 rows.retain(|row| !staged.rows.contains(row))
             }
             _ => {}
         }
-        if placing != Placing::Publish {
+        if placing != ExtractAction::Publish {
             db.staged.remove(&part.stage);
         }
         write_log(data, &rows)?;

@@ -5,7 +5,7 @@ use crate::fake_runtime::Process;
 use mainstay_drivers::engine::Node;
 use mainstay_model::{
     Time,
-    node::{EngineState, Observed},
+    node::{EngineState, NodeObservation},
 };
 use std::{fs::OpenOptions, io::Write, path::Path};
 
@@ -27,12 +27,15 @@ pub(super) fn works(process: &Process) -> bool {
 }
 
 /// What a probe sees of a node that does not work.
-pub(super) fn without_answer(node: &Node, now: Time) -> Observed {
+pub(super) fn without_answer(node: &Node, now: Time) -> NodeObservation {
     if !node.paths.data.join(LOOPS).exists() {
-        return Observed::unknown(now, "connection refused");
+        return NodeObservation::unknown(now, "connection refused");
     }
     if let Ok(mut log) = OpenOptions::new().append(true).open(node.paths.log.join("fake.log")) {
         let _ = writeln!(log, "trying again");
     }
-    Observed { state: EngineState::Starting, ..Observed::unknown(now, "trying again") }
+    NodeObservation {
+        state: EngineState::Starting,
+        ..NodeObservation::unknown(now, "trying again")
+    }
 }

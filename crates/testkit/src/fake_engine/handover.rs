@@ -7,15 +7,15 @@ use super::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Failover, LogTaken, Node, Upstream, WritesStopped},
+    engine::{ClusterPeer, FailoverControl, Node, SalvagedWal, WritesStopped},
     runtime::{InstanceId, StopMode},
 };
-use mainstay_model::{Error, ErrorCode, node::Position};
+use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use std::{path::Path, time::Duration};
 
 #[async_trait]
-impl Failover for FakeEngine {
-    async fn position(&self, node: &Node) -> Result<Position> {
+impl FailoverControl for FakeEngine {
+    async fn position(&self, node: &Node) -> Result<WalPosition> {
         self.faults.before("engine.position").await?;
         let _world = self.world.lock();
         self.replicate()?;
@@ -47,12 +47,17 @@ impl Failover for FakeEngine {
         self.faults.after("engine.resume_writes")
     }
 
-    async fn wait_for(&self, node: &Node, wanted: &Position, timeout: Duration) -> Result<()> {
+    async fn wait_for_position(
+        &self,
+        node: &Node,
+        wanted: &WalPosition,
+        timeout: Duration,
+    ) -> Result<()> {
         self.faults.before("engine.wait_for").await?;
         let deadline = tokio::time::Instant::now() + timeout;
         loop {
             let here = self.position(node).await?;
-            let missing = here.behind(wanted).ok_or_else(|| {
+            let missing = here.bytes_behind(wanted).ok_or_else(|| {
                 Error::conflict(ErrorCode::OtherHistory, "the node has another history")
             })?;
             if missing == 0 {
@@ -69,7 +74,7 @@ impl Failover for FakeEngine {
         }
     }
 
-    async fn promote(&self, node: &Node, replicas: &[Upstream]) -> Result<()> {
+    async fn promote(&self, node: &Node, replicas: &[ClusterPeer]) -> Result<()> {
         self.faults.before("engine.promote").await?;
         if self.server_on(&node.paths.data).is_none() {
             return Err(Error::unavailable(
@@ -86,7 +91,7 @@ impl Failover for FakeEngine {
         self.faults.after("engine.promote")
     }
 
-    async fn follow(&self, node: &Node, upstream: &Upstream) -> Result<()> {
+    async fn follow(&self, node: &Node, upstream: &ClusterPeer) -> Result<()> {
         self.faults.before("engine.follow").await?;
         if self.listening(upstream).is_some() && self.linked(&node.paths.data, upstream).is_none() {
             let sentence = format!("{} has rows that {} never had", node.plan.name, upstream.name);
@@ -103,7 +108,7 @@ impl Failover for FakeEngine {
         self.faults.after("engine.follow")
     }
 
-    async fn take_log(&self, node: &Node, lost: &Path) -> Result<Option<LogTaken>> {
+    async fn salvage_wal(&self, node: &Node, lost: &Path) -> Result<Option<SalvagedWal>> {
         self.faults.before("engine.take_log").await?;
         let _world = self.world.lock();
         let rows = read_log(&node.paths.data);
@@ -113,6 +118,6 @@ impl Failover for FakeEngine {
         }
         write_log(&node.paths.data, &theirs)?;
         self.faults.after("engine.take_log")?;
-        Ok(Some(LogTaken { unreadable: 0 }))
+        Ok(Some(SalvagedWal { unreadable: 0 }))
     }
 }

@@ -11,12 +11,12 @@ use crate::fake_runtime::Process;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Node, Server as _, Service, Upstream},
-    multi_primary::{Bootstrap, Membership, MultiPrimary},
+    engine::{ClusterPeer, ManagedServer as _, Node, ServiceSpec},
+    multi_primary::{ClusterBootstrap, MultiPrimary, QuorumStatus},
     progress::Progress,
     runtime::InstanceId,
 };
-use mainstay_model::{Error, ErrorCode, node::Position};
+use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use std::{collections::BTreeSet, path::Path};
 
 /// The group a process looks for, among its arguments.
@@ -31,19 +31,19 @@ impl MultiPrimary for FakeEngine {
         &["Every node takes lines.", "Two lines written at once may be in any order."]
     }
 
-    fn bootstrap(&self) -> Option<&dyn Bootstrap> {
-        (!self.faults.is_on(VOTES)).then_some(self as &dyn Bootstrap)
+    fn bootstrap(&self) -> Option<&dyn ClusterBootstrap> {
+        (!self.faults.is_on(VOTES)).then_some(self as &dyn ClusterBootstrap)
     }
 
-    async fn admit(&self, node: &Node) -> Result<()> {
+    async fn admit_member(&self, node: &Node) -> Result<()> {
         self.change_voters(node, |voters| voters.insert(node.plan.id.to_string())).or(Ok(()))
     }
 
-    async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
+    async fn remove_member(&self, node: &Node, leaving: &ClusterPeer) -> Result<()> {
         self.change_voters(node, |voters| voters.remove(leaving.node.as_str()))
     }
 
-    async fn join(&self, node: &Node, member: &Upstream, _: &Progress) -> Result<()> {
+    async fn join(&self, node: &Node, member: &ClusterPeer, _: &Progress) -> Result<()> {
         self.faults.before("engine.join").await?;
         let source = self.listening(member).ok_or_else(|| {
             Error::unavailable(ErrorCode::Upstream, format!("{} does not answer", member.name))
@@ -61,7 +61,7 @@ impl MultiPrimary for FakeEngine {
         self.faults.after("engine.join")
     }
 
-    async fn membership(&self, node: &Node) -> Result<Membership> {
+    async fn membership(&self, node: &Node) -> Result<QuorumStatus> {
         self.faults.before("engine.membership").await?;
         let _world = self.world.lock();
         self.replicate()?;
@@ -76,7 +76,7 @@ impl MultiPrimary for FakeEngine {
             .collect();
         let serves = belongs(node.plan.id.as_str());
         let position = Some(position_of(&read_db(&node.paths.data)?, log_length(&node.paths.data)));
-        Ok(Membership {
+        Ok(QuorumStatus {
             serves,
             others,
             position,
@@ -86,15 +86,15 @@ impl MultiPrimary for FakeEngine {
 }
 
 #[async_trait]
-impl Bootstrap for FakeEngine {
-    fn first_service(&self, node: &Node) -> Service {
+impl ClusterBootstrap for FakeEngine {
+    fn bootstrap_service(&self, node: &Node) -> ServiceSpec {
         let mut service = self.service(node);
         service.spec.args.extend([FIRST.to_string(), "yes".to_string()]);
         service.spec.restarts = 0;
         service
     }
 
-    async fn last_position(&self, node: &Node) -> Result<Position> {
+    async fn last_position(&self, node: &Node) -> Result<WalPosition> {
         self.faults.before("engine.last_position").await?;
         Ok(position_of(&read_db(&node.paths.data)?, log_length(&node.paths.data)))
     }

@@ -7,7 +7,9 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{Arrived, Live, Migration, Source, Survey, Verified},
+    migration::{
+        LiveMigration, LiveVerification, MigratedData, MigrationPreflight, Migrator, SourceDatabase,
+    },
     progress::Progress,
 };
 use mainstay_model::{Error, ErrorCode, migration::MigrationCheck};
@@ -19,7 +21,7 @@ pub const MOVED: &str = "moved ";
 pub const READ_ONLY: &str = "read-only";
 const VERIFIED: &str = "verified";
 
-fn place(source: &Source) -> &Path {
+fn place(source: &SourceDatabase) -> &Path {
     Path::new(&source.database)
 }
 
@@ -35,11 +37,11 @@ impl FakeEngine {
 }
 
 #[async_trait]
-impl Migration for FakeEngine {
-    async fn check(&self, _: &Node, source: Option<&Source>) -> Result<Survey> {
+impl Migrator for FakeEngine {
+    async fn check(&self, _: &Node, source: Option<&SourceDatabase>) -> Result<MigrationPreflight> {
         self.faults.before("engine.survey").await?;
         let rows = source.map_or(0, |source| log_length(place(source)) as u64);
-        Ok(Survey {
+        Ok(MigrationPreflight {
             checks: vec![MigrationCheck::ok("rows", format!("{rows} rows"))],
             bytes: rows,
             tables: 1,
@@ -48,14 +50,14 @@ impl Migration for FakeEngine {
         })
     }
 
-    async fn stop_writes(&self, _: &Node, source: &Source) -> Result<String> {
+    async fn stop_writes(&self, _: &Node, source: &SourceDatabase) -> Result<String> {
         self.faults.before("engine.stop_source").await?;
         std::fs::write(place(source).join(READ_ONLY), "")?;
         self.faults.after("engine.stop_source")?;
         Ok(log_length(place(source)).to_string())
     }
 
-    async fn allow_writes(&self, _: &Node, source: &Source, _: Option<&str>) -> Result<()> {
+    async fn allow_writes(&self, _: &Node, source: &SourceDatabase, _: Option<&str>) -> Result<()> {
         self.faults.before("engine.allow_source").await?;
         let marker = place(source).join(READ_ONLY);
         if marker.exists() {
@@ -64,14 +66,19 @@ impl Migration for FakeEngine {
         self.faults.after("engine.allow_source")
     }
 
-    async fn copy(&self, node: &Node, source: &Source, _: &Progress) -> Result<Vec<String>> {
+    async fn copy(
+        &self,
+        node: &Node,
+        source: &SourceDatabase,
+        _: &Progress,
+    ) -> Result<Vec<String>> {
         self.faults.before("engine.copy_source").await?;
         self.fill(node, &read_log(place(source)))?;
         self.faults.after("engine.copy_source")?;
         Ok(vec![])
     }
 
-    async fn load(&self, node: &Node, dump: &Path, _: &Progress) -> Result<Vec<String>> {
+    async fn load_dump(&self, node: &Node, dump: &Path, _: &Progress) -> Result<Vec<String>> {
         self.faults.before("engine.load").await?;
         let rows: Vec<String> = std::fs::read_to_string(dump)?.lines().map(String::from).collect();
         self.fill(node, &rows)?;
@@ -79,18 +86,24 @@ impl Migration for FakeEngine {
         Ok(vec!["left out: the comments".into()])
     }
 
-    async fn count(&self, node: &Node) -> Result<Arrived> {
+    async fn count_target(&self, node: &Node) -> Result<MigratedData> {
         let rows = read_log(&node.paths.data).iter().filter(|row| row.starts_with(MOVED)).count();
-        Ok(Arrived { tables: 1, rows: Some(rows as u64), notes: vec![] })
+        Ok(MigratedData { tables: 1, rows: Some(rows as u64), notes: vec![] })
     }
 
-    async fn empty(&self, node: &Node) -> Result<()> {
+    async fn clear_target(&self, node: &Node) -> Result<()> {
         self.faults.before("engine.empty").await?;
         self.fill(node, &[])?;
         self.faults.after("engine.empty")
     }
 
-    async fn compare(&self, node: &Node, source: &Source, mark: &str, _: bool) -> Result<Arrived> {
+    async fn compare(
+        &self,
+        node: &Node,
+        source: &SourceDatabase,
+        mark: &str,
+        _: bool,
+    ) -> Result<MigratedData> {
         self.faults.before("engine.compare").await?;
         let theirs = read_log(place(source));
         let ours: Vec<String> = read_log(&node.paths.data)
@@ -100,25 +113,25 @@ impl Migration for FakeEngine {
         if mark != theirs.len().to_string() || ours != theirs {
             return Err(Error::integrity(format!("{ours:?} is not {theirs:?}")));
         }
-        self.count(node).await
+        self.count_target(node).await
     }
 
-    fn to_allow_writes(&self, _: &Node, _: &Source, _: Option<&str>) -> String {
+    fn allow_writes_command(&self, _: &Node, _: &SourceDatabase, _: Option<&str>) -> String {
         "remove the marker".into()
     }
 
-    fn live(&self) -> Option<&dyn Live> {
+    fn live(&self) -> Option<&dyn LiveMigration> {
         Some(self)
     }
 }
 
 /// A source knows who follows it by a file of that name.
 #[async_trait]
-impl Live for FakeEngine {
+impl LiveMigration for FakeEngine {
     async fn follow(
         &self,
         node: &Node,
-        source: &Source,
+        source: &SourceDatabase,
         name: &str,
         _: Option<&str>,
         _: &Progress,
@@ -130,7 +143,7 @@ impl Live for FakeEngine {
         Ok(vec![])
     }
 
-    async fn lag(&self, _: &Node, source: &Source, name: &str) -> Result<u64> {
+    async fn lag(&self, _: &Node, source: &SourceDatabase, name: &str) -> Result<u64> {
         self.faults.before("engine.source_lag").await?;
         match place(source).join(name).exists() {
             true => Ok(0),
@@ -138,15 +151,21 @@ impl Live for FakeEngine {
         }
     }
 
-    async fn verify(&self, node: &Node, _: &Source, _: &str, _: &Progress) -> Result<Verified> {
-        self.faults.before("engine.verify_source").await?;
-        Ok(Verified { arrived: self.count(node).await?, mark: VERIFIED.into() })
-    }
-
-    async fn hand_over(
+    async fn verify(
         &self,
         node: &Node,
-        source: &Source,
+        _: &SourceDatabase,
+        _: &str,
+        _: &Progress,
+    ) -> Result<LiveVerification> {
+        self.faults.before("engine.verify_source").await?;
+        Ok(LiveVerification { arrived: self.count_target(node).await?, mark: VERIFIED.into() })
+    }
+
+    async fn cut_over(
+        &self,
+        node: &Node,
+        source: &SourceDatabase,
         _: &str,
         verified: &str,
     ) -> Result<String> {
@@ -163,7 +182,13 @@ impl Live for FakeEngine {
         self.faults.after("engine.leave_source")
     }
 
-    async fn clean(&self, _: &Node, source: &Source, name: &str, _: Option<&str>) -> Result<()> {
+    async fn clean_up_source(
+        &self,
+        _: &Node,
+        source: &SourceDatabase,
+        name: &str,
+        _: Option<&str>,
+    ) -> Result<()> {
         self.faults.before("engine.clean_source").await?;
         let marker = place(source).join(name);
         if marker.exists() {

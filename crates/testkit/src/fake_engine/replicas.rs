@@ -7,7 +7,7 @@ use super::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Node, Replicas, Upstream},
+    engine::{ClusterPeer, Node, Replicas},
     progress::Progress,
 };
 use mainstay_model::{Error, ErrorCode};
@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 
 #[async_trait]
 impl Replicas for FakeEngine {
-    async fn join(&self, node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()> {
+    async fn join(&self, node: &Node, upstream: &ClusterPeer, progress: &Progress) -> Result<()> {
         self.faults.before("engine.join").await?;
         let filled = std::fs::read_dir(&node.paths.data).is_ok_and(|mut d| d.next().is_some());
         if filled {
@@ -43,7 +43,7 @@ impl Replicas for FakeEngine {
         self.faults.after("engine.join")
     }
 
-    async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
+    async fn remove_replica(&self, node: &Node, leaving: &ClusterPeer) -> Result<()> {
         self.faults.before("engine.leave").await?;
         self.change(&node.paths.data, |db| {
             db.slots.remove(&leaving.name);

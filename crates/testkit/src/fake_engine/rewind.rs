@@ -7,9 +7,9 @@ use super::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Node, Upstream},
+    engine::{ClusterPeer, Node},
     progress::Progress,
-    rewind::{Rewind, RewindPlan},
+    rewind::{RewindPlan, Rewinder},
 };
 use mainstay_model::{Error, ErrorCode, output::RebuildMethod};
 use std::path::{Path, PathBuf};
@@ -19,11 +19,11 @@ struct Plan {
 }
 
 #[async_trait]
-impl Rewind for FakeEngine {
-    async fn examine(
+impl Rewinder for FakeEngine {
+    async fn plan(
         &self,
         old: &Node,
-        upstream: &Upstream,
+        upstream: &ClusterPeer,
         _: &Progress,
     ) -> Result<Box<dyn RewindPlan>> {
         self.faults.before("engine.rewind.examine").await?;
@@ -47,7 +47,7 @@ impl RewindPlan for Plan {
         &self,
         old: &Node,
         into: &Path,
-        upstream: &Upstream,
+        upstream: &ClusterPeer,
         _: &Progress,
     ) -> Result<RebuildMethod> {
         let rows = read_log(&self.source);

@@ -5,12 +5,12 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{Exposure, Node},
-    script::Scripts,
+    script::ScriptRunner,
 };
 use mainstay_model::{Error, ErrorCode};
 
 #[async_trait]
-impl Scripts for FakeEngine {
+impl ScriptRunner for FakeEngine {
     /// The script is one more row; `?` is none.
     async fn run(&self, node: &Node, script: &str) -> Result<()> {
         self.faults.before("engine.script").await?;

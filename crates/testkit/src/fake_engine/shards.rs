@@ -8,9 +8,9 @@ use super::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Node, Upstream},
+    engine::{ClusterPeer, Node},
     progress::Progress,
-    sharding::{RestoredPart, Sharding},
+    sharding::{RestoredShard, Sharding},
 };
 use mainstay_model::{
     Error, ErrorCode,
@@ -69,7 +69,7 @@ impl Sharding for FakeEngine {
         self.change(&self.running(node)?.data, |db| db.hash_slots = HashSlots::default())
     }
 
-    async fn claim(&self, node: &Node, slots: &HashSlots) -> Result<()> {
+    async fn assign_slots(&self, node: &Node, slots: &HashSlots) -> Result<()> {
         self.change(&self.running(node)?.data, |db| db.hash_slots = slots.clone())
     }
 
@@ -77,7 +77,7 @@ impl Sharding for FakeEngine {
         self.running(node).map(drop)
     }
 
-    async fn follow(&self, node: &Node, primary: &Upstream) -> Result<()> {
+    async fn follow(&self, node: &Node, primary: &ClusterPeer) -> Result<()> {
         self.change(&self.running(node)?.data, |db| {
             if db.upstream.is_none() && db.hash_slots.is_empty() {
                 (db.upstream, db.accounts) = (Some(primary.clone()), super::accounts_of(node));
@@ -91,7 +91,7 @@ impl Sharding for FakeEngine {
         let own = self.running(node)?;
         let plan = &node.plan;
         let Some(old) = read_db(&own.data)?.upstream else { return Ok(()) };
-        let new = Upstream {
+        let new = ClusterPeer {
             node: plan.id.clone(),
             name: plan.name.clone(),
             address: plan.address,
@@ -109,18 +109,18 @@ impl Sharding for FakeEngine {
         Ok(())
     }
 
-    async fn forget(&self, _: &Node, _: &[Upstream]) -> Result<()> {
+    async fn forget(&self, _: &Node, _: &[ClusterPeer]) -> Result<()> {
         Ok(())
     }
 
-    async fn incoming(&self, node: &Node) -> Result<HashSlots> {
+    async fn incoming_slots(&self, node: &Node) -> Result<HashSlots> {
         self.running(node).map(|_| HashSlots::default())
     }
 
     async fn move_slots(
         &self,
         node: &Node,
-        target: &Upstream,
+        target: &ClusterPeer,
         slots: &HashSlots,
         _: &Progress,
     ) -> Result<()> {
@@ -155,7 +155,7 @@ impl Sharding for FakeEngine {
     async fn merge(
         &self,
         node: &Node,
-        parts: &[RestoredPart],
+        parts: &[RestoredShard],
         slots: Option<&HashSlots>,
     ) -> Result<Vec<Check>> {
         let mut rows: Vec<String> =
@@ -172,7 +172,7 @@ impl Sharding for FakeEngine {
         Ok(vec![check])
     }
 
-    async fn slot_of(&self, _: &Node, _: &str) -> Result<Option<u16>> {
+    async fn query_slot(&self, _: &Node, _: &str) -> Result<Option<u16>> {
         Ok(None)
     }
 }

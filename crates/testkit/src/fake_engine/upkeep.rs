@@ -2,12 +2,12 @@
 
 use super::FakeEngine;
 use async_trait::async_trait;
-use mainstay_drivers::{Result, engine::Node, progress::Progress, upkeep::Upkeep};
+use mainstay_drivers::{Result, engine::Node, maintenance::ServerMaintenance, progress::Progress};
 
 const CHANGED: &str = "engine.collation_changed";
 
 #[async_trait]
-impl Upkeep for FakeEngine {
+impl ServerMaintenance for FakeEngine {
     async fn repair(&self, _: &Node) -> Result<()> {
         Ok(())
     }

@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    users::{Databases, Users},
+    users::{DatabaseManager, UserManager},
 };
 use mainstay_model::db_user::{Database, DbUser};
 
@@ -29,7 +29,7 @@ impl FakeEngine {
 }
 
 #[async_trait]
-impl Users for FakeEngine {
+impl UserManager for FakeEngine {
     fn are_in_data(&self) -> bool {
         self.style == Style::Halting
     }
@@ -61,7 +61,7 @@ impl Users for FakeEngine {
 }
 
 #[async_trait]
-impl Databases for FakeEngine {
+impl DatabaseManager for FakeEngine {
     async fn list(&self, node: &Node) -> Result<Vec<Database>> {
         let own = node.plan.accounts.user.database.clone().map(|name| Database {
             name,

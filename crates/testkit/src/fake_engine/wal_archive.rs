@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    wal_archive::{Keeper, PIECES, Piece, Reach, ReplayGoal, WalArchive},
+    wal_archive::{ReplayTarget, SEGMENTS_DIR, SpoolEnd, WalArchiver, WalReceiver, WalSegment},
 };
 use mainstay_model::{Error, Time, backup::Check};
 use std::{
@@ -43,14 +43,14 @@ fn seen(file: &Path) -> Vec<(i64, String)> {
 }
 
 #[async_trait]
-impl WalArchive for FakeEngine {
-    async fn keep(&self, _: &Node, _: &Path, _: bool) -> Result<Option<Keeper>> {
+impl WalArchiver for FakeEngine {
+    async fn ensure_archiving(&self, _: &Node, _: &Path, _: bool) -> Result<Option<WalReceiver>> {
         self.faults.before("engine.keep_log").await?;
         self.faults.after("engine.keep_log")?;
         Ok(None)
     }
 
-    async fn reach(&self, node: &Node, spool: &Path) -> Result<Reach> {
+    async fn spool_end(&self, node: &Node, spool: &Path) -> Result<SpoolEnd> {
         let _world = self.world.lock();
         let at = crate::now();
         let server = self
@@ -62,7 +62,7 @@ impl WalArchive for FakeEngine {
         let mut kept = seen(&segment(spool, newest));
         let Some(new) = rows.get(newest + kept.len()..) else {
             let broken = Some("the database went back".to_string());
-            return Ok(Reach { position: position_of(&db, 0), at: None, broken });
+            return Ok(SpoolEnd { position: position_of(&db, 0), at: None, broken });
         };
         kept.extend(new.iter().map(|row| (at.micros(), row.clone())));
         for (n, rows) in kept.chunks(SEGMENT_ROWS).enumerate() {
@@ -73,10 +73,10 @@ impl WalArchive for FakeEngine {
             )?;
             std::fs::rename(fresh, segment(spool, newest + n * SEGMENT_ROWS))?;
         }
-        Ok(Reach { position: position_of(&db, rows.len()), at: Some(at), broken: None })
+        Ok(SpoolEnd { position: position_of(&db, rows.len()), at: Some(at), broken: None })
     }
 
-    fn pieces(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<Piece>> {
+    fn list_segments(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<WalSegment>> {
         let _world = self.world.lock();
         let mut pieces = vec![];
         for first in segments(spool) {
@@ -85,12 +85,12 @@ impl WalArchive for FakeEngine {
             if end > from.max(first as u64) {
                 let size = std::fs::metadata(&path)?.len();
                 let range = Some((first as u64, end));
-                pieces.push(Piece {
+                pieces.push(WalSegment {
                     name: format!("{first:010}"),
                     path,
                     completed: None,
                     range,
-                    valid: size,
+                    valid_bytes: size,
                     size,
                 });
             }
@@ -98,17 +98,17 @@ impl WalArchive for FakeEngine {
         Ok(pieces)
     }
 
-    async fn release(&self, _: &Node) -> Result<()> {
+    async fn release_wal(&self, _: &Node) -> Result<()> {
         self.faults.before("engine.release_log").await?;
         self.faults.after("engine.release_log")
     }
 
-    async fn replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()> {
+    async fn prepare_replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()> {
         self.faults.before("engine.replay").await?;
         let parts: Vec<PathBuf> =
             (0..).map(|n| fetched.join(n.to_string())).take_while(|part| part.is_dir()).collect();
         let mut log = BTreeMap::new();
-        for dir in parts.iter().map(|part| part.join(PIECES)) {
+        for dir in parts.iter().map(|part| part.join(SEGMENTS_DIR)) {
             log.extend(
                 segments(&dir)
                     .into_iter()
@@ -124,7 +124,7 @@ impl WalArchive for FakeEngine {
         self.faults.after("engine.replay")
     }
 
-    async fn replayed(&self, node: &Node, goal: ReplayGoal) -> Result<Check> {
+    async fn finish_replay(&self, node: &Node, goal: ReplayTarget) -> Result<Check> {
         self.faults.before("engine.replayed").await?;
         Ok(Check::new(
             "replay",

@@ -3,9 +3,14 @@
 use super::*;
 use mainstay_drivers::{
     engine::Chunking,
-    storage::{Entry, EntryKind, Keep, Place, RepositoryKeys, SnapshotEntryKind, StorageSpec},
+    storage::{
+        BaseReuse, RepositoryKeys, SnapshotEntryKind, SourceEntry, SourceEntryKind,
+        StorageLocation, StorageSpec,
+    },
 };
-use mainstay_model::{BackupId, ClusterId, ProjectId, Secret, StorageId, Time, backup::Facts};
+use mainstay_model::{
+    BackupId, ClusterId, ProjectId, Secret, StorageId, Time, backup::BackupMetadata,
+};
 use mainstay_testkit::{FakeStorages, Faults};
 use std::{
     io::{self, Read},
@@ -44,8 +49,8 @@ fn content(n: usize) -> Vec<u8> {
     vec![n as u8; if n.is_multiple_of(7) { 0 } else { BYTES }]
 }
 
-impl Source for Numbers {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for Numbers {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         let n = self.next;
         self.next += 1;
         if n == FILES / 2 && self.dies == Dies::Listing {
@@ -59,18 +64,23 @@ impl Source for Numbers {
                 if bad { Box::new(Broken) } else { Box::new(io::Cursor::new(content(n))) };
             if n == 3 { Err(io::ErrorKind::NotFound.into()) } else { Ok(bytes) }
         });
-        let kind = EntryKind::File { size: None, may_vanish: n == 3, open, keep: Keep::Nothing };
+        let kind = SourceEntryKind::File {
+            size: None,
+            may_vanish: n == 3,
+            open,
+            reuse: BaseReuse::Nothing,
+        };
         (n < FILES).then(|| {
-            Ok(Entry { path: format!("f{n:03}").into(), mode: 0o600, mtime: Time(0), kind })
+            Ok(SourceEntry { path: format!("f{n:03}").into(), mode: 0o600, mtime: Time(0), kind })
         })
     }
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         match self.dies {
             Dies::Finishing => Err(Error::failed("source_died".into(), "the footer is missing")),
-            _ => Ok(Facts {
+            _ => Ok(BackupMetadata {
                 engine: "memo".into(),
                 exact: [("rows".into(), self.point)].into(),
-                ..Facts::default()
+                ..BackupMetadata::default()
             }),
         }
     }
@@ -104,7 +114,7 @@ impl Bench {
             storage: StorageSpec {
                 id: StorageId::new(),
                 name: name.into(),
-                place: Place::Local { path: "/x".into() },
+                place: StorageLocation::Local { path: "/x".into() },
                 secret: None,
                 limits: Default::default(),
                 edition: 1,
@@ -129,7 +139,7 @@ impl Bench {
         Bench { faults, storages, repositories, label, progress: Progress::default(), opened, gone }
     }
 
-    fn source(&self, dies: Dies, point: u64) -> Box<dyn Source> {
+    fn source(&self, dies: Dies, point: u64) -> Box<dyn SnapshotSource> {
         Box::new(Numbers {
             next: 0,
             dies,
@@ -140,7 +150,7 @@ impl Bench {
     }
 
     /// Does the same as `Capture`, and checks when the source was released.
-    async fn capture(&self, dies: Dies, point: u64) -> Result<Vec<Result<Stored>>> {
+    async fn capture(&self, dies: Dies, point: u64) -> Result<Vec<Result<StoredSnapshot>>> {
         let mut copies =
             Copies::find(&self.storages, &self.repositories, &self.label, &self.progress).await;
         copies.patience = Duration::from_secs(1);
@@ -240,21 +250,21 @@ fn what_moves_nothing_for_a_quarter_of_an_hour_is_stuck_and_what_crawls_is_not()
     let progress = Progress::default();
     let start = Instant::now();
     let at = |minutes: u64| start + Duration::from_secs(60 * minutes);
-    let mut stillness = Stillness::new(progress.look(), start);
+    let mut stillness = StallDetector::new(progress.sample(), start);
     // One byte every 14 minutes, for two days.
     for n in 1..200 {
         progress.add(1);
-        assert!(!stillness.is_stuck(progress.look(), at(14 * n)));
+        assert!(!stillness.is_stuck(progress.sample(), at(14 * n)));
     }
     let last = 14 * 199;
-    assert!(!stillness.is_stuck(progress.look(), at(last + 14)));
-    assert!(stillness.is_stuck(progress.look(), at(last + 15)));
+    assert!(!stillness.is_stuck(progress.sample(), at(last + 14)));
+    assert!(stillness.is_stuck(progress.sample(), at(last + 15)));
     // A new phase or a new message is progress too.
-    progress.say("reading back");
-    assert!(!stillness.is_stuck(progress.look(), at(last + 16)));
+    progress.start_phase("reading back");
+    assert!(!stillness.is_stuck(progress.sample(), at(last + 16)));
     progress.set_note(Some("paused".into()));
-    assert!(!stillness.is_stuck(progress.look(), at(last + 30)));
-    assert!(stillness.is_stuck(progress.look(), at(last + 46)));
+    assert!(!stillness.is_stuck(progress.sample(), at(last + 30)));
+    assert!(stillness.is_stuck(progress.sample(), at(last + 46)));
 }
 
 /// A single storage reads the source directly. A stall is still noticed, and a late end publishes
@@ -372,7 +382,7 @@ async fn a_copy_of_damaged_bytes_is_refused() {
     assert_eq!(copy().await.unwrap_err().code, "storage_broken");
     bench.faults.switch("storage.breaks.b", false);
     bench.storages.damage(&one.snapshot);
-    assert_eq!(copy().await.unwrap_err().kind, mainstay_model::Kind::Integrity);
+    assert_eq!(copy().await.unwrap_err().kind, mainstay_model::ErrorKind::Integrity);
     assert!(b.list().await.unwrap().is_empty(), "nothing of it is visible");
 }
 
@@ -391,7 +401,7 @@ async fn a_copy_is_bounded_and_the_same() {
         (one.data_bytes, one.files, &one.facts)
     );
     assert_eq!(bench.held().await[..2], vec![Some(whole()); 2]);
-    let label = b.facts(&copied.snapshot).await.unwrap().0;
+    let label = b.metadata(&copied.snapshot).await.unwrap().0;
     assert_eq!(label, bench.label);
     let again = snapshot_copy::copy(&a, &one.snapshot, &b, &bench.label.backup, &bench.progress)
         .await
@@ -400,14 +410,14 @@ async fn a_copy_is_bounded_and_the_same() {
 }
 
 /// A source of one file, most of which an earlier backup has.
-struct Once(Option<Entry>);
+struct Once(Option<SourceEntry>);
 
-impl Source for Once {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for Once {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         self.0.take().map(Ok)
     }
-    fn finish(&mut self) -> Result<Facts> {
-        Ok(Facts::default())
+    fn finish(&mut self) -> Result<BackupMetadata> {
+        Ok(BackupMetadata::default())
     }
     fn expected_bytes(&self) -> Option<u64> {
         None
@@ -416,19 +426,24 @@ impl Source for Once {
 
 /// What each of the storages gets of a file of a million bytes. `bases` says which of them have the
 /// earlier backup.
-fn passed_on(bases: &[bool], keep: &Keep, read: Vec<u8>) -> Vec<(Keep, Vec<u8>)> {
+fn passed_on(bases: &[bool], reuse: &BaseReuse, read: Vec<u8>) -> Vec<(BaseReuse, Vec<u8>)> {
     let open = Box::new(move || Ok(Box::new(io::Cursor::new(read)) as Box<dyn Read + Send>));
-    let kind =
-        EntryKind::File { size: Some(1_000_000), may_vanish: false, open, keep: keep.clone() };
-    let source = Once(Some(Entry { path: "f".into(), mode: 0o600, mtime: Time(0), kind }));
+    let kind = SourceEntryKind::File {
+        size: Some(1_000_000),
+        may_vanish: false,
+        open,
+        reuse: reuse.clone(),
+    };
+    let source = Once(Some(SourceEntry { path: "f".into(), mode: 0o600, mtime: Time(0), kind }));
     let storing =
-        |has: &bool| Storing { keeps_files: false, base: has.then(|| "snapshot".to_string()) };
+        |has: &bool| StorageNeeds { keeps_files: false, base: has.then(|| "snapshot".to_string()) };
     let (_tee, views) =
         FanOut::start(Box::new(source), bases.iter().map(storing).collect(), &Progress::default())
             .unwrap();
     let readers = views.into_iter().map(|mut view| {
         std::thread::spawn(move || {
-            let Some(Ok(Entry { kind: EntryKind::File { open, keep, .. }, .. })) = view.next()
+            let Some(Ok(SourceEntry { kind: SourceEntryKind::File { open, reuse, .. }, .. })) =
+                view.next()
             else {
                 panic!("no file")
             };
@@ -436,7 +451,7 @@ fn passed_on(bases: &[bool], keep: &Keep, read: Vec<u8>) -> Vec<(Keep, Vec<u8>)>
             open().unwrap().read_to_end(&mut bytes).unwrap();
             assert!(view.next().is_none());
             assert!(view.finish().is_ok());
-            (keep, bytes)
+            (reuse, bytes)
         })
     });
     readers.collect::<Vec<_>>().into_iter().map(|t| t.join().unwrap()).collect()
@@ -448,15 +463,15 @@ async fn a_storage_is_given_what_it_lacks() {
     let changed = vec![65_536..131_072, 900_000..1_000_000];
     let fresh: Vec<u8> =
         changed.iter().flat_map(|r| all[r.start as usize..r.end as usize].to_vec()).collect();
-    let part = Keep::Except(changed);
+    let part = BaseReuse::Except(changed);
     let mixed = passed_on(&[true, false], &part, all.clone());
     assert!(
-        mixed.iter().all(|given| *given == (Keep::Nothing, all.clone())),
+        mixed.iter().all(|given| *given == (BaseReuse::Nothing, all.clone())),
         "a part that others read is read for all"
     );
-    let mixed = passed_on(&[false, true], &Keep::Whole, all.clone());
-    assert!(mixed[0] == (Keep::Nothing, all.clone()));
-    assert!(mixed[1] == (Keep::Whole, vec![]));
+    let mixed = passed_on(&[false, true], &BaseReuse::Whole, all.clone());
+    assert!(mixed[0] == (BaseReuse::Nothing, all.clone()));
+    assert!(mixed[1] == (BaseReuse::Whole, vec![]));
     let everywhere = passed_on(&[true, true], &part, fresh.clone());
     assert!(everywhere.iter().all(|(keep, bytes)| *keep == part && *bytes == fresh));
 }
@@ -473,13 +488,13 @@ async fn a_base_that_is_spoiled_costs_a_full_read() {
     let mut copies =
         Copies::find(&bench.storages, &bench.repositories[..2], &bench.label, &bench.progress)
             .await;
-    let on = BuildOn {
+    let on = IncrementalBase {
         backup: early.backup.clone(),
         snapshots: vec![Some(first.snapshot.clone()), None],
     };
     let known = copies.known(&on, &["f001"]).await.unwrap();
     assert_eq!(
-        (known.everywhere, known.base.lists.len(), known.base.files.len()),
+        (known.is_in_all_storages, known.base.manifests.len(), known.base.files.len()),
         (false, 1, FILES - 1)
     );
     // It is deleted after it was checked and before it is used.
@@ -493,8 +508,8 @@ async fn a_base_that_is_spoiled_costs_a_full_read() {
     let mut copies =
         Copies::find(&bench.storages, &bench.repositories[..1], &alone, &bench.progress).await;
     let held = a.list().await.unwrap()[0].clone();
-    let on = BuildOn { backup: held.label.backup, snapshots: vec![Some(held.id.clone())] };
-    assert!(copies.known(&on, &[]).await.unwrap().everywhere);
+    let on = IncrementalBase { backup: held.label.backup, snapshots: vec![Some(held.id.clone())] };
+    assert!(copies.known(&on, &[]).await.unwrap().is_in_all_storages);
     a.delete(&[held.id]).await.unwrap();
     copies.read_once(&alone, bench.source(Dies::Never, 3), &bench.progress).await.unwrap();
     assert!(copies.has_open(), "to be read again");
@@ -508,7 +523,10 @@ async fn a_base_that_is_spoiled_costs_a_full_read() {
             .await;
     assert!(
         copies
-            .known(&BuildOn { backup: alone.backup, snapshots: vec![Some("nothing".into())] }, &[])
+            .known(
+                &IncrementalBase { backup: alone.backup, snapshots: vec![Some("nothing".into())] },
+                &[]
+            )
             .await
             .is_none()
     );

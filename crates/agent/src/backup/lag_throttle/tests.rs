@@ -31,25 +31,35 @@ fn it_stops_beyond_the_limit_and_goes_on_at_half_of_it() {
     let mut rule = rule();
     let start = Instant::now();
     let at = |s: u64| start + Duration::from_secs(s);
-    let paused = |decision: Decision, seconds: u64| {
+    let paused = |decision: ThrottleDecision, seconds: u64| {
         assert!(
-            matches!(decision, Decision::Pause(said) if said.ends_with(&format!("(for {seconds} s)")))
+            matches!(decision, ThrottleDecision::Pause(said) if said.ends_with(&format!("(for {seconds} s)")))
         )
     };
-    assert_eq!(rule.check(unknown(), at(0)), Decision::Go, "an unknown lag changes nothing");
-    assert_eq!(rule.check(mib(100), at(1)), Decision::Go);
+    assert_eq!(
+        rule.check(unknown(), at(0)),
+        ThrottleDecision::Go,
+        "an unknown lag changes nothing"
+    );
+    assert_eq!(rule.check(mib(100), at(1)), ThrottleDecision::Go);
     assert_eq!(
         rule.check(mib(101), at(2)),
-        Decision::Pause("paused: shop-2 is 101 MiB behind its primary (for 0 s)".into())
+        ThrottleDecision::Pause("paused: shop-2 is 101 MiB behind its primary (for 0 s)".into())
     );
     paused(rule.check(mib(60), at(40)), 30);
     paused(rule.check(unknown(), at(70)), 60);
-    assert_eq!(rule.check(mib(50), at(80)), Decision::Go);
-    assert_eq!(rule.check(mib(60), at(90)), Decision::Go, "only while it is paused half counts");
+    assert_eq!(rule.check(mib(50), at(80)), ThrottleDecision::Go);
+    assert_eq!(
+        rule.check(mib(60), at(90)),
+        ThrottleDecision::Go,
+        "only while it is paused half counts"
+    );
     let late = Lag { bytes: Some(0), seconds: Some(61.0) };
     assert_eq!(
         rule.check(late, at(100)),
-        Decision::Pause("paused: shop-2 is 0 MiB and 61 s behind its primary (for 0 s)".into())
+        ThrottleDecision::Pause(
+            "paused: shop-2 is 0 MiB and 61 s behind its primary (for 0 s)".into()
+        )
     );
 }
 
@@ -58,12 +68,14 @@ fn a_pause_has_an_end_and_each_begins_anew() {
     let mut rule = rule();
     let start = Instant::now();
     let at = |s: u64| start + Duration::from_secs(s);
-    assert!(matches!(rule.check(mib(200), at(0)), Decision::Pause(_)));
-    assert!(matches!(rule.check(mib(200), at(599)), Decision::Pause(_)));
-    assert_eq!(rule.check(mib(10), at(599)), Decision::Go);
-    assert!(matches!(rule.check(mib(200), at(700)), Decision::Pause(_)));
-    assert!(matches!(rule.check(unknown(), at(1299)), Decision::Pause(_)));
-    let Decision::GiveUp(e) = rule.check(mib(300), at(1300)) else { panic!("it waits for ever") };
+    assert!(matches!(rule.check(mib(200), at(0)), ThrottleDecision::Pause(_)));
+    assert!(matches!(rule.check(mib(200), at(599)), ThrottleDecision::Pause(_)));
+    assert_eq!(rule.check(mib(10), at(599)), ThrottleDecision::Go);
+    assert!(matches!(rule.check(mib(200), at(700)), ThrottleDecision::Pause(_)));
+    assert!(matches!(rule.check(unknown(), at(1299)), ThrottleDecision::Pause(_)));
+    let ThrottleDecision::GiveUp(e) = rule.check(mib(300), at(1300)) else {
+        panic!("it waits for ever")
+    };
     assert!(e.code == "source_behind", "{e:?}");
     assert!(e.is_transient(), "{e:?}");
     assert!(e.message.contains("300 MiB"), "{e:?}");
@@ -78,8 +90,8 @@ fn a_reader_waits_until_it_may_go_on_and_ends_when_it_may_not() {
             .unwrap();
     let mut byte = [0];
     open.read_exact(&mut byte).unwrap();
-    throttle.apply(Decision::Pause("pauses".into()));
-    assert_eq!(progress.look().sentence, "pauses");
+    throttle.apply(ThrottleDecision::Pause("pauses".into()));
+    assert_eq!(progress.sample().sentence, "pauses");
     let waits = std::thread::spawn(move || {
         let mut rest = vec![];
         let read = open.read_to_end(&mut rest);
@@ -87,21 +99,27 @@ fn a_reader_waits_until_it_may_go_on_and_ends_when_it_may_not() {
     });
     std::thread::sleep(Duration::from_millis(50));
     assert!(!waits.is_finished());
-    throttle.apply(Decision::Go);
+    throttle.apply(ThrottleDecision::Go);
     assert_eq!(waits.join().unwrap().unwrap(), [7; 9]);
-    assert_eq!(progress.look().sentence, "");
-    throttle.apply(Decision::GiveUp(Error::unavailable(ErrorCode::SourceBehind, "too far behind")));
+    assert_eq!(progress.sample().sentence, "");
+    throttle.apply(ThrottleDecision::GiveUp(Error::unavailable(
+        ErrorCode::SourceBehind,
+        "too far behind",
+    )));
     assert!(throttled(Box::new(|| Ok(Box::new(io::empty()))), throttle.clone())().is_err());
     assert_eq!(throttle.failure().unwrap().code, "source_behind");
 }
 
 #[test]
 fn positions_say_more_than_the_replica_itself() {
-    let seen = |bytes: u64, lag: Option<u64>| Observed {
-        position: Some(mainstay_model::node::Position::in_bytes("h", String::new(), bytes)),
+    let seen = |bytes: u64, lag: Option<u64>| NodeObservation {
+        position: Some(mainstay_model::node::WalPosition::from_bytes("h", String::new(), bytes)),
         lag_bytes: lag,
-        ..Observed::unknown(Time(0), "")
+        ..NodeObservation::unknown(Time(0), "")
     };
     assert_eq!(Lag::of(&seen(10, Some(1)), &seen(50, None)).bytes, Some(40));
-    assert_eq!(Lag::of(&seen(10, Some(1)), &Observed::unknown(Time(0), "gone")).bytes, Some(1));
+    assert_eq!(
+        Lag::of(&seen(10, Some(1)), &NodeObservation::unknown(Time(0), "gone")).bytes,
+        Some(1)
+    );
 }

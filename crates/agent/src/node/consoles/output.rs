@@ -2,24 +2,24 @@
 //! rest is counted.
 
 use async_trait::async_trait;
-use mainstay_drivers::console::Listener;
+use mainstay_drivers::console::ConsoleSink;
 use mainstay_model::{
     Error, Result,
-    console::{ConsoleDone, ConsoleSaid, SHOWN_BYTES, SHOWN_ROWS},
+    console::{ConsoleDone, ConsoleOutput, MAX_SHOWN_BYTES, MAX_SHOWN_ROWS},
 };
-use mainstay_rpc::Out;
+use mainstay_rpc::CallStreams;
 
 /// How many bytes of notices a statement may send: a loop can make any number of them.
 const NOTICE_BYTES: usize = 64 << 10;
 /// Raw output is sent in parts of about this size.
 const DATA_BYTES: usize = 64 << 10;
 
-pub(super) async fn send(out: &Out, said: &ConsoleSaid) -> Result<()> {
-    out.chunk(serde_json::to_vec(said).map_err(Error::internal)?).await
+pub(super) async fn send(out: &CallStreams, said: &ConsoleOutput) -> Result<()> {
+    out.send_chunk(serde_json::to_vec(said).map_err(Error::internal)?).await
 }
 
 pub(super) struct Output {
-    out: Out,
+    out: CallStreams,
     full: bool,
     /// Raw output that was not sent yet.
     data: Vec<u8>,
@@ -33,14 +33,14 @@ pub(super) struct Output {
 }
 
 impl Output {
-    pub(super) fn new(out: Out, full: bool) -> Self {
+    pub(super) fn new(out: CallStreams, full: bool) -> Self {
         let limit = |shown: usize| if full { usize::MAX } else { shown };
         Output {
             out,
             full,
             data: vec![],
-            rows_left: limit(SHOWN_ROWS),
-            bytes_left: limit(SHOWN_BYTES),
+            rows_left: limit(MAX_SHOWN_ROWS),
+            bytes_left: limit(MAX_SHOWN_BYTES),
             notice_bytes_left: limit(NOTICE_BYTES),
             rows_sent: 0,
             rows_seen: 0,
@@ -79,7 +79,7 @@ impl Output {
     async fn send_data(&mut self) -> Result<()> {
         match std::mem::take(&mut self.data) {
             bytes if bytes.is_empty() => Ok(()),
-            bytes => send(&self.out, &ConsoleSaid::Data { bytes }).await,
+            bytes => send(&self.out, &ConsoleOutput::Data { bytes }).await,
         }
     }
 
@@ -87,7 +87,9 @@ impl Output {
     fn done(&self, done: ConsoleDone) -> ConsoleDone {
         let cut = match (self.truncated, self.rows_seen) {
             (false, _) => done.cut,
-            (true, 0) => Some(format!("truncated: the first {} KiB are shown", SHOWN_BYTES >> 10)),
+            (true, 0) => {
+                Some(format!("truncated: the first {} KiB are shown", MAX_SHOWN_BYTES >> 10))
+            }
             (true, seen) => Some(format!(
                 "truncated: the first {} of {seen} rows are shown; use LIMIT to get fewer",
                 self.rows_sent
@@ -98,38 +100,38 @@ impl Output {
 }
 
 #[async_trait]
-impl Listener for Output {
-    fn is_full(&self) -> bool {
+impl ConsoleSink for Output {
+    fn wants_full_output(&self) -> bool {
         self.full
     }
 
-    async fn data(&mut self, bytes: &[u8]) -> Result<()> {
+    async fn send_raw(&mut self, bytes: &[u8]) -> Result<()> {
         if !self.full {
-            return self.say(ConsoleSaid::text(bytes)).await;
+            return self.send(ConsoleOutput::text(bytes)).await;
         }
         self.data.extend_from_slice(bytes);
         if self.data.len() >= DATA_BYTES { self.send_data().await } else { Ok(()) }
     }
 
-    async fn say(&mut self, said: ConsoleSaid) -> Result<()> {
+    async fn send(&mut self, said: ConsoleOutput) -> Result<()> {
         self.send_data().await?;
         let said = match said {
-            ConsoleSaid::Rows { rows } => match self.fitting(rows) {
+            ConsoleOutput::Rows { rows } => match self.fitting(rows) {
                 rows if rows.is_empty() => return Ok(()),
-                rows => ConsoleSaid::Rows { rows },
+                rows => ConsoleOutput::Rows { rows },
             },
-            ConsoleSaid::Text { text } => match self.text(text) {
-                Some(text) => ConsoleSaid::Text { text },
+            ConsoleOutput::Text { text } => match self.text(text) {
+                Some(text) => ConsoleOutput::Text { text },
                 None => return Ok(()),
             },
-            ConsoleSaid::Notice { text } if text.len() > self.notice_bytes_left => return Ok(()),
-            ConsoleSaid::Notice { text } => {
+            ConsoleOutput::Notice { text } if text.len() > self.notice_bytes_left => return Ok(()),
+            ConsoleOutput::Notice { text } => {
                 self.notice_bytes_left -= text.len();
-                ConsoleSaid::Notice { text }
+                ConsoleOutput::Notice { text }
             }
-            ConsoleSaid::Done(done) => {
+            ConsoleOutput::Done(done) => {
                 self.succeeded = true;
-                ConsoleSaid::Done(self.done(done))
+                ConsoleOutput::Done(self.done(done))
             }
             other => other,
         };

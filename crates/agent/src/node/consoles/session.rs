@@ -8,14 +8,15 @@ use super::{
     output::{Output, send},
 };
 use crate::text::clean;
-use mainstay_drivers::console::Conversation;
+use mainstay_drivers::console::ConsoleSession;
 use mainstay_model::{
-    Error, ErrorCode, Kind, Result,
+    Error, ErrorCode, ErrorKind, Result,
     console::{
-        ConsoleEnded, ConsolePrompt, ConsoleSaid, IDLE_SECONDS, STATEMENT_BYTES, STATEMENT_SECONDS,
+        ConsoleEnded, ConsoleOutput, ConsolePrompt, IDLE_TIMEOUT_SECONDS, MAX_STATEMENT_BYTES,
+        STATEMENT_TIMEOUT_SECONDS,
     },
 };
-use mainstay_rpc::Out;
+use mainstay_rpc::CallStreams;
 use std::{
     sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
@@ -30,10 +31,10 @@ pub(crate) struct Session<'a> {
     pub(crate) confirm_deletions: bool,
     /// Whether results are sent in full.
     pub(crate) full: bool,
-    pub(crate) conversation: Box<dyn Conversation>,
+    pub(crate) conversation: Box<dyn ConsoleSession>,
     pub(crate) lines: mpsc::Receiver<String>,
     pub(crate) interrupts: Arc<Interrupts>,
-    pub(crate) out: Out,
+    pub(crate) out: CallStreams,
     pub(crate) limits: Limits,
 }
 
@@ -50,8 +51,8 @@ pub(crate) struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Limits {
-            idle: Duration::from_secs(IDLE_SECONDS),
-            statement: Duration::from_secs(STATEMENT_SECONDS),
+            idle: Duration::from_secs(IDLE_TIMEOUT_SECONDS),
+            statement: Duration::from_secs(STATEMENT_TIMEOUT_SECONDS),
             cancel: Duration::from_secs(15),
         }
     }
@@ -62,7 +63,7 @@ enum Event {
     Line(Option<String>),
     Interrupted,
     /// The engine sent a message by itself, or closed the connection.
-    Engine(Result<ConsoleSaid>),
+    Engine(Result<ConsoleOutput>),
     Idle,
     ClientGone,
 }
@@ -75,20 +76,20 @@ enum Cancelled {
 }
 
 impl Session<'_> {
-    pub(crate) async fn say(&mut self, said: ConsoleSaid) -> Result<()> {
+    pub(crate) async fn say(&mut self, said: ConsoleOutput) -> Result<()> {
         send(&self.out, &said).await
     }
 
     /// Runs until the session ends, and returns why.
     pub(crate) async fn serve(&mut self) -> ConsoleEnded {
         loop {
-            if self.say(ConsoleSaid::Prompt(self.conversation.prompt())).await.is_err() {
+            if self.say(ConsoleOutput::Prompt(self.conversation.prompt())).await.is_err() {
                 return closed();
             }
             let ended = match self.next_line().await {
                 Ok(Some(line)) => self.run_line(&line).await,
                 Ok(None) => {
-                    self.conversation.clear();
+                    self.conversation.clear_input();
                     None
                 }
                 Err(ended) => Some(ended),
@@ -110,7 +111,7 @@ impl Session<'_> {
                 Event::Idle => {
                     return Err(ConsoleEnded::new(
                         ErrorCode::Idle,
-                        format!("closed after {} min without input", IDLE_SECONDS / 60),
+                        format!("closed after {} min without input", IDLE_TIMEOUT_SECONDS / 60),
                     ));
                 }
                 Event::Engine(Ok(said)) => drop(self.say(said).await),
@@ -122,10 +123,10 @@ impl Session<'_> {
     async fn next_event(&mut self, patience: Duration) -> Event {
         tokio::select! {
             biased;
-            () = self.out.gone() => Event::ClientGone,
+            () = self.out.closed() => Event::ClientGone,
             () = self.interrupts.came.notified() => Event::Interrupted,
             line = self.lines.recv() => Event::Line(line),
-            said = self.conversation.idle() => Event::Engine(said),
+            said = self.conversation.wait_for_message() => Event::Engine(said),
             () = tokio::time::sleep(patience) => Event::Idle,
         }
     }
@@ -133,13 +134,13 @@ impl Session<'_> {
     /// Asks the user to type the cluster's name, as for every deletion.
     async fn confirm_deletion(&mut self) -> Result<bool, ConsoleEnded> {
         let cluster = self.cluster.to_string();
-        let warning = ConsoleSaid::notice(format!(
+        let warning = ConsoleOutput::notice(format!(
             "This deletes data of {cluster}. You can only get it back from a backup."
         ));
         let text = format!("Type {cluster} to confirm: ");
         let prompt =
             ConsolePrompt { text, confirm: Some(cluster.clone()), ..self.conversation.prompt() };
-        for said in [warning, ConsoleSaid::Prompt(prompt)] {
+        for said in [warning, ConsoleOutput::Prompt(prompt)] {
             self.say(said).await.map_err(|_| closed())?;
         }
         Ok(self.next_line().await?.is_some_and(|typed| typed.trim() == cluster))
@@ -154,16 +155,16 @@ impl Session<'_> {
     }
 
     async fn run_statements(&mut self, line: &str) -> Option<ConsoleEnded> {
-        let parsed = if line.len() > STATEMENT_BYTES {
+        let parsed = if line.len() > MAX_STATEMENT_BYTES {
             Err(too_long())
         } else {
-            self.conversation.take(line)
+            self.conversation.push_line(line)
         };
         let statements = match parsed {
             Ok(statements) => statements,
             Err(e) => {
-                self.conversation.clear();
-                return self.say(ConsoleSaid::refused(e.message)).await.err().map(|_| closed());
+                self.conversation.clear_input();
+                return self.say(ConsoleOutput::refused(e.message)).await.err().map(|_| closed());
             }
         };
         let interrupts = self.interrupts.count.load(Ordering::Acquire);
@@ -182,7 +183,7 @@ impl Session<'_> {
                         "{rest} more of this line {} not run",
                         if rest == 1 { "was" } else { "were" }
                     );
-                    return self.say(ConsoleSaid::notice(text)).await.err().map(|_| closed());
+                    return self.say(ConsoleOutput::notice(text)).await.err().map(|_| closed());
                 }
                 Ok(_) => {}
             }
@@ -193,11 +194,15 @@ impl Session<'_> {
     /// Runs a statement and returns whether it succeeded. An error ends the session.
     async fn run(&mut self, statement: &str) -> Result<bool, ConsoleEnded> {
         if self.confirm_deletions
-            && self.conversation.deletes(statement)
+            && self.conversation.is_destructive(statement)
             && !self.confirm_deletion().await?
         {
             let why = format!("not run: the name {} was not confirmed", self.cluster);
-            return self.say(ConsoleSaid::refused(why)).await.map(|()| false).map_err(|_| closed());
+            return self
+                .say(ConsoleOutput::refused(why))
+                .await
+                .map(|()| false)
+                .map_err(|_| closed());
         }
         let mut output = Output::new(self.out.clone(), self.full);
         let (end, cancelled) = self.run_limited(statement, &mut output).await;
@@ -205,8 +210,11 @@ impl Session<'_> {
             (_, Some(Cancelled::ClientGone)) => Err(closed()),
             (Err(e), _) => Err(self.connection_ended(&e)),
             (Ok(()), Some(Cancelled::TooLong)) => {
-                let text = format!("statements are cancelled after {} min", STATEMENT_SECONDS / 60);
-                self.say(ConsoleSaid::notice(text)).await.map_err(|_| closed())?;
+                let text = format!(
+                    "statements are cancelled after {} min",
+                    STATEMENT_TIMEOUT_SECONDS / 60
+                );
+                self.say(ConsoleOutput::notice(text)).await.map_err(|_| closed())?;
                 Ok(false)
             }
             (Ok(()), None) => Ok(output.succeeded),
@@ -228,7 +236,7 @@ impl Session<'_> {
         loop {
             let why = tokio::select! {
                 end = &mut running => return (end, cancelled),
-                () = client.gone(), if cancelled.is_none() => Cancelled::ClientGone,
+                () = client.closed(), if cancelled.is_none() => Cancelled::ClientGone,
                 () = &mut limit => Cancelled::TooLong,
             };
             if cancelled.is_some() {
@@ -257,8 +265,8 @@ fn closed() -> ConsoleEnded {
 
 fn too_long() -> Error {
     Error::new(
-        Kind::TooLarge,
+        ErrorKind::TooLarge,
         ErrorCode::TooLarge,
-        format!("a line can have at most {} KiB", STATEMENT_BYTES >> 10),
+        format!("a line can have at most {} KiB", MAX_STATEMENT_BYTES >> 10),
     )
 }

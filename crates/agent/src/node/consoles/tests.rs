@@ -3,12 +3,12 @@ use super::{
     *,
 };
 use async_trait::async_trait;
-use mainstay_drivers::console::{Conversation, Listener};
+use mainstay_drivers::console::{ConsoleSession, ConsoleSink};
 use mainstay_model::console::{
-    ConsoleDone, ConsoleEnded, ConsoleError, ConsoleOpened, ConsolePrompt, ConsoleSaid, Language,
-    SHOWN_ROWS, STATEMENT_BYTES,
+    ConsoleDone, ConsoleEnded, ConsoleError, ConsoleLanguage, ConsoleOpened, ConsoleOutput,
+    ConsolePrompt, MAX_SHOWN_ROWS, MAX_STATEMENT_BYTES,
 };
-use mainstay_rpc::{Heard, Out};
+use mainstay_rpc::{CallStreams, OutputReceiver};
 use std::sync::atomic::Ordering;
 
 /// Answers `rows N` and `copy N`, runs `sleep` until it is interrupted, and does not end `stuck` at
@@ -31,8 +31,8 @@ impl Interrupter for Interrupted {
 }
 
 #[async_trait]
-impl Conversation for FakeEngine {
-    fn opened(&self) -> ConsoleOpened {
+impl ConsoleSession for FakeEngine {
+    fn greeting(&self) -> ConsoleOpened {
         let text = String::new;
         ConsoleOpened {
             node: text(),
@@ -40,42 +40,42 @@ impl Conversation for FakeEngine {
             version: text(),
             user: text(),
             database: None,
-            language: Language::Commands,
+            language: ConsoleLanguage::Commands,
             writable: true,
         }
     }
     fn prompt(&self) -> ConsolePrompt {
         ConsolePrompt { text: "> ".into(), more: false, in_transaction: false, confirm: None }
     }
-    fn take(&mut self, line: &str) -> Result<Vec<String>> {
+    fn push_line(&mut self, line: &str) -> Result<Vec<String>> {
         Ok(line.split(';').map(String::from).collect())
     }
-    fn clear(&mut self) {}
-    fn deletes(&self, statement: &str) -> bool {
+    fn clear_input(&mut self) {}
+    fn is_destructive(&self, statement: &str) -> bool {
         statement == "flush"
     }
-    async fn run(&mut self, statement: &str, to: &mut dyn Listener) -> Result<()> {
+    async fn run(&mut self, statement: &str, to: &mut dyn ConsoleSink) -> Result<()> {
         match statement.split_once(' ') {
             Some(("rows", n)) => {
                 let rows = vec![vec![Some("x".repeat(100))]; n.parse().unwrap()];
-                to.say(ConsoleSaid::Rows { rows }).await?;
-                to.say(ConsoleSaid::Done(ConsoleDone::default())).await
+                to.send(ConsoleOutput::Rows { rows }).await?;
+                to.send(ConsoleOutput::Done(ConsoleDone::default())).await
             }
             Some(("copy", n)) => {
                 for _ in 0..n.parse().unwrap() {
-                    to.data(b"a\t\xff\n").await?;
+                    to.send_raw(b"a\t\xff\n").await?;
                 }
-                to.say(ConsoleSaid::Done(ConsoleDone::default())).await
+                to.send(ConsoleOutput::Done(ConsoleDone::default())).await
             }
             _ if statement == "sleep" => {
                 self.0.came.notified().await;
-                to.say(ConsoleSaid::Error(ConsoleError::default())).await
+                to.send(ConsoleOutput::Error(ConsoleError::default())).await
             }
             _ if statement == "stuck" => std::future::pending().await,
-            _ => to.say(ConsoleSaid::Done(ConsoleDone::default())).await,
+            _ => to.send(ConsoleOutput::Done(ConsoleDone::default())).await,
         }
     }
-    async fn idle(&mut self) -> Result<ConsoleSaid> {
+    async fn wait_for_message(&mut self) -> Result<ConsoleOutput> {
         std::future::pending().await
     }
     fn interrupter(&self) -> Arc<dyn Interrupter> {
@@ -86,7 +86,7 @@ impl Conversation for FakeEngine {
 struct Client {
     interrupted: Arc<Interrupted>,
     lines: mpsc::Sender<String>,
-    heard: Heard,
+    heard: OutputReceiver,
     serving: tokio::task::JoinHandle<ConsoleEnded>,
 }
 
@@ -100,7 +100,7 @@ fn open(limits: Limits) -> Client {
 fn open_for(limits: Limits, full: bool) -> Client {
     let interrupted = Arc::new(Interrupted::default());
     let (lines, inbox) = mpsc::channel(8);
-    let (out, heard) = Out::pair();
+    let (out, heard) = CallStreams::pair();
     let conversation = Box::new(FakeEngine(interrupted.clone()));
     let serving = tokio::spawn(async move {
         let mut session = Session {
@@ -120,14 +120,14 @@ fn open_for(limits: Limits, full: bool) -> Client {
 }
 
 impl Client {
-    async fn said(&mut self) -> ConsoleSaid {
+    async fn said(&mut self) -> ConsoleOutput {
         serde_json::from_slice(&self.heard.next().await.expect("it goes on")).unwrap()
     }
-    async fn until_prompt(&mut self) -> Vec<ConsoleSaid> {
+    async fn until_prompt(&mut self) -> Vec<ConsoleOutput> {
         let mut all = Vec::new();
         loop {
             match self.said().await {
-                ConsoleSaid::Prompt(_) => return all,
+                ConsoleOutput::Prompt(_) => return all,
                 said => all.push(said),
             }
         }
@@ -148,7 +148,7 @@ async fn long_statements_are_cancelled_and_stuck_ones_close_the_connection() {
     client.lines.send("sleep".into()).await.unwrap();
     let said = client.until_prompt().await;
     assert!(
-        matches!(&said[..], [ConsoleSaid::Error(_), ConsoleSaid::Notice { text }] if text.contains("10 min")),
+        matches!(&said[..], [ConsoleOutput::Error(_), ConsoleOutput::Notice { text }] if text.contains("10 min")),
         "{said:?}"
     );
     assert_eq!(client.interrupted.count.load(Ordering::Acquire), 1);
@@ -163,21 +163,21 @@ async fn deletions_need_the_name_of_the_cluster() {
     for (answer, is_run) in [("yes", false), ("shop-1", false), (" shop ", true)] {
         client.lines.send("flush;other".into()).await.unwrap();
         assert!(
-            matches!(client.said().await, ConsoleSaid::Notice { text } if text.contains("shop"))
+            matches!(client.said().await, ConsoleOutput::Notice { text } if text.contains("shop"))
         );
         assert!(
-            matches!(client.said().await, ConsoleSaid::Prompt(p) if p.confirm.as_deref() == Some("shop"))
+            matches!(client.said().await, ConsoleOutput::Prompt(p) if p.confirm.as_deref() == Some("shop"))
         );
         client.lines.send(answer.into()).await.unwrap();
         let said = client.until_prompt().await;
         match is_run {
             true => assert!(
-                matches!(&said[..], [ConsoleSaid::Done(_), ConsoleSaid::Done(_)]),
+                matches!(&said[..], [ConsoleOutput::Done(_), ConsoleOutput::Done(_)]),
                 "{said:?}"
             ),
             // What was to come after it is not run either.
             false => assert!(
-                matches!(&said[..], [ConsoleSaid::Error(e), ConsoleSaid::Notice { .. }] if e.message.contains("not run")),
+                matches!(&said[..], [ConsoleOutput::Error(e), ConsoleOutput::Notice { .. }] if e.message.contains("not run")),
                 "{said:?}"
             ),
         }
@@ -201,22 +201,22 @@ async fn long_output_is_truncated() {
     client.until_prompt().await;
     client.lines.send("rows 7".into()).await.unwrap();
     let said = client.until_prompt().await;
-    assert!(matches!(&said[1], ConsoleSaid::Done(done) if done.cut.is_none()), "{said:?}");
-    client.lines.send(format!("rows {}", SHOWN_ROWS + 5)).await.unwrap();
+    assert!(matches!(&said[1], ConsoleOutput::Done(done) if done.cut.is_none()), "{said:?}");
+    client.lines.send(format!("rows {}", MAX_SHOWN_ROWS + 5)).await.unwrap();
     let said = client.until_prompt().await;
-    let ConsoleSaid::Rows { rows } = &said[0] else { panic!("{said:?}") };
-    let ConsoleSaid::Done(done) = &said[1] else { panic!("{said:?}") };
+    let ConsoleOutput::Rows { rows } = &said[0] else { panic!("{said:?}") };
+    let ConsoleOutput::Done(done) = &said[1] else { panic!("{said:?}") };
     assert_eq!(
         (rows.len(), done.cut.as_deref()),
         (
-            SHOWN_ROWS,
+            MAX_SHOWN_ROWS,
             Some("truncated: the first 1000 of 1005 rows are shown; use LIMIT to get fewer")
         )
     );
-    client.lines.send("x".repeat(STATEMENT_BYTES + 1)).await.unwrap();
+    client.lines.send("x".repeat(MAX_STATEMENT_BYTES + 1)).await.unwrap();
     let said = client.until_prompt().await;
     assert!(
-        matches!(&said[..], [ConsoleSaid::Error(e)] if e.message.contains("64 KiB")),
+        matches!(&said[..], [ConsoleOutput::Error(e)] if e.message.contains("64 KiB")),
         "{said:?}"
     );
 }
@@ -228,12 +228,12 @@ async fn a_script_gets_all_of_it_and_copies_byte_by_byte() {
     client.lines.send("rows 30000".into()).await.unwrap();
     let said = client.until_prompt().await;
     assert!(
-        matches!(&said[..], [ConsoleSaid::Rows { rows }, ConsoleSaid::Done(d)] if rows.len() == 30_000 && d.cut.is_none())
+        matches!(&said[..], [ConsoleOutput::Rows { rows }, ConsoleOutput::Done(d)] if rows.len() == 30_000 && d.cut.is_none())
     );
     client.lines.send("copy 500000".into()).await.unwrap();
     let said = client.until_prompt().await;
-    let bytes = |said: &ConsoleSaid| {
-        if let ConsoleSaid::Data { bytes } = said { bytes.clone() } else { vec![] }
+    let bytes = |said: &ConsoleOutput| {
+        if let ConsoleOutput::Data { bytes } = said { bytes.clone() } else { vec![] }
     };
     assert!(
         said.iter().flat_map(bytes).eq(b"a\t\xff\n".repeat(500_000)),
@@ -241,5 +241,5 @@ async fn a_script_gets_all_of_it_and_copies_byte_by_byte() {
         said.len()
     );
     assert!(said.len() < 50);
-    assert!(matches!(said.last(), Some(ConsoleSaid::Done(d)) if d.cut.is_none()));
+    assert!(matches!(said.last(), Some(ConsoleOutput::Done(d)) if d.cut.is_none()));
 }

@@ -2,13 +2,13 @@
 //! the chunks on to the storage.
 
 use super::wire::{NEXT_CHUNK, OFFER, RECORDS, WANTED, read_record};
-use crate::peers::relay::{Frame, Received, Sender, bytes_frame};
+use crate::peers::relay::{Frame, RelayedSource, Sender, bytes_frame};
 use mainstay_drivers::{
-    chunks::{ChunkHead, ChunkId, ChunkIndex},
+    chunks::{ChunkHeader, ChunkId, ChunkIndex},
     progress::Progress,
-    storage::{Entry, Source},
+    storage::{SnapshotSource, SourceEntry},
 };
-use mainstay_model::{Result, backup::Facts};
+use mainstay_model::{Result, backup::BackupMetadata};
 use std::{
     collections::{HashSet, VecDeque},
     io::{self, Read},
@@ -23,7 +23,7 @@ const MOST_REMEMBERED: usize = 200_000;
 
 /// The source that `send_new_chunks` reads on another host.
 pub(crate) struct ReceivedChunks {
-    received: Received,
+    received: RelayedSource,
     index: Option<mpsc::Sender<Arc<dyn ChunkIndex>>>,
 }
 
@@ -54,20 +54,20 @@ impl ReceivedChunks {
                 .ok()
         };
         ReceivedChunks {
-            received: Received::new(frames, base, expected_bytes, progress),
+            received: RelayedSource::new(frames, base, expected_bytes, progress),
             index: Some(index),
         }
     }
 }
 
-impl Source for ReceivedChunks {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for ReceivedChunks {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         // A storage that has given no index would store the heads as content, so it gets an error.
         self.index = None;
         self.received.next()
     }
 
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         self.received.finish()
     }
 
@@ -75,11 +75,11 @@ impl Source for ReceivedChunks {
         self.received.expected_bytes()
     }
 
-    fn base(&self) -> Option<&str> {
-        self.received.base()
+    fn base_snapshot(&self) -> Option<&str> {
+        self.received.base_snapshot()
     }
 
-    fn deduplicate(&mut self, index: Arc<dyn ChunkIndex>) -> bool {
+    fn offer_chunk_index(&mut self, index: Arc<dyn ChunkIndex>) -> bool {
         self.index.take().is_some_and(|waiting| waiting.send(index).is_ok())
     }
 }
@@ -90,7 +90,7 @@ struct Records<F> {
     answer: Sender,
     index: Option<Arc<dyn ChunkIndex>>,
     /// The chunks whose records have not arrived yet.
-    offered: VecDeque<ChunkHead>,
+    offered: VecDeque<ChunkHeader>,
     /// The storage gets the content of these before any later mention of them.
     wanted: HashSet<ChunkId>,
     unread: VecDeque<u8>,
@@ -109,13 +109,13 @@ impl<F: FnMut() -> Option<Vec<u8>>> Records<F> {
 
     fn answer_offer(&mut self, mut offer: &[u8]) -> io::Result<()> {
         let mut answer = vec![];
-        while let Some(head) = ChunkHead::read(&mut offer)? {
+        while let Some(head) = ChunkHeader::read(&mut offer)? {
             if self.wanted.len() == MOST_REMEMBERED {
                 self.wanted.clear();
             }
-            let is_stored = self.index.as_ref().is_some_and(|index| index.has(&head.id));
+            let is_stored = self.index.as_ref().is_some_and(|index| index.contains(&head.id));
             let has_content = !is_stored && self.wanted.insert(head.id);
-            self.offered.push_back(ChunkHead { has_content, ..head });
+            self.offered.push_back(ChunkHeader { has_content, ..head });
             answer.push(u8::from(has_content));
         }
         if self.offered.len() > MOST_OFFERED {

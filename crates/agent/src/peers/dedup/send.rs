@@ -8,7 +8,7 @@ use crate::{
 };
 use aws_lc_rs::digest::{SHA256, digest};
 use mainstay_checksums::chunker::Chunker;
-use mainstay_drivers::{background::leave_a_processor, chunks::ChunkHead, storage::Source};
+use mainstay_drivers::{background::exclude_one_cpu, chunks::ChunkHeader, storage::SnapshotSource};
 use std::{
     io,
     sync::{
@@ -27,14 +27,14 @@ const BATCH_ITEMS: usize = 4096;
 /// A slow source still shows progress on the first host.
 const BATCH_TIME: Duration = Duration::from_secs(1);
 
-enum Item {
+enum OutgoingItem {
     Frame(Vec<u8>),
     Chunk(Vec<u8>),
 }
 
 #[derive(Default)]
 struct Batch {
-    items: Vec<Item>,
+    items: Vec<OutgoingItem>,
     offer: Vec<u8>,
     bytes: usize,
 }
@@ -42,12 +42,12 @@ struct Batch {
 /// Reads all of the source, errors included, and sends it. All threads end early when `send` fails
 /// or `answers` is closed.
 pub(crate) fn send_new_chunks(
-    source: Box<dyn Source>,
+    source: Box<dyn SnapshotSource>,
     chunker: Chunker,
     send: &Sender,
     answers: &Receiver<Vec<u8>>,
 ) -> io::Result<()> {
-    leave_a_processor();
+    exclude_one_cpu();
     let (read, frames) = sync_channel(FRAMES_AHEAD);
     let read: Sender = Arc::new(move |frame| read.send(frame).map_err(|_| ended()));
     thread::Builder::new()
@@ -82,8 +82,8 @@ fn records(batch: Batch, wanted: Vec<u8>) -> io::Result<Vec<u8>> {
     let mut records = vec![];
     for item in batch.items {
         match item {
-            Item::Frame(frame) => write_record(&mut records, &frame),
-            Item::Chunk(content) => {
+            OutgoingItem::Frame(frame) => write_record(&mut records, &frame),
+            OutgoingItem::Chunk(content) => {
                 write_record(&mut records, NEXT_CHUNK);
                 if wanted
                     .next()
@@ -128,9 +128,9 @@ impl Cutter {
         // Any other frame after bytes ends their file.
         let last = std::mem::take(&mut self.uncut);
         if !last.is_empty() {
-            self.add(Item::Chunk(last))?;
+            self.add(OutgoingItem::Chunk(last))?;
         }
-        self.add(Item::Frame(frame))
+        self.add(OutgoingItem::Frame(frame))
     }
 
     fn cut(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -140,18 +140,18 @@ impl Cutter {
         while let Some(length) =
             self.chunker.cut(&self.uncut[start..], std::mem::take(&mut searched))
         {
-            self.add(Item::Chunk(self.uncut[start..start + length].to_vec()))?;
+            self.add(OutgoingItem::Chunk(self.uncut[start..start + length].to_vec()))?;
             start += length;
         }
         self.uncut.drain(..start);
         Ok(())
     }
 
-    fn add(&mut self, item: Item) -> io::Result<()> {
-        if let Item::Chunk(content) = &item {
+    fn add(&mut self, item: OutgoingItem) -> io::Result<()> {
+        if let OutgoingItem::Chunk(content) = &item {
             let id = digest(&SHA256, content).as_ref().try_into().map_err(io::Error::other)?;
             self.batch.offer.extend(
-                ChunkHead { id, size: content.len() as u32, has_content: false }.to_bytes(),
+                ChunkHeader { id, size: content.len() as u32, has_content: false }.to_bytes(),
             );
             self.batch.bytes += content.len();
         }

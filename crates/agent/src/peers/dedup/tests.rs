@@ -6,11 +6,11 @@ use super::{
 use crate::peers::relay::{Frame, Sender, bytes_frame, compressing};
 use mainstay_checksums::chunker::Chunker;
 use mainstay_drivers::{
-    chunks::{ChunkHead, ChunkId, ChunkIndex},
+    chunks::{ChunkHeader, ChunkId, ChunkIndex},
     progress::Progress,
-    storage::{Entry, EntryKind, Keep, Opener, Source},
+    storage::{BaseReuse, FileOpener, SnapshotSource, SourceEntry, SourceEntryKind},
 };
-use mainstay_model::{Result, Time, backup::Facts};
+use mainstay_model::{Result, Time, backup::BackupMetadata};
 use parking_lot::Mutex;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use std::{
@@ -24,20 +24,25 @@ const PIECE: usize = 64 << 10;
 
 struct Files(std::vec::IntoIter<Vec<u8>>);
 
-impl Source for Files {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for Files {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         let content = self.0.next()?;
-        let open: Opener = Box::new(move || Ok(Box::new(io::Cursor::new(content))));
-        let kind = EntryKind::File { size: None, may_vanish: false, open, keep: Keep::Nothing };
-        Some(Ok(Entry {
+        let open: FileOpener = Box::new(move || Ok(Box::new(io::Cursor::new(content))));
+        let kind = SourceEntryKind::File {
+            size: None,
+            may_vanish: false,
+            open,
+            reuse: BaseReuse::Nothing,
+        };
+        Some(Ok(SourceEntry {
             path: format!("file-{}", self.0.len()).into(),
             mode: 0o600,
             mtime: Time(1),
             kind,
         }))
     }
-    fn finish(&mut self) -> Result<Facts> {
-        Ok(Facts::default())
+    fn finish(&mut self) -> Result<BackupMetadata> {
+        Ok(BackupMetadata::default())
     }
     fn expected_bytes(&self) -> Option<u64> {
         None
@@ -48,20 +53,20 @@ impl Source for Files {
 struct Repository(HashMap<ChunkId, Vec<u8>>);
 
 impl ChunkIndex for Repository {
-    fn has(&self, id: &ChunkId) -> bool {
+    fn contains(&self, id: &ChunkId) -> bool {
         self.0.contains_key(id)
     }
 }
 
 impl Repository {
     fn store(&mut self, mut source: ReceivedChunks) -> Result<Vec<Vec<u8>>> {
-        assert!(source.deduplicate(Arc::new(self.clone())));
+        assert!(source.offer_chunk_index(Arc::new(self.clone())));
         let mut files = vec![];
         while let Some(entry) = source.next() {
-            let EntryKind::File { open, .. } = entry?.kind else { continue };
+            let SourceEntryKind::File { open, .. } = entry?.kind else { continue };
             let mut reader = open()?;
             let mut file = vec![];
-            while let Some(head) = ChunkHead::read(&mut reader)? {
+            while let Some(head) = ChunkHeader::read(&mut reader)? {
                 if head.has_content {
                     let mut content = vec![0; head.size as usize];
                     reader.read_exact(&mut content)?;
@@ -179,7 +184,7 @@ fn a_sender_without_answers_ends() {
 #[test]
 fn malformed_messages_are_refused() {
     let good = Repository::default().back_up(vec![vec![]], fixed());
-    let head = ChunkHead { id: [1; 32], size: 1, has_content: false }.to_bytes();
+    let head = ChunkHeader { id: [1; 32], size: 1, has_content: false }.to_bytes();
     let cases = [
         ("half a head", bytes_frame(OFFER, &head[..20])),
         ("too many offers", bytes_frame(OFFER, &head.repeat(70_000))),

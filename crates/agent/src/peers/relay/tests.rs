@@ -3,23 +3,24 @@ use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 /// A file that is gone, and one of more than two chunks.
-struct Files(Vec<Entry>);
+struct Files(Vec<SourceEntry>);
 
 fn content() -> Vec<u8> {
     (0..2 * CHUNK + 7).map(|n| n as u8).collect()
 }
 
-fn file(name: &str, open: Opener) -> Entry {
-    let kind = EntryKind::File { size: None, may_vanish: true, open, keep: Keep::Nothing };
-    Entry { path: name.into(), mode: 0o600, mtime: Time(1), kind }
+fn file(name: &str, open: FileOpener) -> SourceEntry {
+    let kind =
+        SourceEntryKind::File { size: None, may_vanish: true, open, reuse: BaseReuse::Nothing };
+    SourceEntry { path: name.into(), mode: 0o600, mtime: Time(1), kind }
 }
 
-impl Source for Files {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for Files {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         self.0.pop().map(Ok)
     }
-    fn finish(&mut self) -> Result<Facts> {
-        Ok(Facts { node: "shop-2".into(), ..Facts::default() })
+    fn finish(&mut self) -> Result<BackupMetadata> {
+        Ok(BackupMetadata { node: "shop-2".into(), ..BackupMetadata::default() })
     }
     fn expected_bytes(&self) -> Option<u64> {
         None
@@ -47,12 +48,12 @@ fn sent(is_compressed: bool) -> Vec<Vec<u8>> {
 }
 
 /// What a storage makes of these messages.
-fn stored(messages: Vec<Vec<u8>>) -> Result<(Vec<u8>, Facts)> {
+fn stored(messages: Vec<Vec<u8>>) -> Result<(Vec<u8>, BackupMetadata)> {
     let mut messages = messages.into_iter();
-    let mut source = Received::new(move || messages.next(), None, None, &Progress::default());
+    let mut source = RelayedSource::new(move || messages.next(), None, None, &Progress::default());
     let mut bytes = vec![];
     while let Some(entry) = source.next() {
-        let EntryKind::File { open, .. } = entry?.kind else { continue };
+        let SourceEntryKind::File { open, .. } = entry?.kind else { continue };
         match open() {
             Err(e) if e.kind() == io::ErrorKind::NotFound => {}
             opened => drop(opened?.read_to_end(&mut bytes)?),
@@ -103,7 +104,7 @@ fn what_is_written_arrives_whole_or_fails() {
         kind: SnapshotEntryKind::File { size: 1 },
     };
     let messages = recorded(|send| {
-        let mut file = Sending::new(send.clone()).file(&entry).unwrap();
+        let mut file = RelaySink::new(send.clone()).create_file(&entry).unwrap();
         file.write(&content()).unwrap();
         file.finish().unwrap();
         send(Frame::Whole.write().unwrap()).unwrap();
@@ -112,7 +113,7 @@ fn what_is_written_arrives_whole_or_fails() {
         let mut some = messages[..cut].iter().cloned();
         let again = recorded(|send| {
             assert_eq!(
-                write_all(|| Ok(some.next()), &Sending::new(send.clone())).is_ok(),
+                write_all(|| Ok(some.next()), &RelaySink::new(send.clone())).is_ok(),
                 cut == messages.len()
             )
         });

@@ -6,7 +6,7 @@ use crate::node::locks::cancelled;
 use aws_lc_rs::digest::{SHA256, digest};
 use mainstay_checksums::sha256::{LANES, digests};
 use mainstay_drivers::{
-    delta::ChunkSum, direct_reader::DirectReader, engine::Restore, progress::Progress,
+    delta::ChunkChecksum, direct_reader::DirectReader, engine::RestoreHooks, progress::Progress,
     storage::FileSink,
 };
 use mainstay_model::{Error, Result};
@@ -17,13 +17,17 @@ const READ_BYTES: usize = 1 << 20;
 
 pub(super) struct Comparer {
     pub layout: Layout,
-    pub engine: Option<Arc<dyn Restore>>,
+    pub engine: Option<Arc<dyn RestoreHooks>>,
     pub progress: Progress,
 }
 
 impl Comparer {
     /// The ranges that differ. If there are none, the engine has seen the whole file.
-    pub fn differences(&self, file: &PlacedFile, chunks: &[ChunkSum]) -> Result<Vec<Range<u64>>> {
+    pub fn differences(
+        &self,
+        file: &PlacedFile,
+        chunks: &[ChunkChecksum],
+    ) -> Result<Vec<Range<u64>>> {
         if total_size(chunks) != file.size {
             return Err(Error::integrity(format!(
                 "the chunks of {} do not have the size that it was stored with",
@@ -82,7 +86,7 @@ impl Comparer {
 
     fn engine_check(&self, file: &PlacedFile) -> io::Result<Box<dyn FileSink>> {
         match &self.engine {
-            Some(engine) => engine.file(&file.path, Box::new(Discard)),
+            Some(engine) => engine.wrap_file(&file.path, Box::new(Discard)),
             None => Ok(Box::new(Discard)),
         }
     }
@@ -93,18 +97,18 @@ impl Comparer {
     }
 }
 
-fn total_size(chunks: &[ChunkSum]) -> u64 {
+fn total_size(chunks: &[ChunkChecksum]) -> u64 {
     chunks.iter().map(|chunk| u64::from(chunk.size)).sum()
 }
 
 /// Whether `bytes` has each of the chunks, one after the other.
-fn equal_chunks(chunks: &[ChunkSum], mut bytes: &[u8]) -> Vec<bool> {
+fn equal_chunks(chunks: &[ChunkChecksum], mut bytes: &[u8]) -> Vec<bool> {
     let fills_lanes = chunks.len() == LANES
         && chunks.iter().all(|chunk| chunk.size as usize * LANES == bytes.len());
     if fills_lanes && let Some(found) = digests(bytes) {
         return chunks.iter().zip(found).map(|(chunk, found)| chunk.sha256 == found).collect();
     }
-    let is_next = |chunk: &ChunkSum| {
+    let is_next = |chunk: &ChunkChecksum| {
         let (own, rest) = bytes.split_at(bytes.len().min(chunk.size as usize));
         bytes = rest;
         digest(&SHA256, own).as_ref() == chunk.sha256.as_slice()

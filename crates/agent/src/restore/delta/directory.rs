@@ -5,8 +5,8 @@
 use super::{compare::Comparer, parallel::in_parallel, patch::Patch};
 use crate::host::files::blocking;
 use mainstay_drivers::{
-    delta::{ChunkSum, Selection},
-    storage::{FileSink, Sink, SnapshotEntry, Storage},
+    delta::{ChunkChecksum, ContentSelection},
+    storage::{FileSink, SnapshotEntry, SnapshotSink, Storage},
 };
 use mainstay_model::{Error, ErrorCode, Result, restore::DeltaBytes};
 use rustix::fs::Advice;
@@ -40,8 +40,8 @@ impl Differences {
         storage: &dyn Storage,
         snapshot: &str,
     ) -> Result<Differences> {
-        comparer.progress.say("comparing the files with the backup");
-        comparer.progress.total(comparer.layout.bytes());
+        comparer.progress.start_phase("comparing the files with the backup");
+        comparer.progress.set_total(comparer.layout.bytes());
         let (done, lists) = sync_channel(LISTS_AHEAD);
         let open = move |captured: &Path| -> io::Result<Box<dyn FileSink>> {
             Ok(Box::new(SumList { captured: captured.into(), bytes: vec![], done: done.clone() }))
@@ -52,7 +52,7 @@ impl Differences {
             in_parallel(
                 lists.into_iter(),
                 &own.progress,
-                |(captured, chunks): (PathBuf, Vec<ChunkSum>)| {
+                |(captured, chunks): (PathBuf, Vec<ChunkChecksum>)| {
                     let differing = own.differences(own.layout.file(&captured)?, &chunks)?;
                     Ok((captured, differing))
                 },
@@ -60,7 +60,9 @@ impl Differences {
         });
         // The block drops the sink when the storage is done, which ends the comparing threads.
         let listing = async {
-            storage.get_selection(snapshot, Selection::ChunkSums, sink, &comparer.progress).await
+            storage
+                .get_selection(snapshot, ContentSelection::ChunkSums, sink, &comparer.progress)
+                .await
         };
         let (listed, compared) = tokio::join!(listing, comparing);
         // A file differs as a whole unless it was compared.
@@ -95,7 +97,12 @@ impl Differences {
         match this.has_sums {
             true => {
                 storage
-                    .get_selection(snapshot, Selection::Ranges(this.ranges.clone()), sink, progress)
+                    .get_selection(
+                        snapshot,
+                        ContentSelection::Ranges(this.ranges.clone()),
+                        sink,
+                        progress,
+                    )
                     .await?
             }
             false => storage.get(snapshot, sink, progress).await?,
@@ -107,7 +114,7 @@ impl Differences {
                 this.bytes()
             )));
         }
-        progress.say("checking the changed files");
+        progress.start_phase("checking the changed files");
         blocking(move || {
             let comparer = &this.comparer;
             in_parallel(this.ranges.keys(), &comparer.progress, |captured| {
@@ -136,17 +143,17 @@ struct Files<F> {
     open: F,
 }
 
-impl<F: Fn(&Path) -> io::Result<Box<dyn FileSink>> + Send + Sync> Sink for Files<F> {
+impl<F: Fn(&Path) -> io::Result<Box<dyn FileSink>> + Send + Sync> SnapshotSink for Files<F> {
     fn wants(&self, entry: &SnapshotEntry) -> bool {
         self.comparer.layout.files.contains_key(&entry.path)
     }
-    fn dir(&self, _: &SnapshotEntry) -> io::Result<()> {
+    fn create_dir(&self, _: &SnapshotEntry) -> io::Result<()> {
         Ok(())
     }
-    fn symlink(&self, _: &SnapshotEntry, _: &Path) -> io::Result<()> {
+    fn create_symlink(&self, _: &SnapshotEntry, _: &Path) -> io::Result<()> {
         Ok(())
     }
-    fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
+    fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
         (self.open)(&entry.path)
     }
 }
@@ -154,7 +161,7 @@ impl<F: Fn(&Path) -> io::Result<Box<dyn FileSink>> + Send + Sync> Sink for Files
 struct SumList {
     captured: PathBuf,
     bytes: Vec<u8>,
-    done: SyncSender<(PathBuf, Vec<ChunkSum>)>,
+    done: SyncSender<(PathBuf, Vec<ChunkChecksum>)>,
 }
 
 impl FileSink for SumList {
@@ -163,6 +170,8 @@ impl FileSink for SumList {
         Ok(())
     }
     fn finish(self: Box<Self>) -> io::Result<()> {
-        self.done.send((self.captured, ChunkSum::parse_list(&self.bytes))).map_err(io::Error::other)
+        self.done
+            .send((self.captured, ChunkChecksum::parse_list(&self.bytes)))
+            .map_err(io::Error::other)
     }
 }

@@ -10,7 +10,7 @@ use mainstay_drivers::{
     progress::Progress,
     storage::{SnapshotEntry, SnapshotEntryKind},
 };
-use mainstay_model::{Error, ErrorCode, Result, error::shown};
+use mainstay_model::{Error, ErrorCode, Result, error::sanitize};
 use rustix::{fs::Mode, io::Errno};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -140,7 +140,7 @@ impl Layout {
     }
 
     pub fn edit(&self, placed: &PlacedFile) -> io::Result<File> {
-        let file = files::edit_or_create(self.root.join(&placed.path))?;
+        let file = files::open_or_create(self.root.join(&placed.path))?;
         if is_own_file(&file.metadata()?) {
             Ok(file)
         } else {
@@ -155,6 +155,6 @@ fn is_own_file(found: &Metadata) -> bool {
 }
 
 fn unsafe_entry(path: &Path, why: &str) -> Error {
-    Error::invalid("snapshot", format!("the entry \"{}\" {why}", shown(&path.to_string_lossy())))
+    Error::invalid("snapshot", format!("the entry \"{}\" {why}", sanitize(&path.to_string_lossy())))
         .with_code(ErrorCode::UnsafeArchive)
 }

@@ -2,20 +2,20 @@
 
 use super::{compare::Comparer, directory::Differences, verbs::move_data};
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::files::blocking,
     node::{heartbeat::going_on, lifecycle::Entry, registry::Record, volumes::DATA},
 };
 use mainstay_drivers::{delta::ReplicasFromBackups, engine::NodePlan, files};
-use mainstay_model::{Error, ErrorCode, Result, backup::first_failure, restore::DeltaBytes};
-use mainstay_rpc::verbs::{Done, ReserveLog, RestoreReplica};
+use mainstay_model::{Error, ErrorCode, Result, backup::ensure_checks_passed, restore::DeltaBytes};
+use mainstay_rpc::verbs::{Done, ReserveWal, RestoreReplica};
 use std::sync::Arc;
 
 impl Agent {
-    pub(crate) async fn reserve_log(&self, verb: ReserveLog, act: &Act) -> Result<Done> {
+    pub(crate) async fn reserve_wal(&self, verb: ReserveWal, act: &CallContext) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         self.replicas_from_backups(&verb.plan)?
-            .reserve_log(&self.node(&verb.plan).await?, &verb.upstream)
+            .reserve_wal(&self.node(&verb.plan).await?, &verb.upstream)
             .await?;
         Ok(Done {})
     }
@@ -23,7 +23,7 @@ impl Agent {
     pub(crate) async fn restore_replica(
         &self,
         verb: RestoreReplica,
-        act: &Act,
+        act: &CallContext,
     ) -> Result<DeltaBytes> {
         let RestoreReplica { plan, upstream, repository, snapshot } = &verb;
         let _held = self.enter(plan, act, Entry::Known).await?;
@@ -31,7 +31,7 @@ impl Agent {
         let backups = self.backups(&plan.engine)?;
         let root = self.stopped_root(plan).await?;
         let storage = self.opened(repository).await?;
-        let (_, facts) = storage.facts(snapshot).await?;
+        let (_, facts) = storage.metadata(snapshot).await?;
         self.leads.note_old_data(&plan.id);
         self.registry.change(&plan.id, forget_data).await?;
         blocking(move || move_data(&root, DATA)).await?;
@@ -45,10 +45,11 @@ impl Agent {
             .await?
             .fetch(storage.as_ref(), snapshot)
             .await?;
-        let preparing = engine
-            .as_deref()
-            .map_or_else(|| backups.prepare(&node, &facts), |engine| engine.prepare(&facts));
-        first_failure(&going_on(&act.progress, "checking the files", preparing).await?)?;
+        let preparing = engine.as_deref().map_or_else(
+            || backups.prepare_restore(&node, &facts),
+            |engine| engine.prepare_restore(&facts),
+        );
+        ensure_checks_passed(&going_on(&act.progress, "checking the files", preparing).await?)?;
         replicas.make_replica(&node, upstream).await?;
         blocking(move || Ok(rustix::fs::syncfs(&directory).map_err(std::io::Error::from)?)).await?;
         self.registry.change(&plan.id, |record| record.initialised = true).await?;

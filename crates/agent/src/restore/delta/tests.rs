@@ -3,7 +3,7 @@
 use super::{compare::Comparer, layout::Layout, patch::Patch};
 use mainstay_checksums::sha256::{LANES, digests};
 use mainstay_drivers::{
-    delta::ChunkSum,
+    delta::ChunkChecksum,
     progress::Progress,
     storage::{FileSink, SnapshotEntry, SnapshotEntryKind},
 };
@@ -44,7 +44,7 @@ fn lanes_give_the_digests_of_the_library() {
 fn only_chunks_that_differ_are_written() {
     for chunk in [4096, 1000] {
         let wanted = content(40 * chunk + 7);
-        let sum = |bytes: &[u8]| ChunkSum {
+        let sum = |bytes: &[u8]| ChunkChecksum {
             size: bytes.len() as u32,
             sha256: Sha256::digest(bytes).into(),
         };

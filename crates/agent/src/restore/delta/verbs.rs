@@ -3,17 +3,17 @@
 
 use super::{compare::Comparer, directory::Differences, layout::Layout};
 use crate::{
-    agent::{Act, Agent},
+    agent::{Agent, CallContext},
     host::files::blocking,
     host::tree::tree_bytes,
     node::{
         lifecycle::{Entry, beside_key},
-        volumes::{DATA, Label, Root, Stands},
+        volumes::{DATA, DirectoryState, Label, Root},
     },
     restore::{
-        beside::{Beside, Fetched, Start, isolated},
         markers::Stage,
         sinks::DirectorySink,
+        stage_restore::{FetchedFiles, StagedRestore, Start, isolated},
     },
 };
 use mainstay_drivers::{
@@ -26,7 +26,7 @@ use mainstay_drivers::{
 };
 use mainstay_model::Result;
 use mainstay_rpc::verbs::{
-    Basis, CheckDelta, DeltaSupport, OVERWRITTEN, RestoreBeside, RestoreDelta, RestoredBeside,
+    CheckDelta, DeltaBasis, DeltaSupport, OVERWRITE_LABEL, RestoreDelta, StageRestore, StagedData,
 };
 use rustix::fs::{Mode, OFlags};
 use std::{
@@ -38,8 +38,12 @@ use std::{
 const MOVING: &str = "moving";
 
 impl Agent {
-    pub(crate) async fn check_delta(&self, verb: CheckDelta, _: &Act) -> Result<DeltaSupport> {
-        let Some(backups) = self.engine(&verb.plan.engine)?.abilities().backups else {
+    pub(crate) async fn check_delta(
+        &self,
+        verb: CheckDelta,
+        _: &CallContext,
+    ) -> Result<DeltaSupport> {
+        let Some(backups) = self.engine(&verb.plan.engine)?.capabilities().backups else {
             return Ok(DeltaSupport::default());
         };
         if let Some(facts) = &verb.facts {
@@ -49,10 +53,12 @@ impl Agent {
         let restores_replicas = backups.replicas_from_backups().is_some();
         let root = self.volumes.root_path(&verb.plan.id);
         let disk = if files::is_dir(&root) { root.clone() } else { self.parts.data_dir.clone() };
-        let free_bytes = self.parts.runtime.host(&disk).await?.disk_free_bytes;
+        let free_bytes = self.parts.runtime.host_resources(&disk).await?.disk_free_bytes;
         blocking(move || {
-            let data_bytes =
-                [DATA, MOVING, OVERWRITTEN].iter().map(|name| tree_bytes(&root.join(name))).sum();
+            let data_bytes = [DATA, MOVING, OVERWRITE_LABEL]
+                .iter()
+                .map(|name| tree_bytes(&root.join(name)))
+                .sum();
             Ok(DeltaSupport {
                 method,
                 restores_replicas,
@@ -67,27 +73,27 @@ impl Agent {
     pub(crate) async fn restore_delta(
         &self,
         verb: RestoreDelta,
-        act: &Act,
-    ) -> Result<RestoredBeside> {
+        act: &CallContext,
+    ) -> Result<StagedData> {
         let RestoreDelta { restore, basis } = verb;
         let compares = self.backups(&restore.plan.engine)?.delta_method()
             == Some(DeltaMethod::Compare)
             && restore.slots.is_none();
         match basis {
-            Basis::Clone(node) if compares => {
+            DeltaBasis::Clone(node) if compares => {
                 self.restore_from(restore, Start::Clone(self.volumes.served(&node).data), act).await
             }
-            Basis::Clone(_) => self.restore_from(restore, Start::Empty, act).await,
-            Basis::Overwrite => self.overwrite(&restore, compares, act).await,
+            DeltaBasis::Clone(_) => self.restore_from(restore, Start::Empty, act).await,
+            DeltaBasis::Overwrite => self.overwrite(&restore, compares, act).await,
         }
     }
 
     async fn overwrite(
         &self,
-        verb: &RestoreBeside,
+        verb: &StageRestore,
         compares: bool,
-        act: &Act,
-    ) -> Result<RestoredBeside> {
+        act: &CallContext,
+    ) -> Result<StagedData> {
         let label = Label::parse(&verb.label)?;
         let held = self.enter(&verb.plan, act, Entry::Known).await?;
         let _beside = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
@@ -108,7 +114,7 @@ impl Agent {
 
     /// Deletes the files of an abandoned delta restore.
     pub(crate) async fn clear_overwritten(&self, plan: &NodePlan) -> Result<()> {
-        let label = Label::parse(OVERWRITTEN)?;
+        let label = Label::parse(OVERWRITE_LABEL)?;
         if self.markers.get(&plan.id, &label)?.is_some() {
             self.clear_beside(plan, &label).await
         } else {
@@ -119,12 +125,12 @@ impl Agent {
     /// The result is `None` if an ordinary fetch is as good.
     pub(in crate::restore) async fn fetch_delta(
         &self,
-        beside: &Beside<'_>,
+        beside: &StagedRestore<'_>,
         storage: &dyn Storage,
         start: &Start,
-    ) -> Result<Option<Fetched>> {
+    ) -> Result<Option<FetchedFiles>> {
         let basis = match start {
-            Start::Clone(basis) if !storage.keeps_files() => Some(basis.clone()),
+            Start::Clone(basis) if !storage.uses_reflinks() => Some(basis.clone()),
             Start::Existing => None,
             Start::Clone(_) | Start::Empty => return Ok(None),
         };
@@ -145,7 +151,7 @@ impl Agent {
             )
             .await?;
         }
-        Ok(Some(Fetched {
+        Ok(Some(FetchedFiles {
             sink,
             bytes,
             delta: Some(differences.fetch(storage, &verb.snapshot).await?),
@@ -167,8 +173,8 @@ impl Agent {
         })?;
         let owner = self.owner_of(&node.plan).await?;
         let progress = progress.clone();
-        progress.say("preparing the files");
-        progress.total(layout.bytes());
+        progress.start_phase("preparing the files");
+        progress.set_total(layout.bytes());
         blocking(move || {
             layout.arrange(basis.as_deref(), owner.as_ref(), &progress).map(|()| layout)
         })
@@ -180,14 +186,14 @@ impl Agent {
 /// do: incremental backups recognize a data directory by its inode, and must not take the restored
 /// data for the earlier one.
 pub(super) fn move_data(root: &Root, to: &str) -> Result<()> {
-    if root.stands(DATA)? == Stands::Filled {
+    if root.stands(DATA)? == DirectoryState::NonEmpty {
         root.discard(MOVING)?;
         if to != DATA {
             root.discard(to)?;
         }
         root.rename(DATA, MOVING)?;
     }
-    if root.stands(MOVING)? == Stands::Nothing {
+    if root.stands(MOVING)? == DirectoryState::Missing {
         return Ok(());
     }
     root.ensure_dir(to, None)?;

@@ -6,11 +6,11 @@
 //! The backup's row is written together with the operation. It ends as completed if every copy was
 //! verified, as partial if some were, else as failed.
 
-pub(crate) use crate::state::backups::settle;
+pub(crate) use crate::services::backups::settle;
 
 use crate::{
     App,
-    app::{act, act_on, report},
+    app::{call_agent, call_agent_on, report_progress},
     ops::{
         backups::{delete_snapshots::delete_unfinished, source_node},
         nodes::shard_steps,
@@ -19,7 +19,7 @@ use crate::{
         backups::{base_backup, damage, preflight, suspicious},
         nodes::candidate,
     },
-    state::{
+    services::{
         backups::{self, schedules},
         clusters::{
             topology::{self, Topology},
@@ -32,18 +32,19 @@ use crate::{
 };
 use mainstay_drivers::{
     engine::NodePlan,
-    storage::{Depth, Stored},
+    storage::{ScrubDepth, StoredSnapshot},
 };
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, NodeId, Result, StorageId,
-    backup::{Backup, BackupKind, BackupStatus, Copy, Proof, ReadFrom},
+    backup::{Backup, BackupKind, BackupStatus, ReadPreference, StoredCopy, Verification},
     cluster::ClusterStatus,
-    node::{EngineState, Position},
+    node::{EngineState, WalPosition},
     output,
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_rpc::verbs::{
-    BuildOn, Cancel, Capture, CopySnapshot, GroupBarrier, LagLimits, WaitFor,
+    CancelCalls, CaptureBackup, CopySnapshot, GroupBarrier, IncrementalBase, LagLimits,
+    WaitForPosition,
 };
 use mainstay_store as store;
 use mainstay_store::{Paging, restores::RestoreFilter};
@@ -59,7 +60,7 @@ const TRIES: u32 = 3;
 pub struct State {
     pub cluster: ClusterId,
     pub backup: BackupId,
-    pub from: ReadFrom,
+    pub from: ReadPreference,
     pub source: Option<NodeId>,
     /// Set for the backup of a group: all members are captured at the same point in time.
     #[serde(default, rename = "party")]
@@ -74,11 +75,11 @@ pub struct State {
     #[serde(default)]
     pub from_primary: bool,
     /// The result of each storage, good ones first.
-    pub results: Vec<(StorageId, Result<Stored, Error>)>,
+    pub results: Vec<(StorageId, Result<StoredSnapshot, Error>)>,
 }
 
 impl State {
-    pub fn new(cluster: &ClusterId, backup: &BackupId, from: ReadFrom) -> State {
+    pub fn new(cluster: &ClusterId, backup: &BackupId, from: ReadPreference) -> State {
         State {
             cluster: cluster.clone(),
             backup: backup.clone(),
@@ -112,40 +113,52 @@ steps! {
 pub struct BackUp;
 
 impl Operation for BackUp {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "back_up";
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::ChooseSource => {
-                preflight::clock_is_sane(cx.world.now(), last_good(cx, s).await?.as_ref())?;
+                preflight::clock_is_sane(cx.app.now(), last_good(cx, s).await?.as_ref())?;
                 choose_source(cx, s).await
             }
             Effect::Capture => capture(cx, s).await,
         }
     }
 
-    async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        Db::Record: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         record(cx, tx, s).await
     }
 
     async fn undo(
         &self,
         UndoEffect::Capture: UndoEffect,
-        cx: &Cx<App>,
+        cx: &StepContext<App>,
         s: &mut State,
     ) -> Result<()> {
         undo_capture(cx, s).await
     }
 
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        cx.world.dirty.nudge(&s.cluster);
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        cx.app.dirty.mark(&s.cluster);
         let Some(why) = end.failure() else { return Ok(()) };
         let mut backup = store::backups::get(tx, &s.backup).await?;
         (backup.status, backup.error, backup.finished_at) =
-            (BackupStatus::Failed, Some(why.clone()), Some(cx.world.now()));
+            (BackupStatus::Failed, Some(why.clone()), Some(cx.app.now()));
         for copy in &mut backup.copies {
             (copy.status, copy.snapshot) = (BackupStatus::Failed, None);
             copy.error.get_or_insert(why.clone());
@@ -155,16 +168,16 @@ impl Operation for BackUp {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::OfBackup { backup: s.backup.clone() }
+        output::BackupOutput { backup: s.backup.clone() }
     }
 }
 
-async fn last_good(cx: &Cx<App>, s: &State) -> Result<Option<Backup>> {
-    store::backups::last_good(&mut *cx.world.store.read().await?, &s.cluster).await
+async fn last_good(cx: &StepContext<App>, s: &State) -> Result<Option<Backup>> {
+    store::backups::last_good(&mut *cx.app.store.read().await?, &s.cluster).await
 }
 
-async fn choose_source(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
+async fn choose_source(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
     if topology.cluster.is_sharded() {
         return shard_steps::readable(cx, &topology)
             .await
@@ -173,8 +186,9 @@ async fn choose_source(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let seen = source_node::wait_for_primary(cx, &topology).await?;
     let primary = topology.primary()?.clone();
     s.source = Some(primary.id.clone());
-    let may_replace = !seen.serves() && s.from == ReadFrom::Replica && s.barrier.is_none();
-    if let Some(replica) = source_node::best_replica(&cx.world, &topology).filter(|_| may_replace) {
+    let may_replace =
+        !seen.is_serving() && s.from == ReadPreference::Replica && s.barrier.is_none();
+    if let Some(replica) = source_node::best_replica(&cx.app, &topology).filter(|_| may_replace) {
         s.source = Some(replica);
         return Ok(());
     }
@@ -186,13 +200,13 @@ async fn choose_source(cx: &Cx<App>, s: &mut State) -> Result<()> {
         ));
     }
     let Some(position) =
-        seen.position.clone().filter(|_| s.from == ReadFrom::Replica && !s.from_primary)
+        seen.position.clone().filter(|_| s.from == ReadPreference::Replica && !s.from_primary)
     else {
         return Ok(());
     };
     let fit = topology
         .replicas()
-        .filter(|n| n.phase.is_none() && candidate::may_capture(&cx.world.observed(&n.id), &seen));
+        .filter(|n| n.phase.is_none() && candidate::may_capture(&cx.app.observed(&n.id), &seen));
     for replica in fit {
         if reaches(cx, &topology, replica, &position).await {
             s.source = Some(replica.id.clone());
@@ -205,35 +219,38 @@ async fn choose_source(cx: &Cx<App>, s: &mut State) -> Result<()> {
 /// Whether the replica reaches the primary's current position. The backup must contain everything
 /// that was written before it was requested.
 async fn reaches(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     topology: &Topology,
     replica: &mainstay_model::node::Node,
-    position: &Position,
+    position: &WalPosition,
 ) -> bool {
     let Ok(plan) = topology.plan(replica) else { return false };
-    act(cx, WaitFor { plan, position: position.clone(), timeout_ms: REPLICA_CATCH_UP_MS })
-        .await
-        .is_ok()
+    call_agent(
+        cx,
+        WaitForPosition { plan, position: position.clone(), timeout_ms: REPLICA_CATCH_UP_MS },
+    )
+    .await
+    .is_ok()
 }
 
-async fn capture(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let backup = backups::get(&cx.world, &s.backup).await?;
+async fn capture(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let backup = backups::get(&cx.app, &s.backup).await?;
     s.results.retain(|(_, r)| r.is_ok());
-    let missing = |c: &&Copy| !s.results.iter().any(|(storage, _)| *storage == c.storage);
+    let missing = |c: &&StoredCopy| !s.results.iter().any(|(storage, _)| *storage == c.storage);
     let missing: Vec<StorageId> =
         backup.copies.iter().filter(missing).map(|c| c.storage.clone()).collect();
     let by_itself = backup.schedule.is_some();
     let turn =
         write_queue::take(cx, by_itself, s.barrier.as_ref().map(|p| p.id.as_str()), &missing)
             .await?;
-    let mut topology = topology::load(&cx.world, &s.cluster).await?;
-    probe::look(&cx.world, &topology).await?;
-    let is_up = s.source.as_ref().is_some_and(|source| cx.world.observed(source).serves());
+    let mut topology = topology::load(&cx.app, &s.cluster).await?;
+    probe::probe_cluster(&cx.app, &topology).await?;
+    let is_up = s.source.as_ref().is_some_and(|source| cx.app.observed(source).is_serving());
     if turn.waited || !is_up || topology.cluster.is_sharded() {
         // The node chosen before the wait may no longer be suitable.
         choose_source(cx, s).await?;
-        topology = topology::load(&cx.world, &s.cluster).await?;
-        topology.cluster = shards::as_seen(&cx.world, topology.cluster);
+        topology = topology::load(&cx.app, &s.cluster).await?;
+        topology.cluster = shards::as_seen(&cx.app, topology.cluster);
     }
     let source = s.source.clone().unwrap_or(topology.primary()?.id.clone());
     let plan = topology.plan_of(&source)?;
@@ -253,31 +270,32 @@ async fn capture(cx: &Cx<App>, s: &mut State) -> Result<()> {
 }
 
 async fn read_once(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     s: &State,
     topology: &Topology,
     plan: NodePlan,
     backup: &Backup,
     storages: &[StorageId],
-) -> Result<Vec<Result<Stored>>> {
+) -> Result<Vec<Result<StoredSnapshot>>> {
     let mut repositories = vec![];
     for storage in storages {
-        repositories.push(repositories::repository(&cx.world, &topology.cluster, storage).await?);
+        repositories.push(repositories::repository(&cx.app, &topology.cluster, storage).await?);
     }
-    let made = store::backups::of_cluster(&mut *cx.world.store.read().await?, &s.cluster).await?;
+    let made = store::backups::of_cluster(&mut *cx.app.store.read().await?, &s.cluster).await?;
     let expected = storages.iter().map(|storage| preflight::expected(&made, storage)).collect();
     let shards = shard_steps::sources(topology)?;
-    let giving_way = if shards.is_empty() { giving_way(cx, topology, &plan)? } else { None };
+    let lag_limits = if shards.is_empty() { giving_way(cx, topology, &plan)? } else { None };
     let base = if s.full { None } else { base_backup::choose(&made, storages, &plan.name) };
-    let base = base.map(|c| BuildOn { backup: c.backup, snapshots: c.snapshots });
+    let base = base.map(|c| IncrementalBase { backup: c.backup, snapshots: c.snapshots });
     let label = backups::label(backup);
     let barrier = s.barrier.clone();
     let is_replica = plan.id != topology.primary()?.id && shards.is_empty();
-    let verb = Capture { plan, repositories, label, barrier, base, giving_way, expected, shards };
+    let verb =
+        CaptureBackup { plan, repositories, label, barrier, base, lag_limits, expected, shards };
     let mut results = or_cancelled(cx, ask_agent(cx, verb)).await?;
     // Unlogged tables are always empty on a replica: only the primary knows whether they have rows.
     let unlogged = if is_replica {
-        unlogged::find(&cx.world, topology).await.unwrap_or_default()
+        unlogged::find(&cx.app, topology).await.unwrap_or_default()
     } else {
         vec![]
     };
@@ -290,18 +308,21 @@ async fn read_once(
 /// Some operations, such as a change of users, begin while a backup waits and give the node a newer
 /// generation. A backup that has not ended still has its lock, so they do it no harm, and it asks
 /// again without a generation.
-async fn ask_agent(cx: &Cx<App>, verb: Capture) -> Result<Vec<Result<Stored>>> {
+async fn ask_agent(
+    cx: &StepContext<App>,
+    verb: CaptureBackup,
+) -> Result<Vec<Result<StoredSnapshot>>> {
     if !verb.shards.is_empty() {
-        return act_on(cx, None, verb).await;
+        return call_agent_on(cx, None, verb).await;
     }
-    match act(cx, verb.clone()).await {
+    match call_agent(cx, verb.clone()).await {
         Err(e)
             if e.code == ErrorCode::StaleGeneration
-                && !cx.world.runner.get(&cx.operation).await?.status.is_final() =>
+                && !cx.app.runner.get(&cx.operation).await?.status.is_final() =>
         {
-            cx.world
+            cx.app
                 .agent
-                .perform(cx.operation.as_str(), 0, &verb, |progress| report(cx, &progress))
+                .perform(cx.operation.as_str(), 0, &verb, |progress| report_progress(cx, &progress))
                 .await
         }
         answer => answer,
@@ -310,10 +331,14 @@ async fn ask_agent(cx: &Cx<App>, verb: Capture) -> Result<Vec<Result<Stored>>> {
 
 /// How far the node may fall behind while it is read. `None` for a primary, or if the primary is
 /// down.
-fn giving_way(cx: &Cx<App>, topology: &Topology, plan: &NodePlan) -> Result<Option<LagLimits>> {
+fn giving_way(
+    cx: &StepContext<App>,
+    topology: &Topology,
+    plan: &NodePlan,
+) -> Result<Option<LagLimits>> {
     let primary = topology.primary()?;
-    let options = &cx.world.options;
-    if plan.id == primary.id || cx.world.observed(&primary.id).state != EngineState::Ready {
+    let options = &cx.app.options;
+    if plan.id == primary.id || cx.app.observed(&primary.id).state != EngineState::Ready {
         return Ok(None);
     }
     Ok(Some(LagLimits {
@@ -325,28 +350,31 @@ fn giving_way(cx: &Cx<App>, topology: &Topology, plan: &NodePlan) -> Result<Opti
 }
 
 async fn copy_from(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     backup: &Backup,
     good: &StorageId,
     snapshot: &str,
     storages: &[StorageId],
-) -> Result<Vec<Result<Stored>>> {
-    let from = repositories::repository_of(&cx.world, backup, good).await?;
+) -> Result<Vec<Result<StoredSnapshot>>> {
+    let from = repositories::repository_of(&cx.app, backup, good).await?;
     let mut results = vec![];
     for storage in storages {
-        let to = repositories::repository_of(&cx.world, backup, storage).await?;
+        let to = repositories::repository_of(&cx.app, backup, storage).await?;
         let verb = CopySnapshot {
             from: from.clone(),
             snapshot: snapshot.into(),
             to,
             backup: backup.id.clone(),
         };
-        results.push(or_cancelled(cx, async { Ok(act(cx, verb).await) }).await?);
+        results.push(or_cancelled(cx, async { Ok(call_agent(cx, verb).await) }).await?);
     }
     Ok(results)
 }
 
-async fn or_cancelled<T>(cx: &Cx<App>, work: impl Future<Output = Result<T>>) -> Result<T> {
+async fn or_cancelled<T>(
+    cx: &StepContext<App>,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
     tokio::select! {
         done = work => done,
         () = cx.cancelled() => Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
@@ -373,11 +401,12 @@ fn verdict(s: &State) -> Result<()> {
 }
 
 /// Stops the backup and deletes what it has published.
-async fn undo_capture(cx: &Cx<App>, s: &State) -> Result<()> {
-    for host in cx.world.agent.answering() {
-        act_on(cx, host.as_ref(), Cancel { operation: cx.operation.to_string() }).await?;
+async fn undo_capture(cx: &StepContext<App>, s: &State) -> Result<()> {
+    for host in cx.app.agent.reachable_hosts() {
+        call_agent_on(cx, host.as_ref(), CancelCalls { operation: cx.operation.to_string() })
+            .await?;
     }
-    let backup = backups::get(&cx.world, &s.backup).await?;
+    let backup = backups::get(&cx.app, &s.backup).await?;
     for copy in &backup.copies {
         let stored =
             s.results.iter().any(|(storage, result)| *storage == copy.storage && result.is_ok());
@@ -386,7 +415,7 @@ async fn undo_capture(cx: &Cx<App>, s: &State) -> Result<()> {
     Ok(())
 }
 
-async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+async fn record(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
     let mut backup = store::backups::get(tx, &s.backup).await?;
     let restored = RestoreFilter { target: Some(s.cluster.clone()), ..RestoreFilter::default() };
     let restores = store::restores::list(tx, &restored, &Paging::default()).await?.items;
@@ -407,39 +436,42 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
         backup.checks.clone_from(&stored.checks);
         let doubt = suspicious::suspicious(stored.data_bytes, &stored.facts, previous.as_ref());
         let damage = damage::damaged(&stored.facts);
-        backup.proof =
-            if doubt.is_some() || damage.is_some() { Proof::Suspicious } else { Proof::Verified };
+        backup.verification = if doubt.is_some() || damage.is_some() {
+            Verification::Suspicious
+        } else {
+            Verification::Verified
+        };
         if let Some(damage) = damage {
             backup.checks.push(mainstay_model::backup::Check::new(damage::PAGES, false, damage));
         } else if let Some(why) = doubt {
             // Only a restore test can confirm or clear the suspicion, so one is started now.
-            cx.world.signals.drill_ended.notify_one();
+            cx.app.signals.restore_test_ended.notify_one();
             backup.checks.push(mainstay_model::backup::Check::new(
-                suspicious::PLAUSIBLE,
+                suspicious::SIZE_CHECK,
                 false,
                 why,
             ));
         }
-        backup.facts = Some(stored.facts.clone());
+        backup.metadata = Some(stored.facts.clone());
     }
     settle(&mut backup);
-    backup.finished_at = Some(cx.world.now());
+    backup.finished_at = Some(cx.app.now());
     store::backups::update(tx, &backup).await?;
     release_schedule(cx, tx, &backup).await
 }
 
 /// Lets a scheduled run start that waits for this backup. Runs of a group's schedule wait for all
 /// members.
-async fn release_schedule(cx: &Cx<App>, tx: &mut Tx, backup: &Backup) -> Result<()> {
+async fn release_schedule(cx: &StepContext<App>, tx: &mut Tx, backup: &Backup) -> Result<()> {
     schedules::release_next_run(
-        &cx.world,
+        &cx.app,
         tx,
         backup.schedule.as_ref().filter(|_| backup.part_of.is_none()),
     )
     .await
 }
 
-pub(crate) fn record_copy(copy: &mut Copy, result: &Result<Stored, Error>) {
+pub(crate) fn record_copy(copy: &mut StoredCopy, result: &Result<StoredSnapshot, Error>) {
     match result {
         Ok(stored) => {
             (copy.status, copy.snapshot) = (BackupStatus::Completed, Some(stored.snapshot.clone()));
@@ -451,4 +483,4 @@ pub(crate) fn record_copy(copy: &mut Copy, result: &Result<Stored, Error>) {
 }
 
 /// How thoroughly a verification reads a snapshot.
-pub const DEPTH: Depth = Depth::Data;
+pub const DEPTH: ScrubDepth = ScrubDepth::Data;

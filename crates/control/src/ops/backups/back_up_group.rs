@@ -7,7 +7,7 @@
 use crate::{
     App,
     ops::{backups::child_backup, restores::group_barrier},
-    state::backups::{
+    services::backups::{
         copies, group_backups,
         groups::{self, HOLD_MS},
         schedules,
@@ -18,10 +18,10 @@ use mainstay_model::{
     Error, ErrorCode, GroupBackupId, Result, StorageId,
     backup::{Backup, BackupKind},
     cluster::Cluster,
-    group::{GroupBackup, GroupBackupStatus, Part},
+    group::{GroupBackup, GroupBackupStatus, MemberBackup},
     output,
 };
-use mainstay_operations::{Cx, End, Operation, Status, Tx, steps};
+use mainstay_operations::{ExecutionStatus, Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_rpc::verbs::GroupBarrier;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -36,13 +36,13 @@ pub(crate) async fn begin_parts(
     let id = format!("{}/{}", whole.id, whole.round);
     let members = rows.iter().map(|(cluster, _)| cluster.setup.shards.len().max(1)).sum();
     let barrier =
-        GroupBarrier { id, members, gather_ms: app.options.group_gather_ms, hold_ms: HOLD_MS };
+        GroupBarrier { id, members, gather_ms: app.options.group_barrier_ms, hold_ms: HOLD_MS };
     whole.parts.clear();
     for (cluster, mut backup) in rows {
         backup.part_of = Some(whole.id.clone());
         let operation =
             child_backup::begin_in_group(app, tx, &cluster, &backup, by, barrier.clone()).await?;
-        whole.parts.push(Part {
+        whole.parts.push(MemberBackup {
             cluster: cluster.id,
             cluster_name: cluster.name.to_string(),
             backup: backup.id,
@@ -95,24 +95,46 @@ const MISSED: [ErrorCode; 3] =
     [ErrorCode::GroupIncomplete, ErrorCode::GroupBroken, ErrorCode::HoldLost];
 
 impl Operation for BackUpGroup {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "back_up_group";
 
-    async fn effect(&self, Effect::Parts: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(
+        &self,
+        Effect::Parts: Effect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         parts(cx, s).await
     }
 
-    async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        Db::Record: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         record(cx, tx, s).await
     }
 
-    async fn undo(&self, UndoEffect::Parts: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(
+        &self,
+        UndoEffect::Parts: UndoEffect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         end_all(cx, &load(cx, s).await?).await
     }
 
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         match end.failure() {
             Some(why) => settle(cx, tx, s, Some(why)).await,
             None => Ok(()),
@@ -120,17 +142,17 @@ impl Operation for BackUpGroup {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::OfGroupBackup { group_backup: s.backup.clone() }
+        output::GroupBackupOutput { group_backup: s.backup.clone() }
     }
 }
 
-async fn load(cx: &Cx<App>, s: &State) -> Result<GroupBackup> {
-    store::groups::backup(&mut *cx.world.store.read().await?, &s.backup).await
+async fn load(cx: &StepContext<App>, s: &State) -> Result<GroupBackup> {
+    store::groups::backup(&mut *cx.app.store.read().await?, &s.backup).await
 }
 
 /// Waits for all members, and starts again if they could not be synchronized, for example because
 /// Mainstay was restarted in between.
-async fn parts(cx: &Cx<App>, s: &State) -> Result<()> {
+async fn parts(cx: &StepContext<App>, s: &State) -> Result<()> {
     let mut whole = load(cx, s).await?;
     loop {
         let members: Vec<_> = whole.parts.iter().map(|part| part.operation.clone()).collect();
@@ -141,12 +163,12 @@ async fn parts(cx: &Cx<App>, s: &State) -> Result<()> {
         if !MISSED.contains(&e.code) || whole.round + 1 >= ROUNDS {
             return Err(Error::failed(ErrorCode::PartFailed, e.message));
         }
-        whole = begin_anew(&cx.world, &whole, cx.operation.as_str()).await?;
+        whole = begin_anew(&cx.app, &whole, cx.operation.as_str()).await?;
     }
 }
 
 /// Fails with the first member that fails, as the others can only wait for it.
-async fn together(cx: &Cx<App>, whole: &GroupBackup) -> Result<()> {
+async fn together(cx: &StepContext<App>, whole: &GroupBackup) -> Result<()> {
     let mut left: Vec<_> = whole.parts.iter().map(|part| Box::pin(outcome(cx, part))).collect();
     while !left.is_empty() {
         let (ended, _, rest) = tokio::select! {
@@ -159,32 +181,35 @@ async fn together(cx: &Cx<App>, whole: &GroupBackup) -> Result<()> {
     Ok(())
 }
 
-async fn outcome(cx: &Cx<App>, part: &Part) -> Result<()> {
-    let view = cx.world.runner.wait(&part.operation).await?;
-    if view.status == Status::Succeeded {
+async fn outcome(cx: &StepContext<App>, part: &MemberBackup) -> Result<()> {
+    let view = cx.app.runner.wait(&part.operation).await?;
+    if view.status == ExecutionStatus::Succeeded {
         return Ok(());
     }
     let code = view.error.as_ref().map_or(ErrorCode::PartFailed, |e| e.code.clone());
-    Err(Error::failed(code, format!("the backup of {} {}", part.cluster_name, view.ending())))
+    Err(Error::failed(
+        code,
+        format!("the backup of {} {}", part.cluster_name, view.outcome_phrase()),
+    ))
 }
 
 /// Cancels all members and waits until they have ended.
-async fn end_all(cx: &Cx<App>, whole: &GroupBackup) -> Result<()> {
+async fn end_all(cx: &StepContext<App>, whole: &GroupBackup) -> Result<()> {
     try_join_all(whole.parts.iter().map(|part| group_barrier::end(cx, &part.operation)))
         .await
         .map(drop)
 }
 
-async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+async fn record(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
     settle(cx, tx, s, None).await
 }
 
 /// Records the result: completed only if every member is.
-async fn settle(cx: &Cx<App>, tx: &mut Tx, s: &State, why: Option<String>) -> Result<()> {
+async fn settle(cx: &StepContext<App>, tx: &mut Tx, s: &State, why: Option<String>) -> Result<()> {
     let mut whole = store::groups::backup(tx, &s.backup).await?;
-    (whole.status, whole.finished_at) = (GroupBackupStatus::Failed, Some(cx.world.now()));
-    (whole.met, whole.error) = (why.is_none(), why);
+    (whole.status, whole.finished_at) = (GroupBackupStatus::Failed, Some(cx.app.now()));
+    (whole.is_consistent, whole.error) = (why.is_none(), why);
     let whole = group_backups::with_status(tx, whole).await?.whole;
     store::groups::update_backup(tx, &whole).await?;
-    schedules::release_next_run(&cx.world, tx, whole.schedule.as_ref()).await
+    schedules::release_next_run(&cx.app, tx, whole.schedule.as_ref()).await
 }

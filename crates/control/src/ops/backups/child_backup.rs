@@ -3,7 +3,7 @@
 use crate::{
     App,
     ops::{backups::back_up, submit},
-    state::{
+    services::{
         backups::{
             DEFAULT_RETENTION_DAYS, cluster_storages, copies, copies_in, copy_queue, get, row,
         },
@@ -12,11 +12,11 @@ use crate::{
 };
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, OperationId, Result, StorageId,
-    backup::{Backup, BackupKind, BackupStatus, ReadFrom},
+    backup::{Backup, BackupKind, BackupStatus, ReadPreference},
     cluster::Cluster,
-    log::Keeping,
+    wal::PitrConfig,
 };
-use mainstay_operations::{Cx, Lock, Tx};
+use mainstay_operations::{LockMode, StepContext, Tx};
 use mainstay_rpc::verbs::{CheckStorage, GroupBarrier};
 use mainstay_store as store;
 use mainstay_store::storages::StorageRow;
@@ -25,11 +25,11 @@ use mainstay_store::storages::StorageRow;
 pub(crate) const BEGINS_WINDOW: &str = "base backup for point-in-time recovery";
 
 /// Starts the base backup that point-in-time recovery needs, into the storages of the WAL archive.
-pub(crate) async fn begin_for_log(
+pub(crate) async fn begin_for_pitr(
     app: &App,
     tx: &mut Tx,
     cluster: &Cluster,
-    keeping: &Keeping,
+    keeping: &PitrConfig,
 ) -> Result<BackupId> {
     let copies = copies_in(tx, &keeping.storages).await?;
     let days = keeping.keep_days.max(DEFAULT_RETENTION_DAYS);
@@ -62,7 +62,7 @@ pub(crate) async fn begin_for_new_primary(
         cluster,
         &backup,
         "mainstay",
-        back_up::State::new(&cluster.id, &backup.id, ReadFrom::Primary),
+        back_up::State::new(&cluster.id, &backup.id, ReadPreference::Primary),
     )
     .await
     .map(drop)
@@ -91,15 +91,15 @@ pub(crate) struct Child {
 /// that works, and is copied off-site afterwards. A repeated step with the same `key` continues the
 /// same backup. An error unless the backup completes.
 pub(crate) async fn child(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     cluster: &ClusterId,
     key: &str,
     kind: BackupKind,
     description: String,
     days: Option<i64>,
-    from: ReadFrom,
+    from: ReadPreference,
 ) -> Result<BackupId> {
-    let places = copies::first_places(&cx.world, cluster).await?;
+    let places = copies::first_places(&cx.app, cluster).await?;
     let child = |storage: &StorageRow| Child {
         kind,
         description: description.clone(),
@@ -140,13 +140,14 @@ pub(crate) async fn child(
 /// After the cluster's data was replaced by other data, which no earlier backup has. The cluster
 /// serves already, so a storage that fails now is a warning.
 pub(crate) async fn of_new_data(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     cluster: &ClusterId,
     why: String,
     warnings: &mut Vec<String>,
 ) -> Option<BackupId> {
-    let days = Some(cx.world.options.final_backup_days);
-    match child(cx, cluster, "new-data", BackupKind::Scheduled, why, days, ReadFrom::Primary).await
+    let days = Some(cx.app.options.final_backup_days);
+    match child(cx, cluster, "new-data", BackupKind::Scheduled, why, days, ReadPreference::Primary)
+        .await
     {
         Ok(backup) => Some(backup),
         Err(e) => {
@@ -157,12 +158,12 @@ pub(crate) async fn of_new_data(
 }
 
 /// Checks the storage first if there are others to choose from.
-async fn answers(cx: &Cx<App>, row: &StorageRow, choice: usize) -> Result<()> {
+async fn answers(cx: &StepContext<App>, row: &StorageRow, choice: usize) -> Result<()> {
     if choice < 2 {
         return Ok(());
     }
-    let storage = storages::spec(&cx.world.store, row).await?;
-    let report = cx.world.agent.look(&CheckStorage { storage }).await?;
+    let storage = storages::spec(&cx.app.store, row).await?;
+    let report = cx.app.agent.call(&CheckStorage { storage }).await?;
     match report.rows.iter().find(|r| r.failed()) {
         None => Ok(()),
         Some(bad) => Err(Error::unavailable(
@@ -172,8 +173,8 @@ async fn answers(cx: &Cx<App>, row: &StorageRow, choice: usize) -> Result<()> {
     }
 }
 
-async fn is_begun(cx: &Cx<App>, key: &str) -> Result<bool> {
-    let mut conn = cx.world.store.read().await?;
+async fn is_begun(cx: &StepContext<App>, key: &str) -> Result<bool> {
+    let mut conn = cx.app.store.read().await?;
     let kept = store::kv::get(&mut conn, &owner(cx, key)).await?;
     match kept.as_deref().and_then(BackupId::parse) {
         Some(id) => Ok(store::backups::get(&mut conn, &id).await?.status != BackupStatus::Failed),
@@ -183,18 +184,18 @@ async fn is_begun(cx: &Cx<App>, key: &str) -> Result<bool> {
 
 /// Makes a backup into all these storages as part of another operation.
 pub(crate) async fn child_into(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     cluster: &ClusterId,
     key: &str,
     new: Child,
-    from: ReadFrom,
+    from: ReadPreference,
 ) -> Result<BackupId> {
     let optional = new.optional.clone();
     let requested = new.storages.clone();
     let id = reserve_child(cx, cluster, key, new).await?;
     let state = back_up::State::new(cluster, &id, from);
     submit::child::<back_up::BackUp>(cx, key, &state).await?;
-    let backup = get(&cx.world, &id).await?;
+    let backup = get(&cx.app, &id).await?;
     // A queued copy may have begun already.
     let is_optional =
         |storage: &StorageId| optional.contains(storage) || !requested.contains(storage);
@@ -215,18 +216,18 @@ pub(crate) async fn child_into(
 /// The start of the keys under which operations note their backups. The operation's ID follows.
 pub(crate) const KEY_PREFIX: &str = "child/";
 
-fn owner(cx: &Cx<App>, key: &str) -> String {
+fn owner(cx: &StepContext<App>, key: &str) -> String {
     format!("{KEY_PREFIX}{}/{key}", cx.operation)
 }
 
 /// Creates the backup's row, or finds it when the step is repeated. A failed backup gets a new row.
 async fn reserve_child(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     cluster: &ClusterId,
     key: &str,
     new: Child,
 ) -> Result<BackupId> {
-    let app = &cx.world;
+    let app = &cx.app;
     let owner = owner(cx, key);
     let mut tx = app.store.begin_write().await?;
     if let Some(id) = store::kv::get(&mut tx, &owner).await?.as_deref().and_then(BackupId::parse)
@@ -266,7 +267,7 @@ pub(crate) async fn begin_in_group(
     by: &str,
     barrier: GroupBarrier,
 ) -> Result<OperationId> {
-    let state = back_up::State::new(&cluster.id, &backup.id, ReadFrom::Primary);
+    let state = back_up::State::new(&cluster.id, &backup.id, ReadPreference::Primary);
     write(app, tx, cluster, backup, by, back_up::State { barrier: Some(barrier), ..state }).await
 }
 
@@ -281,7 +282,7 @@ pub(crate) async fn write(
     let submit = submit::submission::<back_up::BackUp>(
         &state,
         Some(submit::subject(cluster)),
-        Lock::Shared,
+        LockMode::Shared,
         by,
     )?;
     store::backups::insert(tx, backup).await?;

@@ -5,25 +5,27 @@
 
 use crate::{
     Actor, App,
-    app::act,
+    app::call_agent,
     ops::backups::{
         back_up::{self, record_copy, settle},
         delete_snapshots::delete_unfinished,
         shared_damage::{self, condemns},
     },
-    state::{
+    services::{
         backups::{self, copies, damage},
         storages::{repositories, write_queue},
     },
 };
-use mainstay_drivers::storage::{RepositoryRef, Stored};
+use mainstay_drivers::storage::{RepositoryRef, StoredSnapshot};
 use mainstay_model::{
-    BackupId, Error, ErrorCode, Kind, Result, StorageId,
-    backup::{Backup, BackupStatus, Copy},
+    BackupId, Error, ErrorCode, ErrorKind, Result, StorageId,
+    backup::{Backup, BackupStatus, StoredCopy},
     output,
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
-use mainstay_rpc::verbs::{Cancel, CopySnapshot, DeleteSnapshots, Deleted, VerifySnapshot};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_rpc::verbs::{
+    CancelCalls, CopySnapshot, DeleteOutcome, DeleteSnapshots, VerifySnapshot,
+};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -32,11 +34,11 @@ pub struct State {
     pub backup: BackupId,
     pub storage: StorageId,
     /// The failed copy that is replaced.
-    pub before: Option<Copy>,
-    pub stored: Option<Stored>,
+    pub before: Option<StoredCopy>,
+    pub stored: Option<StoredSnapshot>,
     /// Copies of other backups that this one repaired.
     #[serde(default)]
-    pub siblings: Vec<damage::Found>,
+    pub siblings: Vec<damage::SnapshotHealth>,
     /// Whether a failure is recorded as a failed copy of the backup.
     #[serde(default)]
     pub is_required: bool,
@@ -64,23 +66,33 @@ steps! {
 pub struct CopyBackup;
 
 impl Operation for CopyBackup {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "copy_backup";
 
-    async fn effect(&self, Effect::Copy: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(
+        &self,
+        Effect::Copy: Effect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         copy(cx, s).await
     }
 
-    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             Db::Reserve => reserve(cx, tx, s).await,
             Db::Record => record(tx, s).await,
         }
     }
 
-    async fn undo(&self, UndoEffect::Copy: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(
+        &self,
+        UndoEffect::Copy: UndoEffect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         undo_copy(cx, s).await
     }
 
@@ -88,12 +100,12 @@ impl Operation for CopyBackup {
     /// required.
     async fn finished(
         &self,
-        end: End<'_>,
-        _cx: &Cx<App>,
+        end: OperationOutcome<'_>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
-        if matches!(end, End::Succeeded) {
+        if matches!(end, OperationOutcome::Succeeded) {
             return Ok(());
         }
         let mut backup = store::backups::get(tx, &s.backup).await?;
@@ -116,11 +128,11 @@ impl Operation for CopyBackup {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::OfBackup { backup: s.backup.clone() }
+        output::BackupOutput { backup: s.backup.clone() }
     }
 }
 
-async fn reserve(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+async fn reserve(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     let mut backup = store::backups::get(tx, &s.backup).await?;
     let row = store::storages::get(tx, &s.storage).await?;
     copies::may_add(&backup, &row)?;
@@ -129,7 +141,7 @@ async fn reserve(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     // and is requested again is kept as long as its backup.
     let failed =
         backup.copies.iter().find(|c| c.storage == s.storage && c.status == BackupStatus::Failed);
-    running.expires_at = failed.and_then(|c| c.expires_at).filter(|t| *t > cx.world.now());
+    running.expires_at = failed.and_then(|c| c.expires_at).filter(|t| *t > cx.app.now());
     match backup.copies.iter_mut().find(|c| c.storage == s.storage) {
         Some(old) => s.before = Some(std::mem::replace(old, running)),
         None => backup.copies.push(running),
@@ -137,7 +149,7 @@ async fn reserve(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     backups::update(tx, &backup).await
 }
 
-async fn copy(cx: &Cx<App>, s: &mut State) -> Result<()> {
+async fn copy(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     // Automatic retries wait for copies that a user requested.
     let _turn = write_queue::take(
         cx,
@@ -146,8 +158,8 @@ async fn copy(cx: &Cx<App>, s: &mut State) -> Result<()> {
         std::slice::from_ref(&s.storage),
     )
     .await?;
-    let backup = backups::get(&cx.world, &s.backup).await?;
-    let to = repositories::repository_of(&cx.world, &backup, &s.storage).await?;
+    let backup = backups::get(&cx.app, &s.backup).await?;
+    let to = repositories::repository_of(&cx.app, &backup, &s.storage).await?;
     let damaged = s.before.as_ref().and_then(|b| b.snapshot.clone());
     if let Some(old) = &damaged {
         make_room(cx, &to, old).await?;
@@ -160,7 +172,7 @@ async fn copy(cx: &Cx<App>, s: &mut State) -> Result<()> {
             snapshot: stored.snapshot.clone(),
             depth: back_up::DEPTH,
         };
-        act(cx, verb).await?;
+        call_agent(cx, verb).await?;
         s.siblings = shared_damage::mended(cx, &backup, &s.storage).await?;
     }
     s.stored = Some(stored);
@@ -169,8 +181,8 @@ async fn copy(cx: &Cx<App>, s: &mut State) -> Result<()> {
 
 /// Reads the damaged copy again. If it is still damaged, it is deleted, and the storage will not
 /// reuse its damaged data.
-async fn make_room(cx: &Cx<App>, to: &RepositoryRef, old: &str) -> Result<()> {
-    match act(
+async fn make_room(cx: &StepContext<App>, to: &RepositoryRef, old: &str) -> Result<()> {
+    match call_agent(
         cx,
         VerifySnapshot { repository: to.clone(), snapshot: old.into(), depth: back_up::DEPTH },
     )
@@ -180,15 +192,15 @@ async fn make_room(cx: &Cx<App>, to: &RepositoryRef, old: &str) -> Result<()> {
         Err(e) if !condemns(&e) => return Err(e),
         Err(_) => {}
     }
-    match act(
+    match call_agent(
         cx,
         DeleteSnapshots { repository: to.clone(), snapshots: vec![old.into()], prune: false },
     )
     .await
     {
-        Err(e) if e.kind != Kind::NotFound => Err(e),
+        Err(e) if e.kind != ErrorKind::NotFound => Err(e),
         // The new copy would have the same name.
-        Ok(Deleted { stays: Some(why) }) => Err(Error::conflict(
+        Ok(DeleteOutcome { refusal: Some(why) }) => Err(Error::conflict(
             ErrorCode::AppendOnly,
             format!("the damaged copy cannot be replaced, because it cannot be deleted: {why}"),
         )),
@@ -197,15 +209,19 @@ async fn make_room(cx: &Cx<App>, to: &RepositoryRef, old: &str) -> Result<()> {
 }
 
 /// Copies from the first good copy that can be read.
-async fn from_any(cx: &Cx<App>, backup: &Backup, to: &RepositoryRef) -> Result<Stored> {
+async fn from_any(
+    cx: &StepContext<App>,
+    backup: &Backup,
+    to: &RepositoryRef,
+) -> Result<StoredSnapshot> {
     let mut last = backups::not_restorable(backup);
     for (good, snapshot) in
         backup.copies.iter().filter(|c| c.is_good()).filter_map(|c| Some((c, c.snapshot.clone()?)))
     {
-        let from = repositories::repository_of(&cx.world, backup, &good.storage).await?;
+        let from = repositories::repository_of(&cx.app, backup, &good.storage).await?;
         let verb = CopySnapshot { from, snapshot, to: to.clone(), backup: backup.id.clone() };
         let copied = tokio::select! {
-            copied = act(cx, verb) => copied,
+            copied = call_agent(cx, verb) => copied,
             () = cx.cancelled() => return Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
         };
         match copied {
@@ -220,9 +236,9 @@ async fn from_any(cx: &Cx<App>, backup: &Backup, to: &RepositoryRef) -> Result<S
 }
 
 /// Stops the copying and deletes what it has published.
-async fn undo_copy(cx: &Cx<App>, s: &State) -> Result<()> {
-    act(cx, Cancel { operation: cx.operation.to_string() }).await?;
-    let backup = backups::get(&cx.world, &s.backup).await?;
+async fn undo_copy(cx: &StepContext<App>, s: &State) -> Result<()> {
+    call_agent(cx, CancelCalls { operation: cx.operation.to_string() }).await?;
+    let backup = backups::get(&cx.app, &s.backup).await?;
     delete_unfinished(cx, &backup, &s.storage, s.stored.is_some()).await
 }
 

@@ -4,17 +4,17 @@
 use crate::{
     App,
     ops::backups::delete_snapshots,
-    state::{
+    services::{
         backups,
         storages::undeletable::{self, Refusals},
     },
 };
 use mainstay_model::{
     BackupId, OptionalExtension, Result,
-    backup::{BackupStatus, Deleting},
+    backup::{BackupStatus, PendingDeletion},
     output,
 };
-use mainstay_operations::{Cx, Operation, Tx, steps};
+use mainstay_operations::{Operation, StepContext, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +24,7 @@ pub struct State {
     pub status_before: BackupStatus,
     /// The deletion that retention had already announced, if any.
     #[serde(default)]
-    pub deleting_before: Option<Deleting>,
+    pub deleting_before: Option<PendingDeletion>,
     /// Storages that refused the deletion, and why.
     #[serde(default)]
     pub stays: Refusals,
@@ -41,16 +41,21 @@ steps! {
 pub struct DeleteBackup;
 
 impl Operation for DeleteBackup {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "delete_backup";
 
-    async fn effect(&self, Effect::Remove: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(
+        &self,
+        Effect::Remove: Effect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         remove(cx, s).await
     }
 
-    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             Db::Mark => {
                 backups::unread(tx, &s.backup).await?;
@@ -62,7 +67,7 @@ impl Operation for DeleteBackup {
                 let Some(backup) = store::backups::get(tx, &s.backup).await.optional()? else {
                     return Ok(());
                 };
-                undeletable::forget(tx, &backup, &s.stays, cx.world.now()).await
+                undeletable::forget(tx, &backup, &s.stays, cx.app.now()).await
             }
         }
     }
@@ -70,7 +75,7 @@ impl Operation for DeleteBackup {
     async fn undo_db(
         &self,
         UndoDb::Mark: UndoDb,
-        _cx: &Cx<App>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
@@ -86,7 +91,7 @@ async fn set_status(
     tx: &mut Tx,
     s: &State,
     status: BackupStatus,
-    deleting: Option<Deleting>,
+    deleting: Option<PendingDeletion>,
 ) -> Result<()> {
     let Some(mut backup) = store::backups::get(tx, &s.backup).await.optional()? else {
         return Ok(());
@@ -95,8 +100,8 @@ async fn set_status(
     store::backups::update(tx, &backup).await
 }
 
-async fn remove(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let Some(backup) = backups::get(&cx.world, &s.backup).await.optional()? else { return Ok(()) };
+async fn remove(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let Some(backup) = backups::get(&cx.app, &s.backup).await.optional()? else { return Ok(()) };
     let copies: Vec<_> = backup.copies.iter().map(|copy| (&backup, copy)).collect();
     delete_snapshots::delete_copies(cx, &copies, &mut s.stays).await
 }

@@ -8,18 +8,18 @@
 use crate::{
     App,
     ops::backups::{back_up::settle, delete_snapshots},
-    state::{
+    services::{
         backups,
         storages::undeletable::{self, Refusals},
     },
 };
-use mainstay_drivers::storage::SNAPSHOT;
+use mainstay_drivers::storage::REFLINK_KIND;
 use mainstay_model::{
     BackupId, ClusterId, OptionalExtension, Result, StorageId, Time,
-    backup::{BackupStatus, Copy, Deleting},
+    backup::{BackupStatus, PendingDeletion, StoredCopy},
     output,
 };
-use mainstay_operations::{Cx, Operation, Tx, steps};
+use mainstay_operations::{Operation, StepContext, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -32,7 +32,7 @@ pub struct State {
     pub copies: Vec<(BackupId, StorageId)>,
     /// The backups that were selected, with their announcement for an undo.
     #[serde(default)]
-    pub taken: Vec<(BackupId, Deleting)>,
+    pub taken: Vec<(BackupId, PendingDeletion)>,
     #[serde(default)]
     pub copies_taken: Vec<(BackupId, StorageId, Time)>,
     /// Storages that refused the deletion, and why.
@@ -64,16 +64,21 @@ steps! {
 pub struct ExpireBackups;
 
 impl Operation for ExpireBackups {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "expire_backups";
 
-    async fn effect(&self, Effect::Remove: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(
+        &self,
+        Effect::Remove: Effect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         remove(cx, s).await
     }
 
-    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             Db::Take => take(cx, tx, s).await,
             Db::Forget => forget(cx, tx, s).await,
@@ -83,7 +88,7 @@ impl Operation for ExpireBackups {
     async fn undo_db(
         &self,
         UndoDb::Take: UndoDb,
-        _cx: &Cx<App>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
@@ -100,13 +105,13 @@ impl Operation for ExpireBackups {
 
 /// Selects the backups to delete. From here on a user can no longer cancel it; those cancelled
 /// before are left alone.
-async fn take(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+async fn take(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     s.taken.clear();
     for id in &s.backups {
         let Some(mut backup) = store::backups::get(tx, id).await.optional()? else { continue };
-        let free = !backup.pinned && backup.locked_until(cx.world.now()).is_none();
+        let free = !backup.pinned && backup.locked_until(cx.app.now()).is_none();
         let due = free && backup.status == BackupStatus::Deleting;
-        let Some(deleting) = backup.deleting.take().filter(|d| due && d.until <= cx.world.now())
+        let Some(deleting) = backup.deleting.take().filter(|d| due && d.until <= cx.app.now())
         else {
             continue;
         };
@@ -118,19 +123,20 @@ async fn take(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
 
 /// Selects single copies to delete: only if another good copy stays, and the backup is neither in
 /// use nor pinned.
-async fn take_copies(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+async fn take_copies(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     s.copies_taken.clear();
-    let now = cx.world.now();
+    let now = cx.app.now();
     let in_use = store::restores::in_use(tx).await?;
     for (id, storage) in &s.copies {
         let Some(mut backup) = store::backups::get(tx, id).await.optional()? else { continue };
         let read =
             in_use.contains(id) || backup.copies.iter().any(|c| c.status == BackupStatus::Running);
-        let other_good = |c: &Copy| c.storage != *storage && c.is_good() && c.kind != SNAPSHOT;
+        let other_good =
+            |c: &StoredCopy| c.storage != *storage && c.is_good() && c.kind != REFLINK_KIND;
         if read || backup.pinned || !backup.is_good() || !backup.copies.iter().any(other_good) {
             continue;
         }
-        let free = |c: &Copy| c.lock.as_ref().and_then(|l| l.until).is_none_or(|t| t <= now);
+        let free = |c: &StoredCopy| c.lock.as_ref().and_then(|l| l.until).is_none_or(|t| t <= now);
         let Some(copy) = backup.copies.iter_mut().find(|c| c.storage == *storage && free(c)) else {
             continue;
         };
@@ -162,16 +168,15 @@ async fn undo_take(tx: &mut Tx, s: &State) -> Result<()> {
     Ok(())
 }
 
-async fn remove(cx: &Cx<App>, s: &mut State) -> Result<()> {
+async fn remove(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     let mut whole = vec![];
     for (id, _) in &s.taken {
-        whole.push(backups::get(&cx.world, id).await?);
+        whole.push(backups::get(&cx.app, id).await?);
     }
     let mut single = vec![];
     for (id, storage, _) in &s.copies_taken {
         // A user may have deleted the backup since, with all its copies.
-        single
-            .extend(backups::get(&cx.world, id).await.optional()?.map(|backup| (backup, storage)));
+        single.extend(backups::get(&cx.app, id).await.optional()?.map(|backup| (backup, storage)));
     }
     let all = whole.iter().flat_map(|b| b.copies.iter().map(move |c| (b, c)));
     let one = single.iter().flat_map(|(b, storage)| {
@@ -181,15 +186,15 @@ async fn remove(cx: &Cx<App>, s: &mut State) -> Result<()> {
     delete_snapshots::delete_copies(cx, &copies, &mut s.stays).await
 }
 
-async fn forget(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+async fn forget(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
     for (id, _) in &s.taken {
         if let Some(backup) = store::backups::get(tx, id).await.optional()? {
-            undeletable::forget(tx, &backup, &s.stays, cx.world.now()).await?;
+            undeletable::forget(tx, &backup, &s.stays, cx.app.now()).await?;
         }
     }
     for (id, storage, _) in &s.copies_taken {
         let Some(mut backup) = store::backups::get(tx, id).await.optional()? else { continue };
-        undeletable::forget_copy(tx, &mut backup, storage, &s.stays, cx.world.now()).await?;
+        undeletable::forget_copy(tx, &mut backup, storage, &s.stays, cx.app.now()).await?;
         settle(&mut backup);
         backups::update(tx, &backup).await?;
     }

@@ -5,8 +5,8 @@
 
 use crate::{
     App,
-    app::act,
-    state::{
+    app::call_agent,
+    services::{
         backups,
         storages::{
             repositories,
@@ -16,10 +16,10 @@ use crate::{
 };
 use mainstay_drivers::storage::RepositoryRef;
 use mainstay_model::{
-    BackupId, ClusterId, Kind, Result, StorageId,
-    backup::{Backup, Copy},
+    BackupId, ClusterId, ErrorKind, Result, StorageId,
+    backup::{Backup, StoredCopy},
 };
-use mainstay_operations::Cx;
+use mainstay_operations::StepContext;
 use mainstay_rpc::verbs::{DeleteSnapshots, ListSnapshots, RemoveRepository};
 use mainstay_store as store;
 use std::collections::BTreeMap;
@@ -27,8 +27,8 @@ use std::collections::BTreeMap;
 /// Deletes these copies of backups of one cluster: all of a storage together, so that it frees the
 /// space only once.
 pub(crate) async fn delete_copies(
-    cx: &Cx<App>,
-    copies: &[(&Backup, &Copy)],
+    cx: &StepContext<App>,
+    copies: &[(&Backup, &StoredCopy)],
     refusals: &mut Refusals,
 ) -> Result<()> {
     let mut by_storage: BTreeMap<&StorageId, (&Backup, Vec<String>)> = BTreeMap::new();
@@ -38,7 +38,7 @@ pub(crate) async fn delete_copies(
         }
     }
     for (storage, (backup, snapshots)) in by_storage {
-        let repository = repositories::repository_of_there(&cx.world, backup, storage).await?;
+        let repository = repositories::repository_of_there(&cx.app, backup, storage).await?;
         delete(cx, storage, repository, snapshots, refusals).await?;
     }
     Ok(())
@@ -47,18 +47,18 @@ pub(crate) async fn delete_copies(
 /// Deletes all backups of the cluster and its WAL archive from every storage, except the backup
 /// `kept`.
 pub(crate) async fn delete_all_but(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     cluster: &ClusterId,
     kept: &BackupId,
     refusals: &mut Refusals,
 ) -> Result<()> {
     let (row, backups, parts) = {
-        let mut conn = cx.world.store.read().await?;
+        let mut conn = cx.app.store.read().await?;
         let backups = store::backups::of_cluster(&mut conn, cluster).await?;
         (
             store::clusters::get(&mut conn, cluster).await?,
             backups,
-            store::log::parts(&mut conn, cluster).await?,
+            store::wal::parts(&mut conn, cluster).await?,
         )
     };
     let mut by_storage: BTreeMap<StorageId, Vec<String>> = BTreeMap::new();
@@ -70,7 +70,7 @@ pub(crate) async fn delete_all_but(
     }
     by_storage.retain(|_, snapshots| !snapshots.is_empty());
     for (storage, snapshots) in by_storage {
-        let repository = repositories::repository_there(&cx.world, &row, &storage).await?;
+        let repository = repositories::repository_there(&cx.app, &row, &storage).await?;
         delete(cx, &storage, repository, snapshots, refusals).await?;
     }
     Ok(())
@@ -79,23 +79,27 @@ pub(crate) async fn delete_all_but(
 /// Deletes the cluster's whole repository from every storage. Storages that were removed from
 /// Mainstay keep theirs: Mainstay has no login there any more.
 pub(crate) async fn delete_repositories(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     cluster: &ClusterId,
     refusals: &mut Refusals,
 ) -> Result<()> {
-    let row = store::clusters::get(&mut *cx.world.store.read().await?, cluster).await?;
-    for storage in backups::storages_used(&cx.world, cluster).await? {
-        let Some(repository) = repositories::repository_there(&cx.world, &row, &storage).await?
+    let row = store::clusters::get(&mut *cx.app.store.read().await?, cluster).await?;
+    for storage in backups::storages_used(&cx.app, cluster).await? {
+        let Some(repository) = repositories::repository_there(&cx.app, &row, &storage).await?
         else {
             continue;
         };
-        undeletable::note(refusals, &storage, act(cx, RemoveRepository { repository }).await?);
+        undeletable::note(
+            refusals,
+            &storage,
+            call_agent(cx, RemoveRepository { repository }).await?,
+        );
     }
     Ok(())
 }
 
 async fn delete(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     storage: &StorageId,
     repository: Option<RepositoryRef>,
     snapshots: Vec<String>,
@@ -105,7 +109,7 @@ async fn delete(
         undeletable::note(
             refusals,
             storage,
-            act(cx, DeleteSnapshots { repository, snapshots, prune: true }).await?,
+            call_agent(cx, DeleteSnapshots { repository, snapshots, prune: true }).await?,
         );
     }
     Ok(())
@@ -114,25 +118,26 @@ async fn delete(
 /// Deletes what an unfinished backup has already published in a storage. A storage that cannot be
 /// listed is skipped, unless it has confirmed the backup (`stored`).
 pub(crate) async fn delete_unfinished(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     backup: &Backup,
     storage: &StorageId,
     stored: bool,
 ) -> Result<()> {
-    let repository = repositories::repository_of(&cx.world, backup, storage).await?;
-    let published = match act(cx, ListSnapshots { repository: repository.clone() }).await {
+    let repository = repositories::repository_of(&cx.app, backup, storage).await?;
+    let published = match call_agent(cx, ListSnapshots { repository: repository.clone() }).await {
         Ok(all) => all
             .into_iter()
             .filter(|p| p.label.backup == backup.id)
             .map(|p| p.id)
             .collect::<Vec<_>>(),
-        Err(e) if stored && e.kind != Kind::NotFound => return Err(e),
+        Err(e) if stored && e.kind != ErrorKind::NotFound => return Err(e),
         Err(_) => return Ok(()),
     };
     if published.is_empty() {
         return Ok(());
     }
     let deleted =
-        act(cx, DeleteSnapshots { repository, snapshots: published.clone(), prune: false }).await?;
-    undeletable::note_published(&cx.world, backup, storage, &published, deleted).await
+        call_agent(cx, DeleteSnapshots { repository, snapshots: published.clone(), prune: false })
+            .await?;
+    undeletable::note_published(&cx.app, backup, storage, &published, deleted).await
 }

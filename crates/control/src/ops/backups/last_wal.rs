@@ -5,20 +5,20 @@
 use crate::{
     App,
     ops::nodes::node_steps,
-    state::{
-        backups::{archive_wal, cluster_storages},
+    services::{
+        backups::{cluster_storages, wal_archiver},
         clusters::topology::Topology,
         storages::repositories,
     },
 };
-use mainstay_drivers::storage::{LOG, SnapshotLabel};
+use mainstay_drivers::storage::{SnapshotLabel, WAL_KIND};
 use mainstay_model::{
     BackupId, Error, ErrorCode, Result, StorageId, Time,
-    log::{Line, Part},
-    node::Position,
+    node::WalPosition,
+    wal::{WalChain, WalPart},
 };
-use mainstay_operations::Cx;
-use mainstay_rpc::verbs::StoreLog;
+use mainstay_operations::StepContext;
+use mainstay_rpc::verbs::StoreWalPart;
 use mainstay_store as store;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -30,10 +30,10 @@ const OFFSITE_LIMIT: Duration = Duration::from_secs(3);
 
 /// Stops all nodes of a cluster whose clients are paused. A failure to archive stops nothing: the
 /// replaced data is kept anyway.
-pub(crate) async fn archive_and_stop(cx: &Cx<App>, topology: &Topology) -> Result<()> {
-    if let Err(e) = archive(&cx.world, topology, Instant::now() + LIMIT).await {
+pub(crate) async fn archive_and_stop(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
+    if let Err(e) = archive(&cx.app, topology, Instant::now() + LIMIT).await {
         tracing::warn!(
-            inside = e.inside,
+            inside = e.internal_detail,
             "the recovery window of {} ends before the data was replaced: {e}",
             topology.cluster.name
         );
@@ -43,16 +43,17 @@ pub(crate) async fn archive_and_stop(cx: &Cx<App>, topology: &Topology) -> Resul
 
 async fn archive(app: &App, topology: &Topology, deadline: Instant) -> Result<()> {
     let cluster = &topology.cluster;
-    let Some(keeping) = &cluster.log else { return Ok(()) };
-    let archive = store::log::archive(&mut *app.store.read().await?, &cluster.id).await?;
-    let Some(archive) = archive.filter(|archive| archive.line.is_some()) else { return Ok(()) };
-    let (line, kept) =
-        timeout_at(deadline, archive_wal::keep(app, cluster)).await.map_err(|_| too_late())??;
+    let Some(keeping) = &cluster.pitr else { return Ok(()) };
+    let archive = store::wal::archive_state(&mut *app.store.read().await?, &cluster.id).await?;
+    let Some(archive) = archive.filter(|archive| archive.chain.is_some()) else { return Ok(()) };
+    let (line, kept) = timeout_at(deadline, wal_archiver::ensure_archiving(app, cluster))
+        .await
+        .map_err(|_| too_late())??;
     let behind =
         || Error::unavailable(ErrorCode::LogMissing, "WAL archiving is behind or not connected");
     let until = kept.at.filter(|_| kept.broken.is_none()).ok_or_else(behind)?;
     let works = |storage: &&StorageId| {
-        archive.places.get(*storage).is_none_or(|place| place.trouble.is_none())
+        archive.storages.get(*storage).is_none_or(|place| place.last_error.is_none())
     };
     let end = End { app, topology, line: &line, position: &kept.position, until };
     let offsite = cluster_storages::offsite(&mut *app.store.read().await?, cluster).await?;
@@ -79,8 +80,8 @@ fn too_late() -> Error {
 struct End<'a> {
     app: &'a App,
     topology: &'a Topology,
-    line: &'a Line,
-    position: &'a Position,
+    line: &'a WalChain,
+    position: &'a WalPosition,
     until: Time,
 }
 
@@ -89,7 +90,7 @@ struct Turn<'a>(&'a End<'a>, &'a StorageId);
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        self.0.app.storing_logs.end(&self.0.topology.cluster.id, self.1);
+        self.0.app.wal_uploads.end(&self.0.topology.cluster.id, self.1);
     }
 }
 
@@ -97,7 +98,7 @@ impl End<'_> {
     /// After the upload that may still be running.
     async fn store_alone(&self, storage: &StorageId, deadline: Instant) -> Result<()> {
         let storing = async {
-            while !self.app.storing_logs.begin(&self.topology.cluster.id, storage) {
+            while !self.app.wal_uploads.try_begin(&self.topology.cluster.id, storage) {
                 sleep(Duration::from_millis(20)).await;
             }
             let _turn = Turn(self, storage);
@@ -108,15 +109,15 @@ impl End<'_> {
 
     async fn store(&self, storage: &StorageId) -> Result<()> {
         let parts =
-            store::log::parts(&mut *self.app.store.read().await?, &self.topology.cluster.id)
+            store::wal::parts(&mut *self.app.store.read().await?, &self.topology.cluster.id)
                 .await?;
         let last = parts
             .into_iter()
-            .filter(|part| part.storage == *storage && part.line == self.line.id)
+            .filter(|part| part.storage == *storage && part.chain_id == self.line.id)
             .max_by_key(|part| part.to);
         let (part, end) = match last {
             Some(last) if last.to >= self.position.bytes => {
-                (Part { until: self.until.max(last.until), ..last }, None)
+                (WalPart { until: self.until.max(last.until), ..last }, None)
             }
             last => self
                 .upload(storage, last.map_or(0, |last| last.to))
@@ -124,29 +125,29 @@ impl End<'_> {
                 .map(|(part, end)| (part, Some(end)))?,
         };
         let mut tx = self.app.store.begin_write().await?;
-        store::log::put_part(&mut tx, &part).await?;
+        store::wal::put_part(&mut tx, &part).await?;
         // If the operation is undone, archiving goes on from here.
         if let (Some(end), Some(mut archive)) =
-            (end, store::log::archive(&mut tx, &part.cluster).await?)
+            (end, store::wal::archive_state(&mut tx, &part.cluster).await?)
         {
             archive.stored = Some(end);
-            store::log::put_archive(&mut tx, &part.cluster, &archive).await?;
+            store::wal::put_archive_state(&mut tx, &part.cluster, &archive).await?;
         }
         store::commit(tx).await
     }
 
-    async fn upload(&self, storage: &StorageId, from: u64) -> Result<(Part, Position)> {
+    async fn upload(&self, storage: &StorageId, from: u64) -> Result<(WalPart, WalPosition)> {
         let cluster = &self.topology.cluster;
         let id = BackupId::new();
         let label = SnapshotLabel {
             backup: id.clone(),
             cluster: cluster.id.clone(),
             cluster_name: cluster.name.to_string(),
-            kind: LOG.into(),
+            kind: WAL_KIND.into(),
             description: format!("WAL archive, line {}", self.line.id),
             created_at: self.app.now(),
         };
-        let verb = StoreLog {
+        let verb = StoreWalPart {
             plan: self.topology.primary_plan()?,
             line: self.line.id.clone(),
             repository: repositories::repository(self.app, cluster, storage).await?,
@@ -156,8 +157,8 @@ impl End<'_> {
             until: self.until,
             garbage: vec![],
         };
-        let stored = self.app.agent.on(self.topology.primary()?.host.as_ref()).look(&verb).await?;
+        let stored = self.app.agent.on(self.topology.primary()?.host.as_ref()).call(&verb).await?;
         let end = stored.to.clone();
-        Ok((archive_wal::part(self.app, cluster, self.line, storage, &id, stored), end))
+        Ok((wal_archiver::new_part(self.app, cluster, self.line, storage, &id, stored), end))
     }
 }

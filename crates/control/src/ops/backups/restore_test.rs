@@ -7,26 +7,26 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::backups::back_up,
     plan::backups::{base_backup, test_schedule},
-    state::nodes::destroy,
-    state::{
+    services::nodes::destroy,
+    services::{
         backups::{self, damage, restore_tests},
         clusters::topology::{self, Topology},
     },
 };
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
-    BackupId, Error, ErrorCode, Kind, NodeId, OptionalExtension, Result, StorageId, Time,
+    BackupId, Error, ErrorCode, ErrorKind, NodeId, OptionalExtension, Result, StorageId, Time,
     assertion::{self, Assertion},
-    backup::{Backup, BackupStatus, Check, Drill as Outcome, PLAUSIBLE, Proof},
-    drill::{DrillRecord, DrillResult},
+    backup::{Backup, BackupStatus, Check, RestoreTest as Outcome, SIZE_CHECK, Verification},
     output,
-    shard::ShardFacts,
+    restore_test::{RestoreTestOutcome, RestoreTestRecord},
+    shard::ShardMetadata,
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
-use mainstay_rpc::verbs::{Drill as Asked, PrepareNode, RestoreBeside};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_rpc::verbs::{PrepareNode, RestoreTestOptions as Asked, StageRestore};
 use mainstay_store as store;
 use mainstay_store::Paging;
 use serde::{Deserialize, Serialize};
@@ -56,26 +56,32 @@ steps! {
 pub struct Drill;
 
 impl Operation for Drill {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "drill";
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Restore => restore(cx, s).await,
             Effect::Remove => destroy::remove_own_node(cx, &s.node).await,
         }
     }
 
-    async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        Db::Record: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         record(cx, tx, s).await
     }
 
     async fn undo(
         &self,
         UndoEffect::Restore: UndoEffect,
-        cx: &Cx<App>,
+        cx: &StepContext<App>,
         s: &mut State,
     ) -> Result<()> {
         destroy::remove_own_node(cx, &s.node).await
@@ -84,12 +90,18 @@ impl Operation for Drill {
     /// If the data was damaged, the backup fails: [`crate::tasks::backups::restore_tests`] then
     /// makes a new one, and retention deletes nothing until a restore test passes. If the test
     /// could not run, for example without free space, the backup stays as it was.
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        cx.world.signals.drill_ended.notify_one();
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        cx.app.signals.restore_test_ended.notify_one();
         remember(cx, tx, s, &end).await?;
-        let (End::Failed(e) | End::Stuck(e)) = end else { return Ok(()) };
+        let (OperationOutcome::Failed(e) | OperationOutcome::Stuck(e)) = end else { return Ok(()) };
         // With a point in time, the WAL archive may be damaged instead of the backup.
-        if e.kind != Kind::Integrity || s.until.is_some() {
+        if e.kind != ErrorKind::Integrity || s.until.is_some() {
             return Ok(());
         }
         let mut backup = store::backups::get(tx, &s.backup).await?;
@@ -107,13 +119,14 @@ impl Operation for Drill {
 
 /// Marks the backup as failed until a restore test of it, or a restore from another copy, passes.
 async fn condemn(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     tx: &mut Tx,
     mut backup: Backup,
     seconds: Option<f64>,
     why: String,
 ) -> Result<Backup> {
-    backup.drill = Some(Outcome { at: cx.world.now(), ok: false, seconds: seconds.unwrap_or(0.0) });
+    backup.restore_test =
+        Some(Outcome { at: cx.app.now(), ok: false, seconds: seconds.unwrap_or(0.0) });
     backup.error = Some(why);
     back_up::settle(&mut backup);
     backups::update(tx, &backup).await?;
@@ -136,14 +149,14 @@ impl Refused {
         until: Option<Time>,
     ) -> Option<Refused> {
         let damaged =
-            done.as_ref().err().filter(|e| e.kind == Kind::Integrity && until.is_none())?;
+            done.as_ref().err().filter(|e| e.kind == ErrorKind::Integrity && until.is_none())?;
         Some(Refused { storage: storage.clone(), why: damaged.message.clone() })
     }
 }
 
 /// Such a restore counts like a failed restore test.
 pub(crate) async fn refused(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     tx: &mut Tx,
     id: &BackupId,
     refused: &Refused,
@@ -154,14 +167,14 @@ pub(crate) async fn refused(
     let copy = backup.copies.iter().find(|c| c.storage == refused.storage);
     let storage = copy.map(|c| (c.storage.clone(), c.storage_name.clone()));
     let record = restore_tests::record(
-        &cx.world,
+        &cx.app,
         &backup,
-        DrillResult::Failed,
+        RestoreTestOutcome::Failed,
         None,
         Some(refused.why.clone()),
     );
-    store::drills::insert(tx, &DrillRecord { storage, ..record }).await?;
-    cx.world.signals.drill_ended.notify_one();
+    store::restore_test_results::insert(tx, &RestoreTestRecord { storage, ..record }).await?;
+    cx.app.signals.restore_test_ended.notify_one();
     blame_damaged_copy(tx, backup).await
 }
 
@@ -181,16 +194,16 @@ async fn blame_damaged_copy(tx: &mut Tx, mut backup: Backup) -> Result<()> {
 /// the copies that were read then.
 pub(crate) async fn restored(tx: &mut Tx, id: &BackupId, storage: &StorageId) -> Result<()> {
     let Some(mut backup) =
-        store::backups::get(tx, id).await.optional()?.filter(Backup::may_have_sound_copy)
+        store::backups::get(tx, id).await.optional()?.filter(Backup::may_have_intact_copy)
     else {
         return Ok(());
     };
     fail_other_copies(tx, &mut backup, storage).await?;
-    backup.drill = None;
-    backup.proof = if backup.checks.iter().any(|c| c.name == PLAUSIBLE && c.failed()) {
-        Proof::Suspicious
+    backup.restore_test = None;
+    backup.verification = if backup.checks.iter().any(|c| c.name == SIZE_CHECK && c.failed()) {
+        Verification::Suspicious
     } else {
-        Proof::Verified
+        Verification::Verified
     };
     back_up::settle(&mut backup);
     backups::update(tx, &backup).await
@@ -201,14 +214,16 @@ pub(crate) async fn restored(tx: &mut Tx, id: &BackupId, storage: &StorageId) ->
 /// have been wrong.
 async fn fail_other_copies(tx: &mut Tx, backup: &mut Backup, sound: &StorageId) -> Result<()> {
     let history =
-        store::drills::list(tx, &backup.cluster, &Paging::new(Some(500), None)?).await?.items;
+        store::restore_test_results::list(tx, &backup.cluster, &Paging::new(Some(500), None)?)
+            .await?
+            .items;
     let since_passed = history
         .into_iter()
         .filter(|test| test.backup == backup.id)
-        .take_while(|test| test.result != DrillResult::Passed);
-    for test in since_passed
-        .filter(|test| test.result == DrillResult::Failed && !test.checks.iter().any(Check::failed))
-    {
+        .take_while(|test| test.result != RestoreTestOutcome::Passed);
+    for test in since_passed.filter(|test| {
+        test.result == RestoreTestOutcome::Failed && !test.checks.iter().any(Check::failed)
+    }) {
         let Some((storage, _)) = test.storage.filter(|(storage, _)| storage != sound) else {
             continue;
         };
@@ -226,10 +241,11 @@ async fn fail_other_copies(tx: &mut Tx, backup: &mut Backup, sound: &StorageId) 
 async fn doubt(tx: &mut Tx, failed: &Backup) -> Result<()> {
     let all = store::backups::of_cluster(tx, &failed.cluster).await?;
     let built = base_backup::built_on(&all, &failed.id);
-    for mut backup in
-        all.into_iter().filter(|b| b.proof == Proof::Verified && built.contains(&b.id))
+    for mut backup in all
+        .into_iter()
+        .filter(|b| b.verification == Verification::Verified && built.contains(&b.id))
     {
-        backup.proof = Proof::Suspicious;
+        backup.verification = Verification::Suspicious;
         backup.checks.push(Check::new(
             "base",
             false,
@@ -240,10 +256,10 @@ async fn doubt(tx: &mut Tx, failed: &Backup) -> Result<()> {
     Ok(())
 }
 
-async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let backup = backups::get(&cx.world, &s.backup).await?;
-    let history = store::drills::list(
-        &mut *cx.world.store.read().await?,
+async fn restore(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let backup = backups::get(&cx.app, &s.backup).await?;
+    let history = store::restore_test_results::list(
+        &mut *cx.app.store.read().await?,
         &backup.cluster,
         &Paging::default(),
     )
@@ -254,20 +270,20 @@ async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
             .map(|copy| (copy.storage.clone(), copy.storage_name.clone()));
     }
     let storage = s.storage.as_ref().map(|(id, _)| id);
-    let (repository, snapshot) = backups::good_copy(&cx.world, &backup, storage).await?;
-    let began = cx.world.now();
+    let (repository, snapshot) = backups::good_copy(&cx.app, &backup, storage).await?;
+    let began = cx.app.now();
     let plan = temporary_node(
-        &topology::load(&cx.world, &backup.cluster).await?,
+        &topology::load(&cx.app, &backup.cluster).await?,
         &s.node,
         &backup.engine_version,
         "drill",
     );
     let assertions =
-        store::assertions::of_cluster(&mut *cx.world.store.read().await?, &backup.cluster).await?;
-    act(cx, PrepareNode { plan: plan.clone() }).await?;
+        store::assertions::of_cluster(&mut *cx.app.store.read().await?, &backup.cluster).await?;
+    call_agent(cx, PrepareNode { plan: plan.clone() }).await?;
     let (drill, label) = (Some(Asked { assertions: assertions.clone() }), "drill".to_string());
-    let replay = restore_tests::replay(&cx.world, &backup, storage, s.until).await?;
-    let verb = RestoreBeside {
+    let replay = restore_tests::replay(&cx.app, &backup, storage, s.until).await?;
+    let verb = StageRestore {
         plan,
         repository,
         snapshot,
@@ -277,31 +293,31 @@ async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
         accept_differences: false,
         slots: None,
     };
-    s.checks = match backup.facts.as_ref().map_or(&[][..], |facts| &facts.shards) {
-        [] => act(cx, verb).await.map(|done| [done.checks, done.proof].concat())?,
+    s.checks = match backup.metadata.as_ref().map_or(&[][..], |facts| &facts.shards) {
+        [] => call_agent(cx, verb).await.map(|done| [done.checks, done.test_checks].concat())?,
         shards => restore_shards(cx, verb, shards, &assertions).await?,
     };
-    s.seconds = Some(cx.world.now().seconds_since(began));
+    s.seconds = Some(cx.app.now().seconds_since(began));
     first_failure(&s.checks)
 }
 
 /// One after the other, as all together may not fit into the memory of one host.
 async fn restore_shards(
-    cx: &Cx<App>,
-    verb: RestoreBeside,
-    shards: &[ShardFacts],
+    cx: &StepContext<App>,
+    verb: StageRestore,
+    shards: &[ShardMetadata],
     assertions: &[Assertion],
 ) -> Result<Vec<Check>> {
     let mut results = vec![];
     for shard in shards.iter().filter(|shard| !shard.slots().is_empty()) {
         let label = format!("{}-{}", verb.label, shard.number);
-        let done = act(
+        let done = call_agent(
             cx,
-            RestoreBeside { label: label.clone(), slots: Some(shard.slots()), ..verb.clone() },
+            StageRestore { label: label.clone(), slots: Some(shard.slots()), ..verb.clone() },
         )
         .await?;
         destroy::drop_own(cx, &verb.plan.id, label).await?;
-        results.push((shard.number, [done.checks, done.proof].concat(), done.answers));
+        results.push((shard.number, [done.checks, done.test_checks].concat(), done.answers));
     }
     Ok(test_schedule::of_shards(results, assertions))
 }
@@ -309,8 +325,8 @@ async fn restore_shards(
 /// Fails with the first failed check. Also fails if an assertion could not run, as then nothing is
 /// proven.
 pub(crate) fn first_failure(checks: &[Check]) -> Result<()> {
-    mainstay_model::backup::first_failure(checks)?;
-    match checks.iter().find(|c| c.name.starts_with(assertion::CHECK) && !c.ok) {
+    mainstay_model::backup::ensure_checks_passed(checks)?;
+    match checks.iter().find(|c| c.name.starts_with(assertion::CHECK_PREFIX) && !c.ok) {
         None => Ok(()),
         Some(open) => {
             let why = open.detail.trim_start_matches("not checked: ");
@@ -342,26 +358,26 @@ pub(crate) fn temporary_node(
         port: 1,
         settings: cluster.settings.clone(),
         accounts: topology.accounts.clone(),
-        keeps_log: false,
+        archives_wal: false,
         limits: None,
         allow_list: vec![],
         server_defaults: cluster.setup.server_defaults,
         locale: cluster.setup.locale.clone(),
         peers: None,
         shard: None,
-        far: Default::default(),
+        remote_nodes: Default::default(),
         endpoint: None,
     }
 }
 
-async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+async fn record(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
     let mut backup = store::backups::get(tx, &s.backup).await?;
-    if let Some((storage, _)) = s.storage.as_ref().filter(|_| backup.may_have_sound_copy()) {
+    if let Some((storage, _)) = s.storage.as_ref().filter(|_| backup.may_have_intact_copy()) {
         fail_other_copies(tx, &mut backup, storage).await?;
     }
-    backup.drill =
-        Some(Outcome { at: cx.world.now(), ok: true, seconds: s.seconds.unwrap_or(0.0) });
-    backup.proof = Proof::Drilled;
+    backup.restore_test =
+        Some(Outcome { at: cx.app.now(), ok: true, seconds: s.seconds.unwrap_or(0.0) });
+    backup.verification = Verification::Drilled;
     put_checks(&mut backup, s);
     back_up::settle(&mut backup);
     backups::update(tx, &backup).await
@@ -369,26 +385,34 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
 
 /// Results of assertions that were removed since the last test are dropped.
 fn put_checks(backup: &mut Backup, s: &State) {
-    let is_of_assertions =
-        |c: &Check| c.name.starts_with(assertion::CHECK) || c.name == assertion::SKIPPED;
+    let is_of_assertions = |c: &Check| {
+        c.name.starts_with(assertion::CHECK_PREFIX) || c.name == assertion::SKIPPED_CHECK
+    };
     backup.checks.retain(|c| !is_of_assertions(c) && !s.checks.iter().any(|n| n.name == c.name));
     backup.checks.extend(s.checks.iter().cloned());
 }
 
 /// Adds the result to the history.
-async fn remember(cx: &Cx<App>, tx: &mut Tx, s: &State, end: &End<'_>) -> Result<()> {
+async fn remember(
+    cx: &StepContext<App>,
+    tx: &mut Tx,
+    s: &State,
+    end: &OperationOutcome<'_>,
+) -> Result<()> {
     let result = match end {
-        End::Succeeded => DrillResult::Passed,
-        End::Failed(e) if e.kind == Kind::Integrity => DrillResult::Failed,
-        End::Failed(_) | End::Cancelled | End::Abandoned => DrillResult::NotDone,
-        End::Stuck(_) => return Ok(()),
+        OperationOutcome::Succeeded => RestoreTestOutcome::Passed,
+        OperationOutcome::Failed(e) if e.kind == ErrorKind::Integrity => RestoreTestOutcome::Failed,
+        OperationOutcome::Failed(_) | OperationOutcome::Cancelled | OperationOutcome::Abandoned => {
+            RestoreTestOutcome::NotDone
+        }
+        OperationOutcome::Stuck(_) => return Ok(()),
     };
     let Some(backup) = store::backups::get(tx, &s.backup).await.optional()? else { return Ok(()) };
-    let seconds = s.seconds.filter(|_| result == DrillResult::Passed);
-    let record = restore_tests::record(&cx.world, &backup, result, seconds, end.failure());
-    store::drills::insert(
+    let seconds = s.seconds.filter(|_| result == RestoreTestOutcome::Passed);
+    let record = restore_tests::record(&cx.app, &backup, result, seconds, end.failure());
+    store::restore_test_results::insert(
         tx,
-        &DrillRecord { checks: s.checks.clone(), storage: s.storage.clone(), ..record },
+        &RestoreTestRecord { checks: s.checks.clone(), storage: s.storage.clone(), ..record },
     )
     .await
 }

@@ -4,18 +4,18 @@
 use crate::{
     App,
     ops::backups::child_backup,
-    state::{
-        backups::{self, archive_wal, wal_archive},
+    services::{
+        backups::{self, wal_archiver, wal_catalogue},
         clusters::topology,
     },
 };
 use mainstay_model::{
     BackupId, ClusterId, Result, StorageId,
-    backup::{BackupKind, ReadFrom},
-    log::{Archive, Keeping},
+    backup::{BackupKind, ReadPreference},
     output,
+    wal::{PitrConfig, WalArchiveState},
 };
-use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -23,8 +23,8 @@ use serde::{Deserialize, Serialize};
 pub struct State {
     pub cluster: ClusterId,
     /// `None` disables it.
-    pub keeping: Option<Keeping>,
-    pub before: Option<Keeping>,
+    pub keeping: Option<PitrConfig>,
+    pub before: Option<PitrConfig>,
     /// Whether it was disabled before.
     pub began: bool,
     pub base: Option<BackupId>,
@@ -39,37 +39,48 @@ steps! {
     Base = effect("base", "Make the base backup", no_undo("a good backup stays")),
 }
 
-pub struct SetLog;
+pub struct SetPitr;
 
-impl Operation for SetLog {
-    type World = App;
+impl Operation for SetPitr {
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_log";
-    const LOCK: Lock = Lock::Joining;
-    const GIVES_WAY: bool = true;
+    const LOCK: LockMode = LockMode::ExclusiveWithShared;
+    const PREEMPTIBLE: bool = true;
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Apply => apply(cx, s, s.keeping.is_some()).await,
             Effect::Base => base(cx, s).await,
         }
     }
 
-    async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        Db::Record: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         s.before = record(cx, tx, s, s.keeping.clone()).await?;
         s.began = s.before.is_none() && s.keeping.is_some();
         Ok(())
     }
 
-    async fn undo(&self, UndoEffect::Apply: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(
+        &self,
+        UndoEffect::Apply: UndoEffect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         apply(cx, s, s.before.is_some()).await
     }
 
     async fn undo_db(
         &self,
         UndoDb::Record: UndoDb,
-        cx: &Cx<App>,
+        cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
@@ -84,42 +95,42 @@ impl Operation for SetLog {
 /// Saves the setting and returns the previous one. If archiving is disabled, the task `archive_wal`
 /// removes the archive.
 async fn record(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     tx: &mut Tx,
     s: &State,
-    keeping: Option<Keeping>,
-) -> Result<Option<Keeping>> {
+    keeping: Option<PitrConfig>,
+) -> Result<Option<PitrConfig>> {
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
     if keeping.is_some() {
-        let mut archive = store::log::archive(tx, &s.cluster).await?.unwrap_or_default();
-        if cluster.log.is_none() {
-            archive = Archive {
-                line: Some(wal_archive::new_line(cx.world.now())),
+        let mut archive = store::wal::archive_state(tx, &s.cluster).await?.unwrap_or_default();
+        if cluster.pitr.is_none() {
+            archive = WalArchiveState {
+                chain: Some(wal_catalogue::new_chain(cx.app.now())),
                 breaks: archive.breaks,
-                ..Archive::default()
+                ..WalArchiveState::default()
             };
         }
-        store::log::put_archive(tx, &s.cluster, &archive).await?;
+        store::wal::put_archive_state(tx, &s.cluster, &archive).await?;
     }
-    let before = std::mem::replace(&mut cluster.log, keeping);
+    let before = std::mem::replace(&mut cluster.pitr, keeping);
     store::clusters::update(tx, &cluster).await?;
     Ok(before)
 }
 
-async fn apply(cx: &Cx<App>, s: &State, on: bool) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
+async fn apply(cx: &StepContext<App>, s: &State, on: bool) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
     if on {
-        return archive_wal::keep(&cx.world, &topology.cluster).await.map(drop);
+        return wal_archiver::ensure_archiving(&cx.app, &topology.cluster).await.map(drop);
     }
     if s.keeping.is_none() && s.before.is_none() {
         return Ok(());
     }
-    archive_wal::release(&cx.world, &s.cluster, topology.plans()?).await
+    wal_archiver::stop_archiving(&cx.app, &s.cluster, topology.plans()?).await
 }
 
 /// Makes the base backup if point-in-time recovery was just enabled. Storages that are added later
 /// get theirs from the task `archive_wal`.
-async fn base(cx: &Cx<App>, s: &mut State) -> Result<()> {
+async fn base(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     let Some(keeping) = s.keeping.as_ref().filter(|_| s.began) else { return Ok(()) };
     let description = child_backup::BEGINS_WINDOW.to_string();
     let days = Some(keeping.keep_days.max(backups::DEFAULT_RETENTION_DAYS));
@@ -131,6 +142,7 @@ async fn base(cx: &Cx<App>, s: &mut State) -> Result<()> {
         storages,
         optional: s.optional.clone(),
     };
-    s.base = Some(child_backup::child_into(cx, &s.cluster, "base", new, ReadFrom::Primary).await?);
+    s.base =
+        Some(child_backup::child_into(cx, &s.cluster, "base", new, ReadPreference::Primary).await?);
     Ok(())
 }

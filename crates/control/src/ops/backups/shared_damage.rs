@@ -3,33 +3,51 @@
 
 use crate::{
     App,
-    app::act,
-    state::backups::damage::{Found, Scrub, Which},
+    app::call_agent,
+    services::backups::damage::{Scrub, SnapshotFilter, SnapshotHealth},
 };
-use mainstay_drivers::storage::Depth;
-use mainstay_model::{Error, ErrorCode, Kind, Result, StorageId, backup::Backup};
-use mainstay_operations::Cx;
+use mainstay_drivers::storage::ScrubDepth;
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result, StorageId, backup::Backup};
+use mainstay_operations::StepContext;
 
 /// Call this after damaged data was found in a storage. Returns what was good there and uses it.
 /// The storage already knows what is damaged, so only the structure of each snapshot is read.
-pub(crate) async fn damaged(cx: &Cx<App>, of: &Backup, storage: &StorageId) -> Result<Vec<Found>> {
-    check(cx, of, Scrub::new(&cx.world, &of.cluster, storage, Which::Good, Depth::Structure).await?)
-        .await
+pub(crate) async fn damaged(
+    cx: &StepContext<App>,
+    of: &Backup,
+    storage: &StorageId,
+) -> Result<Vec<SnapshotHealth>> {
+    check(
+        cx,
+        of,
+        Scrub::new(&cx.app, &of.cluster, storage, SnapshotFilter::Good, ScrubDepth::Structure)
+            .await?,
+    )
+    .await
 }
 
 /// Call this after a damaged copy was repaired. Returns what was damaged there and is good again.
-pub(crate) async fn mended(cx: &Cx<App>, of: &Backup, storage: &StorageId) -> Result<Vec<Found>> {
-    check(cx, of, Scrub::new(&cx.world, &of.cluster, storage, Which::Damaged, Depth::Unread).await?)
-        .await
+pub(crate) async fn mended(
+    cx: &StepContext<App>,
+    of: &Backup,
+    storage: &StorageId,
+) -> Result<Vec<SnapshotHealth>> {
+    check(
+        cx,
+        of,
+        Scrub::new(&cx.app, &of.cluster, storage, SnapshotFilter::Damaged, ScrubDepth::Unread)
+            .await?,
+    )
+    .await
 }
 
-async fn check(cx: &Cx<App>, of: &Backup, scrub: Scrub) -> Result<Vec<Found>> {
+async fn check(cx: &StepContext<App>, of: &Backup, scrub: Scrub) -> Result<Vec<SnapshotHealth>> {
     if scrub.before.iter().all(|one| one.backup == of.id) {
         return Ok(vec![]);
     }
-    match act(cx, scrub.verb.clone()).await {
+    match call_agent(cx, scrub.verb.clone()).await {
         Ok(scrubbed) => Ok(scrub
-            .changes(&scrubbed, cx.world.now())
+            .changes(&scrubbed, cx.app.now())
             .into_iter()
             .filter(|one| one.backup != of.id)
             .collect()),
@@ -48,5 +66,5 @@ async fn check(cx: &Cx<App>, of: &Backup, scrub: Scrub) -> Result<Vec<Found>> {
 /// Whether the error means that the copy is damaged or gone, not just that it cannot be read right
 /// now.
 pub(crate) fn condemns(e: &Error) -> bool {
-    matches!(e.kind, Kind::Integrity | Kind::NotFound)
+    matches!(e.kind, ErrorKind::Integrity | ErrorKind::NotFound)
 }

@@ -5,30 +5,33 @@
 
 use crate::{
     App,
-    state::{clusters::topology::Topology, monitoring::probe},
+    services::{clusters::topology::Topology, monitoring::probe},
 };
 use mainstay_model::{
     NodeId, Result,
-    cluster::Wanted,
-    node::{EngineState, Observed},
+    cluster::DesiredState,
+    node::{EngineState, NodeObservation},
 };
-use mainstay_operations::Cx;
+use mainstay_operations::StepContext;
 use std::time::Duration;
 use tokio::time::Instant;
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// Waits until the primary runs, or until waiting is no longer worth it. Returns its latest state.
-pub async fn wait_for_primary(cx: &Cx<App>, topology: &Topology) -> Result<Observed> {
+pub async fn wait_for_primary(
+    cx: &StepContext<App>,
+    topology: &Topology,
+) -> Result<NodeObservation> {
     let primary = topology.primary()?;
     let mut last = None;
     let mut since = Instant::now();
     loop {
-        probe::look(&cx.world, topology).await?;
-        let seen = cx.world.observed(&primary.id);
-        if seen.serves()
-            || seen.lacks_data()
-            || topology.cluster.wanted != Wanted::Running
+        probe::probe_cluster(&cx.app, topology).await?;
+        let seen = cx.app.observed(&primary.id);
+        if seen.is_serving()
+            || seen.needs_data()
+            || topology.cluster.desired_state != DesiredState::Running
             || cx.is_cancelled()
         {
             return Ok(seen);
@@ -37,7 +40,7 @@ pub async fn wait_for_primary(cx: &Cx<App>, topology: &Topology) -> Result<Obser
         if sign != last {
             (last, since) = (sign, Instant::now());
         }
-        let settle = cx.world.options.settle;
+        let settle = cx.app.options.node_start_timeout;
         let patience = if seen.state == EngineState::Starting { settle * 5 } else { settle / 3 };
         if since.elapsed() > patience {
             return Ok(seen);

@@ -5,23 +5,23 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::backups::{back_up, shared_damage},
-    state::{
+    services::{
         backups::{
             self,
-            damage::{self, Scrub, Which},
+            damage::{self, Scrub, SnapshotFilter},
         },
         storages::repositories,
     },
 };
 use mainstay_model::{
-    BackupId, Error, ErrorCode, Kind, Result, StorageId, Time,
-    backup::{Backup, BackupStatus, Check, Copy, Proof},
+    BackupId, Error, ErrorCode, ErrorKind, Result, StorageId, Time,
+    backup::{Backup, BackupStatus, Check, StoredCopy, Verification},
     output,
-    reading::Reading,
+    scrub::ScrubRecord,
 };
-use mainstay_operations::{Cx, Operation, Tx, steps};
+use mainstay_operations::{Operation, StepContext, Tx, steps};
 use mainstay_rpc::verbs::VerifySnapshot;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -39,7 +39,7 @@ pub struct State {
     pub only: Vec<StorageId>,
     /// Changes for other backups that use the same data.
     #[serde(default)]
-    pub siblings: Vec<damage::Found>,
+    pub siblings: Vec<damage::SnapshotHealth>,
 }
 
 impl State {
@@ -47,7 +47,7 @@ impl State {
         State { backup: backup.clone(), results: vec![], tries: 0, only, siblings: vec![] }
     }
 
-    fn asks_for(&self, copy: &Copy) -> bool {
+    fn asks_for(&self, copy: &StoredCopy) -> bool {
         self.only.is_empty() || self.only.contains(&copy.storage)
     }
 }
@@ -64,36 +64,42 @@ steps! {
 pub struct Verify;
 
 impl Operation for Verify {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "verify";
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::ReadBack => read_back(cx, s).await,
             Effect::Conclude => conclude(s),
         }
     }
 
-    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        Db::Record: Db,
+        _cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         record(tx, s).await
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::OfBackup { backup: s.backup.clone() }
+        output::BackupOutput { backup: s.backup.clone() }
     }
 }
 
-async fn read_back(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let backup = backups::get(&cx.world, &s.backup).await?;
+async fn read_back(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let backup = backups::get(&cx.app, &s.backup).await?;
     s.tries += 1;
     // Copies that were read in an earlier attempt are not read again.
     s.results.retain(|(_, result, _)| is_conclusive(result));
     for (copy, snapshot) in backup
         .copies
         .iter()
-        .filter(|c| !c.is_let_go())
+        .filter(|c| !c.is_discarded())
         .filter_map(|c| Some((c, c.snapshot.clone()?)))
     {
         if !s.asks_for(copy) || s.results.iter().any(|(storage, ..)| *storage == copy.storage) {
@@ -107,7 +113,7 @@ async fn read_back(cx: &Cx<App>, s: &mut State) -> Result<()> {
         if let Some(e) = result.as_ref().err().filter(|e| e.code == ErrorCode::Cancelled) {
             return Err(e.clone());
         }
-        s.results.push((copy.storage.clone(), result, cx.world.now()));
+        s.results.push((copy.storage.clone(), result, cx.app.now()));
     }
     if s.only.is_empty() {
         check_siblings(cx, &backup, s).await?;
@@ -118,7 +124,7 @@ async fn read_back(cx: &Cx<App>, s: &mut State) -> Result<()> {
 }
 
 /// Damaged or repaired data affects all backups that use it.
-async fn check_siblings(cx: &Cx<App>, backup: &Backup, s: &mut State) -> Result<()> {
+async fn check_siblings(cx: &StepContext<App>, backup: &Backup, s: &mut State) -> Result<()> {
     s.siblings.clear();
     for (storage, result, _) in &s.results {
         let was_bad =
@@ -134,28 +140,34 @@ async fn check_siblings(cx: &Cx<App>, backup: &Backup, s: &mut State) -> Result<
     Ok(())
 }
 
-async fn verify_copy(cx: &Cx<App>, backup: &Backup, copy: &Copy, snapshot: String) -> Result<u64> {
-    let repository = repositories::repository_of(&cx.world, backup, &copy.storage)
+async fn verify_copy(
+    cx: &StepContext<App>,
+    backup: &Backup,
+    copy: &StoredCopy,
+    snapshot: String,
+) -> Result<u64> {
+    let repository = repositories::repository_of(&cx.app, backup, &copy.storage)
         .await
         .map_err(|e| removed(copy, e))?;
-    Ok(act(cx, VerifySnapshot { repository, snapshot, depth: back_up::DEPTH }).await?.bytes)
+    Ok(call_agent(cx, VerifySnapshot { repository, snapshot, depth: back_up::DEPTH }).await?.bytes)
 }
 
 /// Reads all that the storage has of the cluster, and returns the result for this copy.
 async fn scrub(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     backup: &Backup,
-    copy: &Copy,
+    copy: &StoredCopy,
     snapshot: &str,
     s: &mut State,
 ) -> Result<u64> {
-    let scrub = Scrub::new(&cx.world, &backup.cluster, &copy.storage, Which::All, back_up::DEPTH)
-        .await
-        .map_err(|e| removed(copy, e))?;
-    let mut scrubbed = act(cx, scrub.verb.clone()).await?;
+    let scrub =
+        Scrub::new(&cx.app, &backup.cluster, &copy.storage, SnapshotFilter::All, back_up::DEPTH)
+            .await
+            .map_err(|e| removed(copy, e))?;
+    let mut scrubbed = call_agent(cx, scrub.verb.clone()).await?;
     s.siblings.extend(
         scrub
-            .changes(&scrubbed, cx.world.now())
+            .changes(&scrubbed, cx.app.now())
             .into_iter()
             .filter(|other| other.backup != backup.id),
     );
@@ -163,9 +175,9 @@ async fn scrub(
 }
 
 /// The storage was removed from Mainstay, which says nothing about the copy in it.
-fn removed(copy: &Copy, e: Error) -> Error {
+fn removed(copy: &StoredCopy, e: Error) -> Error {
     match e.kind {
-        Kind::NotFound => Error::conflict(
+        ErrorKind::NotFound => Error::conflict(
             ErrorCode::StorageRemoved,
             format!("storage {} was removed", copy.storage_name),
         ),
@@ -189,18 +201,19 @@ async fn record(tx: &mut Tx, s: &State) -> Result<()> {
     backup.checks = stays;
     for (storage, result, at) in &s.results {
         // A copy that expired in the meantime is ignored.
-        let Some(copy) = backup.copies.iter_mut().find(|c| &c.storage == storage && !c.is_let_go())
+        let Some(copy) =
+            backup.copies.iter_mut().find(|c| &c.storage == storage && !c.is_discarded())
         else {
             continue;
         };
         if !is_conclusive(result) {
             let why = result.as_ref().err().map(|e| e.message.clone()).unwrap_or_default();
             backup.checks.push(
-                Check::absent(
+                Check::skipped(
                     "verify",
                     format!("{}: it could not be read: {why}", copy.storage_name),
                 )
-                .of_storage(&copy.storage_name),
+                .with_storage(&copy.storage_name),
             );
             continue;
         }
@@ -218,12 +231,13 @@ async fn record(tx: &mut Tx, s: &State) -> Result<()> {
         };
         backup
             .checks
-            .push(Check::new("verify", result.is_ok(), detail).of_storage(&copy.storage_name));
+            .push(Check::new("verify", result.is_ok(), detail).with_storage(&copy.storage_name));
     }
     back_up::settle(&mut backup);
     let read = s.results.iter().all(|(_, result, _)| result.is_ok());
-    if backup.proof == Proof::None && backup.status == BackupStatus::Completed && read {
-        backup.proof = Proof::Verified;
+    if backup.verification == Verification::None && backup.status == BackupStatus::Completed && read
+    {
+        backup.verification = Verification::Verified;
     }
     backups::update(tx, &backup).await?;
     damage::record(tx, &s.siblings).await?;
@@ -238,8 +252,8 @@ async fn remember(tx: &mut Tx, s: &State, backup: &Backup) -> Result<()> {
     for (storage, result, at) in s.results.iter().filter(|(storage, ..)| s.only.contains(storage)) {
         let Some(copy) = backup.copies.iter().find(|c| &c.storage == storage) else { continue };
         let before =
-            store::readings::get(tx, &backup.cluster, storage).await?.and_then(|r| r.good_at);
-        let reading = Reading {
+            store::scrubs::get(tx, &backup.cluster, storage).await?.and_then(|r| r.good_at);
+        let reading = ScrubRecord {
             project: backup.project.clone(),
             cluster: backup.cluster.clone(),
             cluster_name: backup.cluster_name.to_string(),
@@ -251,7 +265,7 @@ async fn remember(tx: &mut Tx, s: &State, backup: &Backup) -> Result<()> {
             error: result.as_ref().err().map(|e| e.message.clone()),
             found_damage: result.as_ref().is_err_and(shared_damage::condemns),
         };
-        store::readings::put(tx, &reading).await?;
+        store::scrubs::put(tx, &reading).await?;
     }
     Ok(())
 }
@@ -262,7 +276,7 @@ fn conclude(s: &State) -> Result<()> {
     }
     let errors = || s.results.iter().filter_map(|(_, r, _)| r.as_ref().err());
     match errors().find(|e| shared_damage::condemns(e)) {
-        Some(bad) => Err(Error { kind: Kind::Integrity, ..bad.clone() }),
+        Some(bad) => Err(Error { kind: ErrorKind::Integrity, ..bad.clone() }),
         // Not retried: the storages were tried often enough.
         None => errors().next().map_or(Ok(()), |e| {
             Err(Error::failed(

@@ -3,23 +3,23 @@
 
 use crate::{
     App,
-    app::act_on,
-    state::{
+    app::call_agent_on,
+    services::{
         clusters::{
             routes,
-            topology::{self, Topology, census},
+            topology::{self, Topology, cached_clusters},
         },
         hosts::engines,
     },
 };
-use mainstay_drivers::engine::Clients;
+use mainstay_drivers::engine::ClientRouting;
 use mainstay_model::{
     ClusterId, Error, ErrorCode, NodeId, OptionalExtension, Result,
     cluster::{Cluster, SocketAddress},
     node::Node,
     pooling::PooledRoute,
 };
-use mainstay_operations::{Cx, Tx};
+use mainstay_operations::{StepContext, Tx};
 use mainstay_rpc::verbs::FindPort;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -42,7 +42,7 @@ const LAST_NODE_PORT: u16 = 22_700;
 
 /// Addresses that are being assigned. Part of an operation's state.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Placing {
+pub struct AddressAssignment {
     pub nodes: Vec<(NodeId, Option<SocketAddress>)>,
     pub read_write: Option<SocketAddress>,
     pub read_only: Option<SocketAddress>,
@@ -52,17 +52,17 @@ pub fn endpoint_owner(cluster: &ClusterId, which: &str) -> String {
     format!("{cluster}/{which}")
 }
 
-impl Placing {
+impl AddressAssignment {
     /// Assigns an address to every node, and to these endpoints.
     pub async fn take(
         &mut self,
-        cx: &Cx<App>,
+        cx: &StepContext<App>,
         tx: &mut Tx,
         cluster: &ClusterId,
         port: u16,
         endpoints: &[&str],
     ) -> Result<()> {
-        let description = cx.world.description().await?;
+        let description = cx.app.first_host_description().await?;
         for (node, address) in &mut self.nodes {
             let n = number(tx, node.as_str()).await?;
             *address = Some(SocketAddress { host: in_block(description.block, n)?, port });
@@ -72,10 +72,10 @@ impl Placing {
             && description
                 .facts
                 .get(&row.engine)
-                .is_none_or(|facts| facts.clients == Clients::ByRole);
+                .is_none_or(|facts| facts.clients == ClientRouting::ByRole);
         for which in endpoints.iter().filter(|which| by_role || **which == "rw") {
             let n = number(tx, &endpoint_owner(cluster, which)).await?;
-            let host = match cx.world.options.endpoint_address {
+            let host = match cx.app.options.endpoint_address {
                 Some(a) => a.to_string(),
                 None => in_block(description.block, n)?,
             };
@@ -85,16 +85,16 @@ impl Placing {
         Ok(())
     }
 
-    /// Like [`Placing::take`] for a deleted cluster that is restored: its endpoints get their
-    /// previous addresses if these are free.
+    /// Like [`AddressAssignment::take`] for a deleted cluster that is restored: its endpoints get
+    /// their previous addresses if these are free.
     pub async fn take_again(
         &mut self,
-        cx: &Cx<App>,
+        cx: &StepContext<App>,
         tx: &mut Tx,
         was: &Cluster,
         port: u16,
     ) -> Result<()> {
-        let block = cx.world.description().await?.block;
+        let block = cx.app.first_host_description().await?.block;
         let had = [("rw", Some(&was.read_write)), ("ro", was.read_only.as_ref())];
         for (which, address) in &had {
             if let Some(n) = address.and_then(|a| number_in(block, &a.host)) {
@@ -115,18 +115,18 @@ impl Placing {
 
     /// Replaces ports that are in use by the next free ones. The addresses of clusters in the
     /// recycle bin stay reserved, and so do those of clusters that are being created.
-    pub async fn find_ports(&mut self, cx: &Cx<App>) -> Result<()> {
-        let mut claims = cx.world.claims.lock().await;
-        let alive = store::clusters::all_alive(&mut *cx.world.store.read().await?).await?;
+    pub async fn find_ports(&mut self, cx: &StepContext<App>) -> Result<()> {
+        let mut claims = cx.app.reserved_addresses.lock().await;
+        let alive = store::clusters::all_alive(&mut *cx.app.store.read().await?).await?;
         claims.retain(|_, holder| alive.iter().any(|cluster| cluster.id == *holder));
-        let bin = store::clusters::in_bin(&mut *cx.world.store.read().await?).await?;
+        let bin = store::clusters::in_bin(&mut *cx.app.store.read().await?).await?;
         let mut taken: Vec<SocketAddress> = bin
             .into_iter()
             .flat_map(|c| std::iter::once(c.read_write).chain(c.read_only))
             .collect();
         let cluster = match self.nodes.first() {
             Some((node, _)) => {
-                Some(store::nodes::get(&mut *cx.world.store.read().await?, node).await?.cluster)
+                Some(store::nodes::get(&mut *cx.app.store.read().await?, node).await?.cluster)
             }
             None => None,
         };
@@ -168,17 +168,17 @@ impl Placing {
 
 /// The ports behind the pooled one are at the loopback address that the read-write endpoint has, or
 /// would have.
-pub async fn pooled_route(cx: &Cx<App>, cluster: &Cluster) -> Result<PooledRoute> {
-    let numbers = store::addresses::all(&mut *cx.world.store.read().await?).await?;
+pub async fn pooled_route(cx: &StepContext<App>, cluster: &Cluster) -> Result<PooledRoute> {
+    let numbers = store::addresses::all(&mut *cx.app.store.read().await?).await?;
     let own = numbers.iter().find(|(owner, _)| *owner == endpoint_owner(&cluster.id, "rw"));
     let inner = in_block(
-        cx.world.description().await?.block,
+        cx.app.first_host_description().await?.block,
         own.ok_or_else(|| Error::internal("the endpoint has no number"))?.1,
     )?;
     let mut all =
         [(&cluster.read_write.host, POOLED_PORT), (&inner, POOLER_PORTS), (&inner, POOLER_PORTS)]
             .map(|(host, port)| SocketAddress { host: host.clone(), port });
-    let mut claims = cx.world.claims.lock().await;
+    let mut claims = cx.app.reserved_addresses.lock().await;
     let mut taken: Vec<_> = claims
         .iter()
         .filter(|(_, holder)| **holder != cluster.id)
@@ -196,14 +196,14 @@ pub async fn pooled_route(cx: &Cx<App>, cluster: &Cluster) -> Result<PooledRoute
 /// Where clients connect to every node: gives each one a port at the address of the cluster's
 /// endpoint, unless it has one there. The node of a shard listens at the same port, and keeps it.
 /// Returns whether any is new.
-pub async fn node_endpoints(cx: &Cx<App>, cluster: &ClusterId) -> Result<bool> {
-    let Topology { cluster, nodes, .. } = topology::load(&cx.world, cluster).await?;
+pub async fn node_endpoints(cx: &StepContext<App>, cluster: &ClusterId) -> Result<bool> {
+    let Topology { cluster, nodes, .. } = topology::load(&cx.app, cluster).await?;
     if !cluster.is_sharded()
-        && engines::clients(&cx.world, &cluster.engine).await? != Clients::EveryNode
+        && engines::clients(&cx.app, &cluster.engine).await? != ClientRouting::EveryNode
     {
         return Ok(false);
     }
-    let mut claims = cx.world.claims.lock().await;
+    let mut claims = cx.app.reserved_addresses.lock().await;
     let mut all = cluster.setup.node_endpoints.clone();
     let host = &cluster.read_write.host;
     all.retain(|name, at| {
@@ -211,7 +211,7 @@ pub async fn node_endpoints(cx: &Cx<App>, cluster: &ClusterId) -> Result<bool> {
     });
     all.values_mut().for_each(|at| at.host.clone_from(host));
     // Ports that cannot change must be free at every address that the endpoint may move to.
-    let others = census(&cx.world).await?;
+    let others = cached_clusters(&cx.app).await?;
     let others = others
         .clusters()
         .filter(|other| other.id != cluster.id && other.is_sharded() && cluster.is_sharded());
@@ -234,7 +234,7 @@ pub async fn node_endpoints(cx: &Cx<App>, cluster: &ClusterId) -> Result<bool> {
             all.insert(node.name.clone(), address);
         }
     }
-    let mut tx = cx.world.store.begin_write().await?;
+    let mut tx = cx.app.store.begin_write().await?;
     for mut node in nodes.into_iter().filter(|_| cluster.is_sharded()) {
         if std::mem::replace(&mut node.address.port, all[&node.name].port) != node.address.port {
             store::nodes::update(&mut tx, &node).await?;
@@ -254,14 +254,14 @@ pub async fn forget_node(tx: &mut Tx, cluster: &ClusterId, node: &NodeId) -> Res
         row.setup.node_endpoints.remove(&name);
     }
     row.setup.node_sizes.remove(node);
-    row.leave_shard(node);
+    row.remove_from_shard(node);
     store::clusters::update(tx, &row).await?;
     release(tx, cluster, std::slice::from_ref(node), &[]).await?;
     store::nodes::delete(tx, node).await
 }
 
 async fn find_port(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     address: &mut SocketAddress,
     node: Option<NodeId>,
     cluster: Option<ClusterId>,
@@ -271,11 +271,11 @@ async fn find_port(
         address.host.parse().map_err(|_| Error::internal("an address is not readable"))?;
     // Every host listens on the addresses of nodes and endpoints, and on its own in place of the
     // first host's.
-    let hosts = cx.world.agent.answering();
+    let hosts = cx.app.agent.reachable_hosts();
     loop {
         let wished = address.port;
         for host in &hosts {
-            let known = host.as_ref().and_then(|host| cx.world.agent.known(host));
+            let known = host.as_ref().and_then(|host| cx.app.agent.joined_host(host));
             let there =
                 known.and_then(|known| routes::listen_on(address, &known.host).host.parse().ok());
             let verb = FindPort {
@@ -284,7 +284,7 @@ async fn find_port(
                 node: node.clone(),
                 cluster: cluster.clone(),
             };
-            let found = act_on(cx, host.as_ref(), verb).await?;
+            let found = call_agent_on(cx, host.as_ref(), verb).await?;
             if let Some(holder) = found.holder.filter(|_| found.port != address.port) {
                 tracing::warn!(
                     "{address} is in use by {holder}; port {} is used instead",
@@ -323,7 +323,7 @@ async fn number(tx: &mut Tx, owner: &str) -> Result<i64> {
 
 /// Whether a cluster in the recycle bin would get its previous address again.
 pub async fn is_free(app: &App, was: &Cluster) -> Result<bool> {
-    let block = app.description().await?.block;
+    let block = app.first_host_description().await?.block;
     let address = &was.read_write;
     let Ok(ip) = address.host.parse::<IpAddr>() else { return Ok(false) };
     let may = match (app.options.endpoint_address, number_in(block, &address.host)) {
@@ -340,7 +340,7 @@ pub async fn is_free(app: &App, was: &Cluster) -> Result<bool> {
     Ok(may
         && app
             .agent
-            .look(&FindPort { address: ip, port: address.port, node: None, cluster: None })
+            .call(&FindPort { address: ip, port: address.port, node: None, cluster: None })
             .await?
             .port
             == address.port)

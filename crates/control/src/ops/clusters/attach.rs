@@ -3,13 +3,13 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::clusters::create_cluster,
-    state::nodes::destroy,
-    state::{clusters::topology, monitoring::probe},
+    services::nodes::destroy,
+    services::{clusters::topology, monitoring::probe},
 };
 use mainstay_model::{ClusterId, NodeId, Result, output};
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_rpc::verbs::BootstrapNode;
 use serde::{Deserialize, Serialize};
 
@@ -39,25 +39,36 @@ steps! {
 pub struct AttachCluster;
 
 impl Operation for AttachCluster {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "attach_cluster";
 
-    async fn effect(&self, Effect::Register: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.world, &s.cluster).await?;
-        act(cx, BootstrapNode { plan: topology.primary_plan()? }).await?;
-        probe::look(&cx.world, &topology).await.map(drop)
+    async fn effect(
+        &self,
+        Effect::Register: Effect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
+        let topology = topology::load(&cx.app, &s.cluster).await?;
+        call_agent(cx, BootstrapNode { plan: topology.primary_plan()? }).await?;
+        probe::probe_cluster(&cx.app, &topology).await.map(drop)
     }
 
-    async fn db(&self, Db::Ready: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        Db::Ready: Db,
+        _cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         create_cluster::ready(tx, &s.as_created()).await
     }
 
     async fn undo(
         &self,
         UndoEffect::Register: UndoEffect,
-        cx: &Cx<App>,
+        cx: &StepContext<App>,
         s: &mut State,
     ) -> Result<()> {
         if s.is_new { destroy::remove_own_node(cx, &s.node).await } else { Ok(()) }
@@ -65,13 +76,17 @@ impl Operation for AttachCluster {
 
     async fn finished(
         &self,
-        end: End<'_>,
-        _cx: &Cx<App>,
+        end: OperationOutcome<'_>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
         match end {
-            End::Failed(_) | End::Cancelled | End::Abandoned if s.is_new => {
+            OperationOutcome::Failed(_)
+            | OperationOutcome::Cancelled
+            | OperationOutcome::Abandoned
+                if s.is_new =>
+            {
                 create_cluster::forget(tx, &s.as_created()).await
             }
             _ => Ok(()),
@@ -79,6 +94,6 @@ impl Operation for AttachCluster {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::OfCluster { cluster: s.cluster.clone() }
+        output::ClusterOutput { cluster: s.cluster.clone() }
     }
 }

@@ -2,8 +2,8 @@
 
 use crate::{
     App,
-    app::act,
-    state::{
+    app::call_agent,
+    services::{
         clusters::{
             settings,
             topology::{self, Topology},
@@ -11,15 +11,15 @@ use crate::{
         monitoring::alerts,
     },
 };
-use mainstay_drivers::engine::Configured;
+use mainstay_drivers::engine::ConfigureOutcome;
 use mainstay_model::{
     ClusterId, Result,
-    alert::{AlertKind, Condition},
-    cluster::{Cluster, Setup},
-    engine::RefusedTuning,
+    alert::{AlertCondition, AlertKind},
+    cluster::{Cluster, ClusterSetup},
+    engine::RefusedSettings,
     output,
 };
-use mainstay_operations::{Cx, End, Lock, Operation, Tx, steps};
+use mainstay_operations::{LockMode, Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_rpc::verbs::ConfigureNode;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -39,11 +39,11 @@ pub struct State {
     #[serde(default)]
     pub reasons: Option<BTreeMap<String, String>>,
     #[serde(default)]
-    pub before_setup: Option<Setup>,
+    pub before_setup: Option<ClusterSetup>,
     /// Settings that the servers refused to start with, if this operation returns to the previous
     /// ones.
     #[serde(default)]
-    pub refused: Option<RefusedTuning>,
+    pub refused: Option<RefusedSettings>,
 }
 
 impl State {
@@ -70,42 +70,64 @@ steps! {
 pub struct Configure;
 
 impl Operation for Configure {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "configure";
-    const LOCK: Lock = Lock::Joining;
-    const GIVES_WAY: bool = true;
+    const LOCK: LockMode = LockMode::ExclusiveWithShared;
+    const PREEMPTIBLE: bool = true;
 
-    async fn effect(&self, Effect::Apply: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(
+        &self,
+        Effect::Apply: Effect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         s.restart_needed = apply(cx, s).await?;
         Ok(())
     }
 
-    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        Db::Record: Db,
+        _cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         record(tx, s).await
     }
 
-    async fn undo(&self, UndoEffect::Apply: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(
+        &self,
+        UndoEffect::Apply: UndoEffect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         restore_settings(cx, s).await
     }
 
     async fn undo_db(
         &self,
         UndoDb::Record: UndoDb,
-        _cx: &Cx<App>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
         forget(tx, s).await
     }
 
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if end == End::Succeeded { update_alert(cx, tx, s).await } else { Ok(()) }
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        if end == OperationOutcome::Succeeded { update_alert(cx, tx, s).await } else { Ok(()) }
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::Configured { cluster: s.cluster.clone(), restart_needed: s.restart_needed }
+        output::ClusterConfigured { cluster: s.cluster.clone(), restart_needed: s.restart_needed }
     }
 }
 
@@ -133,34 +155,35 @@ async fn forget(tx: &mut Tx, s: &State) -> Result<()> {
 
 /// Replicas first: some engines refuse a replica whose limits are lower than its primary's. Returns
 /// whether a setting needs a restart.
-async fn apply(cx: &Cx<App>, s: &State) -> Result<bool> {
-    configure(cx, &topology::load(&cx.world, &s.cluster).await?).await
+async fn apply(cx: &StepContext<App>, s: &State) -> Result<bool> {
+    configure(cx, &topology::load(&cx.app, &s.cluster).await?).await
 }
 
-async fn restore_settings(cx: &Cx<App>, s: &State) -> Result<()> {
-    let mut topology = topology::load(&cx.world, &s.cluster).await?;
+async fn restore_settings(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let mut topology = topology::load(&cx.app, &s.cluster).await?;
     topology.cluster.settings.clone_from(&s.before);
     topology.cluster.setup = s.before_setup.clone().unwrap_or(topology.cluster.setup);
     configure(cx, &topology).await.map(drop)
 }
 
-pub(crate) async fn configure(cx: &Cx<App>, topology: &Topology) -> Result<bool> {
+pub(crate) async fn configure(cx: &StepContext<App>, topology: &Topology) -> Result<bool> {
     let mut restart = false;
     for node in topology.replicas_first() {
-        restart |= act(cx, ConfigureNode { plan: topology.plan(node)? }).await?
-            == Configured::RestartNeeded;
+        restart |= call_agent(cx, ConfigureNode { plan: topology.plan(node)? }).await?
+            == ConfigureOutcome::RestartNeeded;
     }
     Ok(restart)
 }
 
 /// The alert about refused settings stays until a user changes the settings.
-async fn update_alert(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+async fn update_alert(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
     let kind = AlertKind::SettingsRefused;
-    let now = cx.world.now();
+    let now = cx.app.now();
     let Some(refused) = &s.refused else {
         return alerts::over(tx, now, kind, s.cluster.as_str()).await;
     };
     let cluster = store::clusters::get(tx, &s.cluster).await?;
-    let condition = Condition::of_cluster(&cluster, kind, settings::refusal(&cluster, refused));
+    let condition =
+        AlertCondition::for_cluster(&cluster, kind, settings::refusal(&cluster, refused));
     alerts::hold(tx, now, &condition).await
 }

@@ -6,21 +6,21 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::{
-        clusters::addresses::{self, Placing},
+        clusters::addresses::{self, AddressAssignment},
         nodes::{cold_start, node_steps, shard_steps},
     },
     plan::nodes::slot_map,
-    state::nodes::destroy,
-    state::{
+    services::nodes::destroy,
+    services::{
         clusters::{certificates, routes, topology},
         hosts::{self, tunnels},
         monitoring::probe,
     },
 };
 use mainstay_model::{ClusterId, NodeId, Result, output};
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_rpc::verbs::{BootstrapNode, PrepareNode};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 pub struct State {
     pub cluster: ClusterId,
     pub default_port: u16,
-    pub placing: Placing,
+    pub placing: AddressAssignment,
     pub with_read_only: bool,
 }
 
@@ -47,12 +47,12 @@ steps! {
 pub struct CreateCluster;
 
 impl Operation for CreateCluster {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "create_cluster";
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::FindPorts => s.placing.find_ports(cx).await,
             Effect::PrepareNodes => prepare(cx, &s.cluster).await,
@@ -62,7 +62,7 @@ impl Operation for CreateCluster {
         }
     }
 
-    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             Db::TakeAddresses => take(cx, tx, s).await,
             Db::RecordAddresses => record(tx, s).await,
@@ -70,7 +70,7 @@ impl Operation for CreateCluster {
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             UndoEffect::PrepareNodes => remove_nodes(cx, s).await,
             UndoEffect::OpenEndpoint => routes::close(cx, &s.cluster).await,
@@ -79,23 +79,25 @@ impl Operation for CreateCluster {
 
     async fn finished(
         &self,
-        end: End<'_>,
-        _cx: &Cx<App>,
+        end: OperationOutcome<'_>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
         match end {
-            End::Failed(_) | End::Cancelled | End::Abandoned => forget(tx, s).await,
-            End::Succeeded | End::Stuck(_) => Ok(()),
+            OperationOutcome::Failed(_)
+            | OperationOutcome::Cancelled
+            | OperationOutcome::Abandoned => forget(tx, s).await,
+            OperationOutcome::Succeeded | OperationOutcome::Stuck(_) => Ok(()),
         }
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::OfCluster { cluster: s.cluster.clone() }
+        output::ClusterOutput { cluster: s.cluster.clone() }
     }
 }
 
-pub(crate) async fn take(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+pub(crate) async fn take(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     let nodes = store::nodes::of_cluster(tx, &s.cluster).await?;
     s.placing.nodes = nodes.into_iter().map(|n| (n.id, None)).collect();
     let endpoints: &[&str] = if s.with_read_only { &["rw", "ro"] } else { &["rw"] };
@@ -115,20 +117,20 @@ pub(crate) async fn record(tx: &mut Tx, s: &State) -> Result<()> {
     store::clusters::update(tx, &cluster).await
 }
 
-pub(crate) async fn prepare(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
+pub(crate) async fn prepare(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
     addresses::node_endpoints(cx, cluster).await?;
-    tunnels::connect(&cx.world, cluster).await?;
-    let topology = topology::load(&cx.world, cluster).await?;
+    tunnels::connect(&cx.app, cluster).await?;
+    let topology = topology::load(&cx.app, cluster).await?;
     for plan in topology.plans()? {
-        act(cx, PrepareNode { plan }).await?;
+        call_agent(cx, PrepareNode { plan }).await?;
     }
-    certificates::install(&cx.world, &topology.cluster, &topology.nodes).await
+    certificates::install(&cx.app, &topology.cluster, &topology.nodes).await
 }
 
-pub(crate) async fn start_primary(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
-    let topology = topology::load(&cx.world, cluster).await?;
+pub(crate) async fn start_primary(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
+    let topology = topology::load(&cx.app, cluster).await?;
     for node in topology.primaries() {
-        act(cx, BootstrapNode { plan: topology.plan(node)? }).await?;
+        call_agent(cx, BootstrapNode { plan: topology.plan(node)? }).await?;
     }
     if topology.cluster.is_sharded() {
         shard_steps::form(cx, &topology, &slot_map::for_restore(&topology.cluster, None)).await
@@ -137,21 +139,21 @@ pub(crate) async fn start_primary(cx: &Cx<App>, cluster: &ClusterId) -> Result<(
     }
 }
 
-pub(crate) async fn seed_replicas(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
-    let topology = topology::load(&cx.world, cluster).await?;
+pub(crate) async fn seed_replicas(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
+    let topology = topology::load(&cx.app, cluster).await?;
     let mut joins = vec![];
     for replica in topology.replicas() {
-        joins.push(hosts::joining(&cx.world, &topology, replica).await?);
+        joins.push(hosts::joining(&cx.app, &topology, replica).await?);
     }
     if topology.cluster.is_multi_primary() {
         cold_start::ensure_first(cx, &topology).await?;
         // A node that joins has to be a part of the whole before the next one comes.
         for join in joins {
-            act(cx, join).await?;
+            call_agent(cx, join).await?;
         }
         return Ok(());
     }
-    futures::future::try_join_all(joins.into_iter().map(|j| act(cx, j))).await?;
+    futures::future::try_join_all(joins.into_iter().map(|j| call_agent(cx, j))).await?;
     if topology.cluster.is_sharded() {
         shard_steps::settled(cx, cluster).await.map(drop)
     } else {
@@ -161,11 +163,11 @@ pub(crate) async fn seed_replicas(cx: &Cx<App>, cluster: &ClusterId) -> Result<(
 
 /// The endpoint leads to nodes without a phase; those of a cluster being created get theirs taken
 /// away only in `ready`, so the route is made from a copy without.
-pub(crate) async fn open_endpoint(cx: &Cx<App>, s: &State) -> Result<()> {
-    let mut topology = topology::load(&cx.world, &s.cluster).await?;
+pub(crate) async fn open_endpoint(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let mut topology = topology::load(&cx.app, &s.cluster).await?;
     topology.nodes.iter_mut().for_each(|n| n.phase = None);
-    routes::lead(cx, &topology, &routes::Lead::Roles { without: vec![] }).await?;
-    probe::look(&cx.world, &topology).await.map(drop)
+    routes::set_mode(cx, &topology, &routes::RoutingMode::ByRole { without: vec![] }).await?;
+    probe::probe_cluster(&cx.app, &topology).await.map(drop)
 }
 
 pub(crate) async fn ready(tx: &mut Tx, s: &State) -> Result<()> {
@@ -176,7 +178,7 @@ pub(crate) async fn ready(tx: &mut Tx, s: &State) -> Result<()> {
     node_steps::set_phase(tx, &s.cluster, None).await
 }
 
-pub(crate) async fn remove_nodes(cx: &Cx<App>, s: &State) -> Result<()> {
+pub(crate) async fn remove_nodes(cx: &StepContext<App>, s: &State) -> Result<()> {
     let nodes: Vec<NodeId> = s.placing.nodes.iter().map(|(n, _)| n.clone()).collect();
     for node in nodes {
         destroy::remove_own_node(cx, &node).await?;

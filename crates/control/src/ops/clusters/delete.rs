@@ -13,6 +13,6 @@ use mainstay_store as store;
 async fn forget_backup_settings(tx: &mut Tx, cluster: &ClusterId) -> Result<()> {
     store::schedules::delete_of_cluster(tx, cluster).await?;
     store::assertions::delete_of_cluster(tx, cluster).await?;
-    store::log::delete_of_cluster(tx, cluster).await?;
+    store::wal::delete_of_cluster(tx, cluster).await?;
     store::retention::delete_of_cluster(tx, cluster).await
 }

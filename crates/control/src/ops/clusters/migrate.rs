@@ -7,30 +7,30 @@
 
 use crate::{
     App,
-    app::{act, act_on},
+    app::{call_agent, call_agent_on},
     ops::{backups::child_backup, nodes::node_steps},
     plan::clusters::migration,
-    state::clusters::{
+    services::clusters::{
         preconditions,
-        routes::{self, Lead},
+        routes::{self, RoutingMode},
         topology::{self, Topology},
     },
 };
 use mainstay_drivers::{
     engine::NodePlan,
-    migration::{Arrived, Source},
+    migration::{MigratedData, SourceDatabase},
 };
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, Kind, OperationId, Result, Secret, Time,
+    ClusterId, Error, ErrorCode, ErrorKind, OperationId, Result, Secret, Time,
     cluster::ClusterStatus,
-    migration::{Cutover, cutover_failed},
+    migration::{CutoverState, cutover_failed_message},
     output,
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_rpc::verbs::{
     AllowSourceWrites, CheckMigration, CleanSource, CompareSource, CopySource, CountDatabase,
-    DropDump, EmptyDatabase, FollowSource, LeaveSource, SourceLag, StopSourceWrites,
-    TakeOverSource, VerifySource,
+    CutOverSource, DetachSource, DropDump, EmptyDatabase, FollowSource, GetSourceLag,
+    StopSourceWrites, VerifySource,
 };
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -58,7 +58,7 @@ const CLEAN_EVERY: Duration = Duration::from_secs(5);
 pub struct State {
     pub cluster: ClusterId,
     /// Without its password. `None` loads the dump that was uploaded.
-    pub source: Option<Source>,
+    pub source: Option<SourceDatabase>,
     pub trusts_source: bool,
     /// Whether the source is followed while it is written to.
     pub is_live: bool,
@@ -79,7 +79,7 @@ pub struct State {
 }
 
 impl State {
-    pub fn new(cluster: ClusterId, source: Option<Source>) -> State {
+    pub fn new(cluster: ClusterId, source: Option<SourceDatabase>) -> State {
         State {
             cluster,
             source,
@@ -97,7 +97,7 @@ impl State {
         }
     }
 
-    fn record(&mut self, arrived: Arrived) {
+    fn record(&mut self, arrived: MigratedData) {
         (self.tables, self.rows) = (Some(arrived.tables), arrived.rows);
         self.add_notes(arrived.notes);
     }
@@ -132,12 +132,12 @@ steps! {
 pub struct Migrate;
 
 impl Operation for Migrate {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "migrate";
 
-    fn needs(&self, step: Steps, s: &State) -> bool {
+    fn needs_step(&self, step: Steps, s: &State) -> bool {
         match step {
             Steps::Follow | Steps::WaitForCutover | Steps::CleanSource => s.is_live,
             Steps::Copy => !s.is_live,
@@ -153,11 +153,11 @@ impl Operation for Migrate {
         preconditions::require_hosts(app, topology.primaries()).await
     }
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.world, &s.cluster).await?;
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &s.cluster).await?;
         let plan = topology.primary_plan()?;
         match step {
-            Effect::CloseEndpoint => routes::lead(cx, &topology, &Lead::Closed).await,
+            Effect::CloseEndpoint => routes::set_mode(cx, &topology, &RoutingMode::Closed).await,
             Effect::Check => check(cx, s).await,
             Effect::Follow => {
                 let verb = FollowSource {
@@ -166,21 +166,22 @@ impl Operation for Migrate {
                     name: name(&cx.operation),
                     before: s.before.clone(),
                 };
-                s.notes = act(cx, verb).await?;
+                s.notes = call_agent(cx, verb).await?;
                 Ok(())
             }
             Effect::WaitForCutover => wait(cx, s, &topology, None).await,
             Effect::StopWrites if s.is_live => take_over(cx, s, &topology).await,
             Effect::StopWrites => {
-                s.read_only_since.get_or_insert(cx.world.now());
-                s.mark = act(cx, StopSourceWrites { plan, source: source(cx, s).await? }).await?;
+                s.read_only_since.get_or_insert(cx.app.now());
+                s.mark =
+                    call_agent(cx, StopSourceWrites { plan, source: source(cx, s).await? }).await?;
                 Ok(())
             }
             Effect::Copy => {
                 let source = if s.source.is_some() { Some(source(cx, s).await?) } else { None };
-                s.notes = act(cx, CopySource { plan: plan.clone(), source }).await?;
+                s.notes = call_agent(cx, CopySource { plan: plan.clone(), source }).await?;
                 if s.source.is_none() {
-                    s.record(act(cx, CountDatabase { plan }).await?);
+                    s.record(call_agent(cx, CountDatabase { plan }).await?);
                 }
                 Ok(())
             }
@@ -189,10 +190,10 @@ impl Operation for Migrate {
             Effect::Compare => compare(cx, s, plan).await.map(|arrived| s.record(arrived)),
             Effect::OpenEndpoint => {
                 if s.is_live {
-                    act(cx, LeaveSource { plan, name: name(&cx.operation) }).await?;
+                    call_agent(cx, DetachSource { plan, name: name(&cx.operation) }).await?;
                 }
-                routes::lead_by_role(cx, &s.cluster).await?;
-                s.open_since.get_or_insert(cx.world.now());
+                routes::route_by_role(cx, &s.cluster).await?;
+                s.open_since.get_or_insert(cx.app.now());
                 Ok(())
             }
             Effect::CleanSource => clean(cx, s, &topology).await,
@@ -210,7 +211,7 @@ impl Operation for Migrate {
         }
     }
 
-    async fn db(&self, step: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, _cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             Db::Mark => {
                 let sentence =
@@ -222,19 +223,19 @@ impl Operation for Migrate {
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let plan = topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+        let plan = topology::load(&cx.app, &s.cluster).await?.primary_plan()?;
         match step {
             UndoEffect::CloseEndpoint => {
                 drop_dump(cx, s).await?;
-                routes::lead_by_role(cx, &s.cluster).await
+                routes::route_by_role(cx, &s.cluster).await
             }
             UndoEffect::Follow => {
                 let name = name(&cx.operation);
-                act(cx, LeaveSource { plan: plan.clone(), name: name.clone() }).await?;
-                act(cx, EmptyDatabase { plan: plan.clone() }).await?;
+                call_agent(cx, DetachSource { plan: plan.clone(), name: name.clone() }).await?;
+                call_agent(cx, EmptyDatabase { plan: plan.clone() }).await?;
                 // Last, as it needs the source.
-                act(
+                call_agent(
                     cx,
                     CleanSource {
                         plan,
@@ -246,20 +247,20 @@ impl Operation for Migrate {
                 .await
                 .map(drop)
             }
-            UndoEffect::StopWrites => act(
+            UndoEffect::StopWrites => call_agent(
                 cx,
                 AllowSourceWrites { plan, source: source(cx, s).await?, before: s.before.clone() },
             )
             .await
             .map(drop),
-            UndoEffect::Copy => act(cx, EmptyDatabase { plan }).await.map(drop),
+            UndoEffect::Copy => call_agent(cx, EmptyDatabase { plan }).await.map(drop),
         }
     }
 
     async fn undo_db(
         &self,
         UndoDb::Mark: UndoDb,
-        _cx: &Cx<App>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
@@ -267,8 +268,14 @@ impl Operation for Migrate {
     }
 
     /// While it is stuck, the password is still needed to allow writes at the source again.
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if matches!(end, End::Stuck(_)) {
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        if matches!(end, OperationOutcome::Stuck(_)) {
             return Ok(());
         }
         store::kv::delete(tx, &cutover_key(&cx.operation)).await?;
@@ -285,34 +292,33 @@ impl Operation for Migrate {
             notes: s.notes.clone(),
             to_allow_writes: s.to_allow_writes.clone(),
         };
-        output::Migrated { cluster: s.cluster.clone(), summary }
+        output::ClusterMigrated { cluster: s.cluster.clone(), summary }
     }
 }
 
 /// The source with its password.
-async fn source(cx: &Cx<App>, s: &State) -> Result<Source> {
+async fn source(cx: &StepContext<App>, s: &State) -> Result<SourceDatabase> {
     let source = s.source.clone().ok_or_else(|| Error::internal("a dump has no source"))?;
-    let mut conn = cx.world.store.read().await?;
+    let mut conn = cx.app.store.read().await?;
     let password =
-        store::secrets::get(&mut conn, cx.world.store.sealer(), s.cluster.as_str(), PASSWORD)
-            .await?;
-    Ok(Source { password: password.unwrap_or_else(|| Secret::new("")), ..source })
+        store::secrets::get(&mut conn, cx.app.store.sealer(), s.cluster.as_str(), PASSWORD).await?;
+    Ok(SourceDatabase { password: password.unwrap_or_else(|| Secret::new("")), ..source })
 }
 
 /// Clients may have written to the cluster since the user's own check.
-async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let plan = topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
+async fn check(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let plan = topology::load(&cx.app, &s.cluster).await?.primary_plan()?;
     let source = if s.source.is_some() { Some(source(cx, s).await?) } else { None };
-    let survey = act(cx, CheckMigration { plan, source }).await?;
+    let survey = call_agent(cx, CheckMigration { plan, source }).await?;
     migration::may_start(&migration::judged(survey.checks, s.trusts_source))?;
     s.before = survey.before;
     Ok(())
 }
 
-async fn compare(cx: &Cx<App>, s: &mut State, plan: NodePlan) -> Result<Arrived> {
+async fn compare(cx: &StepContext<App>, s: &mut State, plan: NodePlan) -> Result<MigratedData> {
     let mark = s.mark.clone();
     let before = s.before.clone();
-    let compared = act(
+    let compared = call_agent(
         cx,
         CompareSource { plan, source: source(cx, s).await?, mark, quickly: s.is_live, before },
     )
@@ -334,25 +340,25 @@ pub fn cutover_key(operation: &OperationId) -> String {
 /// May take days. The cluster follows by itself meanwhile. `failed` is when and why the last
 /// cutover failed.
 async fn wait(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     s: &State,
     topology: &Topology,
     mut failed: Option<(Time, String)>,
 ) -> Result<()> {
-    let _aside = cx.aside();
-    let verb = SourceLag {
+    let _aside = cx.release_slot();
+    let verb = GetSourceLag {
         plan: topology.primary_plan()?,
         source: source(cx, s).await?,
         name: name(&cx.operation),
     };
     for look in 0u64.. {
         let is_asked_for =
-            store::kv::get(&mut *cx.world.store.read().await?, &cutover_key(&cx.operation))
+            store::kv::get(&mut *cx.app.store.read().await?, &cutover_key(&cx.operation))
                 .await?
                 .is_some();
         let is_wanted = s.cuts_over || is_asked_for;
         if is_wanted || look.is_multiple_of(ASK_EVERY) {
-            let lag = cx.world.agent.look(&verb).await;
+            let lag = cx.app.agent.call(&verb).await;
             let is_offered = !is_wanted && lag.is_ok();
             let now = match lag {
                 Ok(bytes) if is_wanted && bytes < NEAR_BYTES => break,
@@ -371,11 +377,14 @@ async fn wait(
                 Err(e) => e.message,
             };
             let sentence = match &failed {
-                Some((at, why)) if *why == now => cutover_failed(*at, why),
-                Some((at, why)) => format!("{}; now {now}", cutover_failed(*at, why)),
+                Some((at, why)) if *why == now => cutover_failed_message(*at, why),
+                Some((at, why)) => format!("{}; now {now}", cutover_failed_message(*at, why)),
                 None => now,
             };
-            cx.set_facts(Cutover { is_offered, failed_at: failed.as_ref().map(|(at, _)| *at) });
+            cx.set_details(CutoverState {
+                is_offered,
+                failed_at: failed.as_ref().map(|(at, _)| *at),
+            });
             cx.progress(None, &sentence);
         }
         tokio::select! {
@@ -389,7 +398,7 @@ async fn wait(
 /// Where somebody is in the way, the source goes on as before and the cluster follows, until the
 /// next try. Each begins with a look whether it is wanted: after a restart of Mainstay it may be
 /// one that nobody has asked for again.
-async fn take_over(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
+async fn take_over(cx: &StepContext<App>, s: &mut State, topology: &Topology) -> Result<()> {
     let plan = topology.primary_plan()?;
     let source = source(cx, s).await?;
     let mut failed = None;
@@ -397,17 +406,17 @@ async fn take_over(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<(
         wait(cx, s, topology, failed).await?;
         let name = name(&cx.operation);
         let taken = async {
-            let verified = act(
+            let verified = call_agent(
                 cx,
                 VerifySource { plan: plan.clone(), source: source.clone(), name: name.clone() },
             )
             .await?;
             // The cluster may have fallen behind during the comparison.
             wait(cx, s, topology, None).await?;
-            s.read_only_since = Some(cx.world.now());
-            s.mark = act(
+            s.read_only_since = Some(cx.app.now());
+            s.mark = call_agent(
                 cx,
-                TakeOverSource {
+                CutOverSource {
                     plan: plan.clone(),
                     source: source.clone(),
                     name,
@@ -422,12 +431,12 @@ async fn take_over(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<(
         };
         let refused = match taken.await {
             Ok(()) => return Ok(()),
-            Err(e) if s.cuts_over || cx.is_cancelled() || e.kind == Kind::Integrity => {
+            Err(e) if s.cuts_over || cx.is_cancelled() || e.kind == ErrorKind::Integrity => {
                 return Err(e);
             }
             Err(e) => e,
         };
-        act(
+        call_agent(
             cx,
             AllowSourceWrites {
                 plan: plan.clone(),
@@ -441,16 +450,16 @@ async fn take_over(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<(
 }
 
 /// A cutover that is not possible now must not come later, when nobody expects it.
-async fn call_off(cx: &Cx<App>, why: Error) -> Result<(Time, String)> {
+async fn call_off(cx: &StepContext<App>, why: Error) -> Result<(Time, String)> {
     tracing::info!(operation = %cx.operation, "the cutover failed: {why}");
-    let mut tx = cx.world.store.begin_write().await?;
+    let mut tx = cx.app.store.begin_write().await?;
     store::kv::delete(&mut tx, &cutover_key(&cx.operation)).await?;
     store::commit(tx).await?;
-    Ok((cx.world.now(), why.message))
+    Ok((cx.app.now(), why.message))
 }
 
 /// Clients already use the cluster, so a source that is gone is no failure.
-async fn clean(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
+async fn clean(cx: &StepContext<App>, s: &mut State, topology: &Topology) -> Result<()> {
     let name = name(&cx.operation);
     let verb = CleanSource {
         plan: topology.primary_plan()?,
@@ -460,7 +469,7 @@ async fn clean(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
     };
     let mut tries = 1;
     loop {
-        match act(cx, verb.clone()).await {
+        match call_agent(cx, verb.clone()).await {
             Err(e) if !e.code.is_about_source() => return Err(e),
             Err(e) if e.is_transient() && tries < CLEAN_TRIES => {
                 tokio::time::sleep(CLEAN_EVERY).await
@@ -477,7 +486,7 @@ async fn clean(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
     }
 }
 
-async fn drop_dump(cx: &Cx<App>, s: &State) -> Result<()> {
-    let host = crate::state::hosts::of_primary(&cx.world, &s.cluster).await?;
-    act_on(cx, host.as_ref(), DropDump { cluster: s.cluster.clone() }).await.map(drop)
+async fn drop_dump(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let host = crate::services::hosts::of_primary(&cx.app, &s.cluster).await?;
+    call_agent_on(cx, host.as_ref(), DropDump { cluster: s.cluster.clone() }).await.map(drop)
 }

@@ -3,15 +3,15 @@
 
 use crate::{
     App,
-    ops::clusters::addresses::{self, Placing},
-    state::clusters::{certificates, routes, topology},
+    ops::clusters::addresses::{self, AddressAssignment},
+    services::clusters::{certificates, routes, topology},
 };
 use mainstay_model::{
     ClusterId, Error, Result,
     cluster::{Cluster, SocketAddress},
     output,
 };
-use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
-    pub placing: Placing,
+    pub placing: AddressAssignment,
     /// The previous addresses.
     pub before: Option<(SocketAddress, Option<SocketAddress>)>,
     #[serde(default)]
@@ -49,25 +49,25 @@ steps! {
 pub struct MoveEndpoint;
 
 impl Operation for MoveEndpoint {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "move_endpoint";
-    const LOCK: Lock = Lock::Joining;
+    const LOCK: LockMode = LockMode::ExclusiveWithShared;
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::FindPorts => s.placing.find_ports(cx).await,
             Effect::Apply => {
                 addresses::node_endpoints(cx, &s.cluster).await?;
-                let topology = topology::load(&cx.world, &s.cluster).await?;
-                certificates::install(&cx.world, &topology.cluster, &topology.nodes).await?;
-                routes::lead_as_wanted(cx, &topology).await
+                let topology = topology::load(&cx.app, &s.cluster).await?;
+                certificates::install(&cx.app, &topology.cluster, &topology.nodes).await?;
+                routes::route_as_desired(cx, &topology).await
             }
         }
     }
 
-    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         let mut cluster = store::clusters::get(tx, &s.cluster).await?;
         match step {
             Db::TakeAddresses => {
@@ -93,16 +93,21 @@ impl Operation for MoveEndpoint {
         }
     }
 
-    async fn undo(&self, UndoEffect::Apply: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let mut topology = topology::load(&cx.world, &s.cluster).await?;
+    async fn undo(
+        &self,
+        UndoEffect::Apply: UndoEffect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
+        let mut topology = topology::load(&cx.app, &s.cluster).await?;
         s.put_back(&mut topology.cluster)?;
-        routes::lead_as_wanted(cx, &topology).await
+        routes::route_as_desired(cx, &topology).await
     }
 
     async fn undo_db(
         &self,
         UndoDb::Record: UndoDb,
-        _cx: &Cx<App>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
@@ -112,6 +117,6 @@ impl Operation for MoveEndpoint {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::OfCluster { cluster: s.cluster.clone() }
+        output::ClusterOutput { cluster: s.cluster.clone() }
     }
 }

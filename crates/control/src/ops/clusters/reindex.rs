@@ -3,11 +3,11 @@
 
 use crate::{
     App,
-    app::act,
-    state::{clusters::topology, monitoring::probe},
+    app::call_agent,
+    services::{clusters::topology, monitoring::probe},
 };
 use mainstay_model::{ClusterId, Result, output};
-use mainstay_operations::{Cx, Operation, steps};
+use mainstay_operations::{Operation, StepContext, steps};
 use mainstay_rpc::verbs;
 use serde::{Deserialize, Serialize};
 
@@ -25,18 +25,24 @@ steps! {
 pub struct Reindex;
 
 impl Operation for Reindex {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "reindex";
 
-    async fn effect(&self, Effect::Reindex: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.world, &s.cluster).await?;
-        s.indexes = act(cx, verbs::Reindex { plan: topology.primary_plan()? }).await?;
-        probe::look(&cx.world, &topology).await.map(drop)
+    async fn effect(
+        &self,
+        Effect::Reindex: Effect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
+        let topology = topology::load(&cx.app, &s.cluster).await?;
+        s.indexes =
+            call_agent(cx, verbs::RebuildIndexes { plan: topology.primary_plan()? }).await?;
+        probe::probe_cluster(&cx.app, &topology).await.map(drop)
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::Reindexed { cluster: s.cluster.clone(), indexes: s.indexes }
+        output::ClusterReindexed { cluster: s.cluster.clone(), indexes: s.indexes }
     }
 }

@@ -10,17 +10,17 @@ use crate::{
         },
         submit::child,
     },
-    state::clusters::preconditions,
-    state::{clusters::topology, monitoring::probe},
+    services::clusters::preconditions,
+    services::{clusters::topology, monitoring::probe},
 };
-use mainstay_drivers::runtime::Limits;
+use mainstay_drivers::runtime::ResourceLimits;
 use mainstay_model::{
     ClusterId, Error, NodeId, Result,
-    cluster::{Maintenance, NodeSize, Setup},
+    cluster::{ClusterSetup, NodeSize, PlannedMaintenance},
     output,
     size_plan::SizePlan,
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_rpc::verbs::LimitNode;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -37,7 +37,7 @@ pub struct State {
     pub size_before: Option<SizePlan>,
     pub node_sizes_before: BTreeMap<NodeId, NodeSize>,
     /// What waited for a maintenance window.
-    pub maintenance_before: Option<Maintenance>,
+    pub maintenance_before: Option<PlannedMaintenance>,
     pub primary_before: Option<NodeId>,
     pub restart_needed: bool,
 }
@@ -53,17 +53,17 @@ steps! {
 pub struct Resize;
 
 impl Operation for Resize {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "resize";
-    const GIVES_WAY: bool = true;
+    const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
         preconditions::require_all_hosts(app, &s.cluster).await
     }
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Raise => limit(cx, s, larger).await,
             Effect::Configure => {
@@ -80,7 +80,13 @@ impl Operation for Resize {
         }
     }
 
-    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        Db::Record: Db,
+        _cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         s.primary_before = store::clusters::get(tx, &s.cluster).await?.primary;
         change(tx, &s.cluster, |setup| {
             s.size_before = std::mem::replace(&mut setup.plan, s.size.clone());
@@ -95,12 +101,12 @@ impl Operation for Resize {
         .await
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             UndoEffect::Raise => limit(cx, s, |old, _| old).await,
             UndoEffect::Configure => {
                 // The nodes get their own settings back with the others.
-                let mut tx = cx.world.store.begin_write().await?;
+                let mut tx = cx.app.store.begin_write().await?;
                 change(&mut tx, &s.cluster, |setup| {
                     setup.node_sizes.clone_from(&s.node_sizes_before)
                 })
@@ -125,7 +131,7 @@ impl Operation for Resize {
     async fn undo_db(
         &self,
         UndoDb::Record: UndoDb,
-        _cx: &Cx<App>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
@@ -136,8 +142,14 @@ impl Operation for Resize {
         .await
     }
 
-    async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if matches!(end, End::Stuck(_)) {
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        _: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        if matches!(end, OperationOutcome::Stuck(_)) {
             Ok(())
         } else {
             change(tx, &s.cluster, |setup| setup.is_resizing = false).await
@@ -145,14 +157,14 @@ impl Operation for Resize {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::Resized { cluster: s.cluster.clone(), restarted: s.restart_needed }
+        output::ClusterResized { cluster: s.cluster.clone(), restarted: s.restart_needed }
     }
 }
 
 pub(crate) async fn change(
     tx: &mut Tx,
     cluster: &ClusterId,
-    change: impl FnOnce(&mut Setup),
+    change: impl FnOnce(&mut ClusterSetup),
 ) -> Result<()> {
     let mut cluster = store::clusters::get(tx, cluster).await?;
     change(&mut cluster.setup);
@@ -160,20 +172,22 @@ pub(crate) async fn change(
 }
 
 /// Returns whether a node needs a restart.
-async fn configure(cx: &Cx<App>, key: &str, state: &configure::State) -> Result<bool> {
+async fn configure(cx: &StepContext<App>, key: &str, state: &configure::State) -> Result<bool> {
     let done = child::<configure::Configure>(cx, key, state).await?;
-    Ok(serde_json::from_value::<output::Configured>(done).map_err(Error::internal)?.restart_needed)
+    Ok(serde_json::from_value::<output::ClusterConfigured>(done)
+        .map_err(Error::internal)?
+        .restart_needed)
 }
 
 /// Without a promotion, and only the nodes that run with the new settings.
-async fn restart_back(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
-    let topology = topology::load(&cx.world, cluster).await?;
-    let looks = probe::look(&cx.world, &topology).await?;
+async fn restart_back(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
+    let topology = topology::load(&cx.app, cluster).await?;
+    let looks = probe::probe_cluster(&cx.app, &topology).await?;
     for (node, _) in topology
         .nodes
         .iter()
         .zip(looks)
-        .filter(|(node, seen)| !node.is_fenced() && !seen.waiting.is_empty())
+        .filter(|(node, seen)| !node.is_fenced() && !seen.pending_settings.is_empty())
     {
         let state = restart_node::State::new(cluster, &node.id);
         child::<restart_node::RestartNode>(cx, &format!("restart-back-{}", node.id), &state)
@@ -182,25 +196,34 @@ async fn restart_back(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
     Ok(())
 }
 
-pub(crate) fn limits(size: Option<&SizePlan>) -> Limits {
-    size.filter(|size| !size.shared)
-        .map_or(Limits::NONE, |size| Limits { cpus: size.cpus, memory_bytes: size.memory_bytes })
+pub(crate) fn limits(size: Option<&SizePlan>) -> ResourceLimits {
+    size.filter(|size| !size.shared).map_or(ResourceLimits::NONE, |size| ResourceLimits {
+        cpus: size.cpus,
+        memory_bytes: size.memory_bytes,
+    })
 }
 
-fn larger(old: Limits, new: Limits) -> Limits {
-    Limits { cpus: old.cpus.max(new.cpus), memory_bytes: old.memory_bytes.max(new.memory_bytes) }
+fn larger(old: ResourceLimits, new: ResourceLimits) -> ResourceLimits {
+    ResourceLimits {
+        cpus: old.cpus.max(new.cpus),
+        memory_bytes: old.memory_bytes.max(new.memory_bytes),
+    }
 }
 
 /// `choose` gets the old and the new limits of a node. A host that cannot set limits is reported by
 /// the task `limits`.
-async fn limit(cx: &Cx<App>, s: &State, choose: fn(Limits, Limits) -> Limits) -> Result<()> {
-    for node in &topology::load(&cx.world, &s.cluster).await?.nodes {
+async fn limit(
+    cx: &StepContext<App>,
+    s: &State,
+    choose: fn(ResourceLimits, ResourceLimits) -> ResourceLimits,
+) -> Result<()> {
+    for node in &topology::load(&cx.app, &s.cluster).await?.nodes {
         let old =
             s.node_sizes_before.get(&node.id).map(|size| &size.plan).or(s.size_before.as_ref());
         match cx
-            .world
+            .app
             .agent
-            .look(&LimitNode {
+            .call(&LimitNode {
                 node: node.id.clone(),
                 limits: choose(limits(old), limits(s.size.as_ref())),
             })

@@ -2,11 +2,11 @@
 
 use crate::{
     App,
-    app::{self, act},
-    state::clusters::topology,
+    app::{self, call_agent},
+    services::clusters::topology,
 };
 use mainstay_model::{ClusterId, Error, Result, Secret, credentials::Accounts, output};
-use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
 use mainstay_rpc::verbs::EnsureAccounts;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -31,27 +31,32 @@ pub struct Rotate;
 const BEFORE: &str = "user_password_before";
 
 impl Operation for Rotate {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "rotate_credentials";
-    const LOCK: Lock = Lock::Joining;
-    const GIVES_WAY: bool = true;
+    const LOCK: LockMode = LockMode::ExclusiveWithShared;
+    const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
-        crate::state::clusters::preconditions::require_all_hosts(app, &s.cluster).await
+        crate::services::clusters::preconditions::require_all_hosts(app, &s.cluster).await
     }
 
-    async fn effect(&self, Effect::Apply: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.world, &s.cluster).await?;
+    async fn effect(
+        &self,
+        Effect::Apply: Effect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
+        let topology = topology::load(&cx.app, &s.cluster).await?;
         apply(cx, s, topology.accounts.clone()).await?;
         // A pooler that does not take it now is shown with the cluster, and gets it later.
-        let _ = crate::state::clusters::pooling::keep(&cx.world, &topology).await;
+        let _ = crate::services::clusters::pooling::keep(&cx.app, &topology).await;
         Ok(())
     }
 
-    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        let sealer = cx.world.store.sealer();
+    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        let sealer = cx.app.store.sealer();
         match step {
             Db::Draw => {
                 let mut accounts = store::accounts::get(tx, sealer, &s.cluster).await?;
@@ -72,8 +77,13 @@ impl Operation for Rotate {
         }
     }
 
-    async fn undo(&self, UndoEffect::Apply: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let mut conn = cx.world.store.read().await?;
+    async fn undo(
+        &self,
+        UndoEffect::Apply: UndoEffect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
+        let mut conn = cx.app.store.read().await?;
         let accounts = before(cx, &mut conn, s).await?;
         drop(conn);
         apply(cx, s, accounts).await
@@ -82,21 +92,21 @@ impl Operation for Rotate {
     async fn undo_db(
         &self,
         UndoDb::Draw: UndoDb,
-        cx: &Cx<App>,
+        cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
         let accounts = before(cx, tx, s).await?;
-        store::accounts::put(tx, cx.world.store.sealer(), &s.cluster, &accounts).await
+        store::accounts::put(tx, cx.app.store.sealer(), &s.cluster, &accounts).await
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::OfCluster { cluster: s.cluster.clone() }
+        output::ClusterOutput { cluster: s.cluster.clone() }
     }
 }
 
-async fn before(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<Accounts> {
-    let sealer = cx.world.store.sealer();
+async fn before(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<Accounts> {
+    let sealer = cx.app.store.sealer();
     let mut accounts = store::accounts::get(tx, sealer, &s.cluster).await?;
     let password = store::secrets::get(tx, sealer, s.cluster.as_str(), BEFORE).await?;
     accounts.user.password =
@@ -104,11 +114,11 @@ async fn before(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<Accounts> {
     Ok(accounts)
 }
 
-async fn apply(cx: &Cx<App>, s: &State, accounts: Accounts) -> Result<()> {
-    let mut topology = topology::load(&cx.world, &s.cluster).await?;
+async fn apply(cx: &StepContext<App>, s: &State, accounts: Accounts) -> Result<()> {
+    let mut topology = topology::load(&cx.app, &s.cluster).await?;
     topology.accounts = accounts;
     for node in topology.primary_first() {
-        act(cx, EnsureAccounts { plan: topology.plan(node)? }).await?;
+        call_agent(cx, EnsureAccounts { plan: topology.plan(node)? }).await?;
     }
     Ok(())
 }

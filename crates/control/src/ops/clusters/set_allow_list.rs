@@ -3,10 +3,10 @@
 
 use crate::{
     App,
-    state::clusters::{routes, topology},
+    services::clusters::{routes, topology},
 };
 use mainstay_model::{AllowEntry, ClusterId, Result, output};
-use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -25,31 +25,47 @@ steps! {
 pub struct SetAllowList;
 
 impl Operation for SetAllowList {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_allow_list";
     /// Nobody who is to be locked out stays in until a backup has ended.
-    const LOCK: Lock = Lock::Joining;
-    const GIVES_WAY: bool = true;
+    const LOCK: LockMode = LockMode::ExclusiveWithShared;
+    const PREEMPTIBLE: bool = true;
 
-    async fn effect(&self, Effect::Apply: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(
+        &self,
+        Effect::Apply: Effect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         apply(cx, s, s.allow_list.clone()).await
     }
 
-    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        Db::Record: Db,
+        _cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         s.before = record(tx, s, s.allow_list.clone()).await?;
         Ok(())
     }
 
-    async fn undo(&self, UndoEffect::Apply: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(
+        &self,
+        UndoEffect::Apply: UndoEffect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         apply(cx, s, s.before.clone()).await
     }
 
     async fn undo_db(
         &self,
         UndoDb::Record: UndoDb,
-        _cx: &Cx<App>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
@@ -57,7 +73,7 @@ impl Operation for SetAllowList {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::OfCluster { cluster: s.cluster.clone() }
+        output::ClusterOutput { cluster: s.cluster.clone() }
     }
 }
 
@@ -68,8 +84,8 @@ async fn record(tx: &mut Tx, s: &State, list: Vec<AllowEntry>) -> Result<Vec<All
     Ok(before)
 }
 
-async fn apply(cx: &Cx<App>, s: &State, list: Vec<AllowEntry>) -> Result<()> {
-    let mut topology = topology::load(&cx.world, &s.cluster).await?;
+async fn apply(cx: &StepContext<App>, s: &State, list: Vec<AllowEntry>) -> Result<()> {
+    let mut topology = topology::load(&cx.app, &s.cluster).await?;
     topology.cluster.allow_list = list;
-    routes::lead_as_wanted(cx, &topology).await
+    routes::route_as_desired(cx, &topology).await
 }

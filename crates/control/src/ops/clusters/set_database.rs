@@ -1,13 +1,13 @@
 //! Create a database, or back the cluster up and delete one.
 
-use crate::{App, app::act, ops::backups::child_backup, state::clusters::topology};
+use crate::{App, app::call_agent, ops::backups::child_backup, services::clusters::topology};
 use mainstay_model::{
     BackupId, ClusterId, Result,
-    backup::{BackupKind, ReadFrom},
-    error::shown,
+    backup::{BackupKind, ReadPreference},
+    error::sanitize,
     output,
 };
-use mainstay_operations::{Cx, Operation, steps};
+use mainstay_operations::{Operation, StepContext, steps};
 use mainstay_rpc::verbs;
 use serde::{Deserialize, Serialize};
 
@@ -30,17 +30,17 @@ steps! {
 pub struct SetDatabase;
 
 impl Operation for SetDatabase {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_database";
-    const GIVES_WAY: bool = true;
+    const PREEMPTIBLE: bool = true;
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::BackUp => {
-                let why = format!("before database {} was deleted", shown(&s.name));
-                let days = Some(cx.world.options.final_backup_days);
+                let why = format!("before database {} was deleted", sanitize(&s.name));
+                let days = Some(cx.app.options.final_backup_days);
                 let made = child_backup::child(
                     cx,
                     &s.cluster,
@@ -48,7 +48,7 @@ impl Operation for SetDatabase {
                     BackupKind::PreRestore,
                     why,
                     days,
-                    ReadFrom::Primary,
+                    ReadPreference::Primary,
                 )
                 .await;
                 s.backup = Some(made.map_err(|e| {
@@ -57,15 +57,15 @@ impl Operation for SetDatabase {
                 Ok(())
             }
             Effect::Create | Effect::Delete => {
-                let plan = topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
-                act(cx, verbs::SetDatabase { plan, name: s.name.clone(), wanted: s.wanted })
+                let plan = topology::load(&cx.app, &s.cluster).await?.primary_plan()?;
+                call_agent(cx, verbs::SetDatabase { plan, name: s.name.clone(), wanted: s.wanted })
                     .await
                     .map(drop)
             }
         }
     }
 
-    fn needs(&self, step: Steps, s: &State) -> bool {
+    fn needs_step(&self, step: Steps, s: &State) -> bool {
         match step {
             Steps::Create => s.wanted,
             Steps::BackUp => !s.wanted && !s.skips_backup,

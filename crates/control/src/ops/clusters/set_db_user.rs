@@ -4,9 +4,9 @@ pub use mainstay_model::output::DbUserChange as Change;
 
 use crate::{
     App,
-    app::{self, act},
+    app::{self, call_agent},
     ops::clusters::configure,
-    state::{
+    services::{
         clusters::{
             pooling, preconditions,
             topology::{self, Topology},
@@ -16,11 +16,11 @@ use crate::{
 };
 use mainstay_model::{
     ClusterId, Error, ErrorCode, Result, Secret, Time,
-    db_user::{Account, DbUser},
-    error::shown,
+    db_user::{DbAccount, DbUser},
+    error::sanitize,
     output,
 };
-use mainstay_operations::{Cx, End, Lock, Operation, Tx, steps};
+use mainstay_operations::{LockMode, Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_rpc::verbs::{ApplyUser, DisconnectUser, EnforceUser};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -67,20 +67,20 @@ pub struct SetDbUser;
 const BEFORE: &str = "db_user_before";
 
 impl Operation for SetDbUser {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_db_user";
-    const LOCK: Lock = Lock::Joining;
-    const GIVES_WAY: bool = true;
+    const LOCK: LockMode = LockMode::ExclusiveWithShared;
+    const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
         preconditions::require_hosts(app, topology::load(app, &s.cluster).await?.primary_first())
             .await
     }
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.world, &s.cluster).await?;
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &s.cluster).await?;
         let outcome = match (step, &mut s.configure) {
             (Effect::Apply, _) => match apply(cx, &topology, &s.user.name).await {
                 Ok(()) if s.disconnects => disconnect(cx, &topology, &s.user.name).await,
@@ -95,29 +95,28 @@ impl Operation for SetDbUser {
         outcome.map_err(|e| name_user(e, &s.user.name))
     }
 
-    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match (step, &mut s.configure) {
-            (Db::Record, _) => record(&cx.world, tx, s).await,
+            (Db::Record, _) => record(&cx.app, tx, s).await,
             (Db::RecordSettings, Some(state)) => {
                 configure::Configure.db(configure::Db::Record, cx, tx, state).await
             }
             (Db::Forget, _) => {
-                db_users::change(&cx.world, tx, &s.cluster, |accounts| {
+                db_users::change(&cx.app, tx, &s.cluster, |accounts| {
                     accounts.set(&s.user.name, None)
                 })
                 .await?;
-                db_users::note_deleted(&cx.world, tx, &s.cluster, s.user.clone()).await
+                db_users::note_deleted(&cx.app, tx, &s.cluster, s.user.clone()).await
             }
             (Db::RecordSettings, None) => Ok(()),
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match (step, &mut s.configure) {
             (UndoEffect::Apply, _) => {
-                let account =
-                    before(&cx.world, &mut *cx.world.store.read().await?, &s.cluster).await?;
-                apply_as(cx, topology::load(&cx.world, &s.cluster).await?, &s.user.name, account)
+                let account = before(&cx.app, &mut *cx.app.store.read().await?, &s.cluster).await?;
+                apply_as(cx, topology::load(&cx.app, &s.cluster).await?, &s.user.name, account)
                     .await
             }
             (UndoEffect::Configure, Some(state)) => {
@@ -127,11 +126,17 @@ impl Operation for SetDbUser {
         }
     }
 
-    async fn undo_db(&self, step: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        step: UndoDb,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         match (step, &mut s.configure) {
             (UndoDb::Record, _) => {
-                let account = before(&cx.world, tx, &s.cluster).await?;
-                db_users::change(&cx.world, tx, &s.cluster, |accounts| {
+                let account = before(&cx.app, tx, &s.cluster).await?;
+                db_users::change(&cx.app, tx, &s.cluster, |accounts| {
                     accounts.set(&s.user.name, account)
                 })
                 .await
@@ -143,15 +148,21 @@ impl Operation for SetDbUser {
         }
     }
 
-    async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if matches!(end, End::Stuck(_)) {
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        _: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        if matches!(end, OperationOutcome::Stuck(_)) {
             Ok(())
         } else {
             store::secrets::delete(tx, s.cluster.as_str(), BEFORE).await
         }
     }
 
-    fn needs(&self, step: Steps, s: &State) -> bool {
+    fn needs_step(&self, step: Steps, s: &State) -> bool {
         match step {
             Steps::RecordSettings | Steps::Configure => s.configure.is_some(),
             Steps::Remove | Steps::Forget => s.change == Change::Delete,
@@ -189,7 +200,7 @@ impl State {
 
     /// For a plan: the steps that have nothing to do.
     pub fn idle_steps(&self) -> Vec<&'static str> {
-        SetDbUser.idle_steps(self)
+        SetDbUser.skipped_steps(self)
     }
 
     /// With these settings among those of the cluster, as if a user had chosen them.
@@ -210,7 +221,7 @@ async fn record(app: &App, tx: &mut Tx, s: &State) -> Result<()> {
     let kept = Secret::new(serde_json::to_string(&before).map_err(Error::internal)?);
     store::secrets::put(tx, app.store.sealer(), s.cluster.as_str(), BEFORE, &kept).await?;
     let account = match (s.change, before) {
-        (Change::Create, None) => Account::new(s.user.clone(), app::new_password()),
+        (Change::Create, None) => DbAccount::new(s.user.clone(), app::new_password()),
         (Change::Create, Some(_)) => return Err(exists(&s.user.name)),
         (_, None) => return Err(Error::not_found("user", &s.user.name)),
         (Change::Set, Some(before)) => with_rights_and_limits(before, s.user.clone()),
@@ -222,17 +233,18 @@ async fn record(app: &App, tx: &mut Tx, s: &State) -> Result<()> {
             }
             before.without_old_password()
         }
-        (change, Some(before)) => {
-            Account { user: DbUser { disabled: change != Change::Enable, ..before.user }, ..before }
-        }
+        (change, Some(before)) => DbAccount {
+            user: DbUser { disabled: change != Change::Enable, ..before.user },
+            ..before
+        },
     };
     db_users::change(app, tx, &s.cluster, |accounts| accounts.set(&s.user.name, Some(account)))
         .await
 }
 
-fn with_rights_and_limits(before: Account, wanted: DbUser) -> Account {
+fn with_rights_and_limits(before: DbAccount, wanted: DbUser) -> DbAccount {
     let DbUser { access, databases, keys, connection_limit, statement_timeout_ms, .. } = wanted;
-    Account {
+    DbAccount {
         user: DbUser {
             access,
             databases,
@@ -246,13 +258,13 @@ fn with_rights_and_limits(before: Account, wanted: DbUser) -> Account {
 }
 
 /// Without an overlap every earlier password ends at once.
-fn rotated(before: Account, overlap: Option<&Overlap>, now: Time) -> Result<Account> {
+fn rotated(before: DbAccount, overlap: Option<&Overlap>, now: Time) -> Result<DbAccount> {
     let password = app::new_password();
     let Some(overlap) = overlap else {
-        return Ok(Account { password, ..before.without_old_password() });
+        return Ok(DbAccount { password, ..before.without_old_password() });
     };
     check_no_overlap(&before.user)?;
-    Ok(before.with_overlap(
+    Ok(before.rotate_with_overlap(
         password,
         now.plus_seconds(overlap.seconds.into()),
         overlap.second_login.clone(),
@@ -264,14 +276,14 @@ pub(crate) fn check_no_overlap(user: &DbUser) -> Result<()> {
     let Some(until) = user.old_password_until else { return Ok(()) };
     let sentence = format!(
         "user {} still has the old password of its last rotation, until {until}",
-        shown(&user.name)
+        sanitize(&user.name)
     );
     Err(Error::conflict(ErrorCode::OverlapRunning, sentence)
         .with_hint("wait until then, or end it with `mainstay db-user end-overlap`"))
 }
 
 pub(crate) fn exists(name: &str) -> Error {
-    let sentence = format!("the cluster has a user \"{}\" already", shown(name));
+    let sentence = format!("the cluster has a user \"{}\" already", sanitize(name));
     Error::conflict(ErrorCode::NameTaken, sentence).with_field("name")
 }
 
@@ -279,17 +291,17 @@ async fn before(
     app: &App,
     conn: &mut sqlx::AnyConnection,
     cluster: &ClusterId,
-) -> Result<Option<Account>> {
+) -> Result<Option<DbAccount>> {
     let kept = store::secrets::get(conn, app.store.sealer(), cluster.as_str(), BEFORE).await?;
     kept.and_then(|kept| serde_json::from_str(kept.reveal()).ok())
         .ok_or_else(|| Error::internal("the previous account is missing"))
 }
 
 async fn apply_as(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     mut topology: Topology,
     name: &str,
-    account: Option<Account>,
+    account: Option<DbAccount>,
 ) -> Result<()> {
     topology.accounts.set(name, account);
     apply(cx, &topology, name).await
@@ -297,27 +309,27 @@ async fn apply_as(
 
 /// The rules of each node limit a user before it exists, and until it is gone. Sessions are ended
 /// when it can no longer log in.
-async fn apply(cx: &Cx<App>, topology: &Topology, name: &str) -> Result<()> {
+async fn apply(cx: &StepContext<App>, topology: &Topology, name: &str) -> Result<()> {
     if topology.accounts.find(name).is_some_and(|account| !account.user.disabled) {
         enforce(cx, topology, name).await?;
     }
-    act(cx, ApplyUser { plan: topology.primary_plan()?, name: name.into() }).await?;
+    call_agent(cx, ApplyUser { plan: topology.primary_plan()?, name: name.into() }).await?;
     enforce(cx, topology, name).await?;
     // A pooler that does not take it now is shown with the cluster, and gets it later.
-    let _ = pooling::keep(&cx.world, topology).await;
+    let _ = pooling::keep(&cx.app, topology).await;
     Ok(())
 }
 
-async fn disconnect(cx: &Cx<App>, topology: &Topology, name: &str) -> Result<()> {
+async fn disconnect(cx: &StepContext<App>, topology: &Topology, name: &str) -> Result<()> {
     for node in topology.primary_first() {
-        act(cx, DisconnectUser { plan: topology.plan(node)?, name: name.into() }).await?;
+        call_agent(cx, DisconnectUser { plan: topology.plan(node)?, name: name.into() }).await?;
     }
     Ok(())
 }
 
-async fn enforce(cx: &Cx<App>, topology: &Topology, name: &str) -> Result<()> {
+async fn enforce(cx: &StepContext<App>, topology: &Topology, name: &str) -> Result<()> {
     for node in topology.primary_first() {
-        act(cx, EnforceUser { plan: topology.plan(node)?, name: name.into() }).await?;
+        call_agent(cx, EnforceUser { plan: topology.plan(node)?, name: name.into() }).await?;
     }
     Ok(())
 }

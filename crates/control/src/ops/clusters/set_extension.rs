@@ -1,14 +1,14 @@
 //! Create or remove a database extension. Some extensions must be loaded when the server starts;
 //! this setting waits for a restart.
 
-use crate::{App, app::act, ops::clusters::configure, state::clusters::topology};
+use crate::{App, app::call_agent, ops::clusters::configure, services::clusters::topology};
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
     ClusterId, Error, Result,
-    engine::{Extension, PRELOAD},
+    engine::{Extension, PRELOAD_SETTING},
     output,
 };
-use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
 use mainstay_rpc::verbs::{ListExtensions, ListExtensionsIn, SetExtension as Set, SetExtensionIn};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -40,13 +40,13 @@ steps! {
 pub struct SetExtension;
 
 impl Operation for SetExtension {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_extension";
-    const LOCK: Lock = Lock::Joining;
+    const LOCK: LockMode = LockMode::ExclusiveWithShared;
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Look => read_state(cx, s).await,
             Effect::TellNodes => tell_nodes(cx, s, None).await,
@@ -54,11 +54,17 @@ impl Operation for SetExtension {
         }
     }
 
-    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        Db::Record: Db,
+        _cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         record(tx, s).await
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             // The settings in the store are restored in the next step of the undo.
             UndoEffect::TellNodes => tell_nodes(cx, s, s.before.as_ref()).await,
@@ -69,7 +75,7 @@ impl Operation for SetExtension {
     async fn undo_db(
         &self,
         UndoDb::Record: UndoDb,
-        _cx: &Cx<App>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
@@ -92,15 +98,15 @@ impl Operation for SetExtension {
 pub async fn list(app: &App, plan: NodePlan, database: Option<&str>) -> Result<Vec<Extension>> {
     match database {
         Some(database) => {
-            app.agent.look(&ListExtensionsIn { plan, database: database.into() }).await
+            app.agent.call(&ListExtensionsIn { plan, database: database.into() }).await
         }
-        None => app.agent.look(&ListExtensions { plan }).await,
+        None => app.agent.call(&ListExtensions { plan }).await,
     }
 }
 
-async fn read_state(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let plan = topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
-    let all = list(&cx.world, plan, s.database.as_deref()).await?;
+async fn read_state(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let plan = topology::load(&cx.app, &s.cluster).await?.primary_plan()?;
+    let all = list(&cx.app, plan, s.database.as_deref()).await?;
     let missing = || Error::not_found("extension", &s.name);
     let found = all.iter().find(|e| e.name == s.name).ok_or_else(missing)?;
     (s.was, s.preload) = (found.created.is_some(), found.preload);
@@ -113,16 +119,16 @@ async fn record(tx: &mut Tx, s: &mut State) -> Result<()> {
         return Ok(());
     }
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    let now = cluster.settings.get(PRELOAD).cloned().unwrap_or_default();
+    let now = cluster.settings.get(PRELOAD_SETTING).cloned().unwrap_or_default();
     let mut loaded: BTreeSet<&str> = now.split(',').filter(|name| !name.is_empty()).collect();
     let changes = if s.wanted { loaded.insert(&s.name) } else { loaded.remove(s.name.as_str()) };
     if changes {
         s.before = Some(cluster.settings.clone());
         match loaded.is_empty() {
-            true => cluster.settings.remove(PRELOAD),
+            true => cluster.settings.remove(PRELOAD_SETTING),
             false => cluster
                 .settings
-                .insert(PRELOAD.into(), loaded.into_iter().collect::<Vec<_>>().join(",")),
+                .insert(PRELOAD_SETTING.into(), loaded.into_iter().collect::<Vec<_>>().join(",")),
         };
         store::clusters::update(tx, &cluster).await?;
     }
@@ -131,23 +137,25 @@ async fn record(tx: &mut Tx, s: &mut State) -> Result<()> {
 
 /// Sends the stored settings to all nodes, or `others`.
 async fn tell_nodes(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     s: &State,
     others: Option<&BTreeMap<String, String>>,
 ) -> Result<()> {
     if s.before.is_none() {
         return Ok(());
     }
-    let mut topology = topology::load(&cx.world, &s.cluster).await?;
+    let mut topology = topology::load(&cx.app, &s.cluster).await?;
     topology.cluster.settings = others.cloned().unwrap_or(topology.cluster.settings);
     configure::configure(cx, &topology).await.map(drop)
 }
 
-async fn set(cx: &Cx<App>, s: &State, wanted: bool) -> Result<()> {
-    let plan = topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
+async fn set(cx: &StepContext<App>, s: &State, wanted: bool) -> Result<()> {
+    let plan = topology::load(&cx.app, &s.cluster).await?.primary_plan()?;
     let name = s.name.clone();
     match s.database.clone() {
-        Some(database) => act(cx, SetExtensionIn { plan, database, name, wanted }).await.map(drop),
-        None => act(cx, Set { plan, name, wanted }).await.map(drop),
+        Some(database) => {
+            call_agent(cx, SetExtensionIn { plan, database, name, wanted }).await.map(drop)
+        }
+        None => call_agent(cx, Set { plan, name, wanted }).await.map(drop),
     }
 }

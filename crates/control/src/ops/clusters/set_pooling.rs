@@ -3,7 +3,7 @@
 use crate::{
     App,
     ops::clusters::addresses,
-    state::clusters::{
+    services::clusters::{
         pooling, routes,
         topology::{self, Topology},
     },
@@ -12,7 +12,7 @@ use mainstay_model::{
     ClusterId, Result, output,
     pooling::{PoolMode, Pooling},
 };
-use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -34,33 +34,44 @@ steps! {
 pub struct SetPooling;
 
 impl Operation for SetPooling {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_pooling";
-    const LOCK: Lock = Lock::Joining;
-    const GIVES_WAY: bool = true;
+    const LOCK: LockMode = LockMode::ExclusiveWithShared;
+    const PREEMPTIBLE: bool = true;
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::FindPorts => choose(cx, s).await,
-            Effect::Apply => pooling::keep(&cx.world, &lead(cx, &s.cluster, &s.after).await?).await,
+            Effect::Apply => pooling::keep(&cx.app, &lead(cx, &s.cluster, &s.after).await?).await,
         }
     }
 
-    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        Db::Record: Db,
+        _cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         record(tx, &s.cluster, &s.after).await
     }
 
     /// The task `pooling` brings the poolers in line.
-    async fn undo(&self, UndoEffect::Apply: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(
+        &self,
+        UndoEffect::Apply: UndoEffect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         lead(cx, &s.cluster, &s.before).await.map(drop)
     }
 
     async fn undo_db(
         &self,
         UndoDb::Record: UndoDb,
-        _cx: &Cx<App>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
@@ -68,12 +79,12 @@ impl Operation for SetPooling {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::OfCluster { cluster: s.cluster.clone() }
+        output::ClusterOutput { cluster: s.cluster.clone() }
     }
 }
 
-async fn choose(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let cluster = store::clusters::get(&mut *cx.world.store.read().await?, &s.cluster).await?;
+async fn choose(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let cluster = store::clusters::get(&mut *cx.app.store.read().await?, &s.cluster).await?;
     s.before = cluster.setup.pooling.clone();
     s.after = match (s.wanted, s.before.clone()) {
         (None, _) => None,
@@ -92,8 +103,12 @@ async fn record(tx: &mut Tx, cluster: &ClusterId, pooling: &Option<Pooling>) -> 
 }
 
 /// An agent ends the pooler of a route that has none.
-async fn lead(cx: &Cx<App>, cluster: &ClusterId, pooling: &Option<Pooling>) -> Result<Topology> {
-    let mut topology = topology::load(&cx.world, cluster).await?;
+async fn lead(
+    cx: &StepContext<App>,
+    cluster: &ClusterId,
+    pooling: &Option<Pooling>,
+) -> Result<Topology> {
+    let mut topology = topology::load(&cx.app, cluster).await?;
     topology.cluster.setup.pooling.clone_from(pooling);
-    routes::lead_as_wanted(cx, &topology).await.map(|()| topology)
+    routes::route_as_desired(cx, &topology).await.map(|()| topology)
 }

@@ -3,10 +3,10 @@
 
 use crate::{
     App,
-    state::clusters::{gateways, routes, topology},
+    services::clusters::{gateways, routes, topology},
 };
 use mainstay_model::{ClusterId, Result, output};
-use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -25,36 +25,52 @@ steps! {
 pub struct SetTls;
 
 impl Operation for SetTls {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_tls";
     /// Clients that were locked out by mistake do not wait until a backup has ended.
-    const LOCK: Lock = Lock::Joining;
-    const GIVES_WAY: bool = true;
+    const LOCK: LockMode = LockMode::ExclusiveWithShared;
+    const PREEMPTIBLE: bool = true;
 
-    async fn effect(&self, Effect::Apply: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(
+        &self,
+        Effect::Apply: Effect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         apply(cx, &s.cluster, s.require_tls).await?;
         if s.require_tls {
-            gateways::confirm_tls_required(&cx.world, &s.cluster).await
+            gateways::confirm_tls_required(&cx.app, &s.cluster).await
         } else {
             Ok(())
         }
     }
 
-    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        Db::Record: Db,
+        _cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         s.before = record(tx, &s.cluster, s.require_tls).await?;
         Ok(())
     }
 
-    async fn undo(&self, UndoEffect::Apply: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(
+        &self,
+        UndoEffect::Apply: UndoEffect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         apply(cx, &s.cluster, s.before).await
     }
 
     async fn undo_db(
         &self,
         UndoDb::Record: UndoDb,
-        _cx: &Cx<App>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
@@ -62,7 +78,7 @@ impl Operation for SetTls {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::OfCluster { cluster: s.cluster.clone() }
+        output::ClusterOutput { cluster: s.cluster.clone() }
     }
 }
 
@@ -74,8 +90,8 @@ async fn record(tx: &mut Tx, cluster: &ClusterId, require_tls: bool) -> Result<b
     Ok(before)
 }
 
-async fn apply(cx: &Cx<App>, cluster: &ClusterId, require_tls: bool) -> Result<()> {
-    let mut topology = topology::load(&cx.world, cluster).await?;
+async fn apply(cx: &StepContext<App>, cluster: &ClusterId, require_tls: bool) -> Result<()> {
+    let mut topology = topology::load(&cx.app, cluster).await?;
     topology.cluster.setup.require_tls = require_tls;
-    routes::lead_as_wanted(cx, &topology).await
+    routes::route_as_desired(cx, &topology).await
 }

@@ -7,7 +7,7 @@ pub mod start_empty;
 pub mod stop;
 
 use crate::ops::nodes::node_steps;
-use mainstay_model::{ClusterId, Result, cluster::Wanted};
+use mainstay_model::{ClusterId, Result, cluster::DesiredState};
 use mainstay_operations::Tx;
 use serde::{Deserialize, Serialize};
 
@@ -16,18 +16,22 @@ use serde::{Deserialize, Serialize};
 pub struct State {
     pub cluster: ClusterId,
     /// Whether the cluster was meant to run before this operation.
-    pub wanted_before: Option<Wanted>,
+    pub wanted_before: Option<DesiredState>,
 }
 
 impl State {
-    async fn set_wanted(&mut self, tx: &mut Tx, wanted: Wanted) -> Result<()> {
+    async fn set_wanted(&mut self, tx: &mut Tx, wanted: DesiredState) -> Result<()> {
         self.wanted_before = Some(node_steps::set_wanted(tx, &self.cluster, wanted).await?);
         Ok(())
     }
 
     async fn reset_wanted(&self, tx: &mut Tx) -> Result<()> {
-        node_steps::set_wanted(tx, &self.cluster, self.wanted_before.unwrap_or(Wanted::Running))
-            .await
-            .map(drop)
+        node_steps::set_wanted(
+            tx,
+            &self.cluster,
+            self.wanted_before.unwrap_or(DesiredState::Running),
+        )
+        .await
+        .map(drop)
     }
 }

@@ -6,26 +6,26 @@ pub mod minor;
 pub mod rehearse;
 pub mod undo;
 
-use crate::{App, ops::nodes::node_steps, state::backups::wal_archive};
+use crate::{App, ops::nodes::node_steps, services::backups::wal_catalogue};
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
     ClusterId, NodeId, Result, Time,
-    cluster::{Cluster, PreviousVersion, Release},
+    cluster::{Cluster, PreviousVersion, VersionConfig},
 };
-use mainstay_operations::{Cx, Tx};
+use mainstay_operations::{StepContext, Tx};
 use mainstay_store as store;
 
-pub fn release_of(cluster: &Cluster) -> Release {
-    Release { version: cluster.version.clone(), settings: cluster.settings.clone() }
+pub fn release_of(cluster: &Cluster) -> VersionConfig {
+    VersionConfig { version: cluster.version.clone(), settings: cluster.settings.clone() }
 }
 
 /// The node as it is with this version.
-fn plan_with(plan: NodePlan, release: &Release) -> NodePlan {
+fn plan_with(plan: NodePlan, release: &VersionConfig) -> NodePlan {
     NodePlan { version: release.version.clone(), settings: release.settings.clone(), ..plan }
 }
 
 /// Records the version that the cluster's nodes have from now on.
-async fn record(tx: &mut Tx, cluster: &ClusterId, release: &Release) -> Result<()> {
+async fn record(tx: &mut Tx, cluster: &ClusterId, release: &VersionConfig) -> Result<()> {
     let mut row = store::clusters::get(tx, cluster).await?;
     row.version.clone_from(&release.version);
     row.settings.clone_from(&release.settings);
@@ -33,8 +33,8 @@ async fn record(tx: &mut Tx, cluster: &ClusterId, release: &Release) -> Result<(
 }
 
 /// Data that an upgrade or its undo has put aside.
-struct Replaced<'a> {
-    release: &'a Release,
+struct PreUpgradeData<'a> {
+    release: &'a VersionConfig,
     node: &'a NodeId,
     label: String,
     /// When clients were paused. It has no later writes.
@@ -43,15 +43,15 @@ struct Replaced<'a> {
 
 /// Records what was replaced, so that it can be brought back, and ends the WAL archive of its data.
 async fn keep(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     tx: &mut Tx,
     cluster: &ClusterId,
-    replaced: Replaced<'_>,
+    replaced: PreUpgradeData<'_>,
 ) -> Result<()> {
-    let now = cx.world.now();
-    let Replaced { release: replaced, node, label, since } = replaced;
+    let now = cx.app.now();
+    let PreUpgradeData { release: replaced, node, label, since } = replaced;
     let since = since.unwrap_or(now);
-    let until = now.plus_days(cx.world.options.previous_days);
+    let until = now.plus_days(cx.app.options.replaced_data_days);
     let mut row = store::clusters::get(tx, cluster).await?;
     row.setup.previous_version = Some(PreviousVersion {
         release: replaced.clone(),
@@ -62,6 +62,6 @@ async fn keep(
     });
     let why = format!("the cluster changed from version {} to {}", replaced.version, row.version);
     store::clusters::update(tx, &row).await?;
-    wal_archive::end_line(tx, cluster, now, &why).await?;
+    wal_catalogue::end_chain(tx, cluster, now, &why).await?;
     node_steps::set_phase(tx, cluster, None).await
 }

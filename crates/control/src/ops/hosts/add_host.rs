@@ -2,20 +2,20 @@
 
 use crate::{
     App,
-    app::{act_on, report},
-    ops::hosts::machine::{self, Waiting},
+    app::{call_agent_on, report_progress},
+    ops::hosts::machine::{self, MachinePoller},
     plan,
-    state::hosts::{self, builds, firewalls, forget_host::forget, host_tokens, ssh, tunnels},
+    services::hosts::{self, builds, firewalls, forget_host::forget, host_tokens, ssh, tunnels},
 };
 use mainstay_drivers::{
     progress::Progress,
-    ssh::{Joining, Remote},
+    ssh::{JoinArguments, RemoteMachine},
 };
 use mainstay_model::{
     Error, ErrorCode, HostId, MachineId, OptionalExtension, Result, Secret, fleet::SshLogin,
     output, provider::Machine,
 };
-use mainstay_operations::{Cx, End, Lock, Operation, Tx, steps};
+use mainstay_operations::{LockMode, Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_rpc::verbs::{InstallBuild, InstallEtcd};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -49,7 +49,7 @@ impl State {
         self.machine().map(|machine| &machine.id)
     }
 
-    async fn connect(&self, app: &App) -> Result<Box<dyn Remote>> {
+    async fn connect(&self, app: &App) -> Result<Box<dyn RemoteMachine>> {
         ssh::connect(
             app,
             self.ssh.as_ref().ok_or_else(|| Error::internal("the machine has no login"))?,
@@ -74,14 +74,14 @@ steps! {
 pub struct AddHost;
 
 impl Operation for AddHost {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "add_host";
-    const LOCK: Lock = Lock::None;
+    const LOCK: LockMode = LockMode::None;
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let app = &*cx.world;
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+        let app = &*cx.app;
         let done = match step {
             Effect::FirstEtcd => install_etcd(cx, None).await,
             Effect::Firewall => firewalls::update(
@@ -115,33 +115,47 @@ impl Operation for AddHost {
         })
     }
 
-    async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        machine::record(&cx.world, tx, s.machine()?).await
+    async fn db(
+        &self,
+        Db::Record: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        machine::record(&cx.app, tx, s.machine()?).await
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             UndoEffect::Create => machine::destroy(cx, s.machine_id()?).await,
             UndoEffect::Join => leave(cx, s).await,
             // Either may be the first step. What they have installed stays, as it does not run.
-            UndoEffect::FirstEtcd => take_key_back(&cx.world, s).await,
+            UndoEffect::FirstEtcd => take_key_back(&cx.app, s).await,
             UndoEffect::Install if s.installs_etcd => Ok(()),
-            UndoEffect::Install => take_key_back(&cx.world, s).await,
+            UndoEffect::Install => take_key_back(&cx.app, s).await,
         }
     }
 
     async fn undo_db(
         &self,
         UndoDb::Record: UndoDb,
-        _: &Cx<App>,
+        _: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
         store::machines::delete(tx, s.machine_id()?).await
     }
 
-    async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        let Some(Machine { id, .. }) = s.machine.as_ref().filter(|_| end == End::Succeeded) else {
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        _: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        let Some(Machine { id, .. }) =
+            s.machine.as_ref().filter(|_| end == OperationOutcome::Succeeded)
+        else {
             return Ok(());
         };
         if let Some(machine) = store::machines::get(tx, id).await.optional()? {
@@ -151,7 +165,7 @@ impl Operation for AddHost {
         store::secrets::delete_owner(tx, id.as_str()).await
     }
 
-    fn needs(&self, step: Steps, s: &State) -> bool {
+    fn needs_step(&self, step: Steps, s: &State) -> bool {
         match step {
             Steps::FirstEtcd | Steps::Etcd => s.installs_etcd,
             Steps::Record | Steps::Firewall | Steps::Create | Steps::Boot | Steps::HostKey => {
@@ -162,35 +176,37 @@ impl Operation for AddHost {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::OfHost { host: s.host.clone() }
+        output::HostOutput { host: s.host.clone() }
     }
 }
 
-async fn check_and_install(cx: &Cx<App>, s: &State) -> Result<()> {
-    let remote = s.connect(&cx.world).await?;
+async fn check_and_install(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let remote = s.connect(&cx.app).await?;
     if s.installs_etcd {
-        check_etcd(&cx.world, &*remote).await.map_err(|e| e.context(&s.name))?;
+        check_etcd(&cx.app, &*remote).await.map_err(|e| e.context(&s.name))?;
     }
     install(cx, &*remote, &s.name).await
 }
 
-pub(crate) async fn check_etcd(app: &App, remote: &dyn Remote) -> Result<()> {
+pub(crate) async fn check_etcd(app: &App, remote: &dyn RemoteMachine) -> Result<()> {
     let has_build =
         builds::known(app).await?.iter().any(|build| build.installed && build.name == "etcd");
-    plan::hosts::machines::check_etcd(&remote.etcd().await?, has_build)
+    plan::hosts::machines::check_etcd(&remote.inspect_etcd().await?, has_build)
 }
 
 /// The build of the first host if it has one, so that all members have one version, and else the
 /// machine's package.
-async fn install_etcd(cx: &Cx<App>, host: Option<&HostId>) -> Result<()> {
-    let build = builds::known(&cx.world)
+async fn install_etcd(cx: &StepContext<App>, host: Option<&HostId>) -> Result<()> {
+    let build = builds::known(&cx.app)
         .await?
         .into_iter()
         .find(|build| build.installed && build.name == "etcd");
     let installed = match (build, host) {
         (Some(_), None) => return Ok(()),
-        (Some(build), Some(_)) => act_on(cx, host, InstallBuild { id: build.id }).await.map(drop),
-        (None, _) => act_on(cx, host, InstallEtcd {}).await.map(drop),
+        (Some(build), Some(_)) => {
+            call_agent_on(cx, host, InstallBuild { id: build.id }).await.map(drop)
+        }
+        (None, _) => call_agent_on(cx, host, InstallEtcd {}).await.map(drop),
     };
     let place = if host.is_some() { "new" } else { "first" };
     let hint = "download it from etcd.io and run `mainstay engine install --from FILE`, or do without it with --no-etcd";
@@ -200,25 +216,31 @@ async fn install_etcd(cx: &Cx<App>, host: Option<&HostId>) -> Result<()> {
     })
 }
 
-pub(crate) async fn install(cx: &Cx<App>, remote: &dyn Remote, name: &str) -> Result<()> {
-    plan::hosts::machines::check(&remote.facts().await?, plan::hosts::machines::ARCH)
+pub(crate) async fn install(
+    cx: &StepContext<App>,
+    remote: &dyn RemoteMachine,
+    name: &str,
+) -> Result<()> {
+    plan::hosts::machines::check(&remote.inspect().await?, plan::hosts::machines::ARCH)
         .map_err(|e| e.context(name))?;
     let progress = Progress::default();
-    progress.say(&format!("copying Mainstay to {name}"));
+    progress.start_phase(&format!("copying Mainstay to {name}"));
     let tell = async {
         loop {
-            report(cx, &progress.look());
+            report_progress(cx, &progress.sample());
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
     };
     tokio::select! { installed = remote.install(&progress) => installed, never = tell => never }
 }
 
-async fn join(cx: &Cx<App>, s: &State) -> Result<()> {
-    let app = &*cx.world;
+async fn join(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let app = &*cx.app;
     update_firewalls(app).await?;
     let remote = s.connect(app).await?;
-    if app.agent.known(&s.host).is_none() || remote.facts().await?.host.as_ref() != Some(&s.host) {
+    if app.agent.joined_host(&s.host).is_none()
+        || remote.inspect().await?.host.as_ref() != Some(&s.host)
+    {
         let invited = host_tokens::issue(
             app,
             &cx.requested_by,
@@ -229,7 +251,7 @@ async fn join(cx: &Cx<App>, s: &State) -> Result<()> {
         .await?;
         let token = Secret::new(invited.token.reveal());
         remote
-            .join(&Joining {
+            .join(&JoinArguments {
                 server: invited.address,
                 token,
                 name: s.name.clone(),
@@ -247,13 +269,13 @@ async fn join(cx: &Cx<App>, s: &State) -> Result<()> {
         .map_or(Ok(()), |trouble| Err(trouble.error))
 }
 
-async fn leave(cx: &Cx<App>, s: &State) -> Result<()> {
-    remove_host(&cx.world, &s.host).await?;
+async fn leave(cx: &StepContext<App>, s: &State) -> Result<()> {
+    remove_host(&cx.app, &s.host).await?;
     if s.machine.is_none()
-        && let Err(e) = async { s.connect(&cx.world).await?.leave(&s.host).await }.await
+        && let Err(e) = async { s.connect(&cx.app).await?.leave(&s.host).await }.await
     {
         tracing::warn!(
-            inside = e.inside,
+            inside = e.internal_detail,
             "Mainstay may still run on {}, which is no host: {e}",
             s.name
         );
@@ -286,22 +308,22 @@ async fn update_firewalls(app: &App) -> Result<()> {
 }
 
 pub(crate) async fn wait_until_ready(
-    cx: &Cx<App>,
-    remote: &dyn Remote,
+    cx: &StepContext<App>,
+    remote: &dyn RemoteMachine,
     host: &HostId,
 ) -> Result<()> {
-    let app = &*cx.world;
-    let waiting = Waiting::new(cx, 1);
+    let app = &*cx.app;
+    let waiting = MachinePoller::new(cx, 1);
     let known = || {
         app.agent
-            .known(host)
+            .joined_host(host)
             .ok_or_else(|| Error::conflict(ErrorCode::HostRemoved, "the host was removed"))
     };
     loop {
         let mut before = known()?;
-        before.seen.description = None;
-        hosts::look(app, &before).await;
-        let Some(why) = known()?.seen.silent else { return Ok(()) };
+        before.last_seen.description = None;
+        hosts::check_health(app, &before).await;
+        let Some(why) = known()?.last_seen.health_error else { return Ok(()) };
         let name = &before.host.name;
         let address = before.host.address.map(|address| address.to_string()).unwrap_or_default();
         let why = format!(
@@ -316,7 +338,7 @@ pub(crate) async fn wait_until_ready(
         {
             return Err(e.with_hint(format!(
                 "its log says: {}",
-                remote.log().await.unwrap_or_else(|e| e.message)
+                remote.last_log_message().await.unwrap_or_else(|e| e.message)
             )));
         }
     }

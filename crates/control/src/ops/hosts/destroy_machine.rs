@@ -2,7 +2,7 @@
 
 use crate::{App, ops::hosts::machine};
 use mainstay_model::{MachineId, Result};
-use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -18,17 +18,28 @@ steps! {
 pub struct DestroyMachine;
 
 impl Operation for DestroyMachine {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "destroy_machine";
-    const LOCK: Lock = Lock::None;
+    const LOCK: LockMode = LockMode::None;
 
-    async fn effect(&self, Effect::Destroy: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(
+        &self,
+        Effect::Destroy: Effect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         machine::destroy(cx, &s.machine).await
     }
 
-    async fn db(&self, Db::Forget: Db, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        Db::Forget: Db,
+        _: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         mainstay_store::machines::delete(tx, &s.machine).await
     }
 }

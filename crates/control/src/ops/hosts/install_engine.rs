@@ -1,8 +1,8 @@
 //! Install builds of engines: on the first host, which downloads them, and then on other hosts.
 
-use crate::{App, app::act_on, state::hosts::found_builds};
+use crate::{App, app::call_agent_on, services::hosts::found_builds};
 use mainstay_model::{HostId, Result, output};
-use mainstay_operations::{Cx, Lock, Operation, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, steps};
 use mainstay_rpc::verbs::InstallBuild;
 use serde::{Deserialize, Serialize};
 
@@ -25,20 +25,20 @@ steps! {
 pub struct InstallEngine;
 
 impl Operation for InstallEngine {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "install_engine";
-    const LOCK: Lock = Lock::None;
+    const LOCK: LockMode = LockMode::None;
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Install => {
                 let installed = install(cx, None, &s.builds).await;
-                cx.world.forget_description();
+                cx.app.invalidate_description();
                 s.repaired += installed?;
                 // A task repeats this, but `recover` ends before its next turn.
-                if let Err(e) = found_builds::share(&cx.world).await {
+                if let Err(e) = found_builds::share(&cx.app).await {
                     tracing::warn!("the list of builds could not be stored yet: {e}");
                 }
                 Ok(())
@@ -54,7 +54,7 @@ impl Operation for InstallEngine {
         }
     }
 
-    fn needs(&self, step: Steps, s: &State) -> bool {
+    fn needs_step(&self, step: Steps, s: &State) -> bool {
         step != Steps::Copy || !s.hosts.is_empty()
     }
 
@@ -63,10 +63,10 @@ impl Operation for InstallEngine {
     }
 }
 
-async fn install(cx: &Cx<App>, host: Option<&HostId>, builds: &[String]) -> Result<u64> {
+async fn install(cx: &StepContext<App>, host: Option<&HostId>, builds: &[String]) -> Result<u64> {
     let mut repaired = 0;
     for id in builds {
-        repaired += act_on(cx, host, InstallBuild { id: id.clone() }).await?;
+        repaired += call_agent_on(cx, host, InstallBuild { id: id.clone() }).await?;
     }
     Ok(repaired)
 }

@@ -4,14 +4,14 @@
 use crate::{
     App,
     plan::hosts::machines::{SSH_PORT, USER, cloud_config},
-    state::hosts::{firewalls, providers, ssh},
+    services::hosts::{firewalls, providers, ssh},
 };
 use mainstay_drivers::provider::{AcceptedOrder, FoundMachine, NewMachine, Provider};
 use mainstay_model::{
-    Error, ErrorCode, Kind, MachineId, OptionalExtension, Result, Secret, fleet::SshLogin,
+    Error, ErrorCode, ErrorKind, MachineId, OptionalExtension, Result, Secret, fleet::SshLogin,
     provider::Machine,
 };
-use mainstay_operations::{Cx, Tx};
+use mainstay_operations::{StepContext, Tx};
 use mainstay_store as store;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -23,15 +23,19 @@ const HOST_KEY: &str = "host_key";
 const MAX_REQUESTS: usize = 3;
 
 /// Paces the questions about something that takes a while.
-pub(crate) struct Waiting<'a> {
-    cx: &'a Cx<App>,
+pub(crate) struct MachinePoller<'a> {
+    cx: &'a StepContext<App>,
     since: Instant,
     limit: Duration,
 }
 
-impl<'a> Waiting<'a> {
-    pub(crate) fn new(cx: &'a Cx<App>, timeouts: u32) -> Self {
-        Waiting { cx, since: Instant::now(), limit: cx.world.options.machine_timeout * timeouts }
+impl<'a> MachinePoller<'a> {
+    pub(crate) fn new(cx: &'a StepContext<App>, timeouts: u32) -> Self {
+        MachinePoller {
+            cx,
+            since: Instant::now(),
+            limit: cx.app.options.machine_timeout * timeouts,
+        }
     }
 
     /// Returns `otherwise` once the time is over.
@@ -44,7 +48,7 @@ impl<'a> Waiting<'a> {
         }
         self.cx.progress(None, sentence);
         tokio::select! {
-            () = tokio::time::sleep(self.cx.world.options.machine_timeout / 100) => Ok(()),
+            () = tokio::time::sleep(self.cx.app.options.machine_timeout / 100) => Ok(()),
             () = self.cx.cancelled() => Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
         }
     }
@@ -52,7 +56,7 @@ impl<'a> Waiting<'a> {
 
 /// An error unless the provider may have so many more.
 pub(crate) fn check_limit(
-    account: &mainstay_model::provider::Account,
+    account: &mainstay_model::provider::ProviderAccount,
     all: &[Machine],
     more: usize,
 ) -> Result<()> {
@@ -81,8 +85,14 @@ pub(crate) async fn record(app: &App, tx: &mut Tx, machine: &Machine) -> Result<
         ));
     }
     for kind in [BOOT_KEY, HOST_KEY] {
-        store::secrets::put(tx, app.store.sealer(), machine.id.as_str(), kind, &app.ssh.new_key()?)
-            .await?;
+        store::secrets::put(
+            tx,
+            app.store.sealer(),
+            machine.id.as_str(),
+            kind,
+            &app.ssh.generate_key()?,
+        )
+        .await?;
     }
     store::machines::put(tx, machine).await
 }
@@ -116,9 +126,13 @@ fn may_appear(app: &App, machine: &Machine) -> bool {
 
 /// The row once it is known whether the provider has made a machine for it. `remote_id` is `None`
 /// if it has not.
-async fn settled(cx: &Cx<App>, provider: &dyn Provider, id: &MachineId) -> Result<Machine> {
-    let app = &*cx.world;
-    let waiting = Waiting::new(cx, 2);
+async fn settled(
+    cx: &StepContext<App>,
+    provider: &dyn Provider,
+    id: &MachineId,
+) -> Result<Machine> {
+    let app = &*cx.app;
+    let waiting = MachinePoller::new(cx, 2);
     loop {
         let machine = row(app, id).await?;
         if machine.remote_id.is_some() || machine.requested_at.is_none() {
@@ -126,7 +140,7 @@ async fn settled(cx: &Cx<App>, provider: &dyn Provider, id: &MachineId) -> Resul
         }
         // Before the question, as only an answer after that time says that there is none.
         let may_appear = may_appear(app, &machine);
-        let why = match provider.find(Some(&machine.region)).await {
+        let why = match provider.list_machines(Some(&machine.region)).await {
             Ok(all) => match all.into_iter().find(|found| found.machine.as_ref() == Some(id)) {
                 Some(found) => {
                     return change(app, id, |machine| machine.remote_id = Some(found.remote_id))
@@ -150,8 +164,8 @@ async fn settled(cx: &Cx<App>, provider: &dyn Provider, id: &MachineId) -> Resul
     }
 }
 
-pub(crate) async fn create(cx: &Cx<App>, id: &MachineId) -> Result<()> {
-    let app = &*cx.world;
+pub(crate) async fn create(cx: &StepContext<App>, id: &MachineId) -> Result<()> {
+    let app = &*cx.app;
     let Machine { provider: account, name, region, plan, placement, .. } = row(app, id).await?;
     let provider = providers::open(app, &account).await?;
     let boot_key = key(app, id, BOOT_KEY).await?;
@@ -160,7 +174,7 @@ pub(crate) async fn create(cx: &Cx<App>, id: &MachineId) -> Result<()> {
     let firewall = firewalls::update(app, &account, &region, firewalls::Send::IfNeeded).await?;
     let user_data = cloud_config(&logins, &boot_key, &app.ssh.public_key(&boot_key)?);
     // Not Mainstay's own key, which `host remove` could not take from root.
-    let root_key = app.ssh.public_key(&app.ssh.new_key()?)?.line;
+    let root_key = app.ssh.public_key(&app.ssh.generate_key()?)?.line;
     let new =
         NewMachine { id: id.clone(), name, region, plan, firewall, user_data, placement, root_key };
     let mut unanswered = vec![];
@@ -176,7 +190,7 @@ pub(crate) async fn create(cx: &Cx<App>, id: &MachineId) -> Result<()> {
                 })
                 .await?;
             }
-            Err(e) if e.is_transient() && e.kind != Kind::TooMany => unanswered.push(e),
+            Err(e) if e.is_transient() && e.kind != ErrorKind::TooMany => unanswered.push(e),
             Err(refused) => {
                 return change(app, id, |machine| machine.requested_at = None)
                     .await
@@ -200,7 +214,7 @@ async fn wait_for_actions(
     app: &App,
     provider: &dyn Provider,
     machine: &Machine,
-    waiting: &Waiting<'_>,
+    waiting: &MachinePoller<'_>,
 ) -> Result<()> {
     loop {
         let why = match provider.has_started(&machine.actions).await {
@@ -219,18 +233,20 @@ async fn wait_for_actions(
 
 /// Returns when commands run on it. Until then, its address may be that of another machine, and its
 /// user may be missing.
-pub(crate) async fn boot(cx: &Cx<App>, id: &MachineId) -> Result<()> {
-    let app = &*cx.world;
-    let waiting = Waiting::new(cx, 2);
+pub(crate) async fn boot(cx: &StepContext<App>, id: &MachineId) -> Result<()> {
+    let app = &*cx.app;
+    let waiting = MachinePoller::new(cx, 2);
     let mut machine = row(app, id).await?;
     let provider = providers::open(app, &machine.provider).await?;
     let sentence = format!("waiting for machine {} to boot", machine.name);
     wait_for_actions(app, &*provider, &machine, &waiting).await?;
     while machine.address.is_none() {
-        match provider.get(&machine.region, machine.remote_id.as_deref().unwrap_or_default()).await
+        match provider
+            .get_machine(&machine.region, machine.remote_id.as_deref().unwrap_or_default())
+            .await
         {
             Ok(Some(FoundMachine { address: Some(address), .. })) => {
-                let address = mainstay_model::fleet::reachable("address", address)?;
+                let address = mainstay_model::fleet::check_reachable("address", address)?;
                 machine = change(app, id, |machine| machine.address = Some(address)).await?;
             }
             Ok(_) => {
@@ -246,16 +262,16 @@ pub(crate) async fn boot(cx: &Cx<App>, id: &MachineId) -> Result<()> {
         }
     }
     let login = login(app, &machine, BOOT_KEY).await?;
-    while let Err(e) = async { ssh::connect(app, &login).await?.facts().await }.await {
+    while let Err(e) = async { ssh::connect(app, &login).await?.inspect().await }.await {
         waiting.pause(&sentence, e).await?;
     }
     Ok(())
 }
 
 /// Returns the login with the new key.
-pub(crate) async fn replace_host_key(cx: &Cx<App>, id: &MachineId) -> Result<SshLogin> {
-    let app = &*cx.world;
-    let waiting = Waiting::new(cx, 1);
+pub(crate) async fn replace_host_key(cx: &StepContext<App>, id: &MachineId) -> Result<SshLogin> {
+    let app = &*cx.app;
+    let waiting = MachinePoller::new(cx, 1);
     let machine = row(app, id).await?;
     let old = login(app, &machine, BOOT_KEY).await?;
     let new = login(app, &machine, HOST_KEY).await?;
@@ -285,8 +301,8 @@ pub(crate) fn check_labels(machine: &Machine, found: &FoundMachine) -> Result<()
 }
 
 /// Returns when the provider says that it is gone, or never was. The row stays.
-pub(crate) async fn destroy(cx: &Cx<App>, id: &MachineId) -> Result<()> {
-    let app = &*cx.world;
+pub(crate) async fn destroy(cx: &StepContext<App>, id: &MachineId) -> Result<()> {
+    let app = &*cx.app;
     let Some(Machine { provider, host, name, .. }) = row(app, id).await.optional()? else {
         return Ok(());
     };
@@ -298,13 +314,13 @@ pub(crate) async fn destroy(cx: &Cx<App>, id: &MachineId) -> Result<()> {
     }
     let provider = providers::open(app, &provider).await?;
     let machine = settled(cx, &*provider, id).await?;
-    let waiting = Waiting::new(cx, 2);
+    let waiting = MachinePoller::new(cx, 2);
     let mut was_seen = false;
     let mut asked_at = None::<Instant>;
     while let Some(remote_id) = &machine.remote_id {
         let may_appear = !was_seen && may_appear(app, &machine);
         let attempt = async {
-            let Some(found) = provider.get(&machine.region, remote_id).await? else {
+            let Some(found) = provider.get_machine(&machine.region, remote_id).await? else {
                 return Ok(!may_appear);
             };
             was_seen = true;
@@ -336,7 +352,7 @@ pub(crate) async fn destroy(cx: &Cx<App>, id: &MachineId) -> Result<()> {
         // They cost nothing, and the next machine that is destroyed takes them along.
         if let Err(e) = provider.clean_up().await {
             tracing::warn!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "an unused SSH key or placement group of Mainstay may be left at the provider: {e}"
             );
         }

@@ -14,12 +14,13 @@ use crate::{
         nodes::add_node::AddNode,
         submit,
     },
-    state::hosts::providers,
+    services::hosts::providers,
 };
 use futures::future::join_all;
 use mainstay_model::{ErrorCode, NodeId, Result, node::Node};
 use mainstay_operations::{
-    Chain, Cx, DbOf, EffectOf, End, Operation, Tx, UndoDbOf, UndoEffectOf, steps,
+    ChainedSteps, DbStep, EffectStep, Operation, OperationOutcome, StepContext, Tx, UndoDbStep,
+    UndoEffectStep, steps,
 };
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -40,33 +41,33 @@ steps! {
 
 pub struct OnMachines<O>(pub O);
 
-pub trait Placed: Operation<World = App> {
+pub trait PlacesNodes: Operation<AppState = App> {
     const KIND_ON_MACHINES: &'static str;
 }
 
-impl Placed for CreateCluster {
+impl PlacesNodes for CreateCluster {
     const KIND_ON_MACHINES: &'static str = "create_cluster_on_machines";
 }
 
-impl Placed for AddNode {
+impl PlacesNodes for AddNode {
     const KIND_ON_MACHINES: &'static str = "add_node_on_machine";
 }
 
-impl<O: Placed> Operation for OnMachines<O> {
-    type World = App;
+impl<O: PlacesNodes> Operation for OnMachines<O> {
+    type AppState = App;
     type State = State<O::State>;
-    type Steps = Chain<Steps, O::Steps>;
+    type Steps = ChainedSteps<Steps, O::Steps>;
     const KIND: &'static str = O::KIND_ON_MACHINES;
     const VERSION: i64 = O::VERSION;
 
     async fn effect(
         &self,
-        step: Chain<Effect, EffectOf<O>>,
-        cx: &Cx<App>,
+        step: ChainedSteps<Effect, EffectStep<O>>,
+        cx: &StepContext<App>,
         s: &mut Self::State,
     ) -> Result<()> {
         match step {
-            Chain::Own(Effect::Machines) => {
+            ChainedSteps::Own(Effect::Machines) => {
                 let added = join_all(
                     s.hosts
                         .iter()
@@ -75,7 +76,7 @@ impl<O: Placed> Operation for OnMachines<O> {
                 .await;
                 added.into_iter().try_for_each(|added| added.map(drop))
             }
-            Chain::Then(step) => {
+            ChainedSteps::Then(step) => {
                 let names =
                     s.hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>().join(", ");
                 let hint = format!(
@@ -88,16 +89,16 @@ impl<O: Placed> Operation for OnMachines<O> {
 
     async fn db(
         &self,
-        step: Chain<Db, DbOf<O>>,
-        cx: &Cx<App>,
+        step: ChainedSteps<Db, DbStep<O>>,
+        cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut Self::State,
     ) -> Result<()> {
         match step {
-            Chain::Own(Db::Place) => {
+            ChainedSteps::Own(Db::Place) => {
                 for (node, host) in s.nodes.iter().zip(&s.hosts) {
                     let node = Node {
-                        host: store::hosts::get(tx, &host.host).await?.key(),
+                        host: store::hosts::get(tx, &host.host).await?.id_unless_first(),
                         ..store::nodes::get(tx, node).await?
                     };
                     store::nodes::update(tx, &node).await?;
@@ -105,42 +106,42 @@ impl<O: Placed> Operation for OnMachines<O> {
                 s.is_placed = true;
                 Ok(())
             }
-            Chain::Then(step) => self.0.db(step, cx, tx, &mut s.then).await,
+            ChainedSteps::Then(step) => self.0.db(step, cx, tx, &mut s.then).await,
         }
     }
 
     async fn undo(
         &self,
-        step: Chain<UndoEffect, UndoEffectOf<O>>,
-        cx: &Cx<App>,
+        step: ChainedSteps<UndoEffect, UndoEffectStep<O>>,
+        cx: &StepContext<App>,
         s: &mut Self::State,
     ) -> Result<()> {
         match step {
-            Chain::Own(UndoEffect::Machines) => {
+            ChainedSteps::Own(UndoEffect::Machines) => {
                 join_all(s.hosts.iter().filter(|_| !s.is_placed).map(|host| give_back(cx, host)))
                     .await
                     .into_iter()
                     .collect()
             }
-            Chain::Then(step) => self.0.undo(step, cx, &mut s.then).await,
+            ChainedSteps::Then(step) => self.0.undo(step, cx, &mut s.then).await,
         }
     }
 
     async fn undo_db(
         &self,
-        step: Chain<UndoDb, UndoDbOf<O>>,
-        cx: &Cx<App>,
+        step: ChainedSteps<UndoDb, UndoDbStep<O>>,
+        cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut Self::State,
     ) -> Result<()> {
-        let Chain::Then(step) = step;
+        let ChainedSteps::Then(step) = step;
         self.0.undo_db(step, cx, tx, &mut s.then).await
     }
 
     async fn finished(
         &self,
-        end: End<'_>,
-        cx: &Cx<App>,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut Self::State,
     ) -> Result<()> {
@@ -152,15 +153,15 @@ impl<O: Placed> Operation for OnMachines<O> {
     }
 }
 
-async fn give_back(cx: &Cx<App>, host: &add_host::State) -> Result<()> {
-    let Some(machine) = providers::machine_of(&cx.world, &host.host).await? else { return Ok(()) };
-    match add_host::remove_host(&cx.world, &host.host).await {
+async fn give_back(cx: &StepContext<App>, host: &add_host::State) -> Result<()> {
+    let Some(machine) = providers::machine_of(&cx.app, &host.host).await? else { return Ok(()) };
+    match add_host::remove_host(&cx.app, &host.host).await {
         // Another cluster has a node there now.
         Err(e) if e.code == ErrorCode::HostInUse => return Ok(()),
         removed => removed?,
     }
     machine::destroy(cx, &machine.id).await?;
-    let mut tx = cx.world.store.begin_write().await?;
+    let mut tx = cx.app.store.begin_write().await?;
     store::machines::delete(&mut tx, &machine.id).await?;
     store::commit(tx).await
 }

@@ -1,9 +1,9 @@
 //! Remove a build of an engine from hosts. The first host comes last, as the others could get the
 //! build back from it.
 
-use crate::{App, app::act_on};
+use crate::{App, app::call_agent_on};
 use mainstay_model::{HostId, Result, output};
-use mainstay_operations::{Cx, Lock, Operation, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, steps};
 use mainstay_rpc::verbs::RemoveBuild;
 use serde::{Deserialize, Serialize};
 
@@ -21,19 +21,26 @@ steps! {
 pub struct RemoveEngine;
 
 impl Operation for RemoveEngine {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "remove_engine";
-    const LOCK: Lock = Lock::None;
+    const LOCK: LockMode = LockMode::None;
 
-    async fn effect(&self, Effect::Remove: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(
+        &self,
+        Effect::Remove: Effect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         let verb = || RemoveBuild { id: s.build.clone() };
         for (host, name) in &s.hosts {
-            act_on(cx, Some(host), verb()).await.map_err(|e| e.context(format!("host {name}")))?;
+            call_agent_on(cx, Some(host), verb())
+                .await
+                .map_err(|e| e.context(format!("host {name}")))?;
         }
-        act_on(cx, None, verb()).await?;
-        cx.world.forget_description();
+        call_agent_on(cx, None, verb()).await?;
+        cx.app.invalidate_description();
         Ok(())
     }
 

@@ -3,15 +3,15 @@
 
 use crate::{
     App,
-    app::act_on,
+    app::call_agent_on,
     plan,
-    state::hosts::{self, builds, found_builds},
+    services::hosts::{self, builds, found_builds},
 };
 use mainstay_model::{Error, ErrorCode, Result, build_search::BuildSearch, output};
-use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
 use mainstay_rpc::{
     Verb,
-    verbs::{RemoveBuild, SearchBuilds, since},
+    verbs::{RemoveBuild, SearchBuilds, min_protocol},
 };
 use serde::{Deserialize, Serialize};
 
@@ -34,33 +34,42 @@ steps! {
 pub struct UpdateEngines;
 
 impl Operation for UpdateEngines {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "update_engines";
-    const LOCK: Lock = Lock::None;
+    const LOCK: LockMode = LockMode::None;
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Search => {
-                s.searches =
-                    act_on(cx, None, SearchBuilds { ids: s.builds.clone(), checks_packages: true })
-                        .await?
+                s.searches = call_agent_on(
+                    cx,
+                    None,
+                    SearchBuilds { ids: s.builds.clone(), checks_packages: true },
+                )
+                .await?
             }
             Effect::RemoveOld => s.removed = remove_old(cx).await?,
             Effect::Offer => {
-                found_builds::share(&cx.world).await?;
-                cx.world.forget_description();
+                found_builds::share(&cx.app).await?;
+                cx.app.invalidate_description();
                 refuse_failed(&s.searches)?;
             }
         }
         Ok(())
     }
 
-    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        Db::Record: Db,
+        _cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         found_builds::change(
             tx,
-            s.searches.iter().filter_map(BuildSearch::found).cloned().collect(),
+            s.searches.iter().filter_map(BuildSearch::newer_build).cloned().collect(),
             &s.removed,
         )
         .await
@@ -71,10 +80,10 @@ impl Operation for UpdateEngines {
             builds: s
                 .searches
                 .iter()
-                .filter_map(BuildSearch::found)
+                .filter_map(BuildSearch::newer_build)
                 .map(|build| build.id.clone())
                 .collect(),
-            summary: s.searches.iter().map(BuildSearch::sentence).collect(),
+            summary: s.searches.iter().map(BuildSearch::describe).collect(),
             removed: s.removed.clone(),
         }
     }
@@ -85,18 +94,18 @@ fn refuse_failed(searches: &[BuildSearch]) -> Result<()> {
         return Ok(());
     }
     let failed = searches.iter().filter(|search| search.is_failed());
-    let found = searches.iter().filter(|search| search.found().is_some());
-    let sentences: Vec<String> = failed.chain(found).map(BuildSearch::sentence).collect();
+    let found = searches.iter().filter(|search| search.newer_build().is_some());
+    let sentences: Vec<String> = failed.chain(found).map(BuildSearch::describe).collect();
     Err(Error::failed(ErrorCode::BuildNotUpdated, sentences.join(". ")))
 }
 
-async fn remove_old(cx: &Cx<App>) -> Result<Vec<String>> {
-    let found = found_builds::all(&cx.world).await?;
+async fn remove_old(cx: &StepContext<App>) -> Result<Vec<String>> {
+    let found = found_builds::all(&cx.app).await?;
     let ids: Vec<&str> = found.iter().map(|build| build.id.as_str()).collect();
-    let known = builds::known(&cx.world).await?;
+    let known = builds::known(&cx.app).await?;
     let mut removed = vec![];
     for id in plan::hosts::build_updates::outdated(&known, &ids) {
-        if builds::users(&cx.world, id).await?.is_empty() {
+        if builds::users(&cx.app, id).await?.is_empty() {
             match remove_everywhere(cx, id).await {
                 Ok(()) => removed.push(id.to_string()),
                 Err(e) if e.code == ErrorCode::Cancelled => return Err(e),
@@ -108,13 +117,16 @@ async fn remove_old(cx: &Cx<App>) -> Result<Vec<String>> {
 }
 
 /// The first host comes last, as the others get their builds from it.
-async fn remove_everywhere(cx: &Cx<App>, id: &str) -> Result<()> {
-    let mut all = hosts::all(&cx.world).await?;
+async fn remove_everywhere(cx: &StepContext<App>, id: &str) -> Result<()> {
+    let mut all = hosts::all(&cx.app).await?;
     all.retain(|host| {
-        cx.world.agent.require(host.key().as_ref(), since(RemoveBuild::NAME)).is_ok()
+        cx.app
+            .agent
+            .require_protocol(host.id_unless_first().as_ref(), min_protocol(RemoveBuild::NAME))
+            .is_ok()
     });
     for host in all.into_iter().rev() {
-        act_on(cx, host.key().as_ref(), RemoveBuild { id: id.into() }).await?;
+        call_agent_on(cx, host.id_unless_first().as_ref(), RemoveBuild { id: id.into() }).await?;
     }
     Ok(())
 }

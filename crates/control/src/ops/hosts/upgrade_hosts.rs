@@ -4,11 +4,11 @@
 use crate::{
     App,
     ops::hosts::add_host::{install, wait_until_ready},
-    state::hosts::ssh,
+    services::hosts::ssh,
 };
-use mainstay_drivers::ssh::{MachineFacts, Remote};
+use mainstay_drivers::ssh::{MachineInspection, RemoteMachine};
 use mainstay_model::{Error, ErrorCode, HostId, Result, fleet::Host};
-use mainstay_operations::{Cx, Lock, Operation, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -24,15 +24,20 @@ steps! {
 pub struct UpgradeHosts;
 
 impl Operation for UpgradeHosts {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "upgrade_hosts";
-    const LOCK: Lock = Lock::Exclusive;
+    const LOCK: LockMode = LockMode::Exclusive;
 
-    async fn effect(&self, Effect::Upgrade: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(
+        &self,
+        Effect::Upgrade: Effect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         for id in &s.hosts {
-            let host = store::hosts::get(&mut *cx.world.store.read().await?, id).await?;
+            let host = store::hosts::get(&mut *cx.app.store.read().await?, id).await?;
             upgrade(cx, &host).await.map_err(|e| {
                 e.context(format!("host {} and those after it were not upgraded", host.name))
             })?;
@@ -42,7 +47,10 @@ impl Operation for UpgradeHosts {
 }
 
 /// An error unless the machine there is this host.
-pub(crate) async fn connect(app: &App, host: &Host) -> Result<(Box<dyn Remote>, MachineFacts)> {
+pub(crate) async fn connect(
+    app: &App,
+    host: &Host,
+) -> Result<(Box<dyn RemoteMachine>, MachineInspection)> {
     let hint = format!("set its login with `mainstay host set {} --ssh USER@ADDRESS`", host.name);
     let missing = || {
         Error::conflict(
@@ -58,11 +66,11 @@ pub(crate) async fn connect(app: &App, host: &Host) -> Result<(Box<dyn Remote>, 
             _ => e,
         }
     })?;
-    let facts = remote.facts().await?;
+    let facts = remote.inspect().await?;
     check_identity(host, &facts).map(|()| (remote, facts))
 }
 
-pub(crate) fn check_identity(host: &Host, facts: &MachineFacts) -> Result<()> {
+pub(crate) fn check_identity(host: &Host, facts: &MachineInspection) -> Result<()> {
     let why = format!(
         "this machine is not host {}, or its data directory is not /var/lib/mainstay",
         host.name
@@ -74,8 +82,8 @@ pub(crate) fn check_identity(host: &Host, facts: &MachineFacts) -> Result<()> {
     }
 }
 
-async fn upgrade(cx: &Cx<App>, host: &Host) -> Result<()> {
-    let (remote, facts) = connect(&cx.world, host).await?;
+async fn upgrade(cx: &StepContext<App>, host: &Host) -> Result<()> {
+    let (remote, facts) = connect(&cx.app, host).await?;
     let upgraded = async {
         if !facts.runs_program {
             install(cx, &*remote, &host.name).await?;
@@ -87,7 +95,7 @@ async fn upgrade(cx: &Cx<App>, host: &Host) -> Result<()> {
     if e.code == ErrorCode::HostRemoved {
         return Err(e);
     }
-    Err(match roll_back(&cx.world, host, remote).await {
+    Err(match roll_back(&cx.app, host, remote).await {
         Ok(true) => e.with_hint("it has its previous version again"),
         Ok(false) => e,
         Err(also) => {
@@ -98,9 +106,9 @@ async fn upgrade(cx: &Cx<App>, host: &Host) -> Result<()> {
 
 /// Returns whether the new program was installed. If it was not, the host's previous program is
 /// that of an earlier upgrade, and stays where it is.
-async fn roll_back(app: &App, host: &Host, remote: Box<dyn Remote>) -> Result<bool> {
+async fn roll_back(app: &App, host: &Host, remote: Box<dyn RemoteMachine>) -> Result<bool> {
     // The failure may have been that of the connection.
-    let asked = remote.facts().await;
+    let asked = remote.inspect().await;
     let (remote, facts) = match asked {
         Ok(facts) => (remote, facts),
         Err(_) => connect(app, host).await?,

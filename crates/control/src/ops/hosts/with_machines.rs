@@ -12,7 +12,7 @@ use crate::{
         nodes::remove_node::RemoveNode,
     },
     plan::hosts::destruction,
-    state::hosts::{
+    services::hosts::{
         self,
         duties::{Votes, duties},
         providers, ssh,
@@ -21,7 +21,8 @@ use crate::{
 use futures::future::join_all;
 use mainstay_model::{ErrorCode, Result, provider::Machine};
 use mainstay_operations::{
-    Chain, Cx, DbOf, EffectOf, End, Lock, Operation, Tx, UndoDbOf, UndoEffectOf, steps,
+    ChainedSteps, DbStep, EffectStep, LockMode, Operation, OperationOutcome, StepContext, Tx,
+    UndoDbStep, UndoEffectStep, steps,
 };
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -58,17 +59,17 @@ steps! {
 pub struct WithMachines<O>(pub O);
 
 /// An operation that removes nodes, and has a point of no return.
-pub trait Vacating: Operation<World = App> {
+pub trait RemovesNodes: Operation<AppState = App> {
     const KIND_WITH_MACHINES: &'static str;
     const VOTES: Votes;
 }
 
-impl Vacating for DeleteCluster {
+impl RemovesNodes for DeleteCluster {
     const KIND_WITH_MACHINES: &'static str = "delete_cluster_and_machines";
     const VOTES: Votes = Votes::Kept;
 }
 
-impl Vacating for RemoveNode {
+impl RemovesNodes for RemoveNode {
     const KIND_WITH_MACHINES: &'static str = "remove_node_and_machine";
     const VOTES: Votes = Votes::MayGo;
 }
@@ -83,14 +84,14 @@ struct Output<T> {
     kept_machines: Vec<String>,
 }
 
-impl<O: Vacating> Operation for WithMachines<O> {
-    type World = App;
+impl<O: RemovesNodes> Operation for WithMachines<O> {
+    type AppState = App;
     type State = State<O::State>;
-    type Steps = Chain<O::Steps, Steps>;
+    type Steps = ChainedSteps<O::Steps, Steps>;
     const KIND: &'static str = O::KIND_WITH_MACHINES;
     const VERSION: i64 = O::VERSION;
-    const LOCK: Lock = O::LOCK;
-    const GIVES_WAY: bool = O::GIVES_WAY;
+    const LOCK: LockMode = O::LOCK;
+    const PREEMPTIBLE: bool = O::PREEMPTIBLE;
 
     async fn check(&self, app: &App, s: &Self::State) -> Result<()> {
         self.0.check(app, &s.first).await
@@ -98,29 +99,29 @@ impl<O: Vacating> Operation for WithMachines<O> {
 
     async fn effect(
         &self,
-        step: Chain<EffectOf<O>, Effect>,
-        cx: &Cx<App>,
+        step: ChainedSteps<EffectStep<O>, Effect>,
+        cx: &StepContext<App>,
         s: &mut Self::State,
     ) -> Result<()> {
         match step {
-            Chain::Own(step) => self.0.effect(step, cx, &mut s.first).await,
-            Chain::Then(Effect::RemoveHosts) => {
-                remove_hosts(&cx.world, &mut s.machines, O::VOTES).await
+            ChainedSteps::Own(step) => self.0.effect(step, cx, &mut s.first).await,
+            ChainedSteps::Then(Effect::RemoveHosts) => {
+                remove_hosts(&cx.app, &mut s.machines, O::VOTES).await
             }
-            Chain::Then(Effect::Destroy) => destroy_all(cx, &mut s.machines).await,
+            ChainedSteps::Then(Effect::Destroy) => destroy_all(cx, &mut s.machines).await,
         }
     }
 
     async fn db(
         &self,
-        step: Chain<DbOf<O>, Db>,
-        cx: &Cx<App>,
+        step: ChainedSteps<DbStep<O>, Db>,
+        cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut Self::State,
     ) -> Result<()> {
         match step {
-            Chain::Own(step) => self.0.db(step, cx, tx, &mut s.first).await,
-            Chain::Then(Db::Forget) => {
+            ChainedSteps::Own(step) => self.0.db(step, cx, tx, &mut s.first).await,
+            ChainedSteps::Then(Db::Forget) => {
                 for machine in &s.machines.destroyed {
                     store::machines::delete(tx, &machine.id).await?;
                 }
@@ -131,39 +132,39 @@ impl<O: Vacating> Operation for WithMachines<O> {
 
     async fn undo(
         &self,
-        step: Chain<UndoEffectOf<O>, UndoEffect>,
-        cx: &Cx<App>,
+        step: ChainedSteps<UndoEffectStep<O>, UndoEffect>,
+        cx: &StepContext<App>,
         s: &mut Self::State,
     ) -> Result<()> {
-        let Chain::Own(step) = step;
+        let ChainedSteps::Own(step) = step;
         self.0.undo(step, cx, &mut s.first).await
     }
 
     async fn undo_db(
         &self,
-        step: Chain<UndoDbOf<O>, UndoDb>,
-        cx: &Cx<App>,
+        step: ChainedSteps<UndoDbStep<O>, UndoDb>,
+        cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut Self::State,
     ) -> Result<()> {
-        let Chain::Own(step) = step;
+        let ChainedSteps::Own(step) = step;
         self.0.undo_db(step, cx, tx, &mut s.first).await
     }
 
     async fn finished(
         &self,
-        end: End<'_>,
-        cx: &Cx<App>,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut Self::State,
     ) -> Result<()> {
         self.0.finished(end, cx, tx, &mut s.first).await
     }
 
-    fn needs(&self, step: Chain<O::Steps, Steps>, s: &Self::State) -> bool {
+    fn needs_step(&self, step: ChainedSteps<O::Steps, Steps>, s: &Self::State) -> bool {
         match step {
-            Chain::Own(step) => self.0.needs(step, &s.first),
-            Chain::Then(_) => true,
+            ChainedSteps::Own(step) => self.0.needs_step(step, &s.first),
+            ChainedSteps::Then(_) => true,
         }
     }
 
@@ -210,8 +211,8 @@ async fn remove_host(app: &App, machine: &Machine, votes: Votes) -> Result<Optio
 }
 
 /// One that fails does not keep the others running.
-async fn destroy_all(cx: &Cx<App>, machines: &mut Machines) -> Result<()> {
-    let recorded = providers::machines(&cx.world).await?;
+async fn destroy_all(cx: &StepContext<App>, machines: &mut Machines) -> Result<()> {
+    let recorded = providers::machines(&cx.app).await?;
     for machine in machines.destroyed.clone() {
         if !recorded.iter().any(|row| row.id == machine.id) {
             let sentence = format!(
@@ -225,13 +226,13 @@ async fn destroy_all(cx: &Cx<App>, machines: &mut Machines) -> Result<()> {
     results.into_iter().collect()
 }
 
-async fn destroy(cx: &Cx<App>, rented: &Machine) -> Result<()> {
+async fn destroy(cx: &StepContext<App>, rented: &Machine) -> Result<()> {
     let destroyed = machine::destroy(cx, &rented.id).await;
     destroyed.map_err(|e| {
         e.context(format!(
             "machine {} is not destroyed yet, and may still cost {}",
             rented.name,
-            rented.cost()
+            rented.format_cost()
         ))
     })
 }

@@ -10,47 +10,47 @@ use crate::{
             resync, resync_node, shards,
         },
         restores::{
-            extract, latest, recover_cluster, restore_delta, restore_in_place, restore_new,
+            extract, fresh_backup, recover_cluster, restore_delta, restore_in_place, restore_new,
             undo_restore,
         },
     },
     plan::{self, monitoring::notices::Draft},
-    state,
+    services,
 };
 use mainstay_model::{
     BackupId, Error, GroupBackupId, OptionalExtension, ProjectId, RestoreId, Result,
-    notice::NoticeKind,
+    notification::NotificationKind,
 };
-use mainstay_operations::{End, Ended, Operation, Tx};
+use mainstay_operations::{EndedOperation, Operation, OperationOutcome, Tx};
 use mainstay_store as store;
 use sqlx::Connection;
 
 /// An error here is logged and does not affect the operation: only what was written here is rolled
 /// back.
-pub(crate) async fn send(ended: &Ended<'_>, app: &App, tx: &mut Tx) -> Result<()> {
-    app.signals.something_ended.notify_one();
+pub(crate) async fn send(ended: &EndedOperation<'_>, app: &App, tx: &mut Tx) -> Result<()> {
+    app.signals.backup_alerts_due.notify_one();
     let mut inner = tx.begin().await.map_err(store::error)?;
     match notify(ended, app, &mut inner).await {
         Ok(()) => inner.commit().await.map_err(store::error),
         // The whole transaction is repeated.
         Err(e) if e.is_transient() => Err(e),
         Err(e) => {
-            tracing::error!(operation = %ended.id, inside = e.inside, "no notification was sent about how {} ended: {e}", ended.kind);
+            tracing::error!(operation = %ended.id, inside = e.internal_detail, "no notification was sent about how {} ended: {e}", ended.kind);
             inner.rollback().await.map_err(store::error)
         }
     }
 }
 
-async fn notify(ended: &Ended<'_>, app: &App, tx: &mut Tx) -> Result<()> {
+async fn notify(ended: &EndedOperation<'_>, app: &App, tx: &mut Tx) -> Result<()> {
     let Some(project) = ended.project.and_then(ProjectId::parse) else { return Ok(()) };
     if store::notifiers::list(tx, &project).await?.is_empty() {
         return Ok(());
     }
     match about(ended, tx).await?.map(|draft| with_emptied(draft, ended)) {
         Some(draft) => {
-            state::monitoring::notices::post(
+            services::monitoring::notices::post(
                 tx,
-                &state::monitoring::notices::notice(&project, draft, app.now()),
+                &services::monitoring::notices::notice(&project, draft, app.now()),
                 None,
             )
             .await
@@ -60,12 +60,12 @@ async fn notify(ended: &Ended<'_>, app: &App, tx: &mut Tx) -> Result<()> {
 }
 
 /// Adds the sentence about tables that are empty now.
-fn with_emptied(draft: Draft, ended: &Ended<'_>) -> Draft {
+fn with_emptied(draft: Draft, ended: &EndedOperation<'_>) -> Draft {
     match ended
         .state
         .get("emptied")
         .and_then(|v| v.as_str())
-        .filter(|_| matches!(ended.end, End::Succeeded))
+        .filter(|_| matches!(ended.outcome, OperationOutcome::Succeeded))
     {
         Some(emptied) => Draft { text: format!("{}\n{emptied}.", draft.text), ..draft },
         None => draft,
@@ -74,11 +74,11 @@ fn with_emptied(draft: Draft, ended: &Ended<'_>) -> Draft {
 
 /// The notification for this end, if there is one. This lists all operations that send
 /// notifications.
-async fn about(ended: &Ended<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
+async fn about(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
     let kind = ended.kind;
-    let end = ended.end;
+    let end = ended.outcome;
     let cluster = ended.cluster.unwrap_or_default();
-    let id = ended.key.unwrap_or_default();
+    let id = ended.lock_key.unwrap_or_default();
     Ok(match kind {
         // If a member of a group failed only because of the others, the notification is about the
         // group, which may try again.
@@ -91,13 +91,13 @@ async fn about(ended: &Ended<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
         restore_in_place::RestoreInPlace::KIND
         | restore_delta::DeltaRestore::KIND
         | restore_new::RestoreNew::KIND
-        | latest::CopyLatest::KIND
-        | latest::RefreshLatest::KIND
+        | fresh_backup::CopyLatest::KIND
+        | fresh_backup::RefreshLatest::KIND
         | undo_restore::UndoRestore::KIND => {
             let restore =
                 store::restores::get(tx, &id_in(ended.state, "restore", ended, RestoreId::parse)?)
                     .await?;
-            if kind == latest::CopyLatest::KIND || ended.state["is_copy"] == true {
+            if kind == fresh_backup::CopyLatest::KIND || ended.state["is_copy"] == true {
                 return Ok(plan::monitoring::notices::cluster_copy(&restore, end));
             }
             plan::monitoring::notices::restore(
@@ -132,14 +132,14 @@ async fn about(ended: &Ended<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
         }
         // The alert about the failover is enough.
         forced::ForcePromote::KIND
-            if ended.state["automatic"] == true && matches!(end, End::Succeeded) =>
+            if ended.state["automatic"] == true && matches!(end, OperationOutcome::Succeeded) =>
         {
             None
         }
         promote::Promote::KIND
         | forced::ForcePromote::KIND
         | shards::promote::PromoteInShard::KIND => plan::monitoring::notices::verb(
-            NoticeKind::PromotionDone,
+            NotificationKind::PromotionDone,
             cluster,
             id,
             &promotion(ended, tx).await?,
@@ -150,16 +150,20 @@ async fn about(ended: &Ended<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
                 "restore of {}",
                 ended.state["part"]["name"]
                     .as_str()
-                    .map_or("a database".into(), mainstay_model::error::shown)
+                    .map_or("a database".into(), mainstay_model::error::sanitize)
             );
-            plan::monitoring::notices::verb(NoticeKind::RestoreDone, cluster, id, &what, end)
+            plan::monitoring::notices::verb(NotificationKind::RestoreDone, cluster, id, &what, end)
         }
-        resize::Resize::KIND => {
-            plan::monitoring::notices::verb(NoticeKind::UpgradeDone, cluster, id, "resize", end)
-        }
+        resize::Resize::KIND => plan::monitoring::notices::verb(
+            NotificationKind::UpgradeDone,
+            cluster,
+            id,
+            "resize",
+            end,
+        ),
         shards::reshard::Reshard::KIND | shards::convert::ConvertToShards::KIND => {
             plan::monitoring::notices::verb(
-                NoticeKind::UpgradeDone,
+                NotificationKind::UpgradeDone,
                 cluster,
                 id,
                 "change of shards",
@@ -167,17 +171,21 @@ async fn about(ended: &Ended<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
             )
         }
         migrate::Migrate::KIND => plan::monitoring::notices::verb(
-            NoticeKind::MigrationDone,
+            NotificationKind::MigrationDone,
             cluster,
             id,
             "migration",
             end,
         ),
-        resync::Resync::KIND | resync_node::ResyncNode::KIND => {
-            plan::monitoring::notices::verb(NoticeKind::ResyncDone, cluster, id, "resync", end)
-        }
+        resync::Resync::KIND | resync_node::ResyncNode::KIND => plan::monitoring::notices::verb(
+            NotificationKind::ResyncDone,
+            cluster,
+            id,
+            "resync",
+            end,
+        ),
         major::UpgradeCluster::KIND => plan::monitoring::notices::verb(
-            NoticeKind::UpgradeDone,
+            NotificationKind::UpgradeDone,
             cluster,
             id,
             &upgrade(ended.state),
@@ -191,14 +199,14 @@ async fn about(ended: &Ended<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
 fn id_in<T>(
     state: &serde_json::Value,
     field: &str,
-    ended: &Ended<'_>,
+    ended: &EndedOperation<'_>,
     parse: impl Fn(&str) -> Option<T>,
 ) -> Result<T> {
     let found = state.get(field).and_then(|v| v.as_str()).and_then(parse);
     found.ok_or_else(|| Error::internal(format!("{} {} has no {field}", ended.kind, ended.id)))
 }
 
-async fn backup(ended: &Ended<'_>, tx: &mut Tx) -> Result<mainstay_model::backup::Backup> {
+async fn backup(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<mainstay_model::backup::Backup> {
     store::backups::get(tx, &id_in(ended.state, "backup", ended, BackupId::parse)?).await
 }
 
@@ -206,7 +214,7 @@ fn upgrade(state: &serde_json::Value) -> String {
     format!("upgrade to version {}", state["to"]["version"].as_str().unwrap_or_default())
 }
 
-async fn promotion(ended: &Ended<'_>, tx: &mut Tx) -> Result<String> {
+async fn promotion(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<String> {
     let node = id_in(ended.state, "node", ended, mainstay_model::NodeId::parse)?;
     let node = store::nodes::get(tx, &node).await.optional()?;
     Ok(node.map_or("promotion".into(), |node| format!("promotion of {}", node.name)))

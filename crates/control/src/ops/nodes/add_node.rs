@@ -2,13 +2,13 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::{
-        clusters::addresses::{self, Placing},
+        clusters::addresses::{self, AddressAssignment},
         nodes::cold_start,
     },
-    state::nodes::destroy,
-    state::{
+    services::nodes::destroy,
+    services::{
         clusters::{certificates, routes, topology},
         hosts::{self, engines, tunnels},
         monitoring::probe,
@@ -17,11 +17,11 @@ use crate::{
 };
 use mainstay_model::{
     ClusterId, Error, ErrorCode, HostId, NodeId, Result,
-    cluster::{Mode, NodeSize, SocketAddress},
+    cluster::{ClusterMode, NodeSize, SocketAddress},
     node::{Node, NodeStatus},
     output,
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_rpc::verbs::PrepareNode;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -34,9 +34,9 @@ pub struct State {
     #[serde(default)]
     pub host: Option<HostId>,
     pub default_port: u16,
-    pub placing: Placing,
+    pub placing: AddressAssignment,
     /// The cluster's previous mode, for an undo.
-    pub mode_before: Mode,
+    pub mode_before: ClusterMode,
     pub had_read_only: bool,
     /// `None` is the cluster's.
     #[serde(default)]
@@ -59,12 +59,12 @@ steps! {
 pub struct AddNode;
 
 impl Operation for AddNode {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "add_node";
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::FindPorts => s.placing.find_ports(cx).await,
             Effect::PrepareNode => prepare(cx, s).await,
@@ -73,7 +73,7 @@ impl Operation for AddNode {
         }
     }
 
-    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             Db::Reserve => reserve(cx, tx, s).await,
             Db::RecordAddresses => record(tx, s).await,
@@ -81,7 +81,7 @@ impl Operation for AddNode {
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             UndoEffect::PrepareNode => unprepare(cx, s).await,
             UndoEffect::Seed => leave(cx, s).await,
@@ -92,7 +92,7 @@ impl Operation for AddNode {
     async fn undo_db(
         &self,
         UndoDb::Ready: UndoDb,
-        _cx: &Cx<App>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
@@ -101,23 +101,25 @@ impl Operation for AddNode {
 
     async fn finished(
         &self,
-        end: End<'_>,
-        _cx: &Cx<App>,
+        end: OperationOutcome<'_>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
         match end {
-            End::Failed(_) | End::Cancelled | End::Abandoned => forget(tx, s).await,
-            End::Succeeded | End::Stuck(_) => Ok(()),
+            OperationOutcome::Failed(_)
+            | OperationOutcome::Cancelled
+            | OperationOutcome::Abandoned => forget(tx, s).await,
+            OperationOutcome::Succeeded | OperationOutcome::Stuck(_) => Ok(()),
         }
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::OfNode { cluster: s.cluster.clone(), node: s.node.clone() }
+        output::NodeOutput { cluster: s.cluster.clone(), node: s.node.clone() }
     }
 }
 
-async fn reserve(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+async fn reserve(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
     (s.mode_before, s.had_read_only) = (cluster.mode, cluster.read_only.is_some());
     s.placing.nodes = vec![(s.node.clone(), None)];
@@ -138,10 +140,10 @@ async fn reserve(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
             .nodes
             .push(s.node.clone());
     } else if !cluster.is_multi_primary() {
-        cluster.mode = if engines::votes(&cx.world, &cluster.engine).await? {
-            Mode::MultiPrimary
+        cluster.mode = if engines::votes(&cx.app, &cluster.engine).await? {
+            ClusterMode::MultiPrimary
         } else {
-            Mode::PrimaryReplica
+            ClusterMode::PrimaryReplica
         };
     }
     store::clusters::update(tx, &cluster).await?;
@@ -153,7 +155,7 @@ async fn reserve(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         host: s.host.clone(),
         address: s.placing.address_of(&s.node)?,
         phase: Some(NodeStatus::Creating),
-        created_at: cx.world.now(),
+        created_at: cx.app.now(),
     };
     store::nodes::insert(tx, &node).await
 }
@@ -168,60 +170,59 @@ async fn record(tx: &mut Tx, s: &State) -> Result<()> {
     store::clusters::update(tx, &cluster).await
 }
 
-async fn prepare(cx: &Cx<App>, s: &State) -> Result<()> {
+async fn prepare(cx: &StepContext<App>, s: &State) -> Result<()> {
     // Clients hear of the node as soon as it joins.
     if addresses::node_endpoints(cx, &s.cluster).await? {
-        routes::lead_by_role(cx, &s.cluster).await?;
+        routes::route_by_role(cx, &s.cluster).await?;
     }
-    let topology = topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.app, &s.cluster).await?;
     let plan = topology.plan_of(&s.node)?;
-    tunnels::connect(&cx.world, &s.cluster).await?;
-    act(cx, PrepareNode { plan }).await?;
-    certificates::install(
-        &cx.world,
-        &topology.cluster,
-        std::slice::from_ref(topology.node(&s.node)?),
-    )
-    .await
+    tunnels::connect(&cx.app, &s.cluster).await?;
+    call_agent(cx, PrepareNode { plan }).await?;
+    certificates::install(&cx.app, &topology.cluster, std::slice::from_ref(topology.node(&s.node)?))
+        .await
 }
 
-async fn unprepare(cx: &Cx<App>, s: &State) -> Result<()> {
+async fn unprepare(cx: &StepContext<App>, s: &State) -> Result<()> {
     destroy::remove_own_node(cx, &s.node).await?;
-    let mut topology = topology::load(&cx.world, &s.cluster).await?;
+    let mut topology = topology::load(&cx.app, &s.cluster).await?;
     topology.nodes.retain(|node| node.id != s.node);
     if topology.cluster.setup.node_endpoints.is_empty() {
         Ok(())
     } else {
-        routes::lead_as_wanted(cx, &topology).await
+        routes::route_as_desired(cx, &topology).await
     }
 }
 
-async fn seed(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = shards::load(&cx.world, &s.cluster).await?;
-    act(cx, hosts::joining(&cx.world, &topology, topology.node(&s.node)?).await?).await.map(drop)
+async fn seed(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let topology = shards::load(&cx.app, &s.cluster).await?;
+    call_agent(cx, hosts::joining(&cx.app, &topology, topology.node(&s.node)?).await?)
+        .await
+        .map(drop)
 }
 
-async fn leave(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
+async fn leave(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
     let leaving = topology.peer_of(&s.node)?;
     cold_start::leave_early(cx, &s.cluster, &s.node).await?;
     destroy::remove_own_node(cx, &s.node).await?;
     cold_start::forget(cx, &topology, leaving).await
 }
 
-async fn open(cx: &Cx<App>, s: &State) -> Result<()> {
-    routes::lead_by_role(cx, &s.cluster).await?;
-    let topology = topology::load(&cx.world, &s.cluster).await?;
-    probe::look(&cx.world, &topology).await.map(drop)
+async fn open(cx: &StepContext<App>, s: &State) -> Result<()> {
+    routes::route_by_role(cx, &s.cluster).await?;
+    let topology = topology::load(&cx.app, &s.cluster).await?;
+    probe::probe_cluster(&cx.app, &topology).await.map(drop)
 }
 
 /// Stops sending clients to the node before it is removed.
-async fn close(cx: &Cx<App>, s: &State) -> Result<()> {
-    let mut topology = topology::load(&cx.world, &s.cluster).await?;
+async fn close(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let mut topology = topology::load(&cx.app, &s.cluster).await?;
     if !s.had_read_only {
         topology.cluster.read_only = None;
     }
-    routes::lead(cx, &topology, &routes::Lead::Roles { without: vec![s.node.clone()] }).await
+    routes::set_mode(cx, &topology, &routes::RoutingMode::ByRole { without: vec![s.node.clone()] })
+        .await
 }
 
 async fn set_node_phase(tx: &mut Tx, s: &State, phase: Option<NodeStatus>) -> Result<()> {

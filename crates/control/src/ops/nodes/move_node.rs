@@ -14,7 +14,7 @@ use crate::{
         },
         submit::child,
     },
-    state::{
+    services::{
         clusters::{
             preconditions,
             topology::{self, Topology},
@@ -22,9 +22,9 @@ use crate::{
         nodes::{multi_primary, shards},
     },
 };
-use mainstay_drivers::engine::Upstream;
-use mainstay_model::{ClusterId, HostId, NodeId, Result, cluster::Mode, output};
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_drivers::engine::ClusterPeer;
+use mainstay_model::{ClusterId, HostId, NodeId, Result, cluster::ClusterMode, output};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +34,7 @@ pub struct State {
     pub moves: Vec<Move>,
     /// The primary when the operation began.
     pub primary: NodeId,
-    pub mode: Mode,
+    pub mode: ClusterMode,
     pub had_read_only: bool,
     pub default_port: u16,
 }
@@ -65,18 +65,18 @@ steps! {
 pub struct MoveNode;
 
 impl Operation for MoveNode {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "move_node";
-    const GIVES_WAY: bool = true;
+    const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
         preconditions::require_all_hosts(app, &s.cluster).await
     }
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = shards::load(&cx.world, &s.cluster).await?;
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+        let topology = shards::load(&cx.app, &s.cluster).await?;
         match (step, s.successor()) {
             (Effect::Add, _) => add(cx, s).await,
             (Effect::Check, _) if topology.cluster.has_own_failover() => {
@@ -91,11 +91,11 @@ impl Operation for MoveNode {
                 Ok(())
             }
             (Effect::Promote, Some(new)) if topology.cluster.is_multi_primary() => {
-                let mut tx = cx.world.store.begin_write().await?;
+                let mut tx = cx.app.store.begin_write().await?;
                 multi_primary::send_to(&mut tx, &s.cluster, new).await?;
                 store::commit(tx).await
             }
-            (Effect::Check, Some(new)) => promote::is_ready_for(&cx.world, &topology, new).await,
+            (Effect::Check, Some(new)) => promote::is_ready_for(&cx.app, &topology, new).await,
             (Effect::Promote, Some(new)) => {
                 child::<Promote>(cx, "promote", &promote::State::new(&s.cluster, new, &s.primary))
                     .await
@@ -106,12 +106,23 @@ impl Operation for MoveNode {
         }
     }
 
-    async fn undo(&self, UndoEffect::Add: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(
+        &self,
+        UndoEffect::Add: UndoEffect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         remove(cx, s, |m| &m.new).await
     }
 
     /// A single node is one again.
-    async fn finished(&self, _: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn finished(
+        &self,
+        _: OperationOutcome<'_>,
+        _: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         if store::nodes::of_cluster(tx, &s.cluster).await?.len() > 1 {
             return Ok(());
         }
@@ -129,19 +140,19 @@ impl Operation for MoveNode {
 }
 
 /// Where the engine decides the roles: an error unless the old nodes can go.
-async fn check_own(cx: &Cx<App>, s: &State, topology: &Topology) -> Result<()> {
+async fn check_own(cx: &StepContext<App>, s: &State, topology: &Topology) -> Result<()> {
     if topology.cluster.is_sharded() {
         return shard_steps::settled(cx, &s.cluster).await.map(drop);
     }
     for one in &s.moves {
-        multi_primary::may_leave(&cx.world, topology, topology.node(&one.old)?).await?;
+        multi_primary::may_leave(&cx.app, topology, topology.node(&one.old)?).await?;
     }
     Ok(())
 }
 
-async fn add(cx: &Cx<App>, s: &State) -> Result<()> {
+async fn add(cx: &StepContext<App>, s: &State) -> Result<()> {
     for one in &s.moves {
-        let mut cluster = topology::load(&cx.world, &s.cluster).await?.cluster;
+        let mut cluster = topology::load(&cx.app, &s.cluster).await?.cluster;
         let state = add_node::State {
             shard: cluster.shard_of(&one.old).map(|shard| shard.number),
             cluster: s.cluster.clone(),
@@ -158,11 +169,11 @@ async fn add(cx: &Cx<App>, s: &State) -> Result<()> {
     Ok(())
 }
 
-async fn remove(cx: &Cx<App>, s: &State, which: fn(&Move) -> &NodeId) -> Result<()> {
+async fn remove(cx: &StepContext<App>, s: &State, which: fn(&Move) -> &NodeId) -> Result<()> {
     for node in s.moves.iter().map(which) {
-        let topology = topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.app, &s.cluster).await?;
         // Without a row it is gone already, but its removal may not have ended, and is waited for.
-        let nobody = Upstream {
+        let nobody = ClusterPeer {
             node: node.clone(),
             name: node.to_string(),
             ..topology.peer(topology.primary()?)?

@@ -3,12 +3,12 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     plan::{self, clusters::status},
-    state::{
+    services::{
         clusters::{
             preconditions,
-            routes::{self, Lead},
+            routes::{self, RoutingMode},
             topology::{self, Topology},
         },
         monitoring::probe,
@@ -17,10 +17,10 @@ use crate::{
 };
 use mainstay_model::{
     ClusterId, Error, ErrorCode, NodeId, Result,
-    cluster::{ClusterStatus, Wanted},
-    node::{Node, NodeStatus, Observed},
+    cluster::{ClusterStatus, DesiredState},
+    node::{Node, NodeObservation, NodeStatus},
 };
-use mainstay_operations::{Cx, Tx};
+use mainstay_operations::{StepContext, Tx};
 use mainstay_rpc::verbs::{StartNode, StopNode};
 use mainstay_store as store;
 use std::{collections::HashMap, time::Duration};
@@ -28,20 +28,23 @@ use tokio::time::Instant;
 
 /// Starts the nodes one after the other.
 pub async fn start_nodes<'a>(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     topology: &Topology,
     nodes: impl Iterator<Item = &'a Node>,
 ) -> Result<()> {
     for node in nodes {
-        act(cx, StartNode { plan: topology.plan(node)? }).await?;
+        call_agent(cx, StartNode { plan: topology.plan(node)? }).await?;
     }
     Ok(())
 }
 
 /// Stops the nodes one after the other.
-pub async fn stop_nodes<'a>(cx: &Cx<App>, nodes: impl Iterator<Item = &'a Node>) -> Result<()> {
+pub async fn stop_nodes<'a>(
+    cx: &StepContext<App>,
+    nodes: impl Iterator<Item = &'a Node>,
+) -> Result<()> {
     for node in nodes {
-        act(cx, StopNode { node: node.id.clone() }).await?;
+        call_agent(cx, StopNode { node: node.id.clone() }).await?;
     }
     Ok(())
 }
@@ -55,7 +58,7 @@ pub async fn end_interruption(tx: &mut Tx, cluster: &ClusterId) -> Result<()> {
 
 /// Records that the node must not run before its data was replaced. If its host does not answer, it
 /// is fenced when that is back.
-pub async fn record_fence(cx: &Cx<App>, tx: &mut Tx, node: Node) -> Result<()> {
+pub async fn record_fence(cx: &StepContext<App>, tx: &mut Tx, node: Node) -> Result<()> {
     if let Some(host) = &node.host {
         let mut host = store::hosts::get(tx, host).await?;
         host.to_fence.push((node.id.clone(), cx.generation));
@@ -66,16 +69,16 @@ pub async fn record_fence(cx: &Cx<App>, tx: &mut Tx, node: Node) -> Result<()> {
 
 /// Waits until every node of the cluster runs in its role, except fenced ones and replicas whose
 /// host does not answer. An error names those that do not.
-pub async fn wait_running(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
+pub async fn wait_running(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
     wait_for(cx, cluster, &|_, _| true).await
 }
 
 /// The same for the nodes that are `wanted`. The wait goes on for as long as their lag reaches new
 /// lows.
 pub async fn wait_for(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     cluster: &ClusterId,
-    wanted: &(dyn Fn(&Node, &Observed) -> bool + Sync),
+    wanted: &(dyn Fn(&Node, &NodeObservation) -> bool + Sync),
 ) -> Result<()> {
     let mut lowest_lags = HashMap::new();
     let mut moved = Instant::now();
@@ -92,11 +95,11 @@ pub async fn wait_for(
             }
         }
         // A server that recovers its data reports no position meanwhile.
-        let patience =
-            cx.world.options.settle * if missing.iter().any(|one| one.is_starting) { 5 } else { 2 };
+        let patience = cx.app.options.node_start_timeout
+            * if missing.iter().any(|one| one.is_starting) { 5 } else { 2 };
         let names = missing.iter().map(|one| one.text.as_str()).collect::<Vec<_>>().join(", ");
         if moved.elapsed() > patience {
-            return Err(cx.stalled(format!(
+            return Err(cx.mark_stalled(format!(
                 "still not running after {} s without progress: {names}",
                 patience.as_secs()
             )));
@@ -109,7 +112,7 @@ pub async fn wait_for(
 
 /// A node that does not run yet, or the shards as a whole.
 #[derive(Default)]
-struct Awaited {
+struct AwaitedNode {
     text: String,
     node: Option<NodeId>,
     lag_bytes: Option<u64>,
@@ -117,27 +120,28 @@ struct Awaited {
 }
 
 async fn not_running(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     cluster: &ClusterId,
-    wanted: &(dyn Fn(&Node, &Observed) -> bool + Sync),
-) -> Result<Vec<Awaited>> {
-    let mut topology = topology::load(&cx.world, cluster).await?;
-    let looks = probe::look(&cx.world, &topology).await?;
-    topology.cluster = shards::as_seen(&cx.world, topology.cluster);
-    let now = cx.world.now();
+    wanted: &(dyn Fn(&Node, &NodeObservation) -> bool + Sync),
+) -> Result<Vec<AwaitedNode>> {
+    let mut topology = topology::load(&cx.app, cluster).await?;
+    let looks = probe::probe_cluster(&cx.app, &topology).await?;
+    topology.cluster = shards::as_seen(&cx.app, topology.cluster);
+    let now = cx.app.now();
     let mut missing = Vec::new();
     let is_lost = |n: &Node| {
-        cx.world.agent.is_silent(n.host.as_ref())
-            || topology.cluster.has_own_failover() && cx.world.observed(&n.id).missing
+        cx.app.agent.is_unreachable(n.host.as_ref())
+            || topology.cluster.has_own_failover() && cx.app.observed(&n.id).missing
     };
-    let counts = |n: &Node| !n.is_fenced() && (topology.cluster.depends_on(&n.id) || !is_lost(n));
+    let counts =
+        |n: &Node| !n.is_fenced() && (topology.cluster.is_sole_primary(&n.id) || !is_lost(n));
     for (node, seen) in
         topology.nodes.iter().zip(&looks).filter(|(n, seen)| counts(n) && wanted(n, seen))
     {
         let (status, why) = status::node_status(
             node,
             topology.cluster.role_of(&node.id),
-            Wanted::Running,
+            DesiredState::Running,
             seen,
             now,
         );
@@ -147,7 +151,7 @@ async fn not_running(
                 node.name,
                 why.unwrap_or_else(|| format!("{status:?}").to_lowercase())
             );
-            missing.push(Awaited {
+            missing.push(AwaitedNode {
                 text,
                 node: Some(node.id.clone()),
                 lag_bytes: seen.lag_bytes,
@@ -159,9 +163,12 @@ async fn not_running(
         missing.extend(
             plan::nodes::shards::unsettled(
                 &topology.cluster,
-                &shards::looks(&cx.world, &topology.nodes),
+                &shards::latest_probes(&cx.app, &topology.nodes),
             )
-            .map(|why| Awaited { text: format!("the shards ({why})"), ..Awaited::default() }),
+            .map(|why| AwaitedNode {
+                text: format!("the shards ({why})"),
+                ..AwaitedNode::default()
+            }),
         );
     }
     Ok(missing)
@@ -183,31 +190,43 @@ pub async fn set_phase(
 }
 
 /// Records whether the cluster should run, and returns what was recorded before.
-pub async fn set_wanted(tx: &mut Tx, cluster: &ClusterId, wanted: Wanted) -> Result<Wanted> {
+pub async fn set_wanted(
+    tx: &mut Tx,
+    cluster: &ClusterId,
+    wanted: DesiredState,
+) -> Result<DesiredState> {
     let mut row = store::clusters::get(tx, cluster).await?;
-    let before = std::mem::replace(&mut row.wanted, wanted);
+    let before = std::mem::replace(&mut row.desired_state, wanted);
     store::clusters::update(tx, &row).await?;
     Ok(before)
 }
 
 /// As [`lead_past`], for a node whose data is to go. It may have taken over since that was asked
 /// for.
-pub async fn lead_past_replica(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId) -> Result<()> {
-    let topology = shards::load(&cx.world, cluster).await?;
-    if topology.cluster.depends_on(node) {
+pub async fn lead_past_replica(
+    cx: &StepContext<App>,
+    cluster: &ClusterId,
+    node: &NodeId,
+) -> Result<()> {
+    let topology = shards::load(&cx.app, cluster).await?;
+    if topology.cluster.is_sole_primary(node) {
         return Err(Error::conflict(
             ErrorCode::IsPrimary,
             format!("{} has become the primary, so its data stays", topology.node(node)?.name),
         ));
     }
-    routes::lead(cx, &topology, &Lead::Roles { without: vec![node.clone()] }).await
+    routes::set_mode(cx, &topology, &RoutingMode::ByRole { without: vec![node.clone()] }).await
 }
 
 /// Sends clients to the other nodes. If `node` is the only primary, new connections wait.
-pub async fn lead_past(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId) -> Result<()> {
-    let topology = topology::load(&cx.world, cluster).await?;
+pub async fn lead_past(cx: &StepContext<App>, cluster: &ClusterId, node: &NodeId) -> Result<()> {
+    let topology = topology::load(&cx.app, cluster).await?;
     let waits =
         topology.cluster.primary.as_ref() == Some(node) && !topology.cluster.has_own_failover();
-    let lead = if waits { Lead::HoldAndCut } else { Lead::Roles { without: vec![node.clone()] } };
-    routes::lead(cx, &topology, &lead).await
+    let lead = if waits {
+        RoutingMode::HoldAndCut
+    } else {
+        RoutingMode::ByRole { without: vec![node.clone()] }
+    };
+    routes::set_mode(cx, &topology, &lead).await
 }

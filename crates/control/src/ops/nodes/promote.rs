@@ -11,13 +11,13 @@ mod sessions;
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::nodes::node_steps,
     plan::nodes::candidate,
-    state::{
+    services::{
         clusters::{
             preconditions, rolling_update,
-            routes::{self, Lead},
+            routes::{self, RoutingMode},
             slots,
             topology::{self, Topology},
             unlogged,
@@ -28,13 +28,13 @@ use crate::{
 };
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, HostId, NodeId, Result, Time,
-    node::{EngineState, Node, NodeRole, Position},
+    node::{EngineState, Node, NodeRole, WalPosition},
     output,
     route::MovedSessions,
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_rpc::verbs::{
-    PrepareStop, Promote as PromoteVerb, ResumeWrites, StopNode, StopWrites, WaitFor,
+    PrepareStop, PromoteReplica as PromoteVerb, ResumeWrites, StopNode, StopWrites, WaitForPosition,
 };
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -48,7 +48,7 @@ pub struct State {
     pub node: NodeId,
     pub old: NodeId,
     /// Where the old primary stood when its writes were stopped.
-    pub position: Option<Position>,
+    pub position: Option<WalPosition>,
     pub held_at: Option<Time>,
     pub opened_at: Option<Time>,
     pub backup: Option<BackupId>,
@@ -109,17 +109,17 @@ steps! {
 pub struct Promote;
 
 impl Operation for Promote {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "promote";
-    const GIVES_WAY: bool = true;
+    const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
         preconditions::require_all_hosts(app, &s.cluster).await
     }
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Check => check(cx, s).await,
             Effect::Hold => hold(cx, s).await,
@@ -130,7 +130,7 @@ impl Operation for Promote {
             Effect::Follow => follow(cx, s).await,
             Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
             Effect::BackUp if s.backs_up_later => {
-                new_primary::back_up_later(&cx.world, &s.cluster).await
+                new_primary::back_up_later(&cx.app, &s.cluster).await
             }
             Effect::BackUp => {
                 s.backup = new_primary::back_up(
@@ -145,27 +145,39 @@ impl Operation for Promote {
         }
     }
 
-    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        Db::Record: Db,
+        _cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         let mut cluster = store::clusters::get(tx, &s.cluster).await?;
         cluster.primary = Some(s.node.clone());
         store::clusters::update(tx, &cluster).await
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
-            UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::Hold => routes::route_by_role(cx, &s.cluster).await,
             UndoEffect::StopWrites => {
-                let plan = topology::load(&cx.world, &s.cluster).await?.plan_of(&s.old)?;
-                act(cx, ResumeWrites { plan }).await.map(drop)
+                let plan = topology::load(&cx.app, &s.cluster).await?.plan_of(&s.old)?;
+                call_agent(cx, ResumeWrites { plan }).await.map(drop)
             }
         }
     }
 
     /// An old primary that does not follow yet would take writes again at its next start.
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if end == End::Abandoned
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        if end == OperationOutcome::Abandoned
             && cx.has_passed(Steps::Record)
-            && cx.world.observed(&s.old).role != Some(NodeRole::Replica)
+            && cx.app.observed(&s.old).role != Some(NodeRole::Replica)
         {
             let old = store::nodes::get(tx, &s.old).await?;
             node_steps::record_fence(cx, tx, old).await?;
@@ -174,8 +186,8 @@ impl Operation for Promote {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        let connections = s.sessions.as_ref().map(MovedSessions::sentence);
-        output::Promoted {
+        let connections = s.sessions.as_ref().map(MovedSessions::describe);
+        output::NodePromoted {
             cluster: s.cluster.clone(),
             node: s.node.clone(),
             gap_seconds: new_primary::gap_seconds(s.held_at, s.opened_at),
@@ -192,19 +204,19 @@ impl Operation for Promote {
     }
 }
 
-async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
-    is_ready_for(&cx.world, &topology, &s.node).await?;
+async fn check(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
+    is_ready_for(&cx.app, &topology, &s.node).await?;
     prepare_stop(cx, PrepareStop { plan: topology.plan_of(&s.old)? }).await;
-    s.emptied = unlogged::warning(&cx.world, &topology).await?;
-    slots::wait_for_copies(&cx.world, &topology, &s.node).await?;
-    s.lost_slots = slots::lost_by_promotion(&cx.world, &topology).await;
+    s.emptied = unlogged::warning(&cx.app, &topology).await?;
+    slots::wait_for_copies(&cx.app, &topology, &s.node).await?;
+    s.lost_slots = slots::lost_by_promotion(&cx.app, &topology).await;
     Ok(())
 }
 
 /// A failure only makes clients wait longer, as with the agent of an older version.
-async fn prepare_stop(cx: &Cx<App>, verb: PrepareStop) {
-    if let Ok(Err(e)) = tokio::time::timeout(PREPARE_TIMEOUT, cx.world.agent.look(&verb)).await {
+async fn prepare_stop(cx: &StepContext<App>, verb: PrepareStop) {
+    if let Ok(Err(e)) = tokio::time::timeout(PREPARE_TIMEOUT, cx.app.agent.call(&verb)).await {
         tracing::warn!(node = %verb.plan.name, "clients may pause for longer during the promotion: {e}");
     }
 }
@@ -229,7 +241,7 @@ pub(crate) async fn is_ready_for(app: &App, topology: &Topology, node: &NodeId) 
 /// Checks whether the node can be promoted, and returns how many bytes it lags behind. Also called
 /// before the operation is submitted.
 pub async fn may_promote(app: &App, topology: &Topology, node: &NodeId) -> Result<u64> {
-    probe::look(app, topology).await?;
+    probe::probe_cluster(app, topology).await?;
     let candidate = topology.node(node)?;
     shutdowns::refuse_promotion(app, candidate)?;
     let primary = topology.primary()?;
@@ -241,61 +253,63 @@ pub async fn may_promote(app: &App, topology: &Topology, node: &NodeId) -> Resul
     )
 }
 
-async fn hold(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
-    let verifiers = sessions::verifiers(&cx.world, topology.plan_of(&s.old)?).await;
-    s.held_at.get_or_insert(cx.world.now());
-    routes::lead(cx, &topology, &Lead::Hold).await?;
+async fn hold(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
+    let verifiers = sessions::verifiers(&cx.app, topology.plan_of(&s.old)?).await;
+    s.held_at.get_or_insert(cx.app.now());
+    routes::set_mode(cx, &topology, &RoutingMode::Hold).await?;
     if let Some(verifiers) = verifiers {
-        s.paused_on = sessions::pause(&cx.world, &s.cluster, verifiers).await;
+        s.paused_on = sessions::pause(&cx.app, &s.cluster, verifiers).await;
     }
     Ok(())
 }
 
 /// Also closes the client connections that have not paused: an engine allows writes again after a
 /// while, or after a restart, and this operation may be interrupted for longer than that.
-async fn stop_writes(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
-    routes::lead(cx, &topology, &Lead::HoldAndCutWriters).await?;
+async fn stop_writes(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
+    routes::set_mode(cx, &topology, &RoutingMode::HoldAndCutWriters).await?;
     // An engine may stop its server for this, which then starts with the cluster's version.
-    rolling_update::note_start(&cx.world, &s.cluster, &s.old).await?;
-    let stopped = act(cx, StopWrites { plan: topology.plan_of(&s.old)? }).await?;
+    rolling_update::note_start(&cx.app, &s.cluster, &s.old).await?;
+    let stopped = call_agent(cx, StopWrites { plan: topology.plan_of(&s.old)? }).await?;
     s.position = Some(stopped.position);
     Ok(())
 }
 
-async fn wait_for_position(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
+async fn wait_for_position(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
     let position = s.position.clone().ok_or_else(|| Error::internal("no position was recorded"))?;
     let plan = topology.plan_of(&s.node)?;
-    act(cx, WaitFor { plan, position, timeout_ms: cx.world.options.catch_up_ms }).await.map(drop)
+    call_agent(cx, WaitForPosition { plan, position, timeout_ms: cx.app.options.catch_up_ms })
+        .await
+        .map(drop)
 }
 
-async fn promote(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
+async fn promote(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
     let plan = topology.plan_of(&s.node)?;
-    act(cx, PromoteVerb { plan, replicas: topology.others(&s.node)? }).await.map(drop)
+    call_agent(cx, PromoteVerb { plan, replicas: topology.others(&s.node)? }).await.map(drop)
 }
 
 /// During an update, an old primary that does not start with the new version follows with the old
 /// one.
-async fn follow(cx: &Cx<App>, s: &State) -> Result<()> {
+async fn follow(cx: &StepContext<App>, s: &State) -> Result<()> {
     let Err(e) = new_primary::follow(cx, &s.cluster).await else { return Ok(()) };
     let did_not_start = matches!(e.code, ErrorCode::StartFailed | ErrorCode::EngineHangs);
-    if !did_not_start || !rolling_update::turn_back(&cx.world, &s.cluster, &s.old).await? {
+    if !did_not_start || !rolling_update::turn_back(&cx.app, &s.cluster, &s.old).await? {
         return Err(e);
     }
     tracing::warn!(node = %s.old, "the old primary gets its old version again: {e}");
-    act(cx, StopNode { node: s.old.clone() }).await?;
-    rolling_update::note_return(&cx.world, &s.cluster, &s.old).await?;
+    call_agent(cx, StopNode { node: s.old.clone() }).await?;
+    rolling_update::note_return(&cx.app, &s.cluster, &s.old).await?;
     new_primary::follow(cx, &s.cluster).await
 }
 
-async fn open(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
+async fn open(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
     let let_in = async {
         new_primary::open(cx, &topology, vec![s.old.clone()], &mut s.opened_at).await?;
-        s.sessions = sessions::count(&cx.world, &s.cluster, &s.paused_on).await;
+        s.sessions = sessions::count(&cx.app, &s.cluster, &s.paused_on).await;
         Ok(())
     };
     let (opened, followed) = tokio::join!(let_in, new_primary::follow_early(cx, &topology, &s.old));

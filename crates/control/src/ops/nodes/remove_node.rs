@@ -7,18 +7,18 @@ use crate::{
         clusters::addresses,
         nodes::{cold_start, node_steps},
     },
-    state::{
+    services::{
         clusters::{preconditions, routes, topology},
         nodes::{destroy, shards},
     },
 };
-use mainstay_drivers::{engine::Upstream, multi_primary::StopFor};
+use mainstay_drivers::{engine::ClusterPeer, multi_primary::StopReason};
 use mainstay_model::{
     ClusterId, NodeId, Result,
-    cluster::{Cluster, Wanted},
+    cluster::{Cluster, DesiredState},
     output,
 };
-use mainstay_operations::{Cx, Operation, Tx, steps};
+use mainstay_operations::{Operation, StepContext, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 pub struct State {
     pub cluster: ClusterId,
     pub node: NodeId,
-    pub peer: Upstream,
+    pub peer: ClusterPeer,
     /// The read-only endpoint goes too: the cluster had it only while its single node was moved.
     #[serde(default)]
     pub ends_read_only: bool,
@@ -46,11 +46,11 @@ steps! {
 pub struct RemoveNode;
 
 impl Operation for RemoveNode {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "remove_node";
-    const GIVES_WAY: bool = true;
+    const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
         let topology = shards::load(app, &s.cluster).await?;
@@ -59,11 +59,11 @@ impl Operation for RemoveNode {
         destroy::allow_removal(app, &topology, &s.node, s.accepts_loss).await
     }
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Drain => drain(cx, s).await,
             Effect::Remove => {
-                let topology = shards::load(&cx.world, &s.cluster).await?;
+                let topology = shards::load(&cx.app, &s.cluster).await?;
                 destroy::remove_node(
                     cx,
                     &topology,
@@ -78,7 +78,13 @@ impl Operation for RemoveNode {
         }
     }
 
-    async fn db(&self, Db::Forget: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        Db::Forget: Db,
+        _cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         let endpoints: &[&str] = if s.ends_read_only { &["ro"] } else { &[] };
         addresses::release(tx, &s.cluster, &[], endpoints).await?;
         if s.ends_read_only {
@@ -89,32 +95,37 @@ impl Operation for RemoveNode {
         addresses::forget_node(tx, &s.cluster, &s.node).await
     }
 
-    async fn undo(&self, UndoEffect::Drain: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        cold_start::evacuate(cx, &topology::load(&cx.world, &s.cluster).await?, &s.node, false)
+    async fn undo(
+        &self,
+        UndoEffect::Drain: UndoEffect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
+        cold_start::evacuate(cx, &topology::load(&cx.app, &s.cluster).await?, &s.node, false)
             .await?;
         open_endpoint(cx, s).await
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::OfNode { cluster: s.cluster.clone(), node: s.node.clone() }
+        output::NodeOutput { cluster: s.cluster.clone(), node: s.node.clone() }
     }
 }
 
 /// The endpoints of a stopped cluster stay closed.
-async fn drain(cx: &Cx<App>, s: &State) -> Result<()> {
-    cold_start::may_stop(cx, &s.cluster, &s.node, StopFor::Removal).await?;
-    let topology = topology::load(&cx.world, &s.cluster).await?;
+async fn drain(cx: &StepContext<App>, s: &State) -> Result<()> {
+    cold_start::may_stop(cx, &s.cluster, &s.node, StopReason::Removal).await?;
+    let topology = topology::load(&cx.app, &s.cluster).await?;
     cold_start::evacuate(cx, &topology, &s.node, true).await?;
-    match topology.cluster.wanted {
-        Wanted::Running => node_steps::lead_past_replica(cx, &s.cluster, &s.node).await,
-        Wanted::Stopped | Wanted::Deleted => Ok(()),
+    match topology.cluster.desired_state {
+        DesiredState::Running => node_steps::lead_past_replica(cx, &s.cluster, &s.node).await,
+        DesiredState::Stopped | DesiredState::Deleted => Ok(()),
     }
 }
 
-async fn open_endpoint(cx: &Cx<App>, s: &State) -> Result<()> {
-    routes::lead_as_wanted(cx, &topology::load(&cx.world, &s.cluster).await?).await
+async fn open_endpoint(cx: &StepContext<App>, s: &State) -> Result<()> {
+    routes::route_as_desired(cx, &topology::load(&cx.app, &s.cluster).await?).await
 }
 
-async fn clean_up(cx: &Cx<App>, s: &State) -> Result<()> {
-    cold_start::forget(cx, &topology::load(&cx.world, &s.cluster).await?, s.peer.clone()).await
+async fn clean_up(cx: &StepContext<App>, s: &State) -> Result<()> {
+    cold_start::forget(cx, &topology::load(&cx.app, &s.cluster).await?, s.peer.clone()).await
 }

@@ -6,7 +6,7 @@ use crate::{
     ops::{nodes::resync_node, submit::child},
 };
 use mainstay_model::{ClusterId, Error, NodeId, Result, output};
-use mainstay_operations::{Cx, Operation, steps};
+use mainstay_operations::{Operation, StepContext, steps};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -26,22 +26,27 @@ steps! {
 pub struct Resync;
 
 impl Operation for Resync {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "resync";
-    const GIVES_WAY: bool = true;
+    const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
         resync_node::require_hosts(app, &s.cluster, &s.nodes).await
     }
 
-    async fn effect(&self, Effect::Replicas: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(
+        &self,
+        Effect::Replicas: Effect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         replicas(cx, s).await
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::Resynced {
+        output::NodesResynced {
             cluster: s.cluster.clone(),
             nodes: s.nodes.clone(),
             rebuilt: s.rebuilt.clone(),
@@ -49,7 +54,7 @@ impl Operation for Resync {
     }
 }
 
-async fn replicas(cx: &Cx<App>, s: &mut State) -> Result<()> {
+async fn replicas(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     s.rebuilt.clear();
     for node in &s.nodes {
         let state =

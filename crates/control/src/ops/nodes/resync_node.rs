@@ -5,13 +5,13 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::{
         nodes::{cold_start, node_steps},
         submit::label,
     },
     plan::nodes::better_copy,
-    state::{
+    services::{
         clusters::{
             preconditions, routes,
             topology::{self, Topology},
@@ -23,14 +23,14 @@ use crate::{
         },
     },
 };
-use mainstay_drivers::{engine::NodePlan, multi_primary::StopFor};
+use mainstay_drivers::{engine::NodePlan, multi_primary::StopReason};
 use mainstay_model::{
     ClusterId, Error, ErrorCode, NodeId, Result,
     cluster::Cluster,
-    node::{Node, NodeStatus, Observed},
-    output::{NodeRebuilt, Rebuild, RebuildMethod},
+    node::{Node, NodeObservation, NodeStatus},
+    output::{NodeRebuilt, RebuildMethod, RebuildResult},
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_rpc::verbs::{AllowRewind, ReclaimNode, StartNode, StartRewound, StopNode, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -53,7 +53,7 @@ pub struct State {
     #[serde(default)]
     pub rewinds: bool,
     #[serde(default)]
-    pub rebuild: Rebuild,
+    pub rebuild: RebuildResult,
 }
 
 impl State {
@@ -64,7 +64,7 @@ impl State {
             was_fenced: false,
             coverage: None,
             rewinds: false,
-            rebuild: Rebuild::default(),
+            rebuild: RebuildResult::default(),
         }
     }
 
@@ -99,27 +99,27 @@ steps! {
 pub struct ResyncNode;
 
 impl Operation for ResyncNode {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "resync_node";
     const VERSION: i64 = 2;
-    const GIVES_WAY: bool = true;
+    const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
         require_hosts(app, &s.cluster, std::slice::from_ref(&s.node)).await
     }
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Drain => {
                 placement::place_anew(
-                    &cx.world,
-                    &topology::load(&cx.world, &s.cluster).await?,
+                    &cx.app,
+                    &topology::load(&cx.app, &s.cluster).await?,
                     |node| node.id == s.node,
                 )
                 .await?;
-                cold_start::may_stop(cx, &s.cluster, &s.node, StopFor::Resync).await?;
+                cold_start::may_stop(cx, &s.cluster, &s.node, StopReason::Resync).await?;
                 node_steps::lead_past_replica(cx, &s.cluster, &s.node).await
             }
             Effect::Stop => stop(cx, s).await,
@@ -128,9 +128,9 @@ impl Operation for ResyncNode {
             Effect::WaitRunning => {
                 node_steps::wait_for(cx, &s.cluster, &|node, _| node.id == s.node).await
             }
-            Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
+            Effect::OpenEndpoint => routes::route_by_role(cx, &s.cluster).await,
             Effect::DropOld => {
-                let topology = topology::load(&cx.world, &s.cluster).await?;
+                let topology = topology::load(&cx.app, &s.cluster).await?;
                 destroy::dispose(
                     cx,
                     topology.node(&s.node)?,
@@ -142,7 +142,13 @@ impl Operation for ResyncNode {
         }
     }
 
-    async fn db(&self, Db::LetBack: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        Db::LetBack: Db,
+        _cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         let mut node = store::nodes::get(tx, &s.node).await?;
         s.was_fenced = node.is_fenced();
         if s.was_fenced {
@@ -155,7 +161,7 @@ impl Operation for ResyncNode {
     async fn undo_db(
         &self,
         UndoDb::LetBack: UndoDb,
-        _cx: &Cx<App>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
@@ -166,14 +172,14 @@ impl Operation for ResyncNode {
         store::nodes::update(tx, &Node { phase: Some(NodeStatus::Fenced), ..node }).await
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.world, &s.cluster).await?;
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &s.cluster).await?;
         let plan = topology.plan_of(&s.node)?;
         match step {
-            UndoEffect::Drain => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::Drain => routes::route_by_role(cx, &s.cluster).await,
             // A fenced node was not running.
             UndoEffect::Stop if topology.node(&s.node)?.is_fenced() => Ok(()),
-            UndoEffect::Stop => act(cx, StartNode { plan }).await.map(drop),
+            UndoEffect::Stop => call_agent(cx, StartNode { plan }).await.map(drop),
             UndoEffect::PutAside => {
                 destroy::drop_own_copy(cx, plan, label("old", &cx.operation)).await
             }
@@ -181,11 +187,17 @@ impl Operation for ResyncNode {
         }
     }
 
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if end == End::Abandoned && cx.has_begun(Steps::PutAside) {
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        if end == OperationOutcome::Abandoned && cx.may_have_run(Steps::PutAside) {
             let node = store::nodes::get(tx, &s.node).await?;
             destroy::keep_aside(
-                &cx.world,
+                &cx.app,
                 tx,
                 &node,
                 label("old", &cx.operation),
@@ -194,7 +206,7 @@ impl Operation for ResyncNode {
             .await?;
             if s.rewinds {
                 destroy::keep_aside(
-                    &cx.world,
+                    &cx.app,
                     tx,
                     &node,
                     label("rewind", &cx.operation),
@@ -230,7 +242,7 @@ pub(super) async fn require_hosts(app: &App, cluster: &ClusterId, nodes: &[NodeI
 pub fn allow_rebuild(
     cluster: &Cluster,
     node: &Node,
-    seen: &Observed,
+    seen: &NodeObservation,
     coverage: &Coverage,
 ) -> Result<()> {
     if better_copy::is_writable_replica(cluster.role_of(&node.id), node, seen) {
@@ -246,42 +258,42 @@ pub fn allow_rebuild(
     Err(Error::conflict(code, format!("{} has {what}, which a resync would replace", node.name)))
 }
 
-async fn stop(cx: &Cx<App>, s: &mut State) -> Result<()> {
+async fn stop(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     if s.coverage.is_none() {
-        let topology = shards::load(&cx.world, &s.cluster).await?;
+        let topology = shards::load(&cx.app, &s.cluster).await?;
         let node = topology.node(&s.node)?;
-        let coverage = destroy::coverage(&cx.world, &topology, node).await?;
-        allow_rebuild(&topology.cluster, node, &cx.world.observed(&node.id), &coverage)?;
+        let coverage = destroy::coverage(&cx.app, &topology, node).await?;
+        allow_rebuild(&topology.cluster, node, &cx.app.observed(&node.id), &coverage)?;
         s.coverage = Some(coverage);
     }
-    act(cx, StopNode { node: s.node.clone() }).await.map(drop)
+    call_agent(cx, StopNode { node: s.node.clone() }).await.map(drop)
 }
 
-async fn put_aside(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
+async fn put_aside(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
     let plan = topology.plan_of(&s.node)?;
-    act(cx, ReclaimNode { plan: plan.clone() }).await?;
-    act(cx, SwapData { plan, label: String::new(), aside: label("old", &cx.operation) })
+    call_agent(cx, ReclaimNode { plan: plan.clone() }).await?;
+    call_agent(cx, SwapData { plan, label: String::new(), aside: label("old", &cx.operation) })
         .await
         .map(drop)
 }
 
-async fn seed(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = shards::load(&cx.world, &s.cluster).await?;
+async fn seed(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let topology = shards::load(&cx.app, &s.cluster).await?;
     let node = topology.node(&s.node)?;
     if s.rewinds {
         s.rebuild = rewind(cx, &topology, node).await?;
     }
     if s.rebuild.method == RebuildMethod::Copy {
-        act(cx, hosts::joining(&cx.world, &topology, node).await?).await?;
+        call_agent(cx, hosts::joining(&cx.app, &topology, node).await?).await?;
     }
     Ok(())
 }
 
 /// The node runs as a replica afterwards, unless the result asks for a copy.
-async fn rewind(cx: &Cx<App>, topology: &Topology, node: &Node) -> Result<Rebuild> {
+async fn rewind(cx: &StepContext<App>, topology: &Topology, node: &Node) -> Result<RebuildResult> {
     if !node.is_fenced() {
-        return Ok(Rebuild::copy("it is not a fenced former primary", None));
+        return Ok(RebuildResult::copy("it is not a fenced former primary", None));
     }
     let aside = label("old", &cx.operation);
     let primary = topology.primary_of(&node.id)?;
@@ -303,26 +315,30 @@ async fn rewind(cx: &Cx<App>, topology: &Topology, node: &Node) -> Result<Rebuil
     }
     match (rewound, refusal) {
         (Ok(rebuild), Some(e)) if rebuild.method == RebuildMethod::Copy => {
-            Ok(Rebuild::copy(&e.message, rebuild.kept_in))
+            Ok(RebuildResult::copy(&e.message, rebuild.kept_in))
         }
-        (Ok(_), _) => act(cx, StartRewound { plan, aside }).await,
+        (Ok(_), _) => call_agent(cx, StartRewound { plan, aside }).await,
         (Err(e), _) if e.code == ErrorCode::HostOutdated => {
-            Ok(Rebuild::copy(&e.message, Some(aside)))
+            Ok(RebuildResult::copy(&e.message, Some(aside)))
         }
         (Err(e), _) => Err(e),
     }
 }
 
 /// Returns the primary's refusal. Only an error that a retry may cure fails the step.
-async fn allow_rewind(cx: &Cx<App>, plan: NodePlan, is_allowed: bool) -> Result<Option<Error>> {
-    match act(cx, AllowRewind { plan, is_allowed }).await {
+async fn allow_rewind(
+    cx: &StepContext<App>,
+    plan: NodePlan,
+    is_allowed: bool,
+) -> Result<Option<Error>> {
+    match call_agent(cx, AllowRewind { plan, is_allowed }).await {
         Err(e) if e.is_transient() => Err(e),
         answer => Ok(answer.err()),
     }
 }
 
-async fn undo_seed(cx: &Cx<App>, topology: &Topology, s: &State) -> Result<()> {
-    act(cx, StopNode { node: s.node.clone() }).await?;
+async fn undo_seed(cx: &StepContext<App>, topology: &Topology, s: &State) -> Result<()> {
+    call_agent(cx, StopNode { node: s.node.clone() }).await?;
     if s.rewinds && topology.node(&s.node)?.is_fenced() {
         destroy::drop_own(cx, &s.node, label("rewind", &cx.operation)).await?;
         // A complete rewind is not taken back, so what it has kept aside must expire.
@@ -336,7 +352,7 @@ async fn undo_seed(cx: &Cx<App>, topology: &Topology, s: &State) -> Result<()> {
         // The loss of the primary may be the reason for the undo, and must not block it.
         let plan = topology.plan(topology.primary_of(&s.node)?)?;
         if !matches!(
-            timeout(PRIMARY_ANSWERS, act(cx, AllowRewind { plan, is_allowed: false })).await,
+            timeout(PRIMARY_ANSWERS, call_agent(cx, AllowRewind { plan, is_allowed: false })).await,
             Ok(Ok(_))
         ) {
             tracing::info!("the primary may still allow rewinds; the next rewind ends that");

@@ -2,20 +2,20 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     plan::nodes::shards::{self, Looks},
-    state::{self, clusters::topology::Topology},
+    services::{self, clusters::topology::Topology},
 };
 use futures::future::{join_all, try_join_all};
-use mainstay_drivers::engine::Upstream;
+use mainstay_drivers::engine::ClusterPeer;
 use mainstay_model::{
     ClusterId, Error, ErrorCode, NodeId, Result,
-    cluster::{Cluster, Wanted},
+    cluster::{Cluster, DesiredState},
     node::Node,
     shard::{HashSlots, Shard},
 };
-use mainstay_operations::Cx;
-use mainstay_rpc::verbs::{ClaimSlots, ForgetNodes, MeetNodes, ShardSource, StartNode};
+use mainstay_operations::StepContext;
+use mainstay_rpc::verbs::{AssignSlots, ForgetNodes, MeetNodes, ShardSource, StartNode};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -24,17 +24,18 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until `hindrance` finds nothing, and returns the cluster as it is then.
 pub async fn until(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     cluster: &ClusterId,
     hindrance: fn(&Cluster, &Looks) -> Option<String>,
 ) -> Result<Topology> {
     let deadline = Instant::now() + TIMEOUT;
     let mut pause = Duration::from_millis(10);
     loop {
-        let topology = state::nodes::shards::load(&cx.world, cluster).await?;
-        let Some(why) =
-            hindrance(&topology.cluster, &state::nodes::shards::looks(&cx.world, &topology.nodes))
-        else {
+        let topology = services::nodes::shards::load(&cx.app, cluster).await?;
+        let Some(why) = hindrance(
+            &topology.cluster,
+            &services::nodes::shards::latest_probes(&cx.app, &topology.nodes),
+        ) else {
             return Ok(topology);
         };
         if Instant::now() > deadline || cx.is_cancelled() {
@@ -50,43 +51,51 @@ pub async fn until(
 }
 
 /// Waits until all shards serve, and all running nodes agree.
-pub async fn settled(cx: &Cx<App>, cluster: &ClusterId) -> Result<Topology> {
+pub async fn settled(cx: &StepContext<App>, cluster: &ClusterId) -> Result<Topology> {
     until(cx, cluster, shards::unsettled).await
 }
 
 /// Makes a cluster of primaries that know no other node.
-pub async fn form(cx: &Cx<App>, topology: &Topology, parts: &[(NodeId, HashSlots)]) -> Result<()> {
+pub async fn form(
+    cx: &StepContext<App>,
+    topology: &Topology,
+    parts: &[(NodeId, HashSlots)],
+) -> Result<()> {
     let plans = parts.iter().map(|(node, _)| topology.plan_of(node)).collect::<Result<Vec<_>>>()?;
-    try_join_all(plans.iter().map(|plan| act(cx, StartNode { plan: plan.clone() }))).await?;
+    try_join_all(plans.iter().map(|plan| call_agent(cx, StartNode { plan: plan.clone() }))).await?;
     for (plan, (_, slots)) in plans.iter().zip(parts) {
-        act(cx, ClaimSlots { plan: plan.clone(), slots: slots.clone() }).await?;
+        call_agent(cx, AssignSlots { plan: plan.clone(), slots: slots.clone() }).await?;
     }
     for plan in plans {
-        act(cx, MeetNodes { plan }).await?;
+        call_agent(cx, MeetNodes { plan }).await?;
     }
     settled(cx, &topology.cluster.id).await.map(drop)
 }
 
 /// Starts the nodes at once, as none depends on another. An error if none starts.
 pub async fn start_any<'a>(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     topology: &Topology,
     nodes: impl Iterator<Item = &'a Node>,
 ) -> Result<()> {
     let plans = nodes.map(|node| topology.plan(node)).collect::<Result<Vec<_>>>()?;
-    let started = join_all(plans.into_iter().map(|plan| act(cx, StartNode { plan }))).await;
+    let started = join_all(plans.into_iter().map(|plan| call_agent(cx, StartNode { plan }))).await;
     started.into_iter().reduce(Result::or).transpose().map(drop)
 }
 
 /// On all other nodes. One that does not hear it is told by the task `shards` when it is back.
-pub async fn forget(cx: &Cx<App>, topology: &Topology, leaving: &[Upstream]) -> Result<()> {
+pub async fn forget(
+    cx: &StepContext<App>,
+    topology: &Topology,
+    leaving: &[ClusterPeer],
+) -> Result<()> {
     for node in
         topology.nodes.iter().filter(|node| !leaving.iter().any(|gone| gone.node == node.id))
     {
         if let Err(e) = cx
-            .world
+            .app
             .agent
-            .look(&ForgetNodes { plan: topology.plan(node)?, leaving: leaving.to_vec() })
+            .call(&ForgetNodes { plan: topology.plan(node)?, leaving: leaving.to_vec() })
             .await
         {
             tracing::info!("{} does not forget the removed nodes yet: {e}", node.name);
@@ -96,15 +105,15 @@ pub async fn forget(cx: &Cx<App>, topology: &Topology, leaving: &[Upstream]) -> 
 }
 
 /// Waits until a backup can read all shards.
-pub async fn readable(cx: &Cx<App>, topology: &Topology) -> Result<()> {
-    if topology.cluster.wanted != Wanted::Running {
+pub async fn readable(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
+    if topology.cluster.desired_state != DesiredState::Running {
         return Err(Error::conflict(
             ErrorCode::ClusterStopped,
             format!("{} is not running; start it to make a backup", topology.cluster.name),
         ));
     }
     let Topology { cluster, nodes, .. } = until(cx, &topology.cluster.id, shards::down).await?;
-    shards::unfinished_move(&cluster, &state::nodes::shards::looks(&cx.world, &nodes))
+    shards::unfinished_move(&cluster, &services::nodes::shards::latest_probes(&cx.app, &nodes))
         .map_or(Ok(()), |why| Err(Error::conflict(ErrorCode::SlotsMoving, why)))
 }
 

@@ -4,22 +4,22 @@
 
 use crate::{
     App,
-    app::{act, act_on},
+    app::{call_agent, call_agent_on},
     ops::{backups::restore_test::temporary_node, restores::partial, submit::label},
-    state::nodes::destroy,
-    state::{
-        backups::{self, wal_archive},
+    services::nodes::destroy,
+    services::{
+        backups::{self, wal_catalogue},
         clusters::topology,
     },
 };
 use mainstay_drivers::{
     engine::NodePlan,
-    extract::{Copied, Part, Placing},
-    partial::Subset,
+    extract::{CopiedItem, ExtractAction, ExtractSpec},
+    partial::RestoreSubset,
 };
 use mainstay_model::{BackupId, ClusterId, HostId, NodeId, Result, StorageId, Time, output};
-use mainstay_operations::{Cx, Lock, Operation, steps};
-use mainstay_rpc::verbs::{CopyPart, PlacePart, PrepareNode, RestoreBeside};
+use mainstay_operations::{LockMode, Operation, StepContext, steps};
+use mainstay_rpc::verbs::{ApplyExtractAction, CopyExtract, PrepareNode, StageRestore};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -38,8 +38,8 @@ pub struct State {
     pub host: Option<HostId>,
     /// The cluster that gets the copy.
     pub target: ClusterId,
-    pub part: Part,
-    pub copied: Option<Copied>,
+    pub part: ExtractSpec,
+    pub copied: Option<CopiedItem>,
     #[serde(default)]
     pub restored: Option<output::RestoredFiles>,
 }
@@ -55,32 +55,32 @@ steps! {
 pub struct Extract;
 
 impl Operation for Extract {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "extract";
     /// As for a backup: a failover does not wait for it.
-    const LOCK: Lock = Lock::Shared;
+    const LOCK: LockMode = LockMode::Shared;
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Restore => restore(cx, s).await,
             Effect::Copy => copy(cx, s).await,
             Effect::Remove => remove(cx, s).await,
-            Effect::Publish => place(cx, s, Placing::Publish).await,
-            Effect::Finish => place(cx, s, Placing::Finish).await,
+            Effect::Publish => place(cx, s, ExtractAction::Publish).await,
+            Effect::Finish => place(cx, s, ExtractAction::Finish).await,
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             UndoEffect::Restore => remove(cx, s).await,
-            UndoEffect::Copy => place(cx, s, Placing::Withdraw).await,
+            UndoEffect::Copy => place(cx, s, ExtractAction::Withdraw).await,
         }
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::Extracted {
+        output::DataExtracted {
             backup: s.backup.clone(),
             copied: s.copied.clone(),
             restored: s.restored.clone(),
@@ -88,13 +88,13 @@ impl Operation for Extract {
     }
 }
 
-async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let backup = backups::get(&cx.world, &s.backup).await?;
-    let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
+async fn restore(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let backup = backups::get(&cx.app, &s.backup).await?;
+    let (repository, snapshot) = backups::good_copy(&cx.app, &backup, Some(&s.storage)).await?;
     let plan = temporary(cx, s).await?;
-    act_on(cx, s.host.as_ref(), PrepareNode { plan: plan.clone() }).await?;
-    let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
-    let restore = RestoreBeside {
+    call_agent_on(cx, s.host.as_ref(), PrepareNode { plan: plan.clone() }).await?;
+    let replay = wal_catalogue::resolve_replay(&cx.app, &backup, s.until).await?;
+    let restore = StageRestore {
         plan,
         repository,
         snapshot,
@@ -104,31 +104,31 @@ async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
         accept_differences: false,
         slots: None,
     };
-    let subset = Subset { database: s.part.database.clone(), table: s.part.name.clone() };
+    let subset = RestoreSubset { database: s.part.database.clone(), table: s.part.name.clone() };
     s.restored = Some(partial::restore(cx, s.host.as_ref(), restore, subset).await?);
     Ok(())
 }
 
-async fn remove(cx: &Cx<App>, s: &State) -> Result<()> {
+async fn remove(cx: &StepContext<App>, s: &State) -> Result<()> {
     destroy::remove_own_node_on(cx, s.host.as_ref(), &s.node).await
 }
 
 /// A node without an address. It has the accounts of the target, so that owners have the same names
 /// on both sides.
-async fn temporary(cx: &Cx<App>, s: &State) -> Result<NodePlan> {
-    Ok(temporary_node(&topology::load(&cx.world, &s.target).await?, &s.node, &s.version, "extract"))
+async fn temporary(cx: &StepContext<App>, s: &State) -> Result<NodePlan> {
+    Ok(temporary_node(&topology::load(&cx.app, &s.target).await?, &s.node, &s.version, "extract"))
 }
 
-async fn copy(cx: &Cx<App>, s: &mut State) -> Result<()> {
+async fn copy(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     let plan = temporary(cx, s).await?;
-    let target = topology::load(&cx.world, &s.target).await?.primary_plan()?;
+    let target = topology::load(&cx.app, &s.target).await?.primary_plan()?;
     let copy =
-        CopyPart { plan, label: label("extract", &cx.operation), target, part: s.part.clone() };
-    s.copied = Some(act(cx, copy).await?);
+        CopyExtract { plan, label: label("extract", &cx.operation), target, part: s.part.clone() };
+    s.copied = Some(call_agent(cx, copy).await?);
     Ok(())
 }
 
-async fn place(cx: &Cx<App>, s: &State, placing: Placing) -> Result<()> {
-    let target = topology::load(&cx.world, &s.target).await?.primary_plan()?;
-    act(cx, PlacePart { target, part: s.part.clone(), placing }).await.map(drop)
+async fn place(cx: &StepContext<App>, s: &State, placing: ExtractAction) -> Result<()> {
+    let target = topology::load(&cx.app, &s.target).await?.primary_plan()?;
+    call_agent(cx, ApplyExtractAction { target, part: s.part.clone(), placing }).await.map(drop)
 }

@@ -8,7 +8,7 @@
 
 use crate::App;
 use mainstay_model::{Error, ErrorCode, OperationId, Result};
-use mainstay_operations::{Cx, Status, StepStatus, StepView, Tx, View};
+use mainstay_operations::{ExecutionStatus, OperationView, StepContext, StepStatus, StepView, Tx};
 use mainstay_store as store;
 use std::time::Duration;
 
@@ -34,11 +34,11 @@ async fn decided(app: &App, group: &str) -> Result<Option<String>> {
 }
 
 /// Waits until the member may leave `step`. Returns at once if it is not restored with a group.
-pub async fn wait(cx: &Cx<App>, group: Option<&str>, step: &str) -> Result<()> {
+pub async fn wait(cx: &StepContext<App>, group: Option<&str>, step: &str) -> Result<()> {
     let Some(group) = group else { return Ok(()) };
     let mut looks = 0u64;
     loop {
-        match decided(&cx.world, group).await?.as_deref() {
+        match decided(&cx.app, group).await?.as_deref() {
             Some(GO) => return Ok(()),
             Some(SWAP) if step == GATHER => return Ok(()),
             Some(ABORT) => {
@@ -64,9 +64,9 @@ pub async fn wait(cx: &Cx<App>, group: Option<&str>, step: &str) -> Result<()> {
 }
 
 /// An error if the other members have already continued: an undone member would have older data.
-pub async fn may_turn_back(cx: &Cx<App>, group: Option<&str>) -> Result<()> {
+pub async fn may_turn_back(cx: &StepContext<App>, group: Option<&str>) -> Result<()> {
     let Some(group) = group else { return Ok(()) };
-    match decided(&cx.world, group).await?.as_deref() {
+    match decided(&cx.app, group).await?.as_deref() {
         Some(GO) => Err(Error::failed(
             ErrorCode::GroupWentOn,
             "the other members of the group have already continued; retry this operation to continue too",
@@ -76,11 +76,11 @@ pub async fn may_turn_back(cx: &Cx<App>, group: Option<&str>) -> Result<()> {
 }
 
 /// Waits until every member has reached `step`.
-pub async fn all_at(cx: &Cx<App>, members: &[OperationId], step: &str) -> Result<()> {
+pub async fn all_at(cx: &StepContext<App>, members: &[OperationId], step: &str) -> Result<()> {
     for looks in 0u64.. {
         let mut waiting = 0;
         for member in members {
-            let view = cx.world.runner.get(member).await?;
+            let view = cx.app.runner.get(member).await?;
             alive(&view)?;
             waiting += usize::from(!is_at(&view, step));
         }
@@ -106,28 +106,31 @@ pub async fn all_at(cx: &Cx<App>, members: &[OperationId], step: &str) -> Result
 }
 
 /// Cancels the operation if it can still be cancelled, and waits until it has ended.
-pub async fn end(cx: &Cx<App>, operation: &OperationId) -> Result<View> {
+pub async fn end(cx: &StepContext<App>, operation: &OperationId) -> Result<OperationView> {
     // Refused if the operation has ended or is past its point of no return.
-    let _ = cx.world.runner.cancel(operation, cx.operation.as_str()).await;
-    cx.world.runner.wait(operation).await
+    let _ = cx.app.runner.cancel(operation, cx.operation.as_str()).await;
+    cx.app.runner.wait(operation).await
 }
 
-fn alive(view: &View) -> Result<()> {
-    if matches!(view.status, Status::Queued | Status::Running | Status::Succeeded) {
+fn alive(view: &OperationView) -> Result<()> {
+    if matches!(
+        view.status,
+        ExecutionStatus::Queued | ExecutionStatus::Running | ExecutionStatus::Succeeded
+    ) {
         return Ok(());
     }
     let cluster = view.cluster.as_deref().unwrap_or("a member");
     Err(Error::failed(
         ErrorCode::MemberFailed,
-        format!("the restore into {cluster} ({}) {}", view.id, view.ending()),
+        format!("the restore into {cluster} ({}) {}", view.id, view.outcome_phrase()),
     ))
 }
 
 /// A restore to a new cluster has only the second of the two steps.
-fn is_at(view: &View, step: &str) -> bool {
+fn is_at(view: &OperationView, step: &str) -> bool {
     let begun =
         |s: &StepView| (s.name == step || s.name == MEET) && s.status != StepStatus::Pending;
-    view.status == Status::Succeeded || view.steps.iter().any(begun)
+    view.status == ExecutionStatus::Succeeded || view.steps.iter().any(begun)
 }
 
 pub async fn may_swap(tx: &mut Tx, group: &str) -> Result<()> {
@@ -135,13 +138,17 @@ pub async fn may_swap(tx: &mut Tx, group: &str) -> Result<()> {
 }
 
 /// Reports once a second how many members are still running, until `done` ends.
-pub async fn waiting<T>(cx: &Cx<App>, members: &[OperationId], done: impl Future<Output = T>) -> T {
+pub async fn waiting<T>(
+    cx: &StepContext<App>,
+    members: &[OperationId],
+    done: impl Future<Output = T>,
+) -> T {
     tokio::pin!(done);
     let mut seconds = 0u64;
     loop {
         let mut left = 0;
         for member in members {
-            let over = cx.world.runner.get(member).await.is_ok_and(|view| view.status.is_final());
+            let over = cx.app.runner.get(member).await.is_ok_and(|view| view.status.is_final());
             left += usize::from(!over);
         }
         cx.progress(

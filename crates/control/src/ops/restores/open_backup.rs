@@ -3,20 +3,20 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::{backups::restore_test::temporary_node, restores::partial, submit::label},
-    state::nodes::destroy,
-    state::{
-        backups::{self, wal_archive},
+    services::nodes::destroy,
+    services::{
+        backups::{self, wal_catalogue},
         clusters::topology::{self, Topology},
     },
 };
-use mainstay_drivers::{engine::NodePlan, partial::Subset};
+use mainstay_drivers::{engine::NodePlan, partial::RestoreSubset};
 use mainstay_model::{
     BackupId, ClusterId, Error, NodeId, OperationId, Result, StorageId, Time, output,
 };
-use mainstay_operations::{Cx, Lock, Operation, steps};
-use mainstay_rpc::verbs::{KeepOpen, PrepareNode, RestoreBeside};
+use mainstay_operations::{LockMode, Operation, StepContext, steps};
+use mainstay_rpc::verbs::{OpenStagedData, PrepareNode, StageRestore};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -32,7 +32,7 @@ pub struct State {
     pub until: Option<Time>,
     /// What it is opened for; `None` is everything.
     #[serde(default)]
-    pub subset: Option<Subset>,
+    pub subset: Option<RestoreSubset>,
     /// How long it stays open.
     pub seconds: u64,
     /// Set when it is restored.
@@ -48,13 +48,13 @@ steps! {
 pub struct OpenBackup;
 
 impl Operation for OpenBackup {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "open_backup";
-    const LOCK: Lock = Lock::None;
+    const LOCK: LockMode = LockMode::None;
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Restore => restore(cx, s).await,
             Effect::Open => open(cx, s).await,
@@ -65,14 +65,14 @@ impl Operation for OpenBackup {
     async fn undo(
         &self,
         UndoEffect::Restore: UndoEffect,
-        cx: &Cx<App>,
+        cx: &StepContext<App>,
         _: &mut State,
     ) -> Result<()> {
         remove(cx).await
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::OfBackup { backup: s.backup.clone() }
+        output::BackupOutput { backup: s.backup.clone() }
     }
 }
 
@@ -92,14 +92,14 @@ fn node(operation: &OperationId) -> Result<NodeId> {
         .ok_or_else(|| Error::internal(format!("operation {operation} has an unusual ID")))
 }
 
-async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let backup = backups::get(&cx.world, &s.backup).await?;
-    let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
+async fn restore(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let backup = backups::get(&cx.app, &s.backup).await?;
+    let (repository, snapshot) = backups::good_copy(&cx.app, &backup, Some(&s.storage)).await?;
     let (plan, label) =
-        opened(&topology::load(&cx.world, &s.cluster).await?, &s.version, &cx.operation)?;
-    act(cx, PrepareNode { plan: plan.clone() }).await?;
-    let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
-    let restore = RestoreBeside {
+        opened(&topology::load(&cx.app, &s.cluster).await?, &s.version, &cx.operation)?;
+    call_agent(cx, PrepareNode { plan: plan.clone() }).await?;
+    let replay = wal_catalogue::resolve_replay(&cx.app, &backup, s.until).await?;
+    let restore = StageRestore {
         plan,
         repository,
         snapshot,
@@ -111,21 +111,21 @@ async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
     };
     match s.subset.clone() {
         Some(subset) => drop(partial::restore(cx, None, restore, subset).await?),
-        None => drop(act(cx, restore).await?),
+        None => drop(call_agent(cx, restore).await?),
     }
-    s.closes_at = Some(cx.world.now().plus_seconds(s.seconds as i64));
+    s.closes_at = Some(cx.app.now().plus_seconds(s.seconds as i64));
     Ok(())
 }
 
 /// After a restart of Mainstay it is open for the rest of the time.
-async fn open(cx: &Cx<App>, s: &State) -> Result<()> {
+async fn open(cx: &StepContext<App>, s: &State) -> Result<()> {
     let (plan, label) =
-        opened(&topology::load(&cx.world, &s.cluster).await?, &s.version, &cx.operation)?;
-    let seconds = s.closes_at.map_or(0.0, |at| at.seconds_since(cx.world.now()).max(0.0)) as u64;
-    let _aside = cx.aside();
-    act(cx, KeepOpen { plan, label, seconds }).await.map(drop)
+        opened(&topology::load(&cx.app, &s.cluster).await?, &s.version, &cx.operation)?;
+    let seconds = s.closes_at.map_or(0.0, |at| at.seconds_since(cx.app.now()).max(0.0)) as u64;
+    let _aside = cx.release_slot();
+    call_agent(cx, OpenStagedData { plan, label, seconds }).await.map(drop)
 }
 
-async fn remove(cx: &Cx<App>) -> Result<()> {
+async fn remove(cx: &StepContext<App>) -> Result<()> {
     destroy::remove_own_node(cx, &node(&cx.operation)?).await
 }

@@ -1,26 +1,29 @@
 //! Restores as little of a backup as one table or database needs.
 
-use crate::{App, app::act_on};
-use mainstay_drivers::partial::Subset;
+use crate::{App, app::call_agent_on};
+use mainstay_drivers::partial::RestoreSubset;
 use mainstay_model::{ErrorCode, HostId, Result, output::RestoredFiles};
-use mainstay_operations::Cx;
-use mainstay_rpc::verbs::{RestoreBeside, RestorePart};
+use mainstay_operations::StepContext;
+use mainstay_rpc::verbs::{StagePartialRestore, StageRestore};
 
 pub(super) async fn restore(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     host: Option<&HostId>,
-    restore: RestoreBeside,
-    subset: Subset,
+    restore: StageRestore,
+    subset: RestoreSubset,
 ) -> Result<RestoredFiles> {
-    let restored = match act_on(cx, host, RestorePart { restore: restore.clone(), subset }).await {
-        Err(e) if e.code == ErrorCode::HostOutdated => {
-            RestoredFiles::full("the host runs an older version of Mainstay")
-        }
-        restored => restored?,
-    };
+    let restored =
+        match call_agent_on(cx, host, StagePartialRestore { restore: restore.clone(), subset })
+            .await
+        {
+            Err(e) if e.code == ErrorCode::HostOutdated => {
+                RestoredFiles::full("the host runs an older version of Mainstay")
+            }
+            restored => restored?,
+        };
     if let RestoredFiles::Full { reason } = &restored {
         tracing::info!(operation = %cx.operation, "restoring the whole backup: {reason}");
-        act_on(cx, host, restore).await.map_err(|e| match e.code {
+        call_agent_on(cx, host, restore).await.map_err(|e| match e.code {
             ErrorCode::NoSpace => e.context(format!("the whole backup is needed ({reason})")),
             _ => e,
         })?;

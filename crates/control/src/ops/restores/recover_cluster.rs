@@ -7,30 +7,30 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::{
         backups::back_up,
         restores::restore_new::{self, RestoreNew},
     },
     plan::backups::suspicious,
-    state::{
-        backups::{self, offsite, wal_archive},
+    services::{
+        backups::{self, offsite, wal_catalogue},
         restores::recovery_keys,
         storages::{self, repositories},
     },
 };
 use mainstay_drivers::{
     engine::Chunking,
-    storage::{FoundBackup, FoundRepository, RepositoryKeys, RepositoryRef},
+    storage::{DiscoveredBackup, DiscoveredRepository, RepositoryKeys, RepositoryRef},
 };
 use mainstay_model::{
     ClusterId, ClusterName, Error, OptionalExtension, ProjectId, Result, StorageId,
-    backup::{BackupKind, Check, Proof},
+    backup::{BackupKind, Check, Verification},
     cluster::Cluster,
     output,
     restore::Restore,
 };
-use mainstay_operations::{Chain, Cx, End, Operation, Tx, steps};
+use mainstay_operations::{ChainedSteps, Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_rpc::verbs::AdoptRepository;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -44,7 +44,7 @@ pub struct State {
     pub cluster: ClusterId,
     /// Whether to restore exactly the backup in `new`, not the latest good one.
     pub exactly: bool,
-    pub found: Option<FoundRepository>,
+    pub found: Option<DiscoveredRepository>,
 }
 
 steps! {
@@ -55,49 +55,55 @@ steps! {
 pub struct RecoverCluster;
 
 impl Operation for RecoverCluster {
-    type World = App;
+    type AppState = App;
     type State = State;
-    type Steps = Chain<Steps, restore_new::Steps>;
+    type Steps = ChainedSteps<Steps, restore_new::Steps>;
     const KIND: &'static str = "recover_cluster";
     const VERSION: i64 = 2;
 
     async fn effect(
         &self,
-        step: Chain<Effect, restore_new::Effect>,
-        cx: &Cx<App>,
+        step: ChainedSteps<Effect, restore_new::Effect>,
+        cx: &StepContext<App>,
         s: &mut State,
     ) -> Result<()> {
         match step {
-            Chain::Own(Effect::Adopt) => adopt(cx, s).await,
-            Chain::Then(step) => RestoreNew.effect(step, cx, &mut s.new).await,
+            ChainedSteps::Own(Effect::Adopt) => adopt(cx, s).await,
+            ChainedSteps::Then(step) => RestoreNew.effect(step, cx, &mut s.new).await,
         }
     }
 
     async fn db(
         &self,
-        step: Chain<Db, restore_new::Db>,
-        cx: &Cx<App>,
+        step: ChainedSteps<Db, restore_new::Db>,
+        cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
         match step {
-            Chain::Own(Db::Catalogue) => catalogue(cx, tx, s).await,
-            Chain::Then(step) => RestoreNew.db(step, cx, tx, &mut s.new).await,
+            ChainedSteps::Own(Db::Catalogue) => catalogue(cx, tx, s).await,
+            ChainedSteps::Then(step) => RestoreNew.db(step, cx, tx, &mut s.new).await,
         }
     }
 
     async fn undo(
         &self,
-        step: Chain<UndoEffect, restore_new::UndoEffect>,
-        cx: &Cx<App>,
+        step: ChainedSteps<UndoEffect, restore_new::UndoEffect>,
+        cx: &StepContext<App>,
         s: &mut State,
     ) -> Result<()> {
-        let Chain::Then(step) = step;
+        let ChainedSteps::Then(step) = step;
         RestoreNew.undo(step, cx, &mut s.new).await
     }
 
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if !matches!(end, End::Stuck(_)) {
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        if !matches!(end, OperationOutcome::Stuck(_)) {
             store::secrets::delete_owner(tx, &recovery_keys::key_owner(&s.new.restore)).await?;
         }
         RestoreNew.finished(end, cx, tx, &mut s.new).await
@@ -114,13 +120,15 @@ impl Operation for RecoverCluster {
     }
 }
 
-async fn adopt(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let key = recovery_keys::key(&cx.world, &s.new.restore).await?;
-    let found =
-        act(cx, AdoptRepository { repository: repository(cx, s).await?, recovery: key.clone() })
-            .await?;
+async fn adopt(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let key = recovery_keys::key(&cx.app, &s.new.restore).await?;
+    let found = call_agent(
+        cx,
+        AdoptRepository { repository: repository(cx, s).await?, recovery: key.clone() },
+    )
+    .await?;
     if !found.takes_keys {
-        repositories::keep_only_key(&cx.world, &s.cluster, &s.storage, &key).await?;
+        repositories::keep_only_key(&cx.app, &s.cluster, &s.storage, &key).await?;
     }
     if let Some(why) = &found.error {
         return Err(Error::integrity(format!(
@@ -132,8 +140,8 @@ async fn adopt(cx: &Cx<App>, s: &mut State) -> Result<()> {
     Ok(())
 }
 
-async fn repository(cx: &Cx<App>, s: &State) -> Result<RepositoryRef> {
-    let app = &cx.world;
+async fn repository(cx: &StepContext<App>, s: &State) -> Result<RepositoryRef> {
+    let app = &cx.app;
     let row = store::storages::get(&mut *app.store.read().await?, &s.storage).await?;
     let keys = RepositoryKeys {
         own: repositories::own_key(app, &s.cluster).await?,
@@ -151,7 +159,7 @@ async fn repository(cx: &Cx<App>, s: &State) -> Result<RepositoryRef> {
 
 /// The backup that was requested, or the latest complete one. If that one is suspicious, the user
 /// has to choose.
-fn choose<'a>(found: &'a FoundRepository, s: &State) -> Result<&'a FoundBackup> {
+fn choose<'a>(found: &'a DiscoveredRepository, s: &State) -> Result<&'a DiscoveredBackup> {
     if !s.exactly {
         let none =
             || Error::integrity("the repository has no complete backup; try another storage");
@@ -168,7 +176,7 @@ fn choose<'a>(found: &'a FoundRepository, s: &State) -> Result<&'a FoundBackup> 
     }
 }
 
-async fn catalogue(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+async fn catalogue(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     let storage = store::storages::get(tx, &s.storage).await?;
     let new = store::clusters::get(tx, &s.new.create.cluster).await?;
     let found = s.found.as_ref().ok_or_else(|| Error::internal("no backups were found to list"))?;
@@ -178,10 +186,10 @@ async fn catalogue(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         let Ok(kind) = serde_json::from_value::<BackupKind>(backup.kind.clone().into()) else {
             continue;
         };
-        let mut row = backups::adopted(cx.world.now(), &source, kind, backup, &storage);
+        let mut row = backups::adopted(cx.app.now(), &source, kind, backup, &storage);
         if let Some(why) = doubts.remove(&row.id) {
-            row.proof = Proof::Suspicious;
-            row.checks.push(Check::new(suspicious::PLAUSIBLE, false, why));
+            row.verification = Verification::Suspicious;
+            row.checks.push(Check::new(suspicious::SIZE_CHECK, false, why));
         }
         match store::backups::get(tx, &row.id).await.optional()? {
             None => store::backups::insert(tx, &row).await?,
@@ -190,7 +198,7 @@ async fn catalogue(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
                 if known
                     .copies
                     .iter()
-                    .any(|c| c.storage == storage.id && (c.is_good() || c.is_let_go())) => {}
+                    .any(|c| c.storage == storage.id && (c.is_good() || c.is_discarded())) => {}
             Some(mut known) => {
                 known.copies.retain(|c| c.storage != storage.id);
                 known.copies.extend(row.copies);
@@ -199,7 +207,7 @@ async fn catalogue(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
             }
         }
     }
-    wal_archive::take_found(tx, &s.cluster, &s.storage, found.log.clone()).await?;
+    wal_catalogue::sync_parts(tx, &s.cluster, &s.storage, found.wal_parts.clone()).await?;
     store::kv::put(tx, &repositories::path_of(&s.cluster), s.project.as_str()).await?;
     let mut new = store::clusters::get(tx, &s.new.create.cluster).await?;
     new.setup.recovered_from = Some(s.cluster.clone());
@@ -211,7 +219,7 @@ async fn catalogue(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
             .backups
             .iter_mut()
             .filter(|backup| backup.id == s.new.backup)
-            .for_each(wal_archive::accept_unverified);
+            .for_each(wal_catalogue::accept_unverified);
         let points = inventory.restore_points(None);
         s.new.until = points
             .iter()

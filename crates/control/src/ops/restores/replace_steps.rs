@@ -3,15 +3,15 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::{
         backups::last_wal,
         nodes::node_steps::{end_interruption, set_phase},
         restores::replicas::Coverages,
     },
-    state::{
+    services::{
         clusters::{
-            routes::{self, Lead},
+            routes::{self, RoutingMode},
             topology::{self, Topology},
         },
         restores::db_users,
@@ -19,61 +19,65 @@ use crate::{
 };
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{ClusterId, Result, cluster::ClusterStatus, db_user::DbUser};
-use mainstay_operations::{Cx, Tx};
-use mainstay_rpc::verbs::{BeginCluster, EnsureAccounts, StartNode};
+use mainstay_operations::{StepContext, Tx};
+use mainstay_rpc::verbs::{EnsureAccounts, RebootstrapCluster, StartNode};
 use mainstay_store as store;
 
 /// Sets the cluster's phase, and adds the database users that come with the data.
 pub async fn mark(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     tx: &mut Tx,
     cluster: &ClusterId,
     returning: &mut Vec<DbUser>,
     phase: (ClusterStatus, &str),
 ) -> Result<()> {
-    db_users::add(&cx.world, tx, cluster, returning).await?;
+    db_users::add(&cx.app, tx, cluster, returning).await?;
     set_phase(tx, cluster, Some(phase)).await
 }
 
 /// Undoes [`mark`].
 pub async fn unmark(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     tx: &mut Tx,
     cluster: &ClusterId,
     returning: &[DbUser],
 ) -> Result<()> {
-    db_users::take_back(&cx.world, tx, cluster, returning).await?;
+    db_users::take_back(&cx.app, tx, cluster, returning).await?;
     set_phase(tx, cluster, None).await
 }
 
 /// Closes the open connections of both endpoints, and lets new ones wait.
-pub async fn hold(cx: &Cx<App>, topology: &Topology) -> Result<()> {
-    routes::lead(cx, topology, &Lead::HoldAndCut).await
+pub async fn hold(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
+    routes::set_mode(cx, topology, &RoutingMode::HoldAndCut).await
 }
 
 /// Notes whether the primary has all writes of each replica, archives the last WAL, and stops all
 /// nodes.
-pub async fn stop(cx: &Cx<App>, topology: &Topology, coverages: &mut Coverages) -> Result<()> {
+pub async fn stop(
+    cx: &StepContext<App>,
+    topology: &Topology,
+    coverages: &mut Coverages,
+) -> Result<()> {
     coverages.judge(cx, topology).await?;
     last_wal::archive_and_stop(cx, topology).await
 }
 
 /// Starts a node whose data was replaced, and gives it the cluster's current credentials. The other
 /// nodes are stopped.
-pub async fn start_restored(cx: &Cx<App>, plan: NodePlan) -> Result<()> {
+pub async fn start_restored(cx: &StepContext<App>, plan: NodePlan) -> Result<()> {
     match plan.peers {
-        Some(_) => act(cx, BeginCluster { plan: plan.clone() }).await?,
-        None => act(cx, StartNode { plan: plan.clone() }).await?,
+        Some(_) => call_agent(cx, RebootstrapCluster { plan: plan.clone() }).await?,
+        None => call_agent(cx, StartNode { plan: plan.clone() }).await?,
     };
-    act(cx, EnsureAccounts { plan }).await.map(drop)
+    call_agent(cx, EnsureAccounts { plan }).await.map(drop)
 }
 
 /// Lets clients at the primary whose data was just replaced. That data counts from now on, also in
 /// a cluster that was closed.
-pub async fn serve_replaced_data(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
-    let mut topology = topology::load(&cx.world, cluster).await?;
+pub async fn serve_replaced_data(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
+    let mut topology = topology::load(&cx.app, cluster).await?;
     if topology.cluster.setup.interrupted_by.take().is_some() {
-        let mut tx = cx.world.store.begin_write().await?;
+        let mut tx = cx.app.store.begin_write().await?;
         end_interruption(&mut tx, cluster).await?;
         set_phase(
             &mut tx,
@@ -83,5 +87,5 @@ pub async fn serve_replaced_data(cx: &Cx<App>, cluster: &ClusterId) -> Result<()
         .await?;
         store::commit(tx).await?;
     }
-    routes::lead(cx, &topology, &Lead::PrimaryOnly).await
+    routes::set_mode(cx, &topology, &RoutingMode::PrimaryOnly).await
 }

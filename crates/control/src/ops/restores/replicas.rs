@@ -3,13 +3,13 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::{
         backups::child_backup,
         nodes::{cold_start, node_steps},
         submit::label,
     },
-    state::{
+    services::{
         clusters::topology::Topology,
         hosts,
         monitoring::probe,
@@ -19,12 +19,12 @@ use crate::{
 };
 use mainstay_model::{
     ClusterId, NodeId, Result,
-    backup::{BackupKind, ReadFrom},
+    backup::{BackupKind, ReadPreference},
     node::Node,
     restore::DeltaBytes,
 };
-use mainstay_operations::{Cx, Tx};
-use mainstay_rpc::verbs::{JoinNode, ReclaimNode, ReserveLog, StopNode, SwapData};
+use mainstay_operations::{StepContext, Tx};
+use mainstay_rpc::verbs::{JoinNode, ReclaimNode, ReserveWal, StopNode, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ pub(crate) enum OldData {
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Reseeded {
+pub struct ReseedReport {
     /// The replicas that fetched only what differs, by their names.
     pub deltas: BTreeMap<String, DeltaBytes>,
     /// Why others could not, a sentence each.
@@ -51,13 +51,13 @@ pub struct Coverages(BTreeMap<NodeId, Coverage>);
 
 impl Coverages {
     /// Call it just before the nodes are stopped. What an earlier attempt has found stays.
-    pub(crate) async fn judge(&mut self, cx: &Cx<App>, topology: &Topology) -> Result<()> {
+    pub(crate) async fn judge(&mut self, cx: &StepContext<App>, topology: &Topology) -> Result<()> {
         if self.0.is_empty() && topology.replicas().next().is_some() {
-            probe::look(&cx.world, topology).await?;
+            probe::probe_cluster(&cx.app, topology).await?;
             for replica in topology.replicas() {
                 self.0.insert(
                     replica.id.clone(),
-                    destroy::coverage_as_seen(&cx.world, topology, replica).await?,
+                    destroy::coverage_as_seen(&cx.app, topology, replica).await?,
                 );
             }
         }
@@ -66,7 +66,11 @@ impl Coverages {
 
     /// Call it when clients were cut off. Several primaries can only be judged while they serve,
     /// and a stop that is repeated after a crash finds them stopped.
-    pub(crate) async fn judge_members(&mut self, cx: &Cx<App>, topology: &Topology) -> Result<()> {
+    pub(crate) async fn judge_members(
+        &mut self,
+        cx: &StepContext<App>,
+        topology: &Topology,
+    ) -> Result<()> {
         if topology.cluster.is_multi_primary() { self.judge(cx, topology).await } else { Ok(()) }
     }
 
@@ -87,7 +91,7 @@ impl Coverages {
     /// follow must not serve their old data.
     pub(crate) async fn fence_unrebuilt(
         &self,
-        cx: &Cx<App>,
+        cx: &StepContext<App>,
         tx: &mut Tx,
         cluster: &ClusterId,
     ) -> Result<()> {
@@ -96,14 +100,8 @@ impl Coverages {
         for node in
             nodes.into_iter().filter(|node| Some(&node.id) != primary.as_ref() && !node.is_fenced())
         {
-            destroy::keep_aside(
-                &cx.world,
-                tx,
-                &node,
-                label("old", &cx.operation),
-                &self.get(&node),
-            )
-            .await?;
+            destroy::keep_aside(&cx.app, tx, &node, label("old", &cx.operation), &self.get(&node))
+                .await?;
             node_steps::record_fence(cx, tx, node).await?;
         }
         Ok(())
@@ -112,7 +110,11 @@ impl Coverages {
 
 /// Copies all data to every replica. A replica's old data is kept until the new copy is complete,
 /// and longer unless it is covered.
-pub(crate) async fn reseed(cx: &Cx<App>, topology: &Topology, coverages: &Coverages) -> Result<()> {
+pub(crate) async fn reseed(
+    cx: &StepContext<App>,
+    topology: &Topology,
+    coverages: &Coverages,
+) -> Result<()> {
     if topology.cluster.is_multi_primary() {
         // All at once: should all nodes go down before the end, the old data of one would be taken
         // for the newest.
@@ -131,33 +133,33 @@ pub(crate) async fn reseed(cx: &Cx<App>, topology: &Topology, coverages: &Covera
 /// of it. The restored backup would not do: recovery, a point in time or a script have changed the
 /// data since. A replica for which that fails is copied.
 pub(crate) async fn reseed_by_delta(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     topology: &Topology,
     old: OldData,
     coverages: &Coverages,
-) -> Result<Reseeded> {
-    let mut reseeded = Reseeded::default();
+) -> Result<ReseedReport> {
+    let mut reseeded = ReseedReport::default();
     if topology.cluster.is_multi_primary() || topology.replicas().next().is_none() {
         return reseed(cx, topology, coverages).await.map(|()| reseeded);
     }
-    let support = support(&cx.world, topology.primary_plan()?).await;
+    let support = support(&cx.app, topology.primary_plan()?).await;
     let by_delta =
         support.restores_replicas && (old == OldData::Overwrite || support.shares_blocks());
     let mut left = vec![];
     if by_delta {
-        probe::look(&cx.world, topology).await?;
+        probe::probe_cluster(&cx.app, topology).await?;
     }
     for replica in topology.replicas() {
         // All replicas were stopped, so one that follows was rebuilt before this step was
         // interrupted.
-        let seen = cx.world.observed(&replica.id);
+        let seen = cx.app.observed(&replica.id);
         let coverage = coverages.get(replica);
         if !by_delta || coverage != Coverage::Covered {
             copy(cx, topology, replica, old, &coverage).await?;
-        } else if seen.serves() && seen.link_up == Some(true) {
+        } else if seen.is_serving() && seen.link_up == Some(true) {
             drop_old(cx, replica, &coverage).await?;
         } else {
-            left.push((replica, reserve_log(cx, topology, replica).await));
+            left.push((replica, reserve_wal(cx, topology, replica).await));
         }
     }
     for (replica, reserved) in left {
@@ -172,7 +174,7 @@ pub(crate) async fn reseed_by_delta(
                     "{} got a full copy, as it could not fetch only what differs: {}",
                     replica.name, e.message
                 );
-                tracing::warn!(inside = e.inside, "{note}");
+                tracing::warn!(inside = e.internal_detail, "{note}");
                 reseeded.notes.push(note);
                 copy(cx, topology, replica, old, &coverage).await?;
             }
@@ -181,22 +183,26 @@ pub(crate) async fn reseed_by_delta(
     Ok(reseeded)
 }
 
-async fn reserve_log(cx: &Cx<App>, topology: &Topology, replica: &Node) -> Result<JoinNode> {
-    let join = hosts::joining(&cx.world, topology, replica).await?;
-    act(cx, StopNode { node: replica.id.clone() }).await?;
-    act(cx, ReserveLog { plan: join.plan.clone(), upstream: join.upstream.clone() }).await?;
+async fn reserve_wal(
+    cx: &StepContext<App>,
+    topology: &Topology,
+    replica: &Node,
+) -> Result<JoinNode> {
+    let join = hosts::joining(&cx.app, topology, replica).await?;
+    call_agent(cx, StopNode { node: replica.id.clone() }).await?;
+    call_agent(cx, ReserveWal { plan: join.plan.clone(), upstream: join.upstream.clone() }).await?;
     Ok(join)
 }
 
 /// All replicas use the backup that is made for the first one.
 async fn restore(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     topology: &Topology,
     join: JoinNode,
     coverage: &Coverage,
 ) -> Result<DeltaBytes> {
     let why = "after a restore, to rebuild the replicas".to_string();
-    let days = Some(cx.world.options.final_backup_days);
+    let days = Some(cx.app.options.final_backup_days);
     let id = child_backup::child(
         cx,
         &topology.cluster.id,
@@ -204,16 +210,16 @@ async fn restore(
         BackupKind::Scheduled,
         why,
         days,
-        ReadFrom::Primary,
+        ReadPreference::Primary,
     )
     .await?;
     let delta = destroy::overwrite_replica(cx, &join, &id, coverage).await?;
-    act(cx, join).await?;
+    call_agent(cx, join).await?;
     Ok(delta)
 }
 
 async fn copy(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     topology: &Topology,
     replica: &Node,
     old: OldData,
@@ -223,19 +229,19 @@ async fn copy(
     if old == OldData::Overwrite {
         drop_old(cx, replica, coverage).await?;
     }
-    act(cx, hosts::joining(&cx.world, topology, replica).await?).await?;
+    call_agent(cx, hosts::joining(&cx.app, topology, replica).await?).await?;
     drop_old(cx, replica, coverage).await
 }
 
-async fn put_aside(cx: &Cx<App>, topology: &Topology, node: &Node) -> Result<()> {
+async fn put_aside(cx: &StepContext<App>, topology: &Topology, node: &Node) -> Result<()> {
     let plan = topology.plan(node)?;
-    act(cx, StopNode { node: node.id.clone() }).await?;
-    act(cx, ReclaimNode { plan: plan.clone() }).await?;
-    act(cx, SwapData { plan, label: String::new(), aside: label("old", &cx.operation) })
+    call_agent(cx, StopNode { node: node.id.clone() }).await?;
+    call_agent(cx, ReclaimNode { plan: plan.clone() }).await?;
+    call_agent(cx, SwapData { plan, label: String::new(), aside: label("old", &cx.operation) })
         .await
         .map(drop)
 }
 
-async fn drop_old(cx: &Cx<App>, node: &Node, coverage: &Coverage) -> Result<()> {
+async fn drop_old(cx: &StepContext<App>, node: &Node, coverage: &Coverage) -> Result<()> {
     destroy::dispose(cx, node, label("old", &cx.operation), coverage).await
 }

@@ -4,7 +4,7 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::{
         backups::{child_backup, restore_test::Refused},
         nodes::node_steps,
@@ -19,24 +19,24 @@ use crate::{
         backups::damage,
         restores::delta::{SKIP_SAFETY, space_needed},
     },
-    state::{
-        backups::{self, wal_archive},
+    services::{
+        backups::{self, wal_catalogue},
         clusters::topology::{self, Topology},
         hosts::placement,
-        nodes::destroy::{self, Backing},
+        nodes::destroy::{self, OverwritePermit},
         restores::db_users,
     },
 };
-use mainstay_drivers::storage::Depth;
+use mainstay_drivers::storage::ScrubDepth;
 use mainstay_model::{
-    BackupId, Error, ErrorCode, Kind, RestoreId, Result, StorageId,
-    backup::{Backup, BackupKind, ReadFrom},
+    BackupId, Error, ErrorCode, ErrorKind, RestoreId, Result, StorageId,
+    backup::{Backup, BackupKind, ReadPreference},
     output,
     restore::{Restore, RestoreStatus},
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_rpc::verbs::{
-    CheckDelta, OVERWRITTEN, RefuseClients, StartNode, SwapData, VerifySnapshot,
+    CheckDelta, OVERWRITE_LABEL, RefuseClients, StartNode, SwapData, VerifySnapshot,
 };
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -51,8 +51,12 @@ pub struct State {
 }
 
 impl State {
-    fn backing<'a>(&self, safety: Option<&'a BackupId>) -> Backing<'a> {
-        if self.skip_safety_backup { Backing::LossAccepted } else { Backing::SafetyBackup(safety) }
+    fn backing<'a>(&self, safety: Option<&'a BackupId>) -> OverwritePermit<'a> {
+        if self.skip_safety_backup {
+            OverwritePermit::LossAccepted
+        } else {
+            OverwritePermit::SafetyBackup(safety)
+        }
     }
 }
 
@@ -79,21 +83,21 @@ steps! {
 pub struct DeltaRestore;
 
 impl Operation for DeltaRestore {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "restore_delta";
-    const GIVES_WAY: bool = true;
+    const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
         RestoreInPlace.check(app, &s.base).await
     }
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, state: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         let safety = state.base.safety.clone();
         let backing = state.backing(safety.as_ref());
         let s = &mut state.base;
-        let topology = topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.app, &s.cluster).await?;
         // The swap puts an empty directory aside, by which a repeated swap knows that it is done.
         let aside = label("empty", &cx.operation);
         let shared = match step {
@@ -104,9 +108,13 @@ impl Operation for DeltaRestore {
                 return done.map_err(|e| e.with_hint(way_out(cx, s, &topology)));
             }
             Effect::Swap => {
-                return act(
+                return call_agent(
                     cx,
-                    SwapData { plan: topology.plan_of(&s.node)?, label: OVERWRITTEN.into(), aside },
+                    SwapData {
+                        plan: topology.plan_of(&s.node)?,
+                        label: OVERWRITE_LABEL.into(),
+                        aside,
+                    },
                 )
                 .await
                 .map(drop);
@@ -141,7 +149,7 @@ impl Operation for DeltaRestore {
         RestoreInPlace.effect(shared, cx, s).await
     }
 
-    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             Db::Mark => RestoreInPlace.db(in_place::Db::Mark, cx, tx, &mut s.base).await,
             Db::Record => record(cx, tx, s).await,
@@ -149,14 +157,13 @@ impl Operation for DeltaRestore {
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         let shared = match step {
             UndoEffect::Hold => in_place::UndoEffect::Hold,
             UndoEffect::Stop => in_place::UndoEffect::Stop,
             UndoEffect::SafetyBackup if s.skip_safety_backup => return Ok(()),
             UndoEffect::SafetyBackup => {
-                let plan =
-                    topology::load(&cx.world, &s.base.cluster).await?.plan_of(&s.base.node)?;
+                let plan = topology::load(&cx.app, &s.base.cluster).await?.plan_of(&s.base.node)?;
                 return replace_steps::start_restored(cx, plan).await;
             }
         };
@@ -166,19 +173,28 @@ impl Operation for DeltaRestore {
     async fn undo_db(
         &self,
         UndoDb::Mark: UndoDb,
-        cx: &Cx<App>,
+        cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
         RestoreInPlace.undo_db(in_place::UndoDb::Mark, cx, tx, &mut s.base).await
     }
 
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if end == End::Abandoned && cx.has_passed(Steps::Start) && !cx.has_passed(Steps::Reseed) {
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        if end == OperationOutcome::Abandoned
+            && cx.has_passed(Steps::Start)
+            && !cx.has_passed(Steps::Reseed)
+        {
             s.base.coverages.fence_unrebuilt(cx, tx, &s.base.cluster).await?;
         }
         in_place::end_row(end, cx, tx, &s.base).await?;
-        if matches!(end, End::Stuck(_)) && s.base.away_until.is_none() {
+        if matches!(end, OperationOutcome::Stuck(_)) && s.base.away_until.is_none() {
             // Retention keeps the backup and the WAL of a running restore, and a retry needs them.
             let row = store::restores::get(tx, &s.base.restore).await?;
             store::restores::update(
@@ -190,7 +206,7 @@ impl Operation for DeltaRestore {
         Ok(())
     }
 
-    fn needs(&self, step: Steps, s: &State) -> bool {
+    fn needs_step(&self, step: Steps, s: &State) -> bool {
         step != Steps::SafetyBackup || !s.skip_safety_backup
     }
 
@@ -204,36 +220,36 @@ impl Operation for DeltaRestore {
 
 /// Damage must be found while clients are still served, and before any file is changed.
 async fn read_backups(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     s: &mut in_place::State,
     topology: &Topology,
     skips_safety_backup: bool,
 ) -> Result<()> {
-    placement::place_anew(&cx.world, topology, |_| true).await?;
-    let backup = backups::get(&cx.world, &s.backup).await?;
-    let read = read_copy(cx, &backup, Some(&s.storage), Depth::Data).await;
+    placement::place_anew(&cx.app, topology, |_| true).await?;
+    let backup = backups::get(&cx.app, &s.backup).await?;
+    let read = read_copy(cx, &backup, Some(&s.storage), ScrubDepth::Data).await;
     s.refused = Refused::by(&read, &s.storage, None);
     read.map_err(|e| e.with_hint("no data was changed"))?;
-    if let Some(replay) = wal_archive::replay_of(&cx.world, &backup, s.until).await? {
+    if let Some(replay) = wal_catalogue::resolve_replay(&cx.app, &backup, s.until).await? {
         for snapshot in replay.parts {
-            act(
+            call_agent(
                 cx,
                 VerifySnapshot {
                     repository: replay.repository.clone(),
                     snapshot,
-                    depth: Depth::Data,
+                    depth: ScrubDepth::Data,
                 },
             )
             .await?;
         }
     }
-    let newest = store::backups::last_good(&mut *cx.world.store.read().await?, &s.cluster).await?;
+    let newest = store::backups::last_good(&mut *cx.app.store.read().await?, &s.cluster).await?;
     if let Some(newest) = newest.filter(|newest| !skips_safety_backup && newest.id != backup.id) {
         // The storage notes what is damaged, and the safety backup stores that again.
-        match read_copy(cx, &newest, None, Depth::Data).await {
+        match read_copy(cx, &newest, None, ScrubDepth::Data).await {
             Err(e) if cx.is_cancelled() => return Err(e),
             Err(e) => tracing::warn!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "the safety backup cannot reuse all of backup {}: {e}",
                 newest.id
             ),
@@ -244,23 +260,27 @@ async fn read_backups(
 }
 
 async fn read_copy(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     backup: &Backup,
     storage: Option<&StorageId>,
-    depth: Depth,
+    depth: ScrubDepth,
 ) -> Result<()> {
-    let (repository, snapshot) = backups::good_copy(&cx.world, backup, storage).await?;
-    act(cx, VerifySnapshot { repository, snapshot, depth }).await.map(drop)
+    let (repository, snapshot) = backups::good_copy(&cx.app, backup, storage).await?;
+    call_agent(cx, VerifySnapshot { repository, snapshot, depth }).await.map(drop)
 }
 
 /// The backup is the only way back, so nothing is overwritten unless it can be restored.
-async fn safety_backup(cx: &Cx<App>, s: &mut in_place::State, topology: &Topology) -> Result<()> {
+async fn safety_backup(
+    cx: &StepContext<App>,
+    s: &mut in_place::State,
+    topology: &Topology,
+) -> Result<()> {
     let plan = topology.plan_of(&s.node)?;
     // The host may have rebooted since the operation began.
-    act(cx, StartNode { plan: plan.clone() }).await?;
-    act(cx, RefuseClients { plan: plan.clone() }).await?;
+    call_agent(cx, StartNode { plan: plan.clone() }).await?;
+    call_agent(cx, RefuseClients { plan: plan.clone() }).await?;
     let why = "before a restore overwrote the data".to_string();
-    let days = Some(cx.world.options.final_backup_days.max(cx.world.options.previous_days));
+    let days = Some(cx.app.options.final_backup_days.max(cx.app.options.replaced_data_days));
     let made = child_backup::child(
         cx,
         &s.cluster,
@@ -268,15 +288,15 @@ async fn safety_backup(cx: &Cx<App>, s: &mut in_place::State, topology: &Topolog
         BackupKind::PreRestore,
         why,
         days,
-        ReadFrom::Primary,
+        ReadPreference::Primary,
     )
     .await;
     let id =
         made.map_err(|e| e.with_hint(format!("no data was changed. Try again, {SKIP_SAFETY}")))?;
-    let safety = backups::get(&cx.world, &id).await?;
-    let damage = match read_copy(cx, &safety, None, Depth::Unread).await {
-        Err(e) if e.kind == Kind::Integrity => Some(e.message),
-        read => read.map(|()| safety.facts.as_ref().and_then(damage::damaged))?,
+    let safety = backups::get(&cx.app, &id).await?;
+    let damage = match read_copy(cx, &safety, None, ScrubDepth::Unread).await {
+        Err(e) if e.kind == ErrorKind::Integrity => Some(e.message),
+        read => read.map(|()| safety.metadata.as_ref().and_then(damage::damaged))?,
     };
     if let Some(damage) = damage {
         let why = format!(
@@ -286,10 +306,11 @@ async fn safety_backup(cx: &Cx<App>, s: &mut in_place::State, topology: &Topolog
     }
     s.safety = Some(id);
     // The safety backup may have taken space on the same disk.
-    let backup = backups::get(&cx.world, &s.backup).await?;
-    let log_bytes =
-        wal_archive::replay_of(&cx.world, &backup, s.until).await?.map_or(0, |replay| replay.bytes);
-    let disk = cx.world.agent.look(&CheckDelta { plan, facts: None }).await?;
+    let backup = backups::get(&cx.app, &s.backup).await?;
+    let log_bytes = wal_catalogue::resolve_replay(&cx.app, &backup, s.until)
+        .await?
+        .map_or(0, |replay| replay.bytes);
+    let disk = cx.app.agent.call(&CheckDelta { plan, facts: None }).await?;
     space_needed(
         disk.space_for(backup.data_bytes.unwrap_or(0) + log_bytes),
         disk.data_bytes,
@@ -298,7 +319,7 @@ async fn safety_backup(cx: &Cx<App>, s: &mut in_place::State, topology: &Topolog
     .map(drop)
 }
 
-fn way_out(cx: &Cx<App>, s: &in_place::State, topology: &Topology) -> String {
+fn way_out(cx: &StepContext<App>, s: &in_place::State, topology: &Topology) -> String {
     let name = &topology.cluster.name;
     let operation = &cx.operation;
     let (goal, backup) = s
@@ -311,8 +332,8 @@ fn way_out(cx: &Cx<App>, s: &in_place::State, topology: &Topology) -> String {
     )
 }
 
-async fn record(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-    db_users::add(&cx.world, tx, &s.base.cluster, &mut s.base.returning).await?;
+async fn record(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    db_users::add(&cx.app, tx, &s.base.cluster, &mut s.base.returning).await?;
     for id in std::iter::once(&s.base.restore).chain(&s.undoes) {
         let mut row = store::restores::get(tx, id).await?;
         row.previous_backup.clone_from(&s.base.safety);
@@ -320,7 +341,7 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
             .base
             .safety
             .as_ref()
-            .map(|_| cx.world.now().plus_days(cx.world.options.previous_days));
+            .map(|_| cx.app.now().plus_days(cx.app.options.replaced_data_days));
         if *id != s.base.restore {
             row.status = if row.status == RestoreStatus::Undone {
                 RestoreStatus::Completed
@@ -330,6 +351,11 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         }
         store::restores::update(tx, &row).await?;
     }
-    wal_archive::end_line(tx, &s.base.cluster, cx.world.now(), "the data was replaced by a restore")
-        .await
+    wal_catalogue::end_chain(
+        tx,
+        &s.base.cluster,
+        cx.app.now(),
+        "the data was replaced by a restore",
+    )
+    .await
 }

@@ -12,11 +12,11 @@ use crate::{
 };
 use futures::future::try_join_all;
 use mainstay_model::{Error, ErrorCode, GroupBackupId, OperationId, RestoreId, Result, output};
-use mainstay_operations::{Cx, End, Operation, Status, Tx, steps};
+use mainstay_operations::{ExecutionStatus, Operation, OperationOutcome, StepContext, Tx, steps};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct One {
+pub struct MemberRestore {
     pub restore: RestoreId,
     pub target: String,
     pub operation: OperationId,
@@ -28,7 +28,7 @@ pub struct State {
     /// The ID that the restores of the group share.
     #[serde(rename = "party")]
     pub group: String,
-    pub restores: Vec<One>,
+    pub restores: Vec<MemberRestore>,
 }
 
 const DECIDED: &str = "members turn back with the step before";
@@ -44,12 +44,12 @@ steps! {
 pub struct RestoreGroup;
 
 impl Operation for RestoreGroup {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "restore_group";
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Beside => group_barrier::all_at(cx, &operations(s), GATHER).await,
             Effect::Swapped => group_barrier::all_at(cx, &operations(s), MEET).await,
@@ -60,14 +60,14 @@ impl Operation for RestoreGroup {
         }
     }
 
-    async fn db(&self, step: Db, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, _: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             Db::MaySwap => group_barrier::may_swap(tx, &s.group).await,
             Db::GoOn => group_barrier::must_go_on(tx, &s.group).await,
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             UndoEffect::Beside | UndoEffect::Swapped => {
                 try_join_all(s.restores.iter().map(|one| turn_back(cx, one))).await.map(drop)
@@ -75,13 +75,19 @@ impl Operation for RestoreGroup {
         }
     }
 
-    async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        _: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         match end {
             // A stuck operation may be retried: the members keep waiting.
-            End::Succeeded | End::Stuck(_) => Ok(()),
-            End::Failed(_) | End::Cancelled | End::Abandoned => {
-                group_barrier::give_up(tx, &s.group).await
-            }
+            OperationOutcome::Succeeded | OperationOutcome::Stuck(_) => Ok(()),
+            OperationOutcome::Failed(_)
+            | OperationOutcome::Cancelled
+            | OperationOutcome::Abandoned => group_barrier::give_up(tx, &s.group).await,
         }
     }
 
@@ -97,25 +103,26 @@ fn operations(s: &State) -> Vec<OperationId> {
     s.restores.iter().map(|one| one.operation.clone()).collect()
 }
 
-async fn outcome(cx: &Cx<App>, one: &One) -> Result<()> {
-    let view = cx.world.runner.wait(&one.operation).await?;
-    if view.status == Status::Succeeded {
+async fn outcome(cx: &StepContext<App>, one: &MemberRestore) -> Result<()> {
+    let view = cx.app.runner.wait(&one.operation).await?;
+    if view.status == ExecutionStatus::Succeeded {
         return Ok(());
     }
-    let sentence = format!("the restore into {} ({}) {}", one.target, one.operation, view.ending());
+    let sentence =
+        format!("the restore into {} ({}) {}", one.target, one.operation, view.outcome_phrase());
     Err(Error::failed(ErrorCode::MemberFailed, sentence))
 }
 
-async fn turn_back(cx: &Cx<App>, one: &One) -> Result<()> {
+async fn turn_back(cx: &StepContext<App>, one: &MemberRestore) -> Result<()> {
     let view = group_barrier::end(cx, &one.operation).await?;
-    if view.status != Status::Stuck {
+    if view.status != ExecutionStatus::Stuck {
         return Ok(());
     }
     let sentence = format!(
         "the restore into {} ({}) {}; resolve that operation first, then retry this one",
         one.target,
         one.operation,
-        view.ending()
+        view.outcome_phrase()
     );
     Err(Error::failed(ErrorCode::MemberStuck, sentence))
 }

@@ -5,7 +5,7 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::{
         backups::{child_backup, restore_test::Refused},
         clusters::create_cluster,
@@ -14,22 +14,22 @@ use crate::{
             delta,
             group_barrier::{self, GATHER, MEET},
             replace_steps,
-            replicas::{self, Coverages, OldData, Reseeded},
+            replicas::{self, Coverages, OldData, ReseedReport},
             restore_new,
         },
         submit::label,
     },
     plan::{self, backups::damage},
-    state::{
-        backups::{self, wal_archive},
+    services::{
+        backups::{self, wal_catalogue},
         clusters::{
             preconditions,
-            routes::{self, Lead},
+            routes::{self, RoutingMode},
             topology::{self, Topology},
         },
         monitoring::probe,
         nodes::{
-            destroy::{self, Backing, Coverage},
+            destroy::{self, Coverage, OverwritePermit},
             shards,
         },
         restores::{copy_basis, db_users},
@@ -38,15 +38,15 @@ use crate::{
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
     BackupId, ClusterId, NodeId, RestoreId, Result, StorageId, Time,
-    backup::{BackupKind, ReadFrom},
-    cluster::{Cluster, ClusterStatus, Release, Wanted},
+    backup::{BackupKind, ReadPreference},
+    cluster::{Cluster, ClusterStatus, DesiredState, VersionConfig},
     db_user::DbUser,
     output,
     restore::{DeltaBytes, Restore},
     shard::{HashSlots, Shard},
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
-use mainstay_rpc::verbs::{OVERWRITTEN, ReclaimNode, RestoreBeside, SwapBack, SwapData};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_rpc::verbs::{OVERWRITE_LABEL, ReclaimNode, StageRestore, SwapBack, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -90,7 +90,7 @@ pub struct State {
     pub notes: Vec<String>,
     /// From and to, if a copy gets the newer version of its source together with the data.
     #[serde(default)]
-    pub upgrade: Option<(Release, Release)>,
+    pub upgrade: Option<(VersionConfig, VersionConfig)>,
     /// Database users that come with the data, and that the cluster did not have.
     #[serde(default)]
     pub returning: Vec<DbUser>,
@@ -102,7 +102,7 @@ pub struct State {
     #[serde(default)]
     pub delta: Option<DeltaBytes>,
     #[serde(default)]
-    pub reseeded: Reseeded,
+    pub reseeded: ReseedReport,
     #[serde(default)]
     pub coverages: Coverages,
 }
@@ -155,29 +155,29 @@ impl RestoreInPlace {
 }
 
 impl Operation for RestoreInPlace {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "restore_in_place";
-    const GIVES_WAY: bool = true;
+    const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
         preconditions::require_hosts(app, topology::load(app, &s.cluster).await?.primary_first())
             .await
     }
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.world, &s.cluster).await?;
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &s.cluster).await?;
         match step {
             Effect::SafetyBackup => safety_backup(cx, s, &topology).await,
             Effect::Restore => {
-                crate::state::hosts::placement::place_anew(&cx.world, &topology, |_| true).await?;
-                restore(cx, s, &topology::load(&cx.world, &s.cluster).await?, None).await
+                crate::services::hosts::placement::place_anew(&cx.app, &topology, |_| true).await?;
+                restore(cx, s, &topology::load(&cx.app, &s.cluster).await?, None).await
             }
             Effect::Gather => group_barrier::wait(cx, s.group.as_deref(), GATHER).await,
             Effect::Meet => group_barrier::wait(cx, s.group.as_deref(), MEET).await,
             Effect::Hold => {
-                s.away_from.get_or_insert(cx.world.now());
+                s.away_from.get_or_insert(cx.app.now());
                 replace_steps::hold(cx, &topology).await?;
                 s.coverages.judge_members(cx, &topology).await?;
                 routes::check_address(cx, &s.cluster).await
@@ -193,7 +193,7 @@ impl Operation for RestoreInPlace {
             Effect::Start => replace_steps::start_restored(cx, topology.plan_of(&s.node)?).await,
             Effect::Serve => {
                 replace_steps::serve_replaced_data(cx, &s.cluster).await?;
-                s.away_until.get_or_insert(cx.world.now());
+                s.away_until.get_or_insert(cx.app.now());
                 Ok(())
             }
             Effect::Reseed => {
@@ -206,16 +206,17 @@ impl Operation for RestoreInPlace {
                 }
             }
             Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
-            Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
+            Effect::OpenEndpoint => routes::route_by_role(cx, &s.cluster).await,
         }
     }
 
-    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             Db::Mark => {
                 let sentence = "a backup is being restored; client connections are paused";
-                s.was_stopped = node_steps::set_wanted(tx, &s.cluster, Wanted::Running).await?
-                    == Wanted::Stopped;
+                s.was_stopped = node_steps::set_wanted(tx, &s.cluster, DesiredState::Running)
+                    .await?
+                    == DesiredState::Stopped;
                 make_primaries(tx, s).await?;
                 replace_steps::mark(
                     cx,
@@ -230,11 +231,11 @@ impl Operation for RestoreInPlace {
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         if step == UndoEffect::Swap {
             set_release(cx, &s.cluster, s.upgrade.as_ref().map(|(from, _)| from)).await?;
         }
-        let topology = topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.app, &s.cluster).await?;
         let plan = topology.plan_of(&s.node)?;
         let new = label("restored", &cx.operation);
         let old = label("previous", &cx.operation);
@@ -243,15 +244,17 @@ impl Operation for RestoreInPlace {
             UndoEffect::Restore => {
                 if s.upgrade.is_some() {
                     // The agent has recorded the new version for the node.
-                    act(cx, ReclaimNode { plan }).await?;
+                    call_agent(cx, ReclaimNode { plan }).await?;
                 }
                 for node in s.receivers() {
                     destroy::drop_own(cx, &node, new.clone()).await?;
                 }
                 Ok(())
             }
-            UndoEffect::Hold if s.was_stopped => routes::lead(cx, &topology, &Lead::Closed).await,
-            UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::Hold if s.was_stopped => {
+                routes::set_mode(cx, &topology, &RoutingMode::Closed).await
+            }
+            UndoEffect::Hold => routes::route_by_role(cx, &s.cluster).await,
             UndoEffect::Stop if s.was_stopped => Ok(()),
             UndoEffect::Stop => cold_start::start_all(cx, &topology).await,
             UndoEffect::Swap => {
@@ -259,7 +262,7 @@ impl Operation for RestoreInPlace {
                     destroy::drop_own_copy(cx, topology.plan_of(&voter)?, old.clone()).await?;
                 }
                 for node in s.receivers() {
-                    act(
+                    call_agent(
                         cx,
                         SwapBack {
                             plan: topology.plan_of(&node)?,
@@ -284,24 +287,30 @@ impl Operation for RestoreInPlace {
     async fn undo_db(
         &self,
         UndoDb::Mark: UndoDb,
-        cx: &Cx<App>,
+        cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
         if s.was_stopped {
-            node_steps::set_wanted(tx, &s.cluster, Wanted::Stopped).await?;
+            node_steps::set_wanted(tx, &s.cluster, DesiredState::Stopped).await?;
         }
         replace_steps::unmark(cx, tx, &s.cluster, &s.returning).await
     }
 
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if end == End::Abandoned {
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        if end == OperationOutcome::Abandoned {
             abandon(cx, tx, s).await?;
         }
         end_row(end, cx, tx, s).await
     }
 
-    fn needs(&self, step: Steps, s: &State) -> bool {
+    fn needs_step(&self, step: Steps, s: &State) -> bool {
         match step {
             Steps::SafetyBackup => !s.refresh,
             Steps::Gather | Steps::Meet => s.group.is_some(),
@@ -314,7 +323,12 @@ impl Operation for RestoreInPlace {
     }
 }
 
-pub(super) async fn end_row(end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+pub(super) async fn end_row(
+    end: OperationOutcome<'_>,
+    cx: &StepContext<App>,
+    tx: &mut Tx,
+    s: &State,
+) -> Result<()> {
     let row = store::restores::get(tx, &s.restore).await?;
     store::restores::update(tx, &Restore { safety_backup: s.safety.clone(), ..row }).await?;
     restore_new::end_restore(
@@ -331,12 +345,12 @@ pub(super) async fn end_row(end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &State) 
 
 /// Records what was moved aside so far. After the switch, `restore undo` still returns to the
 /// previous data.
-async fn abandon(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-    if cx.has_begun(Steps::Restore) && !cx.has_passed(Steps::Swap) {
+async fn abandon(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    if cx.may_have_run(Steps::Restore) && !cx.has_passed(Steps::Swap) {
         for id in s.receivers() {
             let node = store::nodes::get(tx, &id).await?;
             destroy::keep_aside(
-                &cx.world,
+                &cx.app,
                 tx,
                 &node,
                 label("restored", &cx.operation),
@@ -345,7 +359,7 @@ async fn abandon(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
             .await?;
         }
     }
-    if !cx.has_begun(Steps::Swap) {
+    if !cx.may_have_run(Steps::Swap) {
         return Ok(());
     }
     if s.voters.is_empty() && cx.has_passed(Steps::Start) && !cx.has_passed(Steps::Reseed) {
@@ -355,15 +369,16 @@ async fn abandon(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
 }
 
 /// Backs up the current data. If the database does not run, its data files are kept instead.
-async fn safety_backup(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
-    probe::look(&cx.world, topology).await?;
-    let cluster = shards::as_seen(&cx.world, topology.cluster.clone());
+async fn safety_backup(cx: &StepContext<App>, s: &mut State, topology: &Topology) -> Result<()> {
+    probe::probe_cluster(&cx.app, topology).await?;
+    let cluster = shards::as_seen(&cx.app, topology.cluster.clone());
     let is_readable = match cluster.is_sharded() {
-        true => {
-            plan::nodes::shards::unreadable(&cluster, &shards::looks(&cx.world, &topology.nodes))
-                .is_none()
-        }
-        false => cx.world.observed(&s.node).serves(),
+        true => plan::nodes::shards::unreadable(
+            &cluster,
+            &shards::latest_probes(&cx.app, &topology.nodes),
+        )
+        .is_none(),
+        false => cx.app.observed(&s.node).is_serving(),
     };
     if !is_readable {
         cx.progress(
@@ -373,7 +388,7 @@ async fn safety_backup(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Resu
         return Ok(());
     }
     let description = "before a restore replaced the data".to_string();
-    let days = Some(cx.world.options.final_backup_days);
+    let days = Some(cx.app.options.final_backup_days);
     let id = child_backup::child(
         cx,
         &s.cluster,
@@ -381,7 +396,7 @@ async fn safety_backup(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Resu
         BackupKind::PreRestore,
         description,
         days,
-        ReadFrom::Primary,
+        ReadPreference::Primary,
     )
     .await?;
     s.safety = Some(id);
@@ -390,22 +405,25 @@ async fn safety_backup(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Resu
 
 /// With `overwrites`, the data of the node is overwritten, instead of restoring next to it.
 pub(super) async fn restore(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     s: &mut State,
     topology: &Topology,
-    overwrites: Option<&Backing<'_>>,
+    overwrites: Option<&OverwritePermit<'_>>,
 ) -> Result<()> {
     let plan = restored_plan(s, topology, &s.node)?;
-    let backup = backups::get(&cx.world, &s.backup).await?;
-    let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
-    let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
-    s.emptied = backup.facts.as_ref().and_then(damage::emptied_by_restore);
-    let restored =
-        if overwrites.is_some() { OVERWRITTEN.into() } else { label("restored", &cx.operation) };
+    let backup = backups::get(&cx.app, &s.backup).await?;
+    let (repository, snapshot) = backups::good_copy(&cx.app, &backup, Some(&s.storage)).await?;
+    let replay = wal_catalogue::resolve_replay(&cx.app, &backup, s.until).await?;
+    s.emptied = backup.metadata.as_ref().and_then(damage::emptied_by_restore);
+    let restored = if overwrites.is_some() {
+        OVERWRITE_LABEL.into()
+    } else {
+        label("restored", &cx.operation)
+    };
     let accept_differences = s.accepted.is_some();
     let mut checks = vec![];
-    let source_node = copy_basis::beside(&cx.world, topology, &backup).await?;
-    let verb = RestoreBeside {
+    let source_node = copy_basis::beside(&cx.app, topology, &backup).await?;
+    let verb = StageRestore {
         plan: plan.clone(),
         repository,
         snapshot,
@@ -417,13 +435,13 @@ pub(super) async fn restore(
     };
     for (node, slots) in shard_steps::receivers(&s.node, &s.shards) {
         let plan = restored_plan(s, topology, &node)?;
-        act(cx, ReclaimNode { plan: plan.clone() }).await?;
-        let restore = RestoreBeside { plan, slots, ..verb.clone() };
+        call_agent(cx, ReclaimNode { plan: plan.clone() }).await?;
+        let restore = StageRestore { plan, slots, ..verb.clone() };
         let done = match overwrites {
             Some(backing) => destroy::overwrite(cx, restore, backing).await,
             // A success clears the doubt about this copy of the backup, so all of it has to be
             // read.
-            None if backup.may_have_sound_copy() => act(cx, restore).await,
+            None if backup.may_have_intact_copy() => call_agent(cx, restore).await,
             None => delta::restore_beside(cx, restore, source_node.as_ref().unwrap_or(&node)).await,
         };
         s.refused = Refused::by(&done, &s.storage, s.until);
@@ -432,7 +450,7 @@ pub(super) async fn restore(
         checks.extend(done.checks);
     }
     s.notes = restore_new::findings(checks, &mut s.accepted);
-    s.returning = db_users::returning(&cx.world, &backup, s.until, &topology.accounts).await?;
+    s.returning = db_users::returning(&cx.app, &backup, s.until, &topology.accounts).await?;
     s.notes
         .extend(plan::restores::db_users::returning(topology.cluster.name.as_str(), &s.returning));
     s.notes.extend(s.refresh.then(|| {
@@ -453,9 +471,13 @@ fn restored_plan(s: &State, topology: &Topology, node: &NodeId) -> Result<NodePl
     })
 }
 
-async fn set_release(cx: &Cx<App>, cluster: &ClusterId, release: Option<&Release>) -> Result<()> {
+async fn set_release(
+    cx: &StepContext<App>,
+    cluster: &ClusterId,
+    release: Option<&VersionConfig>,
+) -> Result<()> {
     let Some(release) = release else { return Ok(()) };
-    let mut tx = cx.world.store.begin_write().await?;
+    let mut tx = cx.app.store.begin_write().await?;
     let row = store::clusters::get(&mut tx, cluster).await?;
     store::clusters::update(
         &mut tx,
@@ -465,16 +487,16 @@ async fn set_release(cx: &Cx<App>, cluster: &ClusterId, release: Option<&Release
     store::commit(tx).await
 }
 
-async fn swap(cx: &Cx<App>, s: &State, topology: &Topology) -> Result<()> {
+async fn swap(cx: &StepContext<App>, s: &State, topology: &Topology) -> Result<()> {
     set_release(cx, &s.cluster, s.upgrade.as_ref().map(|(_, to)| to)).await?;
     let aside = label("previous", &cx.operation);
     for voter in voters(cx, topology, &s.receivers()).await? {
         let plan = topology.plan_of(&voter)?;
-        act(cx, ReclaimNode { plan: plan.clone() }).await?;
-        act(cx, SwapData { plan, label: String::new(), aside: aside.clone() }).await?;
+        call_agent(cx, ReclaimNode { plan: plan.clone() }).await?;
+        call_agent(cx, SwapData { plan, label: String::new(), aside: aside.clone() }).await?;
     }
     for node in s.receivers() {
-        act(
+        call_agent(
             cx,
             SwapData {
                 plan: restored_plan(s, topology, &node)?,
@@ -503,9 +525,13 @@ async fn make_primaries(tx: &mut Tx, s: &State) -> Result<()> {
 
 /// The other nodes, where nodes vote or form shards. The previous data of one is of no use without
 /// theirs, so they keep it too.
-async fn voters(cx: &Cx<App>, topology: &Topology, except: &[NodeId]) -> Result<Vec<NodeId>> {
+async fn voters(
+    cx: &StepContext<App>,
+    topology: &Topology,
+    except: &[NodeId],
+) -> Result<Vec<NodeId>> {
     let vote = topology.cluster.is_sharded()
-        || crate::state::nodes::multi_primary::vote(&cx.world, &topology.cluster).await?;
+        || crate::services::nodes::multi_primary::vote(&cx.app, &topology.cluster).await?;
     Ok(topology
         .nodes
         .iter()
@@ -514,15 +540,15 @@ async fn voters(cx: &Cx<App>, topology: &Topology, except: &[NodeId]) -> Result<
         .collect())
 }
 
-async fn finish(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+async fn finish(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
     let mut row = store::restores::get(tx, &s.restore).await?;
     row.previous_label = Some(label("previous", &cx.operation));
     row.previous_node = Some(s.node.clone());
     row.previous_voters.clone_from(&s.voters);
     row.previous_until =
-        Some(cx.world.now().plus_days(if s.refresh { 0 } else { cx.world.options.previous_days }));
+        Some(cx.app.now().plus_days(if s.refresh { 0 } else { cx.app.options.replaced_data_days }));
     store::restores::update(tx, &row).await?;
-    wal_archive::end_line(tx, &s.cluster, cx.world.now(), "the data was replaced by a restore")
+    wal_catalogue::end_chain(tx, &s.cluster, cx.app.now(), "the data was replaced by a restore")
         .await?;
     node_steps::set_phase(tx, &s.cluster, None).await
 }

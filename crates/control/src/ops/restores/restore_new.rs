@@ -2,10 +2,10 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::{
         backups::restore_test::{self, Refused},
-        clusters::{addresses::Placing, create_cluster},
+        clusters::{addresses::AddressAssignment, create_cluster},
         nodes::shard_steps,
         restores::{
             delta,
@@ -14,9 +14,9 @@ use crate::{
         },
     },
     plan::{backups::damage, nodes::slot_map},
-    state::nodes::destroy,
-    state::{
-        backups::{self, wal_archive},
+    services::nodes::destroy,
+    services::{
+        backups::{self, wal_catalogue},
         clusters::{
             routes,
             topology::{self, Topology},
@@ -27,13 +27,13 @@ use crate::{
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
     BackupId, ClusterId, ErrorCode, NodeId, RestoreId, Result, StorageId, Time,
-    backup::{Backup, COLLATIONS, Check},
+    backup::{Backup, COLLATIONS_CHECK, Check},
     output,
     restore::{DeltaBytes, RestoreStatus},
     shard::HashSlots,
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
-use mainstay_rpc::verbs::{MaskBeside, RestoreBeside, SwapData};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_rpc::verbs::{MaskStagedData, StageRestore, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -91,13 +91,13 @@ steps! {
 pub struct RestoreNew;
 
 impl Operation for RestoreNew {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "restore_new";
     const VERSION: i64 = 2;
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::FindPorts => s.create.placing.find_ports(cx).await,
             Effect::PrepareNode => create_cluster::prepare(cx, &s.create.cluster).await,
@@ -109,24 +109,24 @@ impl Operation for RestoreNew {
         }
     }
 
-    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             Db::TakeAddresses => {
                 s.is_copy = store::clusters::get(tx, &s.create.cluster).await?.setup.copy.is_some();
                 create_cluster::take(cx, tx, &mut s.create).await
             }
             Db::RecordAddresses => {
-                inherit_users(&cx.world, tx, s).await?;
+                inherit_users(&cx.app, tx, s).await?;
                 create_cluster::record(tx, &s.create).await
             }
             Db::Ready => {
-                postpone_expiry(tx, &s.create.cluster, cx.world.now()).await?;
+                postpone_expiry(tx, &s.create.cluster, cx.app.now()).await?;
                 create_cluster::ready(tx, &s.create).await
             }
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             UndoEffect::PrepareNode => create_cluster::remove_nodes(cx, &s.create).await,
             UndoEffect::Meet => group_barrier::may_turn_back(cx, s.group.as_deref()).await,
@@ -134,18 +134,24 @@ impl Operation for RestoreNew {
         }
     }
 
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         end_restore(end, cx, tx, &s.restore, &s.storage, s.refused.as_ref(), s.accepted.clone())
             .await?;
         match end {
-            End::Failed(_) | End::Cancelled | End::Abandoned => {
-                create_cluster::forget(tx, &s.create).await
-            }
-            End::Succeeded | End::Stuck(_) => Ok(()),
+            OperationOutcome::Failed(_)
+            | OperationOutcome::Cancelled
+            | OperationOutcome::Abandoned => create_cluster::forget(tx, &s.create).await,
+            OperationOutcome::Succeeded | OperationOutcome::Stuck(_) => Ok(()),
         }
     }
 
-    fn needs(&self, step: Steps, s: &State) -> bool {
+    fn needs_step(&self, step: Steps, s: &State) -> bool {
         step != Steps::Meet || s.group.is_some()
     }
 
@@ -156,8 +162,8 @@ impl Operation for RestoreNew {
 
 /// Records the end of the restore. If the backup was damaged, it fails at once.
 pub(crate) async fn end_restore(
-    end: End<'_>,
-    cx: &Cx<App>,
+    end: OperationOutcome<'_>,
+    cx: &StepContext<App>,
     tx: &mut Tx,
     id: &RestoreId,
     storage: &StorageId,
@@ -166,13 +172,15 @@ pub(crate) async fn end_restore(
 ) -> Result<()> {
     let mut row = store::restores::get(tx, id).await?;
     row.differences = accepted.unwrap_or_default();
-    row.finished_at = Some(cx.world.now());
+    row.finished_at = Some(cx.app.now());
     row.error = end.failure();
     row.status = if row.error.is_none() { RestoreStatus::Completed } else { RestoreStatus::Failed };
     store::restores::update(tx, &row).await?;
-    match refused.filter(|_| matches!(end, End::Failed(_) | End::Abandoned)) {
+    match refused
+        .filter(|_| matches!(end, OperationOutcome::Failed(_) | OperationOutcome::Abandoned))
+    {
         Some(refused) => restore_test::refused(cx, tx, &row.backup, refused).await,
-        None if end == End::Succeeded && row.differences.is_empty() => {
+        None if end == OperationOutcome::Succeeded && row.differences.is_empty() => {
             restore_test::restored(tx, &row.backup, storage).await
         }
         None => Ok(()),
@@ -191,7 +199,7 @@ impl State {
         let create = create_cluster::State {
             cluster,
             default_port,
-            placing: Placing::default(),
+            placing: AddressAssignment::default(),
             with_read_only: false,
         };
         State {
@@ -257,17 +265,17 @@ async fn postpone_expiry(tx: &mut Tx, id: &ClusterId, now: Time) -> Result<()> {
 
 const LABEL: &str = "restored";
 
-pub(crate) async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.create.cluster).await?;
-    let backup = backups::get(&cx.world, &s.backup).await?;
-    let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
-    let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
-    s.emptied = backup.facts.as_ref().and_then(damage::emptied_by_restore);
-    s.shards = slot_map::for_restore(&topology.cluster, backup.facts.as_ref());
+pub(crate) async fn restore(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.create.cluster).await?;
+    let backup = backups::get(&cx.app, &s.backup).await?;
+    let (repository, snapshot) = backups::good_copy(&cx.app, &backup, Some(&s.storage)).await?;
+    let replay = wal_catalogue::resolve_replay(&cx.app, &backup, s.until).await?;
+    s.emptied = backup.metadata.as_ref().and_then(damage::emptied_by_restore);
+    s.shards = slot_map::for_restore(&topology.cluster, backup.metadata.as_ref());
     let plan = topology.primary_plan()?;
     let accept_differences = s.accepted.is_some();
     let mut checks = vec![];
-    let verb = RestoreBeside {
+    let verb = StageRestore {
         plan,
         repository,
         snapshot,
@@ -277,12 +285,12 @@ pub(crate) async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
         accept_differences,
         slots: None,
     };
-    let source_node = copy_basis::beside(&cx.world, &topology, &backup).await?;
+    let source_node = copy_basis::beside(&cx.app, &topology, &backup).await?;
     for (node, slots) in shard_steps::receivers(&s.node, &s.shards) {
-        let restore = RestoreBeside { plan: topology.plan_of(&node)?, slots, ..verb.clone() };
+        let restore = StageRestore { plan: topology.plan_of(&node)?, slots, ..verb.clone() };
         let done = match &source_node {
             Some(basis) => delta::restore_beside(cx, restore, basis).await,
-            None => act(cx, restore).await,
+            None => call_agent(cx, restore).await,
         };
         s.refused = Refused::by(&done, &s.storage, s.until);
         let done = done?;
@@ -307,7 +315,7 @@ pub(crate) fn findings(checks: Vec<Check>, accepted: &mut Option<Vec<String>>) -
     }
     checks
         .into_iter()
-        .filter(|c| c.name == COLLATIONS && !c.ok || c.name == "replay")
+        .filter(|c| c.name == COLLATIONS_CHECK && !c.ok || c.name == "replay")
         .map(|c| c.detail)
         .collect()
 }
@@ -315,7 +323,7 @@ pub(crate) fn findings(checks: Vec<Check>, accepted: &mut Option<Vec<String>>) -
 /// If the cluster is a copy, its script changes the restored data before anybody can connect. Data
 /// of other clusters is left as it is. Returns what was left out.
 pub(crate) async fn run_script(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     topology: &Topology,
     backup: &Backup,
     plan: NodePlan,
@@ -325,8 +333,11 @@ pub(crate) async fn run_script(
     let Some((copy, script)) = copy.and_then(|copy| Some((copy, copy.script.clone()?))) else {
         return Ok(vec![]);
     };
-    match act(cx, MaskBeside { plan, label, script, keep_databases: copy.keep_databases.clone() })
-        .await
+    match call_agent(
+        cx,
+        MaskStagedData { plan, label, script, keep_databases: copy.keep_databases.clone() },
+    )
+    .await
     {
         // An error with a field is about the text of the script, so newer data would not help.
         Err(e) if e.code == ErrorCode::ScriptFailed && e.field.is_none() && !copy.latest => Err(e
@@ -349,19 +360,22 @@ fn data_age(backup: &Backup) -> String {
 /// The name for the new node's empty directory, which the restored data replaces.
 const EMPTY: &str = "before-restore";
 
-pub(crate) async fn swap_in(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.create.cluster).await?;
+pub(crate) async fn swap_in(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.create.cluster).await?;
     for node in topology.primaries() {
-        act(cx, SwapData { plan: topology.plan(node)?, label: LABEL.into(), aside: EMPTY.into() })
-            .await?;
+        call_agent(
+            cx,
+            SwapData { plan: topology.plan(node)?, label: LABEL.into(), aside: EMPTY.into() },
+        )
+        .await?;
     }
     Ok(())
 }
 
 /// The empty directory is deleted only here: a repeated `swap_in` step recognizes by it that the
 /// switch is done.
-pub(crate) async fn start(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.create.cluster).await?;
+pub(crate) async fn start(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.create.cluster).await?;
     for node in topology.primaries() {
         destroy::drop_own(cx, &node.id, EMPTY.into()).await?;
     }

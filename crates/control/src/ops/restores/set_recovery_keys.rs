@@ -5,12 +5,12 @@
 
 use crate::{
     App,
-    app::act,
-    state::{backups::self_backup, restores::recovery_keys, storages::repositories},
+    app::call_agent,
+    services::{backups::self_backup, restores::recovery_keys, storages::repositories},
 };
 use mainstay_drivers::storage::{RepositoryKeys, RepositoryRef};
-use mainstay_model::{Error, Kind, ProjectId, Result, backup::Backup, output};
-use mainstay_operations::{Cx, Operation, Tx, steps};
+use mainstay_model::{Error, ErrorKind, ProjectId, Result, backup::Backup, output};
+use mainstay_operations::{Operation, StepContext, Tx, steps};
 use mainstay_rpc::verbs::EnsureKeys;
 use mainstay_store::{self as store, Paging, backups::BackupFilter};
 use serde::{Deserialize, Serialize};
@@ -32,17 +32,28 @@ steps! {
 pub struct SetRecoveryKeys;
 
 impl Operation for SetRecoveryKeys {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_recovery_keys";
 
-    async fn effect(&self, Effect::Bring: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(
+        &self,
+        Effect::Bring: Effect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         bring(cx, s).await
     }
 
-    async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        recovery_keys::note_applied(tx, &s.project, &s.mark, cx.world.now()).await
+    async fn db(
+        &self,
+        Db::Record: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        recovery_keys::note_applied(tx, &s.project, &s.mark, cx.app.now()).await
     }
 
     fn output(&self, s: &State) -> impl Serialize {
@@ -50,28 +61,28 @@ impl Operation for SetRecoveryKeys {
     }
 }
 
-async fn bring(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    s.mark = recovery_keys::current_mark(&cx.world, &s.project).await?;
+async fn bring(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    s.mark = recovery_keys::current_mark(&cx.app, &s.project).await?;
     s.repositories = 0;
-    let wanted = recovery_keys::recovery_keys(&cx.world, &s.project).await?;
+    let wanted = recovery_keys::recovery_keys(&cx.app, &s.project).await?;
     let mut failed: Vec<(String, Error)> = Vec::new();
     let mut all = Vec::new();
-    for repository in repositories(&cx.world, &s.project).await? {
+    for repository in repositories(&cx.app, &s.project).await? {
         all.push((
             RepositoryKeys { own: repository.keys.own.clone(), recovery: wanted.clone() },
             repository,
         ));
     }
     // Mainstay's own backups are in the project's storages, but do not get its keys.
-    for repository in self_backup::repositories(&cx.world, &s.project).await? {
+    for repository in self_backup::repositories(&cx.app, &s.project).await? {
         all.push((repository.keys.clone(), repository));
     }
     for (keys, repository) in all {
         let storage = repository.storage.name.clone();
-        match act(cx, EnsureKeys { repository, keys }).await {
+        match call_agent(cx, EnsureKeys { repository, keys }).await {
             Ok(_) => s.repositories += 1,
             // The repository was deleted with its backups.
-            Err(e) if e.kind == Kind::NotFound => {}
+            Err(e) if e.kind == ErrorKind::NotFound => {}
             Err(e) => failed.push((storage, e)),
         }
     }

@@ -11,10 +11,10 @@ use crate::{
         clusters::{addresses, create_cluster},
         restores::restore_new,
     },
-    state::clusters::routes,
+    services::clusters::routes,
 };
 use mainstay_model::{ClusterId, NodeId, Result, Time, cluster::Cluster, output};
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -43,12 +43,12 @@ steps! {
 pub struct UndeleteCluster;
 
 impl Operation for UndeleteCluster {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "undelete_cluster";
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         let create = &mut s.restore.create;
         match step {
             Effect::FindPorts => create.placing.find_ports(cx).await,
@@ -61,7 +61,7 @@ impl Operation for UndeleteCluster {
         }
     }
 
-    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             Db::TakeAddresses => {
                 let create = &mut s.restore.create;
@@ -77,14 +77,20 @@ impl Operation for UndeleteCluster {
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             UndoEffect::PrepareNodes => create_cluster::remove_nodes(cx, &s.restore.create).await,
             UndoEffect::OpenEndpoint => routes::close(cx, &s.restore.create.cluster).await,
         }
     }
 
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         restore_new::end_restore(
             end,
             cx,
@@ -96,12 +102,14 @@ impl Operation for UndeleteCluster {
         )
         .await?;
         match end {
-            End::Failed(_) | End::Cancelled | End::Abandoned => return_to_bin(tx, s).await,
-            End::Succeeded => {
-                cx.world.signals.schedules_changed.notify_one();
+            OperationOutcome::Failed(_)
+            | OperationOutcome::Cancelled
+            | OperationOutcome::Abandoned => return_to_bin(tx, s).await,
+            OperationOutcome::Succeeded => {
+                cx.app.signals.schedules_changed.notify_one();
                 Ok(())
             }
-            End::Stuck(_) => Ok(()),
+            OperationOutcome::Stuck(_) => Ok(()),
         }
     }
 
@@ -118,13 +126,13 @@ impl Operation for UndeleteCluster {
     }
 }
 
-async fn ready(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+async fn ready(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
     create_cluster::ready(tx, &s.restore.create).await?;
     let cluster = store::clusters::get(tx, &s.was.id).await?;
     if cluster.name != s.was.name {
         rename(tx, &cluster).await?;
     }
-    wake_schedules(tx, &cluster.id, cx.world.now()).await
+    wake_schedules(tx, &cluster.id, cx.app.now()).await
 }
 
 /// Updates the rows that repeat the cluster's name.

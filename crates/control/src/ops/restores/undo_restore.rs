@@ -3,7 +3,7 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::{
         nodes::{cold_start, node_steps, shard_steps},
         restores::{
@@ -12,8 +12,8 @@ use crate::{
         },
         submit::label,
     },
-    state::{
-        backups::wal_archive,
+    services::{
+        backups::wal_catalogue,
         clusters::{
             preconditions, routes,
             topology::{self, Topology},
@@ -26,7 +26,7 @@ use mainstay_model::{
     ClusterId, NodeId, RestoreId, Result, cluster::ClusterStatus, db_user::DbUser, output,
     restore::RestoreStatus,
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_rpc::verbs::{EnsureAccounts, SwapBack, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -72,19 +72,19 @@ steps! {
 pub struct UndoRestore;
 
 impl Operation for UndoRestore {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "undo_restore";
-    const GIVES_WAY: bool = true;
+    const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
         preconditions::require_hosts(app, topology::load(app, &s.cluster).await?.primary_first())
             .await
     }
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.world, &s.cluster).await?;
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &s.cluster).await?;
         let plan = topology.plan_of(&s.node)?;
         match step {
             Effect::Hold => {
@@ -94,7 +94,7 @@ impl Operation for UndoRestore {
             Effect::Stop => replace_steps::stop(cx, &topology, &mut s.coverages).await,
             Effect::Swap => {
                 for plan in s.plans(&topology)? {
-                    act(
+                    call_agent(
                         cx,
                         SwapBack {
                             plan,
@@ -112,7 +112,7 @@ impl Operation for UndoRestore {
             Effect::Start if s.voters.is_empty() => replace_steps::start_restored(cx, plan).await,
             Effect::Start => {
                 cold_start::start(cx, &topology, topology.node(&s.node)?).await?;
-                act(cx, EnsureAccounts { plan }).await.map(drop)
+                call_agent(cx, EnsureAccounts { plan }).await.map(drop)
             }
             Effect::Serve => {
                 if topology.cluster.is_sharded() {
@@ -127,11 +127,11 @@ impl Operation for UndoRestore {
             }
             Effect::Reseed => cold_start::start_all(cx, &topology).await,
             Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
-            Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
+            Effect::OpenEndpoint => routes::route_by_role(cx, &s.cluster).await,
         }
     }
 
-    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             Db::Mark => {
                 let sentence = "a restore is being undone; client connections are paused";
@@ -148,14 +148,14 @@ impl Operation for UndoRestore {
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.world, &s.cluster).await?;
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &s.cluster).await?;
         match step {
-            UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::Hold => routes::route_by_role(cx, &s.cluster).await,
             UndoEffect::Stop => cold_start::start_all(cx, &topology).await,
             UndoEffect::Swap => {
                 for plan in s.plans(&topology)? {
-                    act(
+                    call_agent(
                         cx,
                         SwapData {
                             plan,
@@ -174,34 +174,37 @@ impl Operation for UndoRestore {
     async fn undo_db(
         &self,
         UndoDb::Mark: UndoDb,
-        cx: &Cx<App>,
+        cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
         replace_steps::unmark(cx, tx, &s.cluster, &s.returning).await
     }
 
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if end != End::Abandoned || !cx.has_begun(Steps::Swap) || cx.has_passed(Steps::Finish) {
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        if end != OperationOutcome::Abandoned
+            || !cx.may_have_run(Steps::Swap)
+            || cx.has_passed(Steps::Finish)
+        {
             return Ok(());
         }
         if !cx.has_passed(Steps::Start) {
             let coverage = Coverage::Unknown("the undo of a restore was abandoned halfway".into());
             for id in std::iter::once(&s.node).chain(&s.voters) {
                 let node = store::nodes::get(tx, id).await?;
-                destroy::keep_aside(
-                    &cx.world,
-                    tx,
-                    &node,
-                    label("undone", &cx.operation),
-                    &coverage,
-                )
-                .await?;
+                destroy::keep_aside(&cx.app, tx, &node, label("undone", &cx.operation), &coverage)
+                    .await?;
             }
-            return wal_archive::end_line(
+            return wal_catalogue::end_chain(
                 tx,
                 &s.cluster,
-                cx.world.now(),
+                cx.app.now(),
                 "the undo of a restore was abandoned",
             )
             .await;
@@ -217,15 +220,15 @@ impl Operation for UndoRestore {
     }
 }
 
-async fn finish(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+async fn finish(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
     let mut row = store::restores::get(tx, &s.restore).await?;
     row.status = match row.status {
         RestoreStatus::Undone => RestoreStatus::Completed,
         _ => RestoreStatus::Undone,
     };
     row.previous_label = Some(label("undone", &cx.operation));
-    row.previous_until = Some(cx.world.now().plus_days(cx.world.options.previous_days));
+    row.previous_until = Some(cx.app.now().plus_days(cx.app.options.replaced_data_days));
     store::restores::update(tx, &row).await?;
-    wal_archive::end_line(tx, &s.cluster, cx.world.now(), "a restore was undone").await?;
+    wal_catalogue::end_chain(tx, &s.cluster, cx.app.now(), "a restore was undone").await?;
     node_steps::set_phase(tx, &s.cluster, None).await
 }

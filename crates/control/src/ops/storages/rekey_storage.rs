@@ -5,13 +5,13 @@
 
 use crate::{
     App,
-    app::act,
-    state::storages::{self, EDITION, SECRET},
+    app::call_agent,
+    services::storages::{self, EDITION, SECRET},
 };
 use mainstay_model::{
-    Error, ErrorCode, Name, Result, StorageId, backup::Check, output, schedule::Owner,
+    Error, ErrorCode, Name, Result, StorageId, backup::Check, output, schedule::ScheduleOwner,
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_rpc::verbs::CheckStorage;
 use mainstay_store as store;
 use mainstay_store::{Paging, backups::BackupFilter, storages::StorageRow};
@@ -34,25 +34,42 @@ steps! {
 pub struct RekeyStorage;
 
 impl Operation for RekeyStorage {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "rekey_storage";
 
-    async fn effect(&self, Effect::Look: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(
+        &self,
+        Effect::Look: Effect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         check_storage(cx, s).await
     }
 
-    async fn db(&self, Db::Switch: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        s.clusters = switch(&cx.world, tx, &s.old, &s.new).await?;
+    async fn db(
+        &self,
+        Db::Switch: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        s.clusters = switch(&cx.app, tx, &s.old, &s.new).await?;
         Ok(())
     }
 
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if matches!(end, End::Succeeded) {
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        if matches!(end, OperationOutcome::Succeeded) {
             // Applies the storage's limits to the operations that wait for it.
-            cx.world.write_queue.limit(&store::storages::get(tx, &s.new).await?);
-            cx.world.signals.control_plane_changed.notify_one();
+            cx.app.write_queue.set_limit(&store::storages::get(tx, &s.new).await?);
+            cx.app.signals.control_plane_changed.notify_one();
         }
         Ok(())
     }
@@ -66,10 +83,10 @@ impl Operation for RekeyStorage {
     }
 }
 
-async fn check_storage(cx: &Cx<App>, s: &State) -> Result<()> {
-    let storage = new_spec(&cx.world, s).await?;
+async fn check_storage(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let storage = new_spec(&cx.app, s).await?;
     let name = storage.name.clone();
-    let report = act(cx, CheckStorage { storage }).await?;
+    let report = call_agent(cx, CheckStorage { storage }).await?;
     match report.rows.iter().find(|row| Check::failed(row)) {
         None => Ok(()),
         Some(bad) => Err(Error::failed(
@@ -82,7 +99,7 @@ async fn check_storage(cx: &Cx<App>, s: &State) -> Result<()> {
 /// An error if the key was already changed, or if the storage is not encrypted.
 pub(crate) async fn may(conn: &mut Tx, row: &StorageRow) -> Result<()> {
     storages::takes_backups(row)?;
-    if row.kind == mainstay_drivers::storage::SNAPSHOT {
+    if row.kind == mainstay_drivers::storage::REFLINK_KIND {
         return Err(Error::invalid(
             "storage",
             format!("storage {} is not encrypted, so it has no encryption key to change", row.name),
@@ -97,7 +114,7 @@ pub(crate) async fn may(conn: &mut Tx, row: &StorageRow) -> Result<()> {
                 "a storage {old} already exists, but the old repositories need this name; rename or remove that storage first"
             ),
         )),
-        Err(e) if e.kind == mainstay_model::Kind::NotFound => Ok(()),
+        Err(e) if e.kind == mainstay_model::ErrorKind::NotFound => Ok(()),
         Err(e) => Err(e),
     }
 }
@@ -135,7 +152,7 @@ pub(crate) async fn switch(
         store::secrets::put(tx, app.store.sealer(), new.as_str(), SECRET, &secret).await?;
     }
     rename_copies(tx, old, &before).await?;
-    crate::state::backups::cluster_storages::substitute(tx, old, new).await?;
+    crate::services::backups::cluster_storages::substitute(tx, old, new).await?;
     let mut concerned = std::collections::BTreeSet::new();
     for mut schedule in store::schedules::of_storage(tx, &row.project, old).await? {
         schedule.storages.iter_mut().filter(|s| *s == old).for_each(|s| *s = new.clone());
@@ -143,16 +160,16 @@ pub(crate) async fn switch(
             schedule.copy_retention.insert(new.clone(), days);
         }
         match &schedule.owner {
-            Owner::Cluster { cluster, .. } => drop(concerned.insert(cluster.clone())),
-            Owner::Group { group, .. } => {
+            ScheduleOwner::Cluster { cluster, .. } => drop(concerned.insert(cluster.clone())),
+            ScheduleOwner::Group { group, .. } => {
                 concerned.extend(store::groups::get(tx, group).await?.members)
             }
         }
         store::schedules::update(tx, &schedule).await?;
     }
-    for id in store::log::clusters(tx).await? {
+    for id in store::wal::archiving_clusters(tx).await? {
         let Ok(mut cluster) = store::clusters::get(tx, &id).await else { continue };
-        if let Some(log) = cluster.log.as_mut().filter(|log| log.storages.contains(old)) {
+        if let Some(log) = cluster.pitr.as_mut().filter(|log| log.storages.contains(old)) {
             log.storages.iter_mut().filter(|s| *s == old).for_each(|s| *s = new.clone());
             concerned.insert(id);
             store::clusters::update(tx, &cluster).await?;

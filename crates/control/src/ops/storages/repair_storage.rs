@@ -6,35 +6,37 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::{
         backups::copy_backup::{self, CopyBackup},
         submit,
     },
     plan,
     plan::backups::pitr,
-    state::{
+    services::{
         backups::{
             self,
-            damage::{self, Found, Scrub, Which},
+            damage::{self, Scrub, SnapshotFilter, SnapshotHealth},
         },
         monitoring::alerts,
         storages::repositories,
     },
 };
-use mainstay_drivers::storage::{Depth, Scrubbed};
+use mainstay_drivers::storage::{ScrubDepth, ScrubReport};
 use mainstay_model::{
-    BackupId, Error, ErrorCode, Kind, OptionalExtension, Result, StorageId,
+    BackupId, Error, ErrorCode, ErrorKind, OptionalExtension, Result, StorageId,
     alert::AlertKind,
-    backup::{BackupStatus, Copy},
+    backup::{BackupStatus, StoredCopy},
     cluster::Cluster,
-    log::Part,
     output,
-    reading::Reading,
-    text::count,
+    scrub::ScrubRecord,
+    text::pluralize,
+    wal::WalPart,
 };
-use mainstay_operations::{Cx, Filter, Operation, Status, View, steps};
-use mainstay_rpc::verbs::{CopyLog, DeleteSnapshots, RepairRepository};
+use mainstay_operations::{
+    ExecutionStatus, Operation, OperationFilter, OperationView, StepContext, steps,
+};
+use mainstay_rpc::verbs::{CopyWalPart, DeleteSnapshots, RepairRepository};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, time::Duration};
@@ -71,7 +73,7 @@ impl State {
         }
     }
 
-    fn note(&mut self, damaged: &[Found]) {
+    fn note(&mut self, damaged: &[SnapshotHealth]) {
         self.damaged.extend(damaged.iter().map(|found| found.backup.clone()));
         self.parts.extend(
             damaged
@@ -91,12 +93,12 @@ steps! {
 pub struct RepairStorage;
 
 impl Operation for RepairStorage {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "repair_storage";
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Repair => repair_all(cx, s).await,
             Effect::Conclude => conclude(s),
@@ -120,25 +122,25 @@ impl Operation for RepairStorage {
     }
 }
 
-async fn repair_all(cx: &Cx<App>, s: &mut State) -> Result<()> {
+async fn repair_all(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     (s.lost, s.failures) = (vec![], vec![]);
     wait_for_own_copy(cx).await?;
-    let ids = store::clusters::ids(&mut *cx.world.store.read().await?).await?;
+    let ids = store::clusters::ids(&mut *cx.app.store.read().await?).await?;
     for id in ids {
-        let cluster = store::clusters::get(&mut *cx.world.store.read().await?, &id).await?;
-        if !damage::in_storage(&cx.world, &id, &s.storage, Which::All).await?.is_empty() {
+        let cluster = store::clusters::get(&mut *cx.app.store.read().await?, &id).await?;
+        if !damage::in_storage(&cx.app, &id, &s.storage, SnapshotFilter::All).await?.is_empty() {
             let repaired = repair(cx, &cluster, s).await;
             note_failure(s, &cluster, repaired)?;
         }
         copy_missing(cx, &cluster, s).await?;
-        for found in damage::in_storage(&cx.world, &id, &s.storage, Which::Damaged).await? {
-            match describe(&cx.world, &cluster, &found).await? {
+        for found in damage::in_storage(&cx.app, &id, &s.storage, SnapshotFilter::Damaged).await? {
+            match describe(&cx.app, &cluster, &found).await? {
                 Some(what) => s.lost.push((found.backup, what)),
                 None => drop(s.damaged.remove(&found.backup)),
             }
         }
     }
-    let mut tx = cx.world.store.begin_write().await?;
+    let mut tx = cx.app.store.begin_write().await?;
     damage::update_health(&mut tx, &s.storage).await?;
     store::commit(tx).await
 }
@@ -155,12 +157,12 @@ fn note_failure(s: &mut State, cluster: &Cluster, result: Result<()>) -> Result<
     Ok(())
 }
 
-async fn repair(cx: &Cx<App>, cluster: &Cluster, s: &mut State) -> Result<()> {
-    let app = &cx.world;
+async fn repair(cx: &StepContext<App>, cluster: &Cluster, s: &mut State) -> Result<()> {
+    let app = &cx.app;
     let storage = s.storage.clone();
-    let damaged = || damage::in_storage(app, &cluster.id, &storage, Which::Damaged);
+    let damaged = || damage::in_storage(app, &cluster.id, &storage, SnapshotFilter::Damaged);
     s.note(&damaged().await?);
-    let scrubbed = scrub(cx, cluster, &storage, Which::All, Depth::Data).await?;
+    let scrubbed = scrub(cx, cluster, &storage, SnapshotFilter::All, ScrubDepth::Data).await?;
     count_as_scrub(app, cluster, &storage, scrubbed.damaged.is_empty()).await?;
     let found = damaged().await?;
     if scrubbed.damaged_files.is_empty() && found.is_empty() {
@@ -195,58 +197,56 @@ async fn count_as_scrub(
     is_good: bool,
 ) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
-    let last = store::readings::get(&mut tx, &cluster.id, storage).await?;
+    let last = store::scrubs::get(&mut tx, &cluster.id, storage).await?;
     let Some(last) = last.filter(|reading| reading.error.is_some()) else { return Ok(()) };
     let good_at = if is_good { Some(app.now()) } else { last.good_at };
-    store::readings::put(
+    store::scrubs::put(
         &mut tx,
-        &Reading { at: app.now(), good_at, error: None, found_damage: false, ..last },
+        &ScrubRecord { at: app.now(), good_at, error: None, found_damage: false, ..last },
     )
     .await?;
-    let all = store::readings::all(&mut tx).await?;
+    let all = store::scrubs::all(&mut tx).await?;
     store::commit(tx).await?;
     alerts::settle(app, &[AlertKind::CopyUnreadable], &plan::storages::scrub::conditions(&all))
         .await
 }
 
 async fn scrub(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     cluster: &Cluster,
     storage: &StorageId,
-    which: Which,
-    depth: Depth,
-) -> Result<Scrubbed> {
-    let scrub = Scrub::new(&cx.world, &cluster.id, storage, which, depth).await?;
-    let scrubbed = match act(cx, scrub.verb.clone()).await {
+    which: SnapshotFilter,
+    depth: ScrubDepth,
+) -> Result<ScrubReport> {
+    let scrub = Scrub::new(&cx.app, &cluster.id, storage, which, depth).await?;
+    let scrubbed = match call_agent(cx, scrub.verb.clone()).await {
         // The whole repository is gone, and copies from other storages begin a new one.
-        Err(e) if e.kind == Kind::NotFound => Scrubbed {
+        Err(e) if e.kind == ErrorKind::NotFound => ScrubReport {
             damaged: scrub
                 .verb
                 .snapshots
                 .iter()
                 .map(|id| (id.clone(), e.message.clone()))
                 .collect(),
-            ..Scrubbed::default()
+            ..ScrubReport::default()
         },
         scrubbed => scrubbed?,
     };
-    scrub.record(&cx.world, &scrubbed).await.map(|()| scrubbed)
+    scrub.record(&cx.app, &scrubbed).await.map(|()| scrubbed)
 }
 
 /// Lets the storage repair what it can without others.
-async fn mend(cx: &Cx<App>, cluster: &Cluster, storage: &StorageId) -> Result<()> {
-    act(
+async fn mend(cx: &StepContext<App>, cluster: &Cluster, storage: &StorageId) -> Result<()> {
+    call_agent(
         cx,
-        RepairRepository {
-            repository: repositories::repository(&cx.world, cluster, storage).await?,
-        },
+        RepairRepository { repository: repositories::repository(&cx.app, cluster, storage).await? },
     )
     .await
     .optional()?;
-    scrub(cx, cluster, storage, Which::Damaged, Depth::Unread).await.map(drop)
+    scrub(cx, cluster, storage, SnapshotFilter::Damaged, ScrubDepth::Unread).await.map(drop)
 }
 
-async fn acquit(app: &App, damaged: &Found) -> Result<()> {
+async fn acquit(app: &App, damaged: &SnapshotHealth) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     if let Some(mut backup) = store::backups::get(&mut tx, &damaged.backup).await.optional()? {
         damage::acquit(&mut tx, &mut backup, &damaged.storage).await?;
@@ -256,8 +256,8 @@ async fn acquit(app: &App, damaged: &Found) -> Result<()> {
 }
 
 /// Makes the copies that were never stored here, or were lost together with the storage's content.
-async fn copy_missing(cx: &Cx<App>, cluster: &Cluster, s: &mut State) -> Result<()> {
-    let all = store::backups::of_cluster(&mut *cx.world.store.read().await?, &cluster.id).await?;
+async fn copy_missing(cx: &StepContext<App>, cluster: &Cluster, s: &mut State) -> Result<()> {
+    let all = store::backups::of_cluster(&mut *cx.app.store.read().await?, &cluster.id).await?;
     for backup in all {
         let Some(copy) = backup.copies.iter().find(|copy| copy.storage == s.storage) else {
             continue;
@@ -265,7 +265,7 @@ async fn copy_missing(cx: &Cx<App>, cluster: &Cluster, s: &mut State) -> Result<
         let is_missing = copy.status == BackupStatus::Failed && copy.snapshot.is_none();
         if is_missing
             && backup.is_restorable()
-            && copy.expires_at.is_none_or(|end| end > cx.world.now())
+            && copy.expires_at.is_none_or(|end| end > cx.app.now())
         {
             let copied = copy_from_another(cx, backup.id.clone(), &s.storage).await;
             s.damaged.extend(copied.is_ok().then_some(backup.id));
@@ -277,13 +277,17 @@ async fn copy_missing(cx: &Cx<App>, cluster: &Cluster, s: &mut State) -> Result<
 
 /// Waits for a copy that this operation began before a restart. While it runs, its backup does not
 /// show as damaged.
-async fn wait_for_own_copy(cx: &Cx<App>) -> Result<()> {
-    let copies =
-        || Filter { kind: Some(CopyBackup::KIND.into()), active_only: true, ..Filter::default() };
-    let is_own =
-        |copy: &View| copy.parent.as_ref() == Some(&cx.operation) && copy.status != Status::Stuck;
+async fn wait_for_own_copy(cx: &StepContext<App>) -> Result<()> {
+    let copies = || OperationFilter {
+        kind: Some(CopyBackup::KIND.into()),
+        active_only: true,
+        ..OperationFilter::default()
+    };
+    let is_own = |copy: &OperationView| {
+        copy.parent.as_ref() == Some(&cx.operation) && copy.status != ExecutionStatus::Stuck
+    };
     while !cx.is_cancelled() {
-        let active = cx.world.runner.list(copies(), None, ACTIVE_COPIES).await?.items;
+        let active = cx.app.runner.list(copies(), None, ACTIVE_COPIES).await?.items;
         let Some(copy) = active.into_iter().find(is_own) else { break };
         cx.progress(None, &copy.sentence);
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -291,19 +295,23 @@ async fn wait_for_own_copy(cx: &Cx<App>) -> Result<()> {
     Ok(())
 }
 
-async fn copy_backup(cx: &Cx<App>, damaged: &Found) -> Result<()> {
-    let Some(backup) = backups::get(&cx.world, &damaged.backup).await.optional()? else {
+async fn copy_backup(cx: &StepContext<App>, damaged: &SnapshotHealth) -> Result<()> {
+    let Some(backup) = backups::get(&cx.app, &damaged.backup).await.optional()? else {
         return Ok(());
     };
     // The copy of an earlier backup may have stored the data again.
-    let is_still_damaged = |copy: &Copy| copy.storage == damaged.storage && copy.is_damaged();
+    let is_still_damaged = |copy: &StoredCopy| copy.storage == damaged.storage && copy.is_damaged();
     if !backup.is_restorable() || !backup.copies.iter().any(is_still_damaged) {
         return Ok(());
     }
     copy_from_another(cx, backup.id, &damaged.storage).await
 }
 
-async fn copy_from_another(cx: &Cx<App>, backup: BackupId, storage: &StorageId) -> Result<()> {
+async fn copy_from_another(
+    cx: &StepContext<App>,
+    backup: BackupId,
+    storage: &StorageId,
+) -> Result<()> {
     let key = backup.to_string();
     let state = copy_backup::State::new(&backup, storage);
     submit::child::<CopyBackup>(cx, &key, &state).await.map(drop)
@@ -311,9 +319,13 @@ async fn copy_from_another(cx: &Cx<App>, backup: BackupId, storage: &StorageId) 
 
 /// Storages cut their archives into parts at different places, so all parts of another one that
 /// overlap are copied.
-async fn copy_part(cx: &Cx<App>, cluster: &Cluster, damaged: &Found) -> Result<()> {
-    let app = &cx.world;
-    let parts = store::log::parts(&mut *app.store.read().await?, &cluster.id).await?;
+async fn copy_part(
+    cx: &StepContext<App>,
+    cluster: &Cluster,
+    damaged: &SnapshotHealth,
+) -> Result<()> {
+    let app = &cx.app;
+    let parts = store::wal::parts(&mut *app.store.read().await?, &cluster.id).await?;
     let Some(part) = parts.iter().find(|part| part.id == damaged.backup && part.damage.is_some())
     else {
         return Ok(());
@@ -323,12 +335,17 @@ async fn copy_part(cx: &Cx<App>, cluster: &Cluster, damaged: &Found) -> Result<(
     for source in sources {
         let from = repositories::repository(app, cluster, &source.storage).await?;
         let id = BackupId::new();
-        let stored = act(
+        let stored = call_agent(
             cx,
-            CopyLog { from, snapshot: source.snapshot.clone(), to: to.clone(), part: id.clone() },
+            CopyWalPart {
+                from,
+                snapshot: source.snapshot.clone(),
+                to: to.clone(),
+                part: id.clone(),
+            },
         )
         .await?;
-        let copy = Part {
+        let copy = WalPart {
             id,
             storage: part.storage.clone(),
             snapshot: stored.snapshot,
@@ -336,23 +353,23 @@ async fn copy_part(cx: &Cx<App>, cluster: &Cluster, damaged: &Found) -> Result<(
             ..source.clone()
         };
         let mut tx = app.store.begin_write().await?;
-        store::log::put_part(&mut tx, &copy).await?;
+        store::wal::put_part(&mut tx, &copy).await?;
         store::commit(tx).await?;
     }
-    act(
+    call_agent(
         cx,
         DeleteSnapshots { repository: to, snapshots: vec![part.snapshot.clone()], prune: false },
     )
     .await?;
     let mut tx = app.store.begin_write().await?;
-    store::log::remove_part(&mut tx, &part.id).await?;
+    store::wal::remove_part(&mut tx, &part.id).await?;
     store::commit(tx).await
 }
 
 /// `None` for a backup that has expired, which is no loss.
-async fn describe(app: &App, cluster: &Cluster, lost: &Found) -> Result<Option<String>> {
+async fn describe(app: &App, cluster: &Cluster, lost: &SnapshotHealth) -> Result<Option<String>> {
     let mut conn = app.store.read().await?;
-    if let Some(part) = store::log::parts(&mut conn, &cluster.id)
+    if let Some(part) = store::wal::parts(&mut conn, &cluster.id)
         .await?
         .into_iter()
         .find(|part| part.id == lost.backup)
@@ -397,7 +414,7 @@ fn conclude(s: &State) -> Result<()> {
     Err(Error::integrity(format!(
         "{repaired} of {} could be repaired. Still damaged: {}.{why} Make a new backup; it stores the damaged data again if the \
          database still has it. Then repeat the repair, and delete the backups that are good in no storage with `mainstay backup delete`",
-        count(repaired + s.lost.len(), "damaged item"),
+        pluralize(repaired + s.lost.len(), "damaged item"),
         lost.join("; "),
     )))
 }

@@ -1,10 +1,10 @@
 //! Recover deleted or overwritten objects in a versioned bucket. A storage that showed the bucket
 //! as of an earlier time becomes an ordinary one.
 
-use crate::{App, app::act, plan::storages::place, state::storages};
-use mainstay_drivers::versions::Undeleted;
+use crate::{App, app::call_agent, plan::storages::location, services::storages};
+use mainstay_drivers::object_versions::UndeleteReport;
 use mainstay_model::{Error, ErrorCode, Result, StorageId, Time, output};
-use mainstay_operations::{Cx, Operation, Tx, steps};
+use mainstay_operations::{Operation, StepContext, Tx, steps};
 use mainstay_rpc::verbs::UndeleteObjects;
 use mainstay_store::{self as store, storages::StorageRow};
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 pub struct State {
     pub storage: StorageId,
     pub as_of: Time,
-    pub done: Undeleted,
+    pub done: UndeleteReport,
 }
 
 steps! {
@@ -24,16 +24,27 @@ steps! {
 pub struct UndeleteStorage;
 
 impl Operation for UndeleteStorage {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "undelete_storage";
 
-    async fn effect(&self, Effect::Undelete: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(
+        &self,
+        Effect::Undelete: Effect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         undelete(cx, s).await
     }
 
-    async fn db(&self, Db::Reopen: Db, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        Db::Reopen: Db,
+        _: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         reopen(tx, s).await
     }
 
@@ -46,11 +57,11 @@ impl Operation for UndeleteStorage {
     }
 }
 
-async fn undelete(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let row = store::storages::get(&mut *cx.world.store.read().await?, &s.storage).await?;
-    s.done = act(
+async fn undelete(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let row = store::storages::get(&mut *cx.app.store.read().await?, &s.storage).await?;
+    s.done = call_agent(
         cx,
-        UndeleteObjects { storage: storages::spec(&cx.world.store, &row).await?, as_of: s.as_of },
+        UndeleteObjects { storage: storages::spec(&cx.app.store, &row).await?, as_of: s.as_of },
     )
     .await?;
     if s.done.skipped.is_empty() {
@@ -68,7 +79,8 @@ async fn undelete(cx: &Cx<App>, s: &mut State) -> Result<()> {
 /// Also the other editions in the same place. Without a last check, the next one is due at once.
 async fn reopen(tx: &mut Tx, s: &State) -> Result<()> {
     let row = store::storages::get(tx, &s.storage).await?;
-    let place = serde_json::to_value(place::place_of(&row)?.at(None)?).map_err(Error::internal)?;
+    let place = serde_json::to_value(location::place_of(&row)?.with_as_of(None)?)
+        .map_err(Error::internal)?;
     for other in store::storages::list(tx, &row.project)
         .await?
         .into_iter()

@@ -3,20 +3,20 @@
 
 use crate::{
     App,
-    state::clusters::{self, topology},
+    services::clusters::{self, topology},
 };
 use mainstay_model::{
     Error, ErrorCode, Result,
-    assertion::{Assertion, MOST},
+    assertion::{Assertion, MAX_ASSERTIONS},
     backup::Check,
     cluster::Cluster,
 };
-use mainstay_rpc::verbs::{Assert, CheckAssertions};
+use mainstay_rpc::verbs::{CheckAssertions, RunAssertions};
 use mainstay_store as store;
 
 /// A requested assertion.
 #[derive(Debug, Clone)]
-pub struct Wish {
+pub struct AssertionRequest {
     pub name: String,
     pub query: String,
     pub expect: String,
@@ -28,7 +28,7 @@ pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<Assertion>> {
 
 /// Describes how a query is written for this engine.
 pub async fn form(app: &App, cluster: &Cluster) -> Result<String> {
-    let description = app.description().await?;
+    let description = app.first_host_description().await?;
     let facts = description.facts.get(&cluster.engine);
     let none = || {
         Error::conflict(
@@ -36,21 +36,28 @@ pub async fn form(app: &App, cluster: &Cluster) -> Result<String> {
             format!("{} does not support assertions", cluster.engine),
         )
     };
-    facts.and_then(|f| f.questions.clone()).ok_or_else(none)
+    facts.and_then(|f| f.assertion_syntax.clone()).ok_or_else(none)
 }
 
 /// An error if an assertion is invalid or a name is used twice.
-pub async fn checked(app: &App, cluster: &Cluster, wishes: &[Wish]) -> Result<Vec<Assertion>> {
+pub async fn checked(
+    app: &App,
+    cluster: &Cluster,
+    wishes: &[AssertionRequest],
+) -> Result<Vec<Assertion>> {
     form(app, cluster).await?;
-    if wishes.len() > MOST {
-        return Err(Error::invalid("assertions", format!("at most {MOST} assertions per cluster")));
+    if wishes.len() > MAX_ASSERTIONS {
+        return Err(Error::invalid(
+            "assertions",
+            format!("at most {MAX_ASSERTIONS} assertions per cluster"),
+        ));
     }
     let mut all: Vec<Assertion> = Vec::new();
     for wish in wishes {
         let named = |e: Error| Error {
             message: format!(
                 "assertion {}: {}",
-                mainstay_model::error::shown(&wish.name),
+                mainstay_model::error::sanitize(&wish.name),
                 e.message
             ),
             ..e
@@ -76,7 +83,7 @@ pub async fn set(app: &App, cluster: &Cluster, assertions: &[Assertion]) -> Resu
     if !new.is_empty()
         && clusters::running(cluster).is_ok()
         && let Ok(plan) = topology::load(app, &cluster.id).await?.primary_plan()
-        && let Err(e) = app.agent.look(&CheckAssertions { plan, assertions: new }).await
+        && let Err(e) = app.agent.call(&CheckAssertions { plan, assertions: new }).await
         && e.field.as_deref() == Some("query")
     {
         return Err(e);
@@ -95,5 +102,5 @@ pub async fn try_now(
     clusters::running(cluster)?;
     let topology = topology::load(app, &cluster.id).await?;
     let plan = topology.plan(topology.primary()?)?;
-    app.agent.look(&Assert { plan, assertions }).await
+    app.agent.call(&RunAssertions { plan, assertions }).await
 }

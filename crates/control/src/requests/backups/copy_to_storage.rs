@@ -3,10 +3,10 @@
 use crate::{
     Actor, App,
     ops::{backups::copy_backup, submit},
-    state::backups::copies,
+    services::backups::copies,
 };
 use mainstay_model::{OperationId, Result, StorageId, backup::Backup};
-use mainstay_operations::{Lock, Submit};
+use mainstay_operations::{LockMode, Submission};
 
 /// Copies the backup to another storage.
 pub async fn add(app: &App, by: &Actor, backup: &Backup, storage: &str) -> Result<OperationId> {
@@ -14,13 +14,13 @@ pub async fn add(app: &App, by: &Actor, backup: &Backup, storage: &str) -> Resul
     crate::requests::submit::on_backup(app, submission(backup, &row.id, &by.name)?).await
 }
 
-pub(crate) fn submission(backup: &Backup, storage: &StorageId, by: &str) -> Result<Submit> {
+pub(crate) fn submission(backup: &Backup, storage: &StorageId, by: &str) -> Result<Submission> {
     with_state(backup, &copy_backup::State::new(&backup.id, storage), by)
 }
 
 /// The same for a copy that the backup must have. If it fails, the backup is partial, and the copy
 /// is retried.
-pub(crate) fn required(backup: &Backup, storage: &StorageId, by: &str) -> Result<Submit> {
+pub(crate) fn required(backup: &Backup, storage: &StorageId, by: &str) -> Result<Submission> {
     with_state(
         backup,
         &copy_backup::State { is_required: true, ..copy_backup::State::new(&backup.id, storage) },
@@ -28,8 +28,8 @@ pub(crate) fn required(backup: &Backup, storage: &StorageId, by: &str) -> Result
     )
 }
 
-fn with_state(backup: &Backup, state: &copy_backup::State, by: &str) -> Result<Submit> {
+fn with_state(backup: &Backup, state: &copy_backup::State, by: &str) -> Result<Submission> {
     let subject =
         submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
-    submit::submission::<copy_backup::CopyBackup>(state, Some(subject), Lock::Exclusive, by)
+    submit::submission::<copy_backup::CopyBackup>(state, Some(subject), LockMode::Exclusive, by)
 }

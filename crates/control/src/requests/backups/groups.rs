@@ -6,9 +6,9 @@ use crate::{
     plan::backups::overdue::GroupSummary,
     requests::{
         self,
-        restores::{self, Planned, RestoreRequest},
+        restores::{self, PlannedRestore, RestoreRequest},
     },
-    state::{
+    services::{
         self,
         backups::{
             copies,
@@ -19,14 +19,14 @@ use crate::{
     },
 };
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, GroupBackupId, GroupId, Kind, Name, OperationId, ProjectId,
+    ClusterId, Error, ErrorCode, ErrorKind, GroupBackupId, GroupId, Name, OperationId, ProjectId,
     RestoreId, Result,
     backup::Backup,
     cluster::Cluster,
-    group::{Group, GroupBackup, GroupBackupStatus, MOST_MEMBERS},
+    group::{Group, GroupBackup, GroupBackupStatus, MAX_MEMBERS},
     schedule::Schedule,
 };
-use mainstay_operations::{Lock, Tx};
+use mainstay_operations::{LockMode, Tx};
 use mainstay_store as store;
 use mainstay_store::{Page, Paging};
 
@@ -72,10 +72,10 @@ pub async fn set_members(app: &App, group: &Group, members: &[String]) -> Result
 
 /// The clusters with these names, if they can be members of one group.
 async fn chosen(app: &App, project: &ProjectId, members: &[String]) -> Result<Vec<ClusterId>> {
-    if !(2..=MOST_MEMBERS).contains(&members.len()) {
+    if !(2..=MAX_MEMBERS).contains(&members.len()) {
         return Err(Error::invalid(
             "members",
-            format!("a group must have 2 to {MOST_MEMBERS} members"),
+            format!("a group must have 2 to {MAX_MEMBERS} members"),
         ));
     }
     let mut ids: Vec<ClusterId> = vec![];
@@ -83,7 +83,7 @@ async fn chosen(app: &App, project: &ProjectId, members: &[String]) -> Result<Ve
         let cluster = requests::clusters::resolve(app, project, member)
             .await
             .map_err(|e| e.with_field("members"))?;
-        state::clusters::alive(&cluster).map_err(|e| e.with_field("members"))?;
+        services::clusters::alive(&cluster).map_err(|e| e.with_field("members"))?;
         if ids.contains(&cluster.id) {
             return Err(Error::invalid(
                 "members",
@@ -98,7 +98,13 @@ async fn chosen(app: &App, project: &ProjectId, members: &[String]) -> Result<Ve
 
 /// An error unless the cluster's engine supports group backups.
 async fn able(app: &App, cluster: &Cluster) -> Result<()> {
-    if app.description().await?.facts.get(&cluster.engine).is_some_and(|f| f.consistent) {
+    if app
+        .first_host_description()
+        .await?
+        .facts
+        .get(&cluster.engine)
+        .is_some_and(|f| f.has_write_barrier)
+    {
         return Ok(());
     }
     let why = format!(
@@ -116,7 +122,7 @@ async fn view(app: &App, group: Group) -> Result<GroupView> {
             store::clusters::get(&mut conn, id)
                 .await
                 .ok()
-                .filter(|c| state::clusters::alive(c).is_ok()),
+                .filter(|c| services::clusters::alive(c).is_ok()),
         );
     }
     let one = Paging { limit: 1, ..Paging::default() };
@@ -221,7 +227,7 @@ async fn begin(
     let submit = submit::submission::<back_up_group::BackUpGroup>(
         &state,
         Some(subject),
-        Lock::Exclusive,
+        LockMode::Exclusive,
         by,
     )?;
     app.runner.submit_in(tx, submit).await
@@ -268,8 +274,8 @@ pub async fn set_pinned(
     let mut tx = app.store.begin_write().await?;
     for (part, _) in &whole.parts {
         match store::backups::get(&mut tx, &part.backup).await {
-            Ok(backup) => state::backups::pin_in(&mut tx, backup, pinned).await.map(drop)?,
-            Err(e) if e.kind == Kind::NotFound && !pinned => {}
+            Ok(backup) => services::backups::pin_in(&mut tx, backup, pinned).await.map(drop)?,
+            Err(e) if e.kind == ErrorKind::NotFound && !pinned => {}
             Err(e) => return Err(e),
         }
     }
@@ -294,7 +300,7 @@ pub async fn backups(
 
 /// Where to restore a group backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Into {
+pub enum GroupRestoreTarget {
     /// Into the members, replacing their data.
     Members,
     /// Into new clusters. Each has the member's name with this suffix.
@@ -307,8 +313,8 @@ pub async fn plan_restore(
     app: &App,
     project: &ProjectId,
     from: &GroupBackupView,
-    into: &Into,
-) -> Result<Vec<Planned>> {
+    into: &GroupRestoreTarget,
+) -> Result<Vec<PlannedRestore>> {
     if !from.is_restorable() {
         let why = from
             .whole
@@ -318,7 +324,7 @@ pub async fn plan_restore(
         let backup = format!(
             "the backup of group {} from {}",
             from.whole.group_name,
-            from.whole.created_at.in_utc()
+            from.whole.created_at.format_utc()
         );
         let sentence = format!(
             "{backup} cannot be restored as a group: {why}; restore its backups one by one instead"
@@ -330,8 +336,10 @@ pub async fn plan_restore(
         let mut request =
             RestoreRequest { backup: Some(part.backup.to_string()), ..RestoreRequest::default() };
         match into {
-            Into::Members => request.to = Some(part.cluster.to_string()),
-            Into::New { suffix } => request.new = Some(format!("{}{suffix}", part.cluster_name)),
+            GroupRestoreTarget::Members => request.to = Some(part.cluster.to_string()),
+            GroupRestoreTarget::New { suffix } => {
+                request.new = Some(format!("{}{suffix}", part.cluster_name))
+            }
         }
         plans.push(
             restores::plan(app, project, &request)
@@ -347,7 +355,7 @@ pub async fn restore(
     app: &App,
     by: &Actor,
     from: &GroupBackupView,
-    plans: Vec<Planned>,
+    plans: Vec<PlannedRestore>,
 ) -> Result<OperationId> {
     let mut prepared = vec![];
     let group = RestoreId::new().to_string();
@@ -360,7 +368,11 @@ pub async fn restore(
     for one in prepared {
         let restore = one.row.id.clone();
         let target = one.row.target_name.clone();
-        all.push(restore_group::One { restore, target, operation: one.write(app, &mut tx).await? });
+        all.push(restore_group::MemberRestore {
+            restore,
+            target,
+            operation: one.write(app, &mut tx).await?,
+        });
     }
     let state = restore_group::State { backup: from.whole.id.clone(), group, restores: all };
     let subject = submit::subject_of(
@@ -371,7 +383,7 @@ pub async fn restore(
     let submit = submit::submission::<restore_group::RestoreGroup>(
         &state,
         Some(subject),
-        Lock::Exclusive,
+        LockMode::Exclusive,
         &by.name,
     )?;
     let operation = app.runner.submit_in(&mut tx, submit).await?;

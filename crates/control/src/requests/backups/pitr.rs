@@ -5,10 +5,10 @@ use crate::{
     ops::backups::set_pitr,
     plan::backups::pitr::{self, Span},
     requests::{backups::retention, submit},
-    state::{
+    services::{
         backups::{
             cluster_storages, copies,
-            wal_archive::{self, Catalogue},
+            wal_catalogue::{self, WalCatalogue},
         },
         clusters,
         storages::{self, repositories, undeletable},
@@ -17,9 +17,9 @@ use crate::{
 use mainstay_model::{
     ClusterId, Error, ErrorCode, OperationId, Result, StorageId, Time,
     cluster::Cluster,
-    log::{Break, Keeping, Part},
+    wal::{PitrConfig, WalChainBreak, WalPart},
 };
-use mainstay_rpc::verbs::{DeleteSnapshots, Deleted};
+use mainstay_rpc::verbs::{DeleteOutcome, DeleteSnapshots};
 use mainstay_store as store;
 use std::collections::BTreeMap;
 
@@ -29,14 +29,14 @@ pub const DEFAULT_KEEP_DAYS: i64 = 7;
 /// The state of point-in-time recovery of a cluster.
 #[derive(Debug, Clone, Default)]
 pub struct View {
-    pub keeping: Option<Keeping>,
+    pub keeping: Option<PitrConfig>,
     pub spans: Vec<Span>,
     pub places: Vec<PlaceView>,
     /// Why the latest moments cannot be restored yet, and when that changes.
     pub waiting: Option<String>,
     /// Why WAL archiving does not work right now.
     pub trouble: Option<String>,
-    pub breaks: Vec<Break>,
+    pub breaks: Vec<WalChainBreak>,
 }
 
 #[derive(Debug, Clone)]
@@ -57,7 +57,7 @@ impl View {
 }
 
 pub async fn view(app: &App, cluster: &Cluster) -> Result<View> {
-    let view = view_of(app, &cluster.id, cluster.log.clone()).await?;
+    let view = view_of(app, &cluster.id, cluster.pitr.clone()).await?;
     // Nothing is archived while the cluster is stopped or deleted.
     let waiting = view.waiting.filter(|_| clusters::running(cluster).is_ok());
     Ok(View { waiting, ..view })
@@ -67,25 +67,26 @@ pub async fn view(app: &App, cluster: &Cluster) -> Result<View> {
 pub(crate) async fn view_of(
     app: &App,
     cluster: &ClusterId,
-    keeping: Option<Keeping>,
+    keeping: Option<PitrConfig>,
 ) -> Result<View> {
     let mut conn = app.store.read().await?;
-    let all = Catalogue::load(&mut conn, cluster).await?;
+    let all = WalCatalogue::load(&mut conn, cluster).await?;
     let archive = all.archive.unwrap_or_default();
     let mut places = Vec::new();
     for storage in keeping.iter().flat_map(|k| &k.storages) {
         let row = store::storages::get(&mut conn, storage).await?;
         let to = all.parts.iter().filter(|p| &p.storage == storage).map(|p| p.until).max();
         let trouble = archive
-            .places
+            .storages
             .get(storage)
-            .and_then(|p| p.trouble.as_ref())
+            .and_then(|p| p.last_error.as_ref())
             .map(|t| t.sentence.clone());
         places.push(PlaceView { storage_name: row.name.to_string(), to, trouble });
     }
-    let waiting =
-        keeping.as_ref().and_then(|_| pitr::awaited(&all.bases, &all.parts, archive.line.as_ref()));
-    let trouble = archive.trouble.filter(|_| keeping.is_some()).map(|t| t.sentence);
+    let waiting = keeping
+        .as_ref()
+        .and_then(|_| pitr::awaited(&all.bases, &all.parts, archive.chain.as_ref()));
+    let trouble = archive.last_error.filter(|_| keeping.is_some()).map(|t| t.sentence);
     Ok(View {
         spans: pitr::spans(&all.bases, &all.parts),
         keeping,
@@ -106,10 +107,10 @@ pub struct Wanted {
 }
 
 /// The settings that the request leads to.
-pub async fn wanted(app: &App, cluster: &Cluster, wanted: &Wanted) -> Result<Option<Keeping>> {
+pub async fn wanted(app: &App, cluster: &Cluster, wanted: &Wanted) -> Result<Option<PitrConfig>> {
     clusters::running(cluster)?;
-    if cluster.log.is_none() {
-        wal_archive::has_moments(app, &cluster.engine).await?;
+    if cluster.pitr.is_none() {
+        wal_catalogue::require_pitr(app, &cluster.engine).await?;
     }
     if !wanted.on {
         if wanted.keep_days.is_some() || !wanted.storages.is_empty() {
@@ -124,7 +125,7 @@ pub async fn wanted(app: &App, cluster: &Cluster, wanted: &Wanted) -> Result<Opt
         let why = "point-in-time recovery is not available in the mode multi-primary; schedule frequent backups instead";
         return Err(Error::conflict(ErrorCode::NoPointInTime, why));
     }
-    let before = cluster.log.as_ref();
+    let before = cluster.pitr.as_ref();
     let keep_days = wanted.keep_days.or(before.map(|k| k.keep_days)).unwrap_or(DEFAULT_KEEP_DAYS);
     if !(1..=3650).contains(&keep_days) {
         return Err(Error::invalid("keep_days", "the recovery window must be 1 to 3650 days"));
@@ -147,7 +148,7 @@ pub async fn wanted(app: &App, cluster: &Cluster, wanted: &Wanted) -> Result<Opt
             chosen.push(row.id);
         }
     }
-    Ok(Some(Keeping { storages: chosen, keep_days }))
+    Ok(Some(PitrConfig { storages: chosen, keep_days }))
 }
 
 pub async fn set(app: &App, by: &Actor, cluster: &Cluster, asked: &Wanted) -> Result<OperationId> {
@@ -166,21 +167,21 @@ pub async fn set(app: &App, by: &Actor, cluster: &Cluster, asked: &Wanted) -> Re
         base: None,
         optional,
     };
-    submit::submit::<set_pitr::SetLog>(app, by, cluster, &state).await
+    submit::submit::<set_pitr::SetPitr>(app, by, cluster, &state).await
 }
 
 /// Deletes the parts that end before the oldest backup that is kept, as no restore needs them.
 pub async fn expire(app: &App, cluster: &Cluster) -> Result<usize> {
     let (catalogue, parts) = {
         let mut conn = app.store.read().await?;
-        if wal_archive::in_use(&mut conn, &cluster.id).await? {
+        if wal_catalogue::is_in_use(&mut conn, &cluster.id).await? {
             return Ok(0);
         }
-        let parts = store::log::parts(&mut conn, &cluster.id).await?;
+        let parts = store::wal::parts(&mut conn, &cluster.id).await?;
         (retention::Catalogue::load(&mut conn, &cluster.id, app.now()).await?, parts)
     };
-    let Some(from) = catalogue.log_from(app.now()) else { return Ok(0) };
-    let mut gone: BTreeMap<StorageId, Vec<Part>> = BTreeMap::new();
+    let Some(from) = catalogue.wal_needed_from(app.now()) else { return Ok(0) };
+    let mut gone: BTreeMap<StorageId, Vec<WalPart>> = BTreeMap::new();
     for part in parts.into_iter().filter(|p| p.until < from && !p.is_locked(app.now())) {
         gone.entry(part.storage.clone()).or_default().push(part);
     }
@@ -189,20 +190,20 @@ pub async fn expire(app: &App, cluster: &Cluster) -> Result<usize> {
         let snapshots = parts.iter().map(|p| p.snapshot.clone()).collect();
         let deleted = match repositories::repository_there(app, cluster, &storage).await? {
             Some(repository) => {
-                app.agent.look(&DeleteSnapshots { repository, snapshots, prune: true }).await?
+                app.agent.call(&DeleteSnapshots { repository, snapshots, prune: true }).await?
             }
-            None => Deleted::default(),
+            None => DeleteOutcome::default(),
         };
         let mut tx = app.store.begin_write().await?;
         for part in &parts {
-            if let Some(why) = &deleted.stays {
-                store::left_behind::put(
+            if let Some(why) = &deleted.refusal {
+                store::undeletable_objects::put(
                     &mut tx,
                     &undeletable::of_part(part, cluster.name.as_str(), why, app.now()),
                 )
                 .await?;
             }
-            store::log::remove_part(&mut tx, &part.id).await?;
+            store::wal::remove_part(&mut tx, &part.id).await?;
         }
         store::commit(tx).await?;
         count += parts.len();

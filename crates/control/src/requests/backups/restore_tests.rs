@@ -1,10 +1,14 @@
 //! Restore tests, including those that could not run.
 
 use crate::App;
-use mainstay_model::{Result, cluster::Cluster, drill::DrillRecord};
+use mainstay_model::{Result, cluster::Cluster, restore_test::RestoreTestRecord};
 use mainstay_store::{self as store, Page, Paging};
 
 /// Newest first.
-pub async fn list(app: &App, cluster: &Cluster, paging: &Paging) -> Result<Page<DrillRecord>> {
-    store::drills::list(&mut *app.store.read().await?, &cluster.id, paging).await
+pub async fn list(
+    app: &App,
+    cluster: &Cluster,
+    paging: &Paging,
+) -> Result<Page<RestoreTestRecord>> {
+    store::restore_test_results::list(&mut *app.store.read().await?, &cluster.id, paging).await
 }

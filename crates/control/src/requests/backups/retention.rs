@@ -10,13 +10,13 @@ pub use catalogue::Catalogue;
 
 use crate::{
     App,
-    plan::backups::retention::{self, Clock, CopyPlan, Kept, Plan},
-    requests::backups::retention::{catalogue::rules, marks::Marked},
-    state::backups::{self, group_backups},
+    plan::backups::retention::{self, Clock, CopyPlan, KeepReason, RetentionPlan},
+    requests::backups::retention::{catalogue::rules, marks::MarkedCounts},
+    services::backups::{self, group_backups},
 };
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, OptionalExtension, Result, StorageId, Time,
-    backup::{Backup, BackupStatus, Copy, Deleting},
+    backup::{Backup, BackupStatus, PendingDeletion, StoredCopy},
     cluster::Cluster,
     group::GroupBackup,
     retention::BackupPolicy,
@@ -29,7 +29,7 @@ use std::collections::{BTreeMap, HashMap};
 
 /// Why a backup is kept, and until when.
 #[derive(Debug, Clone, Default)]
-pub struct Explained {
+pub struct RetentionExplanation {
     pub keep_reason: String,
     pub expires_at: Option<Time>,
     pub deleting_until: Option<Time>,
@@ -38,20 +38,20 @@ pub struct Explained {
     pub copies: BTreeMap<StorageId, String>,
 }
 
-impl Explained {
+impl RetentionExplanation {
     /// The explanation without a comparison with other backups.
-    pub fn alone(b: &Backup) -> Explained {
+    pub fn alone(b: &Backup) -> RetentionExplanation {
         let keep_reason = match (b.pinned, b.expires_at) {
-            _ if b.status == BackupStatus::Running => Kept::Running.to_string(),
+            _ if b.status == BackupStatus::Running => KeepReason::Running.to_string(),
             _ if b.deleting.is_some() => leaving(b),
-            (true, _) => Kept::Pinned.to_string(),
+            (true, _) => KeepReason::Pinned.to_string(),
             (false, Some(t)) => {
                 format!("kept at least until {t}, unless the cluster's policy is different")
             }
             (false, None) => "kept by the cluster's retention policy".into(),
         };
         let deleting_until = b.deleting.as_ref().map(|d| d.until);
-        Explained {
+        RetentionExplanation {
             keep_reason,
             expires_at: b.expires_at,
             deleting_until,
@@ -65,14 +65,14 @@ impl Explained {
 const EXPLAINED: usize = 8;
 
 /// Explains each backup, in the same order.
-pub async fn explain(app: &App, all: &[Backup]) -> Result<Vec<Explained>> {
+pub async fn explain(app: &App, all: &[Backup]) -> Result<Vec<RetentionExplanation>> {
     let mut conn = app.store.read().await?;
-    let mut said: HashMap<BackupId, Explained> = HashMap::new();
+    let mut said: HashMap<BackupId, RetentionExplanation> = HashMap::new();
     let mut clusters: Vec<&ClusterId> = all.iter().map(|b| &b.cluster).collect();
     clusters.sort();
     clusters.dedup();
     if clusters.len() > EXPLAINED {
-        return Ok(all.iter().map(Explained::alone).collect());
+        return Ok(all.iter().map(RetentionExplanation::alone).collect());
     }
     let now = app.now();
     for id in clusters {
@@ -87,7 +87,7 @@ pub async fn explain(app: &App, all: &[Backup]) -> Result<Vec<Explained>> {
         } else {
             "kept until deleted"
         };
-        Explained {
+        RetentionExplanation {
             keep_reason: keep_reason.into(),
             expires_at: b.expires_at,
             deleting_until: None,
@@ -97,7 +97,7 @@ pub async fn explain(app: &App, all: &[Backup]) -> Result<Vec<Explained>> {
     Ok(all.iter().map(|b| said.remove(&b.id).unwrap_or_else(|| unknown(b))).collect())
 }
 
-fn explained(catalogue: &Catalogue, now: Time) -> Vec<(BackupId, Explained)> {
+fn explained(catalogue: &Catalogue, now: Time) -> Vec<(BackupId, RetentionExplanation)> {
     let plan = catalogue.plan(Clock { now, last: Some(now) });
     let copies = catalogue.copies(&catalogue.policy, &plan, Clock { now, last: Some(now) });
     let waits = if plan.to_confirm.is_some() {
@@ -121,25 +121,30 @@ fn of_backup(
     b: &Backup,
     keep_reason: String,
     going: &CopyPlan,
-) -> Explained {
+) -> RetentionExplanation {
     let in_bin =
         catalogue.cluster.bin.as_ref().filter(|_| !catalogue.is_held()).and_then(|bin| bin.until);
     let expires_at = in_bin.or(rules(b, &catalogue.policy).until);
     let deleting_until = b.deleting.as_ref().map(|d| d.until);
-    Explained { keep_reason, expires_at, deleting_until, copies: copies::explained(b, Some(going)) }
+    RetentionExplanation {
+        keep_reason,
+        expires_at,
+        deleting_until,
+        copies: copies::explained(b, Some(going)),
+    }
 }
 
 fn leaving(b: &Backup) -> String {
-    let of = |d: &Deleting| {
+    let of = |d: &PendingDeletion| {
         format!("being deleted: {}; `backup undelete` cancels this until {}", d.reason, d.until)
     };
-    b.deleting.as_ref().map(of).unwrap_or_else(|| Kept::Leaving.to_string())
+    b.deleting.as_ref().map(of).unwrap_or_else(|| KeepReason::Leaving.to_string())
 }
 
-fn kept_words(catalogue: &Catalogue, id: &BackupId, why: &Kept) -> String {
+fn kept_words(catalogue: &Catalogue, id: &BackupId, why: &KeepReason) -> String {
     let Some(backup) = catalogue.get(id) else { return why.to_string() };
     match &backup.deleting {
-        Some(_) if why == &Kept::Leaving => leaving(backup),
+        Some(_) if why == &KeepReason::Leaving => leaving(backup),
         _ => why.words(catalogue.schedule_of(backup)),
     }
 }
@@ -152,7 +157,7 @@ pub struct Preview {
     pub deletes: Vec<(Backup, String)>,
     pub of: usize,
     /// Single copies that would be deleted, of backups that stay.
-    pub copies: Vec<(Backup, Copy)>,
+    pub copies: Vec<(Backup, StoredCopy)>,
 }
 
 impl Preview {
@@ -170,7 +175,7 @@ pub async fn preview(app: &App, cluster: &ClusterId, policy: &BackupPolicy) -> R
     Ok(previewed(&catalogue, plan, copies))
 }
 
-fn previewed(catalogue: &Catalogue, plan: Plan, copies: CopyPlan) -> Preview {
+fn previewed(catalogue: &Catalogue, plan: RetentionPlan, copies: CopyPlan) -> Preview {
     let of = catalogue.backups.iter().filter(|b| b.is_good()).count();
     let deletes = plan
         .delete
@@ -223,7 +228,7 @@ pub async fn set_policy(app: &App, cluster: &Cluster, policy: &BackupPolicy) -> 
     // If a storage does not respond, the hourly run does it later.
     if let Err(e) = apply(app, cluster).await {
         tracing::warn!(
-            inside = e.inside,
+            inside = e.internal_detail,
             "retention did not run for {} after a policy change: {e}",
             cluster.name
         );
@@ -232,7 +237,7 @@ pub async fn set_policy(app: &App, cluster: &Cluster, policy: &BackupPolicy) -> 
 }
 
 /// Announces the deletions, without a limit on their number.
-pub async fn apply(app: &App, cluster: &Cluster) -> Result<Marked> {
+pub async fn apply(app: &App, cluster: &Cluster) -> Result<MarkedCounts> {
     sweep::confirmed(app, &cluster.id).await
 }
 
@@ -274,8 +279,8 @@ async fn cancel_deletion(app: &App, tx: &mut Tx, mut row: Backup) -> Result<Opti
     let Some(deleting) = row.deleting.take().filter(|d| d.until > app.now()) else {
         return Ok(None);
     };
-    (row.status, row.pinned) = (deleting.was, true);
-    row.bring_copies_back();
+    (row.status, row.pinned) = (deleting.previous_status, true);
+    row.undelete_copies();
     store::backups::update(tx, &row).await?;
     Ok(Some(row))
 }

@@ -6,7 +6,7 @@
 use crate::{
     App,
     plan::backups::schedule,
-    state::{
+    services::{
         backups::{cluster_storages, copies, group_backups},
         clusters,
     },
@@ -18,7 +18,7 @@ use mainstay_model::{
     backup::BackupStatus,
     cluster::Cluster,
     retention::{Gfs, Retention},
-    schedule::{Overlap, Owner, Schedule, ScheduleRun, TimeOfDay, Timing, Weekday},
+    schedule::{OverlapPolicy, Schedule, ScheduleOwner, ScheduleRun, TimeOfDay, Timing, Weekday},
 };
 use mainstay_operations::Tx;
 use mainstay_store as store;
@@ -42,7 +42,7 @@ const LAST: i64 = 10;
 pub struct SetSchedule {
     pub name: Option<String>,
     pub days: Option<BTreeSet<Weekday>>,
-    pub times: Option<Times>,
+    pub times: Option<ScheduleTimes>,
     pub time_zone: Option<String>,
     /// Replaces the whole retention. The next two options change parts of it.
     pub retention: Option<Retention>,
@@ -52,12 +52,12 @@ pub struct SetSchedule {
     pub storages: Option<Vec<String>>,
     /// Replaces all values. `None` keeps the current ones, as far as they still apply.
     pub copy_retention: Option<BTreeMap<String, i64>>,
-    pub overlap: Option<Overlap>,
+    pub overlap: Option<OverlapPolicy>,
 }
 
 /// Times of day: with minutes, or only hours for older clients.
 #[derive(Debug, Clone)]
-pub enum Times {
+pub enum ScheduleTimes {
     All(BTreeSet<TimeOfDay>),
     Hours(BTreeSet<u8>),
 }
@@ -182,7 +182,7 @@ pub(crate) async fn insert_copies(
 fn row(
     app: &App,
     project: &ProjectId,
-    owner: Owner,
+    owner: ScheduleOwner,
     name: Name,
     storages: Vec<StorageId>,
 ) -> Schedule {
@@ -193,10 +193,10 @@ fn row(
         name,
         enabled: true,
         timing: default_timing(),
-        retention: Retention::days(DEFAULT_DAYS_KEPT),
+        retention: Retention::from_days(DEFAULT_DAYS_KEPT),
         storages,
         copy_retention: BTreeMap::new(),
-        overlap: Overlap::default(),
+        overlap: OverlapPolicy::default(),
         done_until: app.now(),
         next_at: None,
         waiting: None,
@@ -207,7 +207,11 @@ fn row(
 // ---- verbs ----
 
 /// Creates or changes the schedule with this name.
-pub async fn set(app: &App, owner: impl Into<Owner>, wish: SetSchedule) -> Result<ScheduleView> {
+pub async fn set(
+    app: &App,
+    owner: impl Into<ScheduleOwner>,
+    wish: SetSchedule,
+) -> Result<ScheduleView> {
     let owner = owner.into();
     let mut tx = app.store.begin_write().await?;
     let project = project_of(&mut tx, &owner).await?;
@@ -222,21 +226,21 @@ pub async fn set(app: &App, owner: impl Into<Owner>, wish: SetSchedule) -> Resul
 }
 
 /// The owner's project. An error if the owner does not exist.
-async fn project_of(tx: &mut Tx, owner: &Owner) -> Result<ProjectId> {
+async fn project_of(tx: &mut Tx, owner: &ScheduleOwner) -> Result<ProjectId> {
     match owner {
-        Owner::Cluster { cluster, .. } => {
+        ScheduleOwner::Cluster { cluster, .. } => {
             let cluster = store::clusters::get(tx, cluster).await?;
             clusters::alive(&cluster)?;
             Ok(cluster.project)
         }
-        Owner::Group { group, .. } => Ok(store::groups::get(tx, group).await?.project),
+        ScheduleOwner::Group { group, .. } => Ok(store::groups::get(tx, group).await?.project),
     }
 }
 
 /// The next `count` runs of a schedule that is not saved.
 pub async fn preview(
     app: &App,
-    owner: impl Into<Owner>,
+    owner: impl Into<ScheduleOwner>,
     wish: SetSchedule,
     count: usize,
 ) -> Result<(Schedule, Vec<Time>)> {
@@ -258,7 +262,7 @@ async fn merged(
     app: &App,
     tx: &mut Tx,
     project: &ProjectId,
-    owner: Owner,
+    owner: ScheduleOwner,
     wish: SetSchedule,
 ) -> Result<(Schedule, bool)> {
     let name = Name::parse(wish.name.as_deref().unwrap_or(DEFAULT))?;
@@ -282,11 +286,13 @@ async fn merged(
     let days = wish.days.unwrap_or_else(|| before.days.clone());
     let zone = wish.time_zone.as_deref().unwrap_or(&before.time_zone);
     schedule.timing = match wish.times {
-        Some(Times::All(times)) => Timing::at(days, times, zone)?,
+        Some(ScheduleTimes::All(times)) => Timing::from_times(days, times, zone)?,
         // An older client that sends back the hours that it has read does not mean to remove the
         // minutes.
-        Some(Times::Hours(hours)) if hours != before.hours => Timing::new(days, hours, zone)?,
-        _ => Timing::at(days, before.times(), zone)?,
+        Some(ScheduleTimes::Hours(hours)) if hours != before.hours => {
+            Timing::new(days, hours, zone)?
+        }
+        _ => Timing::from_times(days, before.times(), zone)?,
     };
     schedule.overlap = wish.overlap.unwrap_or(schedule.overlap);
     if let Some(retention) = wish.retention {
@@ -327,13 +333,17 @@ async fn shorter(
 
 /// The storages of a new schedule that names none: those of its cluster, or those that all members
 /// of its group use.
-async fn usual_storages(tx: &mut Tx, project: &ProjectId, owner: &Owner) -> Result<Vec<StorageId>> {
+async fn usual_storages(
+    tx: &mut Tx,
+    project: &ProjectId,
+    owner: &ScheduleOwner,
+) -> Result<Vec<StorageId>> {
     match owner {
-        Owner::Cluster { cluster, .. } => {
+        ScheduleOwner::Cluster { cluster, .. } => {
             let cluster = store::clusters::get(tx, cluster).await?;
             cluster_storages::ids(tx, &cluster).await
         }
-        Owner::Group { group, .. } => {
+        ScheduleOwner::Group { group, .. } => {
             let group = store::groups::get(tx, group).await?;
             let members = cluster_storages::members(tx, &group).await?;
             cluster_storages::shared_by(tx, project, &members).await
@@ -399,13 +409,13 @@ pub async fn resolve(app: &App, project: &ProjectId, id: &str) -> Result<Schedul
 pub async fn list(
     app: &App,
     project: &ProjectId,
-    owner: Option<&Owner>,
+    owner: Option<&ScheduleOwner>,
     paging: &Paging,
 ) -> Result<Page<ScheduleView>> {
     let page = store::schedules::list(
         &mut *app.store.read().await?,
         project,
-        owner.map(Owner::id),
+        owner.map(ScheduleOwner::id),
         paging,
     )
     .await?;

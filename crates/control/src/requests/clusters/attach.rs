@@ -6,7 +6,7 @@ use crate::{
     ops::{clusters::attach, submit},
     plan,
     requests::backups::schedules,
-    state::{
+    services::{
         clusters::{
             self, Deployment,
             topology::{self, Topology},
@@ -15,19 +15,19 @@ use crate::{
     },
 };
 use mainstay_drivers::{
-    attached::URL,
-    outgoing::{Outgoing, host_and_port},
+    attached::URL_SETTING,
+    egress::{EgressPolicy, host_and_port},
 };
 use mainstay_model::{
     ClusterName, Error, ErrorCode, OperationId, OptionalExtension, Result, Secret,
-    cluster::{Mode, SocketAddress},
+    cluster::{ClusterMode, SocketAddress},
     credentials::Credentials,
     engine::EngineEntry,
     project::Project,
     retention::{BackupPolicy, Retention},
 };
-use mainstay_operations::Lock;
-use mainstay_rpc::verbs::ExamineAttached;
+use mainstay_operations::LockMode;
+use mainstay_rpc::verbs::CheckAttached;
 use mainstay_store as store;
 use std::collections::BTreeMap;
 
@@ -47,7 +47,8 @@ pub struct Attachment {
 /// The rows as they would be, after the cluster has answered; and whether they are new.
 pub async fn examine(app: &App, project: &Project, wish: &Attachment) -> Result<(Topology, bool)> {
     let name = ClusterName::parse(&wish.name)?;
-    let (entry, version) = engines::choose(app, &wish.engine, None, Mode::Single, false).await?;
+    let (entry, version) =
+        engines::choose(app, &wish.engine, None, ClusterMode::Single, false).await?;
     if !entry.is_attached() {
         return Err(Error::invalid(
             "engine",
@@ -76,7 +77,7 @@ pub async fn examine(app: &App, project: &Project, wish: &Attachment) -> Result<
     if let Some((user, password)) = wish.login.clone() {
         topology.accounts.user = Credentials { user, password, database: None };
     }
-    app.agent.look(&ExamineAttached { plan: topology.primary_plan()? }).await?;
+    app.agent.call(&CheckAttached { plan: topology.primary_plan()? }).await?;
     Ok((topology, found.is_none()))
 }
 
@@ -91,7 +92,7 @@ async fn new_rows(
         name,
         engine: entry.name.clone(),
         version,
-        mode: Mode::Single,
+        mode: ClusterMode::Single,
         replicas: 0,
         shards: None,
         port: 0,
@@ -116,13 +117,17 @@ async fn judge_addresses(
     settings: &BTreeMap<String, String>,
 ) -> Result<SocketAddress> {
     let mut main = None;
-    for parameter in entry.parameters.iter().filter(|parameter| parameter.name.ends_with(URL)) {
+    for parameter in
+        entry.parameters.iter().filter(|parameter| parameter.name.ends_with(URL_SETTING))
+    {
         let field = format!("settings.{}", parameter.name);
         let url = settings.get(&parameter.name).unwrap_or(&parameter.default);
         if !url.is_empty() {
             let (host, port) = host_and_port(&field, url)?;
-            Outgoing::new(app.options.own_addresses.clone()).resolve(&field, &host, port).await?;
-            main = main.or((parameter.name == URL).then_some(SocketAddress { host, port }));
+            EgressPolicy::new(app.options.own_addresses.clone())
+                .resolve(&field, &host, port)
+                .await?;
+            main = main.or((parameter.name == URL_SETTING).then_some(SocketAddress { host, port }));
         }
     }
     main.ok_or_else(|| {
@@ -145,13 +150,13 @@ pub async fn attach(
     let (topology, is_new) = examine(app, project, &wish).await?;
     let Topology { cluster, nodes, accounts, .. } = &topology;
     let mut schedule = wish.schedule;
-    let keeps = engines::facts(app, &cluster.engine).await?.and_then(|facts| facts.keeps);
+    let keeps = engines::facts(app, &cluster.engine).await?.and_then(|facts| facts.retention_count);
     let state =
         attach::State { cluster: cluster.id.clone(), node: topology.primary()?.id.clone(), is_new };
     let submit = submit::submission::<attach::AttachCluster>(
         &state,
         Some(submit::subject(cluster)),
-        Lock::Exclusive,
+        LockMode::Exclusive,
         &by.name,
     )?;
     let mut tx = app.store.begin_write().await?;

@@ -3,7 +3,7 @@
 use crate::{
     App,
     ops::clusters::delete::cluster::DeleteCluster,
-    state::clusters::{alive, change_copy, copy_of},
+    services::clusters::{alive, change_copy, copy_of},
 };
 use mainstay_model::{Error, ErrorCode, Result, cluster::Cluster};
 use mainstay_operations::Operation;
@@ -32,7 +32,7 @@ pub(crate) async fn extend(app: &App, cluster: &Cluster, seconds: i64) -> Result
 async fn reload_unless_deleted(app: &App, cluster: &Cluster) -> Result<Cluster> {
     if app
         .runner
-        .holder(cluster.id.as_str())
+        .lock_holder(cluster.id.as_str())
         .await?
         .is_some_and(|holder| holder.kind == DeleteCluster::KIND)
     {

@@ -3,12 +3,12 @@
 use crate::{
     Actor, App,
     requests::clusters::test_copies::{self, NewCopy},
-    state::clusters::{alive, managed, plans},
+    services::clusters::{alive, managed, plans},
 };
 use mainstay_model::{
     ClusterId, ClusterName, Error, OptionalExtension, ProjectId, Result, amount,
     cluster::Cluster,
-    copy::{CopyScope, parse_lifetime},
+    cluster_copy::{CopyScope, parse_lifetime},
 };
 use mainstay_store as store;
 
@@ -79,7 +79,7 @@ pub async fn new_scope(
 /// Returns the actor under whose name operations are submitted. A limited token recognizes its own
 /// operations by that name.
 pub fn requester(by: &Actor) -> Actor {
-    let name = by.copies.as_deref().map_or_else(|| by.name.clone(), CopyScope::requester);
+    let name = by.copy_scope.as_deref().map_or_else(|| by.name.clone(), CopyScope::requester);
     Actor { name, ..by.clone() }
 }
 
@@ -89,7 +89,7 @@ pub async fn resolve_source(app: &App, scope: &CopyScope, id_or_name: &str) -> R
         store::clusters::get(&mut *app.store.read().await?, &scope.source).await.optional()?;
     let source = source.ok_or_else(|| Error::not_found("cluster", &scope.source_name))?;
     if id_or_name != source.id.as_str() && id_or_name != source.name.as_str() {
-        return Err(scope.refusal());
+        return Err(scope.out_of_scope_error());
     }
     alive(&source)?;
     Ok(source)
@@ -142,7 +142,7 @@ pub fn restrict(scope: &CopyScope, asked: NewCopy) -> Result<NewCopy> {
     let NewCopy { name, latest, script, keep_databases, refresh, plan, lifetime_seconds, .. } =
         asked;
     let lifetime_seconds = lifetime_seconds.unwrap_or(scope.lifetime_seconds);
-    let longest = amount::write_duration(scope.lifetime_seconds.unsigned_abs() * 1000);
+    let longest = amount::format_duration(scope.lifetime_seconds.unsigned_abs() * 1000);
     let has_other_plan = plan
         .as_ref()
         .zip(scope.plan.as_ref())

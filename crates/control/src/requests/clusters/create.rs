@@ -12,9 +12,9 @@ use crate::{
         self,
         backups::{pitr, schedules},
         clusters::maintenance_window::{self, WindowChange},
-        hosts::machines::{self, Apart, Order, Ordered},
+        hosts::machines::{self, PlannedRental, RentalRequest, SpreadRule},
     },
-    state::{
+    services::{
         backups::cluster_storages,
         clusters::{self, Deployment, MAX_REPLICAS, gateways, plans},
         hosts::engines,
@@ -22,15 +22,15 @@ use crate::{
 };
 use mainstay_model::{
     AllowEntry, ClusterId, ClusterName, Error, ErrorCode, HostId, OperationId, Result, StorageId,
-    amount::about,
+    amount::approximate_size,
     build::EngineBuild,
-    cluster::{Cluster, Mode},
+    cluster::{Cluster, ClusterMode},
     engine::RecommendedSetting,
     locale,
-    log::Keeping,
     project::Project,
+    wal::PitrConfig,
 };
-use mainstay_operations::Lock;
+use mainstay_operations::LockMode;
 use mainstay_store as store;
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ pub struct NewCluster {
     pub version: Option<String>,
     /// Whether a build is installed, if no installed version matches.
     pub install: bool,
-    pub mode: Option<Mode>,
+    pub mode: Option<ClusterMode>,
     pub replicas: Option<u32>,
     pub shards: Option<u32>,
     pub auto_failover: Option<bool>,
@@ -51,7 +51,7 @@ pub struct NewCluster {
     /// Names of hosts: one for all nodes, or one for each. Empty: they are spread.
     pub hosts: Vec<String>,
     /// In place of `hosts` and `plan`: a new machine for each node.
-    pub machines: Option<Order>,
+    pub machines: Option<RentalRequest>,
     /// How text is sorted, where the engine can be told.
     pub locale: Option<String>,
     pub settings: BTreeMap<String, String>,
@@ -66,14 +66,14 @@ pub struct NewCluster {
 }
 
 /// The mode and the number of replicas.
-async fn shape(app: &App, new: &NewCluster) -> Result<(Mode, u32)> {
-    let is_sharded = new.shards.is_some() || new.mode == Some(Mode::Sharded);
+async fn shape(app: &App, new: &NewCluster) -> Result<(ClusterMode, u32)> {
+    let is_sharded = new.shards.is_some() || new.mode == Some(ClusterMode::Sharded);
     let usual = match new.mode {
         _ if is_sharded => 1,
-        None | Some(Mode::Single) => 0,
-        Some(Mode::PrimaryReplica | Mode::Sharded) => 1,
+        None | Some(ClusterMode::Single) => 0,
+        Some(ClusterMode::PrimaryReplica | ClusterMode::Sharded) => 1,
         // Two of three are a majority when one fails.
-        Some(Mode::MultiPrimary) => 2,
+        Some(ClusterMode::MultiPrimary) => 2,
     };
     let replicas = new.replicas.unwrap_or(usual);
     let known = engines::get(app, &new.engine).await.ok();
@@ -85,12 +85,12 @@ async fn shape(app: &App, new: &NewCluster) -> Result<(Mode, u32)> {
         return Err(Error::invalid("engine", why));
     }
     let modes = known.map(|entry| entry.modes).unwrap_or_default();
-    let several = if modes == [Mode::Single, Mode::MultiPrimary] {
-        Mode::MultiPrimary
+    let several = if modes == [ClusterMode::Single, ClusterMode::MultiPrimary] {
+        ClusterMode::MultiPrimary
     } else {
-        Mode::PrimaryReplica
+        ClusterMode::PrimaryReplica
     };
-    let mode = new.mode.unwrap_or(if replicas > 0 { several } else { Mode::Single });
+    let mode = new.mode.unwrap_or(if replicas > 0 { several } else { ClusterMode::Single });
     if replicas > MAX_REPLICAS {
         return Err(Error::invalid(
             "replicas",
@@ -99,7 +99,7 @@ async fn shape(app: &App, new: &NewCluster) -> Result<(Mode, u32)> {
     }
     match (is_sharded, new.mode, new.auto_failover) {
         (false, ..) => {}
-        (true, Some(mode), _) if mode != Mode::Sharded => {
+        (true, Some(mode), _) if mode != ClusterMode::Sharded => {
             return Err(Error::invalid(
                 "mode",
                 "a cluster with shards has the mode sharded; leave the mode out",
@@ -108,15 +108,15 @@ async fn shape(app: &App, new: &NewCluster) -> Result<(Mode, u32)> {
         (true, _, Some(false)) => {
             return Err(Error::invalid("auto_failover", "shards always fail over by themselves"));
         }
-        (true, ..) => return Ok((Mode::Sharded, replicas)),
+        (true, ..) => return Ok((ClusterMode::Sharded, replicas)),
     }
-    if mode == Mode::Single && replicas > 0 {
+    if mode == ClusterMode::Single && replicas > 0 {
         return Err(Error::invalid(
             "replicas",
             format!("a single cluster has no replicas; use the mode {}", several.as_str()),
         ));
     }
-    if mode != Mode::Single && replicas == 0 {
+    if mode != ClusterMode::Single && replicas == 0 {
         return Err(Error::invalid(
             "replicas",
             format!("the mode {} needs at least one node besides the first", mode.as_str()),
@@ -129,7 +129,7 @@ pub async fn plan_create(
     app: &App,
     project: &Project,
     new: &NewCluster,
-) -> Result<(Deployment, Option<Ordered>)> {
+) -> Result<(Deployment, Option<PlannedRental>)> {
     let name = ClusterName::parse(&new.name)?;
     let (mode, replicas) = shape(app, new).await?;
     let mut new = new.clone();
@@ -163,14 +163,15 @@ pub async fn plan_create(
     maintenance_window::for_new(app, &entry.name, &new.maintenance_window).await?;
     let plan = plans::choose(app, new.plan.as_deref()).await?;
     let experimental = entry.experimental_note();
-    let download = entry.builds.iter().find(|build| !build.installed && build.pinned() == version);
+    let download =
+        entry.builds.iter().find(|build| !build.installed && build.pinned_version() == version);
     let mut deployment = Deployment {
         name,
         engine: entry.name.clone(),
         version,
         mode,
         replicas,
-        shards: (mode == Mode::Sharded)
+        shards: (mode == ClusterMode::Sharded)
             .then(|| new.shards.unwrap_or(plan::nodes::shards::LEAST_FOR_FAILOVER as u32)),
         port: entry.default_port,
         plan,
@@ -186,7 +187,7 @@ pub async fn plan_create(
     };
     warnings.extend(ordered.iter().flat_map(|ordered| ordered.warnings.clone()));
     warnings.extend(installs(app, new, mode, download).await?);
-    if mode == Mode::MultiPrimary {
+    if mode == ClusterMode::MultiPrimary {
         warnings.extend(multi_primary::too_few(replicas + 1));
         warnings.extend(entry.multi_primary_notes.clone());
     }
@@ -219,8 +220,8 @@ async fn on_hosts(
     )
     .await?;
     deployment.hosts = hosts;
-    if app.agent.is_alone() {
-        let host = app.description().await?.host;
+    if app.agent.is_single_host() {
+        let host = app.first_host_description().await?.host;
         warnings.extend(
             deployment
                 .plan
@@ -228,7 +229,7 @@ async fn on_hosts(
                 .and_then(|p| sizes::together(p, deployment.hosts.len() as u32, &host)),
         );
         warnings.extend(
-            (deployment.mode != Mode::Single)
+            (deployment.mode != ClusterMode::Single)
                 .then(|| "all nodes run on this host: if it fails, the cluster is down".into()),
         );
     }
@@ -239,8 +240,8 @@ async fn on_new_machines(
     app: &App,
     deployment: &mut Deployment,
     new: &NewCluster,
-    order: &Order,
-) -> Result<Ordered> {
+    order: &RentalRequest,
+) -> Result<PlannedRental> {
     if !new.hosts.is_empty() || new.plan.is_some() {
         return Err(Error::invalid(
             "machines",
@@ -250,7 +251,7 @@ async fn on_new_machines(
     deployment.shards.map_or(Ok(()), |shards| clusters::check_shards(app, shards))?;
     let copies = deployment.replicas as usize + 1;
     let count = deployment.shards.unwrap_or(1) as usize * copies;
-    let ordered = machines::plan(app, order, count, None, &Apart::InRowsOf(copies)).await?;
+    let ordered = machines::plan(app, order, count, None, &SpreadRule::InRowsOf(copies)).await?;
     deployment.plan = Some(ordered.plan.node_size());
     Ok(ordered)
 }
@@ -270,7 +271,7 @@ fn closed_to_clients(app: &App, new: &NewCluster) -> Vec<String> {
 async fn installs(
     app: &App,
     new: &NewCluster,
-    mode: Mode,
+    mode: ClusterMode,
     missing: Option<&EngineBuild>,
 ) -> Result<Option<String>> {
     let Some(build) = missing else { return Ok(None) };
@@ -278,8 +279,8 @@ async fn installs(
     Ok(Some(format!(
         "{} will be installed first: {} to download, {} on disk{}",
         build.label(),
-        about(build.download_bytes),
-        about(build.disk_bytes),
+        approximate_size(build.download_bytes),
+        approximate_size(build.disk_bytes),
         build.warning().map(|warning| format!(". {warning}")).unwrap_or_default()
     )))
 }
@@ -310,7 +311,7 @@ pub async fn submit_planned(
     by: &Actor,
     project: &Project,
     new: NewCluster,
-    (deployment, ordered): (Deployment, Option<Ordered>),
+    (deployment, ordered): (Deployment, Option<PlannedRental>),
 ) -> Result<(Cluster, OperationId)> {
     let mut cluster = clusters::cluster_row(app, project, &deployment);
     cluster.auto_failover = new.auto_failover.unwrap_or(true);
@@ -324,7 +325,7 @@ pub async fn submit_planned(
         &new.settings,
     )?);
     cluster.setup.storages = storages(app, project, &new).await?;
-    cluster.log = wal_archive(app, &cluster, &new).await?;
+    cluster.pitr = wal_archive(app, &cluster, &new).await?;
     cluster.allow_list = new.allow_list;
     cluster.setup.require_tls = new.require_tls;
     cluster.setup.maintenance_window =
@@ -354,7 +355,7 @@ pub async fn submit_planned(
     };
     let subject = Some(submit::subject(&cluster));
     let submit = match ordered {
-        Some(Ordered { hosts, .. }) => {
+        Some(PlannedRental { hosts, .. }) => {
             let state = on_machines::State {
                 hosts,
                 nodes: nodes.iter().map(|node| node.id.clone()).collect(),
@@ -364,11 +365,13 @@ pub async fn submit_planned(
             submit::submission::<OnMachines<CreateCluster>>(
                 &state,
                 subject,
-                Lock::Exclusive,
+                LockMode::Exclusive,
                 &by.name,
             )?
         }
-        None => submit::submission::<CreateCluster>(&state, subject, Lock::Exclusive, &by.name)?,
+        None => {
+            submit::submission::<CreateCluster>(&state, subject, LockMode::Exclusive, &by.name)?
+        }
     };
     let mut tx = app.store.begin_write().await?;
     clusters::insert_rows(app, &mut tx, &cluster, &nodes, &accounts).await?;
@@ -392,7 +395,7 @@ async fn storages(app: &App, project: &Project, new: &NewCluster) -> Result<Vec<
 
 /// WAL archiving begins by itself when the cluster runs, and goes on trying where a storage cannot
 /// be reached: that is no reason to have no cluster.
-async fn wal_archive(app: &App, cluster: &Cluster, new: &NewCluster) -> Result<Option<Keeping>> {
+async fn wal_archive(app: &App, cluster: &Cluster, new: &NewCluster) -> Result<Option<PitrConfig>> {
     let mut wanted = new.pitr.clone();
     if !wanted.on {
         return Ok(None);
@@ -413,7 +416,7 @@ pub async fn plan_backups(
     let mut cluster = clusters::cluster_row(app, project, deployment);
     cluster.setup.storages = storages(app, project, new).await?;
     let mut sentences = vec![schedules::first_sentence(app, &cluster, new.schedule.clone()).await?];
-    if let Some(Keeping { keep_days, .. }) = wal_archive(app, &cluster, new).await? {
+    if let Some(PitrConfig { keep_days, .. }) = wal_archive(app, &cluster, new).await? {
         sentences.push(format!("point-in-time recovery (PITR) will be enabled; it will cover at least the last {keep_days} days"));
     }
     Ok(sentences)

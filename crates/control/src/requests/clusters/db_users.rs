@@ -7,7 +7,7 @@ use crate::{
         set_db_user::{self, Change, Overlap, SetDbUser},
     },
     requests::submit::submit,
-    state::{
+    services::{
         clusters::{
             managed, serving, slots,
             topology::{self, Topology},
@@ -19,8 +19,8 @@ use mainstay_model::{
     Error, ErrorCode, OperationId, Result,
     cluster::Cluster,
     credentials::Accounts,
-    db_user::{Account, Database, DbUser, MAX_USERS, ReplicationSlot, check_name, check_overlap},
-    error::{nearest, shown},
+    db_user::{Database, DbAccount, DbUser, MAX_USERS, ReplicationSlot, check_name, check_overlap},
+    error::{closest_name, sanitize},
 };
 use mainstay_rpc::verbs::{
     CheckDatabase, CheckUser, CheckUserChange, CheckUserRemoval, ListDatabases, NameSecondLogin,
@@ -39,9 +39,9 @@ pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<DbUser>> {
 }
 
 fn missing<'a>(noun: &str, name: &str, known: impl Iterator<Item = &'a String>) -> Error {
-    match nearest(name, known.map(String::as_str)) {
+    match closest_name(name, known.map(String::as_str)) {
         Some(near) => {
-            Error::not_found(noun, name).with_hint(format!("did you mean {}?", shown(near)))
+            Error::not_found(noun, name).with_hint(format!("did you mean {}?", sanitize(near)))
         }
         None => Error::not_found(noun, name),
     }
@@ -51,7 +51,7 @@ pub(crate) fn find<'a>(
     cluster: &Cluster,
     accounts: &'a Accounts,
     name: &str,
-) -> Result<&'a Account> {
+) -> Result<&'a DbAccount> {
     if name == accounts.user.user {
         let sentence = format!(
             "{name} is the cluster's own user; see `mainstay cluster credentials {0}` and `mainstay cluster rotate {0}`",
@@ -76,11 +76,11 @@ pub(crate) fn find<'a>(
 /// Each node has rules of its own, so all hosts must answer.
 async fn with_all_hosts(app: &App, cluster: &Cluster) -> Result<Topology> {
     let topology = serving(app, cluster).await?;
-    crate::state::clusters::preconditions::require_hosts(app, topology.primary_first()).await?;
+    crate::services::clusters::preconditions::require_hosts(app, topology.primary_first()).await?;
     for node in topology.primary_first() {
-        app.agent.require(
+        app.agent.require_protocol(
             node.host.as_ref(),
-            mainstay_rpc::verbs::since(<CheckUser as mainstay_rpc::Verb>::NAME),
+            mainstay_rpc::verbs::min_protocol(<CheckUser as mainstay_rpc::Verb>::NAME),
         )?;
     }
     Ok(topology)
@@ -90,11 +90,11 @@ fn require_user_options(app: &App, topology: &Topology) -> Result<()> {
     topology
         .nodes
         .iter()
-        .try_for_each(|node| app.agent.require(node.host.as_ref(), KNOWS_USER_OPTIONS))
+        .try_for_each(|node| app.agent.require_protocol(node.host.as_ref(), KNOWS_USER_OPTIONS))
 }
 
 pub async fn plan_create(app: &App, cluster: &Cluster, user: DbUser) -> Result<set_db_user::State> {
-    user.check()?;
+    user.validate()?;
     let topology = with_all_hosts(app, cluster).await?;
     if user.name == topology.accounts.user.user || topology.accounts.has_login(&user.name) {
         return Err(set_db_user::exists(&user.name));
@@ -108,7 +108,7 @@ pub async fn plan_create(app: &App, cluster: &Cluster, user: DbUser) -> Result<s
     if user.has_limits() {
         require_user_options(app, &topology)?;
     }
-    app.agent.look(&CheckUser { plan: topology.primary_plan()?, user: user.clone() }).await?;
+    app.agent.call(&CheckUser { plan: topology.primary_plan()?, user: user.clone() }).await?;
     with_replication_settings(
         app,
         cluster,
@@ -125,7 +125,7 @@ async fn with_replication_settings(
     let needed = engines::facts(app, &cluster.engine)
         .await?
         .map(|facts| facts.replication_settings)
-        .filter(|_| state.user.replicates());
+        .filter(|_| state.user.is_replication_user());
     Ok(match needed.filter(|needed| !needed.is_empty()) {
         Some(needed) => state.with_settings(cluster, needed),
         None => state,
@@ -143,12 +143,12 @@ pub async fn plan_set(
     require_user_options(app, &topology)?;
     let before = find(cluster, &topology.accounts, name)?.user.clone();
     let after = change(before.clone());
-    after.check()?;
+    after.validate()?;
     let disconnects = !before.has_same_rights(&after);
-    let did_replicate = before.replicates();
+    let did_replicate = before.is_replication_user();
     let notes = app
         .agent
-        .look(&CheckUserChange { plan: topology.primary_plan()?, before, after: after.clone() })
+        .call(&CheckUserChange { plan: topology.primary_plan()?, before, after: after.clone() })
         .await?;
     let state = set_db_user::State {
         disconnects,
@@ -174,7 +174,7 @@ pub async fn plan_overlap(
     set_db_user::check_no_overlap(&user)?;
     let second_login = app
         .agent
-        .look(&NameSecondLogin { plan: topology.primary_plan()?, name: name.into() })
+        .call(&NameSecondLogin { plan: topology.primary_plan()?, name: name.into() })
         .await?;
     Ok(set_db_user::State {
         overlap: Some(Overlap { seconds, second_login }),
@@ -202,7 +202,7 @@ pub async fn plan_change(
         // Nothing is to be checked but that the primary answers.
         Change::EndOverlap => {
             app.agent
-                .look(&CheckUserChange {
+                .call(&CheckUserChange {
                     plan: topology.primary_plan()?,
                     before: user.clone(),
                     after: user.clone(),
@@ -211,7 +211,7 @@ pub async fn plan_change(
         }
         Change::Delete => {
             app.agent
-                .look(&CheckUserRemoval { plan: topology.primary_plan()?, name: name.into() })
+                .call(&CheckUserRemoval { plan: topology.primary_plan()?, name: name.into() })
                 .await?
         }
         _ => vec![],
@@ -227,23 +227,23 @@ pub async fn set(
     confirm: Option<&str>,
 ) -> Result<OperationId> {
     if state.change == Change::Delete {
-        app::confirmed(confirm, &state.user.name)?;
+        app::require_confirmation(confirm, &state.user.name)?;
     }
     submit::<SetDbUser>(app, by, cluster, state).await
 }
 
 pub async fn databases(app: &App, cluster: &Cluster) -> Result<Vec<Database>> {
-    app.agent.look(&ListDatabases { plan: serving(app, cluster).await?.primary_plan()? }).await
+    app.agent.call(&ListDatabases { plan: serving(app, cluster).await?.primary_plan()? }).await
 }
 
 pub async fn check_new_database(app: &App, cluster: &Cluster, name: &str) -> Result<()> {
     check_name("name", name)?;
     if databases(app, cluster).await?.iter().any(|database| database.name == name) {
-        let sentence = format!("the cluster has a database \"{}\" already", shown(name));
+        let sentence = format!("the cluster has a database \"{}\" already", sanitize(name));
         return Err(Error::conflict(ErrorCode::DatabaseExists, sentence).with_field("name"));
     }
     app.agent
-        .look(&CheckDatabase {
+        .call(&CheckDatabase {
             plan: serving(app, cluster).await?.primary_plan()?,
             name: name.into(),
         })
@@ -265,7 +265,7 @@ pub async fn removable_database(
     if found.default {
         let sentence = format!(
             "{} is the database in the cluster's connection URL and cannot be deleted",
-            shown(name)
+            sanitize(name)
         );
         return Err(Error::conflict(ErrorCode::DefaultDatabase, sentence));
     }
@@ -298,7 +298,7 @@ pub async fn delete_database(
     skips_backup: bool,
     confirm: Option<&str>,
 ) -> Result<OperationId> {
-    app::confirmed(confirm, name)?;
+    app::require_confirmation(confirm, name)?;
     let state = set_database::State {
         cluster: cluster.id.clone(),
         name: name.into(),
@@ -323,9 +323,9 @@ pub async fn remove_slot(
     if all.iter().all(|slot| slot.name != name) {
         return Err(missing("replication slot", name, all.iter().map(|slot| &slot.name)));
     }
-    app::confirmed(confirm, name)?;
+    app::require_confirmation(confirm, name)?;
     app.agent
-        .look(&RemoveSlot { plan: serving(app, cluster).await?.primary_plan()?, name: name.into() })
+        .call(&RemoveSlot { plan: serving(app, cluster).await?.primary_plan()?, name: name.into() })
         .await?;
     slots::forget(app, &cluster.id, name).await
 }

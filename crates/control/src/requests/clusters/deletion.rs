@@ -7,14 +7,14 @@ use crate::{
         hosts::with_machines::{self, Machines, WithMachines},
     },
     requests::{hosts::machines, submit::submit},
-    state::{
+    services::{
         backups,
         clusters::{alive, unprotected},
     },
 };
 use mainstay_model::{
     Error, ErrorCode, OperationId, Result,
-    cluster::{Cluster, Wanted},
+    cluster::{Cluster, DesiredState},
 };
 use mainstay_operations::Operation;
 
@@ -48,7 +48,7 @@ pub async fn may_delete(app: &App, cluster: &Cluster, how: &Deletion) -> Result<
     if how.skip_final_backup {
         return Ok(());
     }
-    if cluster.wanted == Wanted::Stopped {
+    if cluster.desired_state == DesiredState::Stopped {
         let way_out = match crate::requests::backups::may_create(app, cluster).await {
             Ok(()) => {
                 "back it up as it is with `mainstay backup create`, then delete it with `--skip-final-backup`"
@@ -63,7 +63,7 @@ pub async fn may_delete(app: &App, cluster: &Cluster, how: &Deletion) -> Result<
     }
     match app.runner.blocker(cluster.id.as_str(), cluster::DeleteCluster::LOCK).await? {
         // The better answer is that the cluster is locked, and by what.
-        Some(holder) if !app.runner.gives_way(&holder.id).await? => Ok(()),
+        Some(holder) if !app.runner.can_preempt(&holder.id).await? => Ok(()),
         _ => final_backup::check(app, &cluster.id).await,
     }
 }
@@ -75,7 +75,7 @@ pub async fn delete(
     how: Deletion,
 ) -> Result<OperationId> {
     may_delete(app, cluster, &how).await?;
-    app::confirmed(how.confirm.as_deref(), cluster.name.as_str())?;
+    app::require_confirmation(how.confirm.as_deref(), cluster.name.as_str())?;
     let state = cluster::State {
         cluster: cluster.id.clone(),
         final_backup: !how.skip_final_backup,

@@ -5,11 +5,11 @@ use crate::{
     Actor, App,
     ops::clusters::move_endpoint,
     requests::submit::submit,
-    state::clusters::{alive, managed},
+    services::clusters::{alive, managed},
 };
 use mainstay_model::{
     Error, ErrorCode, OperationId, Result,
-    cluster::{Cluster, Wanted},
+    cluster::{Cluster, DesiredState},
 };
 use mainstay_store as store;
 use std::net::IpAddr;
@@ -37,10 +37,13 @@ pub async fn move_endpoint(app: &App, by: &Actor, cluster: &Cluster) -> Result<O
 pub fn may_move_endpoint(app: &App, cluster: &Cluster) -> Result<()> {
     alive(cluster).and_then(|()| managed(cluster))?;
     if cluster.is_sharded() {
-        crate::state::nodes::shards::check_endpoint_address(app.options.endpoint_address)?;
+        crate::services::nodes::shards::check_endpoint_address(app.options.endpoint_address)?;
     }
     match is_in_place(app, cluster) {
-        false if !cluster.setup.node_endpoints.is_empty() && cluster.wanted == Wanted::Running => {
+        false
+            if !cluster.setup.node_endpoints.is_empty()
+                && cluster.desired_state == DesiredState::Running =>
+        {
             Err(Error::conflict(
                 ErrorCode::ClusterRuns,
                 format!(

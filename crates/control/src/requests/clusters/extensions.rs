@@ -4,15 +4,15 @@ use crate::{
     Actor, App,
     ops::clusters::set_extension,
     requests::submit::submit,
-    state::clusters::{running, topology},
+    services::clusters::{running, topology},
 };
 use mainstay_model::{
-    Error, ErrorCode, OperationId, Result, cluster::Cluster, engine::Extension, error::shown,
+    Error, ErrorCode, OperationId, Result, cluster::Cluster, engine::Extension, error::sanitize,
 };
 
 /// An extension to create or to remove.
 #[derive(Debug, Clone, Copy)]
-pub struct Change<'a> {
+pub struct ExtensionChange<'a> {
     /// `None` for the cluster's own database.
     pub database: Option<&'a str>,
     pub name: &'a str,
@@ -32,7 +32,7 @@ pub async fn list(app: &App, cluster: &Cluster, database: Option<&str>) -> Resul
 }
 
 /// An error if the extension is not available; it says how to install it.
-pub async fn check(app: &App, cluster: &Cluster, change: Change<'_>) -> Result<Extension> {
+pub async fn check(app: &App, cluster: &Cluster, change: ExtensionChange<'_>) -> Result<Extension> {
     let all = list(app, cluster, change.database).await?;
     let available = || {
         all.iter()
@@ -44,7 +44,7 @@ pub async fn check(app: &App, cluster: &Cluster, change: Change<'_>) -> Result<E
     let unknown = || {
         let sentence = format!(
             "extension \"{}\" cannot be installed here; available extensions: {}",
-            shown(change.name),
+            sanitize(change.name),
             available()
         );
         Error::invalid("name", sentence)
@@ -74,7 +74,7 @@ pub async fn set(
     app: &App,
     by: &Actor,
     cluster: &Cluster,
-    change: Change<'_>,
+    change: ExtensionChange<'_>,
 ) -> Result<OperationId> {
     let name = check(app, cluster, change).await?.name;
     let database = change.database.map(String::from);

@@ -3,13 +3,13 @@
 use crate::{
     App,
     requests::nodes,
-    state::{clusters::topology::Topology, monitoring::probe},
+    services::{clusters::topology::Topology, monitoring::probe},
 };
 use mainstay_model::{
     ClusterId, NodeId, Result, backup::BackupStatus, cluster::Cluster, group::Group,
     route::RouteStatus,
 };
-use mainstay_rpc::verbs::RouteStatuses;
+use mainstay_rpc::verbs::ListRouteStatuses;
 use mainstay_store as store;
 
 /// A sentence for each group that cannot be backed up after this member is deleted.
@@ -27,9 +27,9 @@ pub async fn broken_groups(app: &App, cluster: &Cluster) -> Result<Vec<String>> 
 
 /// The sessions of the cluster's endpoints, on all hosts that answer.
 pub async fn route(app: &App, cluster: &ClusterId) -> Option<RouteStatus> {
-    let hosts = app.agent.answering();
+    let hosts = app.agent.reachable_hosts();
     let mut each = futures::future::join_all(
-        hosts.iter().map(|host| app.agent.on(host.as_ref()).look(&RouteStatuses {})),
+        hosts.iter().map(|host| app.agent.on(host.as_ref()).call(&ListRouteStatuses {})),
     )
     .await
     .into_iter();
@@ -62,7 +62,7 @@ pub async fn seed_bytes(app: &App, topology: &Topology, nodes: usize) -> Option<
 
 /// Connections to these nodes, as their engines count them.
 pub async fn clients(app: &App, topology: &Topology, nodes: &[NodeId]) -> Option<u64> {
-    probe::look(app, topology).await.ok()?;
+    probe::probe_cluster(app, topology).await.ok()?;
     nodes.iter().map(|n| app.observed(n).connections).sum()
 }
 

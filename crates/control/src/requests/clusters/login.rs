@@ -4,7 +4,7 @@ use crate::{
     App,
     plan::clusters::urls::{UrlForm, UrlForms, encoded},
     requests::clusters::impact,
-    state::{
+    services::{
         clusters::{certificates, routes},
         hosts,
     },
@@ -13,7 +13,7 @@ use mainstay_model::{
     Result,
     cluster::{Cluster, SocketAddress},
     credentials::Credentials,
-    db_user::Account,
+    db_user::DbAccount,
 };
 use mainstay_store as store;
 
@@ -39,16 +39,16 @@ pub async fn credentials(app: &App, cluster: &Cluster) -> Result<Login> {
 
 /// The same for a database user, or for the cluster's own.
 pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) -> Result<Login> {
-    crate::state::clusters::managed(cluster)?;
+    crate::services::clusters::managed(cluster)?;
     let mut accounts =
         store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &cluster.id)
             .await?;
     let mut disabled = None;
     let mut is_pooled = true;
     if let Some(name) = name {
-        let Account { user, password, .. } =
+        let DbAccount { user, password, .. } =
             crate::requests::clusters::db_users::find(cluster, &accounts, name)?.clone();
-        is_pooled = !user.replicates();
+        is_pooled = !user.is_replication_user();
         disabled = user.disabled.then(|| {
             format!(
                 "this user is disabled; to enable it: mainstay db-user enable {} {name}",
@@ -62,7 +62,7 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
             database: user.databases.into_iter().next().or(accounts.user.database),
         };
     }
-    let facts = app.description().await?.facts;
+    let facts = app.first_host_description().await?.facts;
     let facts = facts.get(&cluster.engine);
     let forms = UrlForms::new(cluster, facts, app.options.ca_certificate.as_deref());
     let c = &accounts.user;
@@ -70,7 +70,7 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
     let login = format!("{}:{}", encoded(&c.user), c.password.reveal());
     let url_at = |form: &UrlForm, address: String| form.with(format!("{login}@{address}{path}"));
     let shared = &app.options.shared_address;
-    let endpoint = shared.of(&cluster.read_write);
+    let endpoint = shared.apply_to(&cluster.read_write);
     let pooling = cluster.setup.pooling.as_ref().filter(|_| is_pooled);
     let offers_tls = impact::route(app, &cluster.id).await.is_some_and(|route| route.tls);
     let offers_tls = offers_tls || facts.is_some_and(|f| f.has_node_certificates);
@@ -87,8 +87,9 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
         all_hosts_url: options.map(|options| url_at(&forms.usual.and(options), named)),
         addresses: if all.len() > 1 { all } else { vec![] },
         url: url_at(&forms.usual, endpoint.to_string()),
-        pooled_url: pooling
-            .map(|pooling| url_at(&forms.usual, shared.of(&pooling.route.listen).to_string())),
+        pooled_url: pooling.map(|pooling| {
+            url_at(&forms.usual, shared.apply_to(&pooling.route.listen).to_string())
+        }),
         tls_url: forms
             .verified
             .as_ref()

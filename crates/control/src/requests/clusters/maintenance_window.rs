@@ -4,11 +4,11 @@ use crate::{
     App,
     plan::{backups::schedule, clusters::windows},
     requests::backups::schedules,
-    state::{clusters, hosts::engines},
+    services::{clusters, hosts::engines},
 };
 use mainstay_model::{
-    Error, Result, amount::write_duration, cluster::Cluster, maintenance::MaintenanceWindow,
-    timing::Window,
+    Error, Result, amount::format_duration, cluster::Cluster, maintenance::MaintenanceWindow,
+    timing::RecurringWindow,
 };
 use mainstay_store as store;
 
@@ -69,7 +69,7 @@ pub async fn for_new(
 }
 
 async fn check_engine(app: &App, engine: &str, change: &WindowChange) -> Result<()> {
-    if change.auto_upgrade != Some(true) || app.engine_can(engine, "auto_upgrade").await? {
+    if change.auto_upgrade != Some(true) || app.engine_supports(engine, "auto_upgrade").await? {
         return Ok(());
     }
     let title = engines::get(app, engine).await?.title;
@@ -104,7 +104,7 @@ fn changed(
     let zone = zone.unwrap_or_else(|| schedules::default_timing().time_zone);
     schedule::zone(&zone)?;
     let typed = change.window.clone().or_else(|| Some(before?.window.to_string()));
-    let window = Window::parse(typed.as_deref().unwrap_or(DEFAULT_WINDOW), &zone)?;
+    let window = RecurringWindow::parse(typed.as_deref().unwrap_or(DEFAULT_WINDOW), &zone)?;
     if window.minutes < SHORTEST_MINUTES {
         return Err(Error::invalid(
             "window",
@@ -136,7 +136,7 @@ pub fn in_words(wanted: &MaintenanceWindow) -> String {
         "no updates are installed in it"
     };
     let restart = if wanted.weekly_restart { ", and the nodes restart every week" } else { "" };
-    let length = write_duration(wanted.window.minutes.unsigned_abs() * 60_000);
+    let length = format_duration(wanted.window.minutes.unsigned_abs() * 60_000);
     format!(
         "the maintenance window is {} ({}), {length} long; {upgrades}{restart}",
         wanted.window, wanted.window.begins.time_zone

@@ -9,7 +9,7 @@ use crate::{
     },
     plan::clusters::migration,
     requests::clusters,
-    state::{
+    services::{
         clusters::{
             running,
             topology::{self, Topology},
@@ -19,16 +19,16 @@ use crate::{
     },
 };
 use mainstay_drivers::{
-    migration::{Source, Survey},
-    outgoing::Outgoing,
+    egress::EgressPolicy,
+    migration::{MigrationPreflight, SourceDatabase},
 };
 use mainstay_model::{
-    Error, ErrorCode, Kind, OperationId, ProjectId, Result, Secret,
+    Error, ErrorCode, ErrorKind, OperationId, ProjectId, Result, Secret,
     cluster::Cluster,
-    host,
+    host_name,
     migration::{MigrationMethod, SourceTls},
 };
-use mainstay_operations::{Operation, View};
+use mainstay_operations::{Operation, OperationView};
 use mainstay_rpc::verbs::{CheckMigration, StoreDump};
 use mainstay_store as store;
 use std::net::{IpAddr, SocketAddr};
@@ -61,23 +61,27 @@ pub struct NewSource {
 }
 
 #[derive(Debug, Clone)]
-pub struct Checked {
+pub struct CheckedMigration {
     pub cluster: Cluster,
-    pub survey: Survey,
+    pub survey: MigrationPreflight,
     /// `None` for a dump.
     pub method: Option<MigrationMethod>,
     /// Confirms what was found.
     pub hash: String,
-    source: Option<Source>,
+    source: Option<SourceDatabase>,
 }
 
-pub async fn check(app: &App, project: &ProjectId, request: &MigrationRequest) -> Result<Checked> {
+pub async fn check(
+    app: &App,
+    project: &ProjectId,
+    request: &MigrationRequest,
+) -> Result<CheckedMigration> {
     let cluster = clusters::resolve(app, project, &request.cluster).await?;
     running(&cluster)?;
-    crate::state::clusters::accepts_unmasked(&cluster, None)
+    crate::services::clusters::accepts_unmasked(&cluster, None)
         .map_err(|e| e.with_field("cluster"))?;
-    crate::state::clusters::accepts_other_data(&cluster).map_err(|e| e.with_field("cluster"))?;
-    crate::state::nodes::shards::refuse(
+    crate::services::clusters::accepts_other_data(&cluster).map_err(|e| e.with_field("cluster"))?;
+    crate::services::nodes::shards::refuse(
         &cluster,
         "it cannot import data",
         "import into a cluster without shards, and shard that one afterwards",
@@ -88,13 +92,13 @@ pub async fn check(app: &App, project: &ProjectId, request: &MigrationRequest) -
         None => None,
     };
     let verb = CheckMigration { plan: topology.primary_plan()?, source };
-    let survey = app.agent.look(&verb).await?;
+    let survey = app.agent.call(&verb).await?;
     let mut checks = migration::judged(survey.checks, request.trusts_source);
     let method = verb
         .source
         .as_ref()
         .map(|_| migration::method(request.method, survey.is_live, &mut checks));
-    let survey = Survey { checks, ..survey };
+    let survey = MigrationPreflight { checks, ..survey };
     let from = verb
         .source
         .as_ref()
@@ -103,7 +107,7 @@ pub async fn check(app: &App, project: &ProjectId, request: &MigrationRequest) -
         &[cluster.id.as_str(), &from.unwrap_or_default(), &format!("{method:?}")],
         &survey.checks,
     );
-    Ok(Checked { cluster, survey, method, hash, source: verb.source })
+    Ok(CheckedMigration { cluster, survey, method, hash, source: verb.source })
 }
 
 /// Starts what was confirmed. An error if the checks have another result now.
@@ -114,15 +118,15 @@ pub async fn start(
     request: &MigrationRequest,
     hash: &str,
 ) -> Result<(Cluster, OperationId)> {
-    let Checked { cluster, survey, method, hash: now, source } =
+    let CheckedMigration { cluster, survey, method, hash: now, source } =
         check(app, project, request).await?;
     if now != hash {
         let sentence = "the result of a check has just changed, for example because a session began or ended at the source; start again";
-        return Err(Error::new(Kind::Stale, ErrorCode::Stale, sentence));
+        return Err(Error::new(ErrorKind::Stale, ErrorCode::Stale, sentence));
     }
     migration::may_start(&survey.checks)?;
     let password = source.as_ref().map(|s| s.password.clone());
-    let source = source.map(|s| Source { password: Secret::new(""), ..s });
+    let source = source.map(|s| SourceDatabase { password: Secret::new(""), ..s });
     let state = State {
         trusts_source: request.trusts_source,
         is_live: method == Some(MigrationMethod::Live),
@@ -150,8 +154,9 @@ pub async fn start(
 /// Lets a live migration change over to the cluster, as soon as the last changes are near.
 pub async fn cut_over(app: &App, cluster: &Cluster) -> Result<OperationId> {
     let holder = app.runner.blocker(cluster.id.as_str(), Migrate::LOCK).await?;
-    let waits =
-        |v: &View| v.kind == Migrate::KIND && matches!(v.step.as_deref(), Some(WAIT | STOP));
+    let waits = |v: &OperationView| {
+        v.kind == Migrate::KIND && matches!(v.step.as_deref(), Some(WAIT | STOP))
+    };
     let why = format!("no migration into cluster {} is ready for its cutover", cluster.name);
     let none = || {
         Error::conflict(ErrorCode::NoCutover, why)
@@ -174,17 +179,17 @@ pub async fn store_dump(app: &App, cluster: &Cluster, offset: u64, data: Vec<u8>
         );
         return Err(Error::conflict(ErrorCode::OperationInProgress, why));
     }
-    let host = crate::state::hosts::of_primary(app, &cluster.id).await?;
+    let host = crate::services::hosts::of_primary(app, &cluster.id).await?;
     app.agent
         .on(host.as_ref())
-        .look(&StoreDump { cluster: cluster.id.clone(), offset, data })
+        .call(&StoreDump { cluster: cluster.id.clone(), offset, data })
         .await
         .map(drop)
 }
 
 /// The source with the address that is connected to from now on.
-async fn judged(app: &App, target: &Topology, new: &NewSource) -> Result<Source> {
-    let host = host::parse("host", &new.host)?;
+async fn judged(app: &App, target: &Topology, new: &NewSource) -> Result<SourceDatabase> {
+    let host = host_name::parse("host", &new.host)?;
     for (field, text) in [
         ("user", new.user.as_str()),
         ("database", new.database.as_str()),
@@ -218,7 +223,7 @@ async fn judged(app: &App, target: &Topology, new: &NewSource) -> Result<Source>
     };
     let address = address(&app.options.own_addresses, target, &host, port).await?;
     let NewSource { database, user, password, tls, ca, max_retained, .. } = new.clone();
-    Ok(Source { host, address, port, database, user, password, tls, ca, max_retained })
+    Ok(SourceDatabase { host, address, port, database, user, password, tls, ca, max_retained })
 }
 
 /// Users decide where this connects to: never to Mainstay itself, nor to the cluster that is to be
@@ -232,7 +237,7 @@ async fn address(own: &[SocketAddr], target: &Topology, host: &str, port: u16) -
         .chain([&cluster.read_write])
         .chain(&cluster.read_only);
     let of_target = addresses.filter_map(|a| Some(SocketAddr::new(a.host.parse().ok()?, a.port)));
-    let found = Outgoing::new(own.iter().copied().chain(of_target).collect())
+    let found = EgressPolicy::new(own.iter().copied().chain(of_target).collect())
         .resolve("host", host, port)
         .await?;
     found

@@ -4,7 +4,7 @@ use crate::{
     Actor, App,
     ops::clusters::set_pooling,
     requests::submit::submit,
-    state::clusters::{alive, pooling::on_host},
+    services::clusters::{alive, pooling::on_host},
 };
 use mainstay_model::{
     Error, OperationId, Result,
@@ -33,10 +33,10 @@ pub async fn check(
             format!("the pool size must be between 1 and {MAX_SIZE}, not {size}"),
         ));
     }
-    for host in app.agent.answering() {
+    for host in app.agent.reachable_hosts() {
         app.agent
             .on(host.as_ref())
-            .look(&CheckPooler { engine: cluster.engine.clone() })
+            .call(&CheckPooler { engine: cluster.engine.clone() })
             .await
             .map_err(|e| on_host(app, &host, e))?;
     }

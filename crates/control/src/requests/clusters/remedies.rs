@@ -7,13 +7,13 @@ use crate::{
         clusters::{delete::cluster::DeleteCluster, upgrade::undo::UndoUpgrade},
         hosts::with_machines::WithMachines,
         restores::{
-            extract::Extract, latest::RefreshLatest, restore_delta::DeltaRestore,
+            extract::Extract, fresh_backup::RefreshLatest, restore_delta::DeltaRestore,
             restore_group::RestoreGroup, restore_in_place::RestoreInPlace,
             undo_restore::UndoRestore,
         },
     },
     plan::{
-        clusters::remedies::{self, Facts, Holder, NodeFacts, RestorePoint, SilentHost},
+        clusters::remedies::{self, Holder, NodeFacts, RemedyFacts, RestorePoint, SilentHost},
         nodes::safe_to_destroy::Coverage,
     },
     requests::{
@@ -21,20 +21,20 @@ use crate::{
         nodes::{self, Removal},
         restores::{self, RestoreRequest},
     },
-    state::{
-        backups::wal_archive,
-        clusters::topology::{Topology, census},
+    services::{
+        backups::wal_catalogue,
+        clusters::topology::{Topology, cached_clusters},
         nodes::{destroy, shards},
     },
 };
 use futures::future::join_all;
 use mainstay_model::{
-    Error, ErrorCode, Kind, OperationId, OptionalExtension, Result, Time,
-    cluster::{Cluster, ClusterStatus, Wanted},
+    Error, ErrorCode, ErrorKind, OperationId, OptionalExtension, Result, Time,
+    cluster::{Cluster, ClusterStatus, DesiredState},
     node::{Node, NodeStatus},
     remedy::{Remedy, RemedyAction, RemedyLoss},
 };
-use mainstay_operations::{Lock, Operation, Status};
+use mainstay_operations::{ExecutionStatus, LockMode, Operation};
 use mainstay_store::{self as store, Paging, dry_run::until_effect, restores::RestoreFilter};
 use std::time::Duration;
 
@@ -92,16 +92,16 @@ fn is_plain_restore(remedy: &Remedy) -> bool {
 
 /// The remedy that a caller has chosen, with the loss that it was shown.
 #[derive(Debug, Clone)]
-pub struct Choice<'a> {
+pub struct RemedyChoice<'a> {
     pub action: RemedyAction,
     pub target: Option<&'a str>,
     pub loss: RemedyLoss,
     pub loses_after: Option<Time>,
 }
 
-impl<'a> From<&'a Remedy> for Choice<'a> {
+impl<'a> From<&'a Remedy> for RemedyChoice<'a> {
     fn from(remedy: &'a Remedy) -> Self {
-        Choice {
+        RemedyChoice {
             action: remedy.action,
             target: remedy.target.as_deref(),
             loss: remedy.loss,
@@ -116,7 +116,7 @@ pub async fn perform(
     app: &App,
     by: &Actor,
     cluster: &Cluster,
-    choice: &Choice<'_>,
+    choice: &RemedyChoice<'_>,
 ) -> Result<OperationId> {
     if !choice.action.is_request() || choice.action == RemedyAction::RemoveHost {
         return Err(Error::invalid(
@@ -134,7 +134,7 @@ pub async fn perform(
         .collect();
     let why = match same.first() {
         Some(remedy) => {
-            format!("this remedy now {}, which is more than was announced", remedy.loss_in_words())
+            format!("this remedy now {}, which is more than was announced", remedy.describe_loss())
         }
         None => "this remedy is no longer offered".into(),
     };
@@ -161,7 +161,7 @@ async fn is_accepted(app: &App, cluster: &Cluster, remedy: &Remedy) -> bool {
     match tokio::time::timeout(DRY_RUN_TIMEOUT, dry_run).await {
         Ok(Some(Err(e))) => {
             tracing::debug!(cluster = %cluster.name, "the remedy \"{}\" would be refused: {e}", remedy.title);
-            e.kind == Kind::TimedOut
+            e.kind == ErrorKind::TimedOut
         }
         _ => true,
     }
@@ -229,22 +229,22 @@ async fn restore(
 }
 
 async fn holder(app: &App, cluster: &Cluster) -> Result<Option<Holder>> {
-    let exclusive = app.runner.blocker(cluster.id.as_str(), Lock::Joining).await?;
+    let exclusive = app.runner.blocker(cluster.id.as_str(), LockMode::ExclusiveWithShared).await?;
     let is_exclusive = exclusive.is_some();
     let operation = match exclusive {
         Some(operation) => Some(operation),
-        None => app.runner.holder(cluster.id.as_str()).await?,
+        None => app.runner.lock_holder(cluster.id.as_str()).await?,
     };
     let Some(operation) = operation else { return Ok(None) };
     Ok(Some(Holder {
-        choices: app.runner.choices(&operation.id).await?,
-        is_stuck: operation.status == Status::Stuck,
-        is_rolling_back: operation.status == Status::Unwinding,
+        choices: app.runner.allowed_actions(&operation.id).await?,
+        is_stuck: operation.status == ExecutionStatus::Stuck,
+        is_rolling_back: operation.status == ExecutionStatus::Unwinding,
         replaces_data: REPLACING.contains(&operation.kind.as_str()),
         id: operation.id,
         kind: operation.kind,
         is_exclusive,
-        deadline: app.now().plus_seconds(app.runner.stall().as_secs_f64().ceil() as i64),
+        deadline: app.now().plus_seconds(app.runner.stall_timeout().as_secs_f64().ceil() as i64),
     }))
 }
 
@@ -253,10 +253,10 @@ async fn facts<'a>(
     view: &'a ClusterView,
     topology: &'a Topology,
     holder: Option<Holder>,
-) -> Result<Facts<'a>> {
+) -> Result<RemedyFacts<'a>> {
     let nodes =
         join_all(topology.nodes.iter().map(|node| node_facts(app, view, topology, node))).await;
-    let mut facts = Facts {
+    let mut facts = RemedyFacts {
         cluster: &topology.cluster,
         status: view.status,
         status_reason: view.status_reason.as_deref(),
@@ -265,10 +265,10 @@ async fn facts<'a>(
         holder,
         restore_points: vec![],
         abandoned_restore: None,
-        settle_seconds: app.options.settle.as_secs_f64(),
+        settle_seconds: app.options.node_start_timeout.as_secs_f64(),
         now: app.now(),
     };
-    if facts.cluster.wanted == Wanted::Running
+    if facts.cluster.desired_state == DesiredState::Running
         && (facts.has_outage() || facts.cluster.setup.interrupted_by.is_some())
     {
         facts.restore_points = restore_points(app, view).await?;
@@ -295,7 +295,7 @@ async fn node_facts<'a>(
 ) -> Result<NodeFacts<'a>> {
     let is_running =
         view.nodes.iter().any(|seen| seen.node.id == node.id && seen.status == NodeStatus::Running);
-    let coverage = match is_running && !topology.cluster.depends_on(&node.id) {
+    let coverage = match is_running && !topology.cluster.is_sole_primary(&node.id) {
         true => Coverage::Covered,
         false => destroy::coverage_as_seen(app, topology, node)
             .await
@@ -312,11 +312,13 @@ async fn node_facts<'a>(
 }
 
 async fn silent_host(app: &App, node: &Node) -> Result<Option<SilentHost>> {
-    let known = node.host.as_ref().and_then(|id| app.agent.known(id));
-    let Some(known) = known.filter(|known| known.seen.silent.is_some()) else { return Ok(None) };
+    let known = node.host.as_ref().and_then(|id| app.agent.joined_host(id));
+    let Some(known) = known.filter(|known| known.last_seen.health_error.is_some()) else {
+        return Ok(None);
+    };
     let is_neighbour = |other: &Node| other.host == node.host && other.cluster != node.cluster;
     let has_other_clusters =
-        census(app).await?.all().any(|topology| topology.nodes.iter().any(is_neighbour));
+        cached_clusters(app).await?.all().any(|topology| topology.nodes.iter().any(is_neighbour));
     Ok(Some(SilentHost { name: known.host.name, has_other_clusters }))
 }
 
@@ -342,7 +344,7 @@ async fn restore_points(app: &App, view: &ClusterView) -> Result<Vec<RestorePoin
         .filter(|end| points.first().is_none_or(|newest| newest.as_of < *end));
     if let Some(end) = end
         && let Ok(Some(chosen)) =
-            wal_archive::choose(app, &view.cluster.id, None, end).await.optional()
+            wal_catalogue::choose_for_restore(app, &view.cluster.id, None, end).await.optional()
     {
         points.insert(0, RestorePoint { backup: chosen.base.id, until: Some(end), as_of: end });
     }

@@ -8,7 +8,7 @@ use crate::{
         clusters::{resize::SizeWish, sizes},
     },
     requests::{clusters::settings, submit::submit},
-    state::{
+    services::{
         clusters::{
             plans, running,
             topology::{self, Topology},
@@ -18,16 +18,16 @@ use crate::{
 };
 use mainstay_model::{
     Error, ErrorCode, HostId, OperationId, Result,
-    cluster::{Cluster, Maintenance, NodeSize},
-    engine::{RecommendedSetting, Tuning},
+    cluster::{Cluster, NodeSize, PlannedMaintenance},
+    engine::{EngineConfig, RecommendedSetting},
     size_plan::SizePlan,
-    timing::Window,
+    timing::RecurringWindow,
 };
-use mainstay_rpc::verbs::{CheckSize, Measure};
+use mainstay_rpc::verbs::{CheckSize, MeasureNodes};
 use mainstay_store as store;
 use std::collections::BTreeMap;
 
-pub struct Planned {
+pub struct PlannedResize {
     pub size: SizePlan,
     /// `name=value` of the settings that change, for people.
     pub changes: String,
@@ -43,7 +43,7 @@ pub async fn choose(app: &App, cluster: &Cluster, wish: &SizeWish) -> Result<Siz
 }
 
 /// An error unless the hosts have room for the size, and the size has room for the data.
-pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planned> {
+pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<PlannedResize> {
     running(cluster)?;
     let topology = topology::load(app, &cluster.id).await?;
     let on: Vec<Option<HostId>> = topology.nodes.iter().map(|node| node.host.clone()).collect();
@@ -52,13 +52,15 @@ pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planne
     let mut warnings: Vec<_> = others
         .map(|node| format!("{} has a size of its own now, and gets the new one too", node.name))
         .collect();
-    for host in
-        hosts::all(app).await?.iter().filter(|host| !size.shared && on.contains(&host.key()))
+    for host in hosts::all(app)
+        .await?
+        .iter()
+        .filter(|host| !size.shared && on.contains(&host.id_unless_first()))
     {
         let facts = app
             .agent
-            .on(host.key().as_ref())
-            .look(&Measure { nodes: vec![], with_traffic: false })
+            .on(host.id_unless_first().as_ref())
+            .call(&MeasureNodes { nodes: vec![], with_traffic: false })
             .await?
             .host;
         let Some(facts) = facts else { continue };
@@ -71,7 +73,7 @@ pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planne
         }
         warnings.extend(sizes::together(
             &size,
-            on.iter().filter(|other| **other == host.key()).count() as u32,
+            on.iter().filter(|other| **other == host.id_unless_first()).count() as u32,
             &facts,
         ));
     }
@@ -95,11 +97,11 @@ pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planne
     };
     let needs_restart = parameters.iter().any(|p| p.needs_restart && differs(&p.name))
         || !settings::waiting(app, cluster).is_empty();
-    let tuning = |settings: &BTreeMap<String, String>| Tuning {
+    let tuning = |settings: &BTreeMap<String, String>| EngineConfig {
         settings: settings.clone(),
         server_defaults: false,
     };
-    let changes = tuning(&settings).changes_from(&tuning(&cluster.settings));
+    let changes = tuning(&settings).describe_changes_from(&tuning(&cluster.settings));
     let state = resize::State {
         cluster: cluster.id.clone(),
         size: Some(size.clone()).filter(|size| !size.shared),
@@ -118,7 +120,7 @@ pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planne
         primary_before: None,
         restart_needed: false,
     };
-    Ok(Planned { size, changes, needs_restart, is_single: on.len() == 1, warnings, state })
+    Ok(PlannedResize { size, changes, needs_restart, is_single: on.len() == 1, warnings, state })
 }
 
 async fn changes(
@@ -154,7 +156,7 @@ async fn check(
     if size.shared {
         Ok(())
     } else {
-        app.agent.look(&CheckSize { plan, size: size.clone() }).await.map(drop)
+        app.agent.call(&CheckSize { plan, size: size.clone() }).await.map(drop)
     }
 }
 
@@ -162,7 +164,7 @@ pub async fn resize(
     app: &App,
     by: &Actor,
     cluster: &Cluster,
-    planned: Planned,
+    planned: PlannedResize,
 ) -> Result<OperationId> {
     submit::<resize::Resize>(app, by, cluster, &planned.state).await
 }
@@ -187,7 +189,7 @@ pub(crate) async fn for_copy(app: &App, source: &Cluster, plan: &str) -> Result<
     sized.settings.retain(|name, _| {
         let becomes_default =
             old.iter().any(|r| r.name == *name) && !new.iter().any(|r| r.name == *name);
-        source.is_chosen(name) && !becomes_default
+        source.is_set_by_user(name) && !becomes_default
     });
     sized.setup.reasons.clear();
     for RecommendedSetting { name, value, reason, .. } in new {
@@ -246,14 +248,14 @@ pub async fn plan_maintenance(
     app: &App,
     by: &Actor,
     cluster: &Cluster,
-    window: Window,
+    window: RecurringWindow,
     size: Option<SizePlan>,
 ) -> Result<()> {
     running(cluster)?;
     set_maintenance(
         app,
         cluster,
-        Some(Maintenance { window, size, requested_by: by.name.clone(), problem: None }),
+        Some(PlannedMaintenance { window, size, requested_by: by.name.clone(), problem: None }),
     )
     .await
 }
@@ -271,7 +273,7 @@ pub async fn cancel_maintenance(app: &App, cluster: &Cluster) -> Result<()> {
 pub(crate) async fn set_maintenance(
     app: &App,
     cluster: &Cluster,
-    maintenance: Option<Maintenance>,
+    maintenance: Option<PlannedMaintenance>,
 ) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     resize::change(&mut tx, &cluster.id, |setup| setup.maintenance = maintenance).await?;

@@ -4,7 +4,7 @@ use crate::{
     Actor, App,
     ops::{clusters::configure, submit},
     plan,
-    state::{
+    services::{
         self,
         clusters::{running, topology, unchanged, unlogged},
         hosts::engines,
@@ -13,8 +13,8 @@ use crate::{
 };
 use mainstay_model::{
     Error, HostId, OperationId, Result,
-    cluster::{Cluster, Wanted},
-    engine::{Parameter, RecommendedSetting, WaitingSetting},
+    cluster::{Cluster, DesiredState},
+    engine::{Parameter, PendingSetting, RecommendedSetting},
     size_plan::SizePlan,
 };
 use mainstay_operations::Operation;
@@ -26,7 +26,7 @@ type Settings = BTreeMap<String, String>;
 
 /// The requested changes.
 #[derive(Debug, Clone, Default)]
-pub struct Change {
+pub struct SettingsChange {
     /// `None` resets the setting to its default.
     pub settings: BTreeMap<String, Option<String>>,
     /// Whether all other settings get the values recommended for the machine.
@@ -35,36 +35,36 @@ pub struct Change {
 
 /// The settings of a cluster with their state.
 #[derive(Debug, Clone)]
-pub struct View {
+pub struct SettingsView {
     pub parameters: Vec<Parameter>,
     /// The primary's current values; empty if it does not respond.
     pub in_force: Settings,
-    pub waiting: Vec<WaitingSetting>,
+    pub waiting: Vec<PendingSetting>,
     /// Recommendations that differ from the current values.
     pub recommended: Vec<RecommendedSetting>,
 }
 
-pub async fn view(app: &App, cluster: &Cluster) -> Result<View> {
+pub async fn view(app: &App, cluster: &Cluster) -> Result<SettingsView> {
     let parameters = engines::get(app, &cluster.engine).await?.parameters;
     let mut in_force = Settings::new();
-    if cluster.wanted == Wanted::Running {
+    if cluster.desired_state == DesiredState::Running {
         let topology = topology::load(app, &cluster.id).await?;
-        probe::look(app, &topology).await?;
+        probe::probe_cluster(app, &topology).await?;
         if let Ok(plan) = topology.primary_plan() {
             let shown =
-                tokio::time::timeout(unlogged::ANSWERS, app.agent.look(&ShowSettings { plan }))
+                tokio::time::timeout(unlogged::ANSWERS, app.agent.call(&ShowSettings { plan }))
                     .await;
             in_force = shown.ok().and_then(Result::ok).unwrap_or_default();
         }
     }
     let mut recommended = recommended_for(app, cluster).await?;
     recommended.retain(|r| cluster.settings.get(&r.name) != Some(&r.value));
-    Ok(View { parameters, in_force, waiting: waiting(app, cluster), recommended })
+    Ok(SettingsView { parameters, in_force, waiting: waiting(app, cluster), recommended })
 }
 
 /// Settings that wait for a restart, by the last probe of the primary.
-pub fn waiting(app: &App, cluster: &Cluster) -> Vec<WaitingSetting> {
-    cluster.primary.iter().flat_map(|primary| app.observed(primary).waiting).collect()
+pub fn waiting(app: &App, cluster: &Cluster) -> Vec<PendingSetting> {
+    cluster.primary.iter().flat_map(|primary| app.observed(primary).pending_settings).collect()
 }
 
 /// Recommendations for nodes of this plan, or without one for the smallest of their hosts. With
@@ -75,7 +75,7 @@ pub async fn recommended(
     hosts: &[Option<HostId>],
     are_new: bool,
 ) -> Result<Vec<RecommendedSetting>> {
-    let host = crate::state::hosts::smallest(app, hosts).await?;
+    let host = crate::services::hosts::smallest(app, hosts).await?;
     let there = {
         let mut conn = app.store.read().await?;
         let alive: BTreeSet<_> =
@@ -91,7 +91,7 @@ pub async fn recommended(
             .unwrap_or(u32::MAX);
     app.agent
         .on(host.as_ref())
-        .look(&RecommendSettings {
+        .call(&RecommendSettings {
             engine: engine.into(),
             version: version.into(),
             nodes,
@@ -134,8 +134,8 @@ pub async fn check(
         changed,
     };
     app.agent
-        .on(crate::state::hosts::smallest(app, hosts).await?.as_ref())
-        .look(&verb)
+        .on(crate::services::hosts::smallest(app, hosts).await?.as_ref())
+        .call(&verb)
         .await
         .map(drop)
 }
@@ -149,7 +149,11 @@ pub async fn assumed_units(app: &App, engine: &str, settings: &Settings) -> Resu
 }
 
 /// The settings after the change.
-pub async fn planned(app: &App, cluster: &Cluster, change: &Change) -> Result<configure::State> {
+pub async fn planned(
+    app: &App,
+    cluster: &Cluster,
+    change: &SettingsChange,
+) -> Result<configure::State> {
     running(cluster)?;
     let engine = engines::get(app, &cluster.engine).await?;
     let mut reasons = cluster.setup.reasons.clone();
@@ -188,7 +192,8 @@ pub async fn planned(app: &App, cluster: &Cluster, change: &Change) -> Result<co
 /// What the planned settings would do to the data. Settings can also be changed while the primary
 /// does not answer.
 pub async fn data_warnings(app: &App, planned: &configure::State) -> Vec<String> {
-    let asking = state::clusters::settings::data_warnings(app, &planned.cluster, &planned.settings);
+    let asking =
+        services::clusters::settings::data_warnings(app, &planned.cluster, &planned.settings);
     let late = |_| Err(Error::timed_out("the primary does not answer"));
     let warnings = tokio::time::timeout(unlogged::ANSWERS, asking).await.unwrap_or_else(late);
     warnings.unwrap_or_else(|e| {
@@ -200,7 +205,7 @@ pub async fn change(
     app: &App,
     by: &Actor,
     cluster: &Cluster,
-    change: &Change,
+    change: &SettingsChange,
 ) -> Result<OperationId> {
     let state = planned(app, cluster, change).await?;
     let submission = submit::submission::<configure::Configure>(
@@ -218,11 +223,13 @@ pub async fn change(
 }
 
 /// Warnings about the settings, each with what to do.
-pub fn notes(cluster: &Cluster, waiting: &[WaitingSetting]) -> Vec<String> {
+pub fn notes(cluster: &Cluster, waiting: &[PendingSetting]) -> Vec<String> {
     let restart = format!("mainstay cluster restart {}", cluster.name);
-    let wait = |w: &WaitingSetting| {
+    let wait = |w: &PendingSetting| {
         let now = match w.in_force.as_str() {
-            "" | "none" if w.name == mainstay_model::engine::PRELOAD => "not loaded yet".into(),
+            "" | "none" if w.name == mainstay_model::engine::PRELOAD_SETTING => {
+                "not loaded yet".into()
+            }
             "" => "not set now".into(),
             value => format!("{value} now"),
         };
@@ -232,6 +239,6 @@ pub fn notes(cluster: &Cluster, waiting: &[WaitingSetting]) -> Vec<String> {
         .setup
         .refused
         .as_ref()
-        .map(|refused| state::clusters::settings::refusal(cluster, refused));
+        .map(|refused| services::clusters::settings::refusal(cluster, refused));
     refused.into_iter().chain(waiting.iter().map(wait)).collect()
 }

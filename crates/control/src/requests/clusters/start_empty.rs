@@ -4,7 +4,7 @@ use crate::{
     Actor, App, app,
     ops::clusters::start_stop::start_empty::{self, StartEmpty},
     requests::submit::submit,
-    state::clusters::{self, topology},
+    services::clusters::{self, topology},
 };
 use mainstay_model::{Error, ErrorCode, OperationId, Result, cluster::Cluster};
 use mainstay_store as store;
@@ -23,7 +23,7 @@ pub async fn start(
     confirm: Option<&str>,
 ) -> Result<OperationId> {
     check(app, cluster).await?;
-    app::confirmed(confirm, cluster.name.as_str())?;
+    app::require_confirmation(confirm, cluster.name.as_str())?;
     submit::<StartEmpty>(app, by, cluster, &start_empty::State { cluster: cluster.id.clone() })
         .await
 }
@@ -31,7 +31,7 @@ pub async fn start(
 /// For a usual start, by the latest probes.
 pub(super) async fn refuse_without_data(app: &App, cluster: &Cluster) -> Result<()> {
     let nodes = store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
-    if nodes.is_empty() || !nodes.iter().all(|node| app.observed(&node.id).lacks_data()) {
+    if nodes.is_empty() || !nodes.iter().all(|node| app.observed(&node.id).needs_data()) {
         return Ok(());
     }
     Err(Error::conflict(ErrorCode::NoData, format!("no node of {} has data", cluster.name)))

@@ -4,7 +4,7 @@ use crate::{
     Actor, App,
     ops::backups::child_backup,
     requests::backups::{self, copy_to_storage},
-    state::{
+    services::{
         self,
         backups::{DEFAULT_RETENTION_DAYS, cluster_storages, copies_in, row},
         clusters,
@@ -34,10 +34,10 @@ pub async fn set(app: &App, cluster: &Cluster, named: &[String]) -> Result<Clust
 /// Finds a storage that the cluster can use.
 pub async fn resolve(app: &App, cluster: &Cluster, storage: &str) -> Result<StorageRow> {
     clusters::alive(cluster)?;
-    let row = state::storages::resolve(app, &cluster.project, storage)
+    let row = services::storages::resolve(app, &cluster.project, storage)
         .await
         .map_err(|e| e.with_field("storage"))?;
-    state::storages::takes_backups(&row).map(|()| row)
+    services::storages::takes_backups(&row).map(|()| row)
 }
 
 /// Adds the storage to the list, to the WAL archive and to a schedule, and starts the first backup
@@ -57,7 +57,7 @@ pub async fn add(
     add_everywhere(&mut tx, &mut cluster, &storage.id).await?;
     let started = match existing {
         Some(backup) => {
-            state::backups::copies::may_add(&backup, storage)?;
+            services::backups::copies::may_add(&backup, storage)?;
             let submit = copy_to_storage::required(&backup, &storage.id, &by.name)?;
             (backup.id, app.runner.submit_in(&mut tx, submit).await?)
         }
@@ -93,7 +93,7 @@ pub(crate) async fn first_backup(
 async fn add_everywhere(tx: &mut Tx, cluster: &mut Cluster, storage: &StorageId) -> Result<()> {
     let list = with(cluster_storages::ids(tx, cluster).await?, storage);
     cluster_storages::replace(tx, cluster, list).await?;
-    if let Some(pitr) = &mut cluster.log {
+    if let Some(pitr) = &mut cluster.pitr {
         pitr.storages = with(pitr.storages.clone(), storage);
     }
     store::clusters::update(tx, cluster).await?;

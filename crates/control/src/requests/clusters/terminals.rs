@@ -5,9 +5,9 @@
 
 use crate::{
     Actor, App,
-    app::terminals::Seat,
+    app::terminals::TerminalSlot,
     requests::nodes,
-    state::{
+    services::{
         clusters::{
             self,
             topology::{self, Topology},
@@ -19,26 +19,26 @@ use futures::StreamExt;
 use mainstay_model::{
     Error, ErrorCode, Result,
     cluster::Cluster,
-    console::{ConsoleOpened, ConsoleSaid},
+    console::{ConsoleOpened, ConsoleOutput},
     node::Node,
 };
 use mainstay_rpc::{
-    Chunks,
-    verbs::{InterruptConsole, OpenConsole, TellConsole},
+    ChunkStream,
+    verbs::{InterruptConsole, OpenConsole, SendConsoleLine},
 };
 
 /// An open terminal.
 pub struct Terminal {
     pub opened: ConsoleOpened,
-    said: Chunks,
-    pub line: Line,
-    _seat: Seat,
+    said: ChunkStream,
+    pub line: TerminalInput,
+    _seat: TerminalSlot,
 }
 
 /// Sends input to a terminal.
 #[derive(Clone)]
-pub struct Line {
-    agent: mainstay_rpc::Agent,
+pub struct TerminalInput {
+    agent: mainstay_rpc::AgentClient,
     console: String,
 }
 
@@ -59,7 +59,7 @@ pub async fn check(app: &App, cluster: &Cluster, node: &str) -> Result<(Topology
 
 /// How a client uses its terminal.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Use {
+pub struct TerminalOptions {
     /// Statements that delete a table or more need a confirmation.
     pub asks: bool,
     /// Results are sent in full.
@@ -73,10 +73,10 @@ pub async fn open(
     cluster: &Cluster,
     node: &str,
     database: Option<&str>,
-    Use { asks, full }: Use,
+    TerminalOptions { asks, full }: TerminalOptions,
 ) -> Result<Terminal> {
     let (topology, node) = check(app, cluster, node).await?;
-    let seat = app.terminals.take(&by.name, &node)?;
+    let seat = app.terminals.register(&by.name, &node)?;
     let mut plan = topology.plan(&node)?;
     if let Some(database) = database {
         mainstay_model::db_user::check_name("database", database)?;
@@ -90,10 +90,11 @@ pub async fn open(
     }
     let mut said =
         app.agent.chunks(&OpenConsole { plan, console: seat.id.clone(), asks, full }).await?;
-    let ConsoleSaid::Opened(opened) = next(&mut said).await?.ok_or_else(silent)? else {
+    let ConsoleOutput::Opened(opened) = next(&mut said).await?.ok_or_else(silent)? else {
         return Err(silent());
     };
-    let line = Line { agent: app.agent.agent(node.host.as_ref())?, console: seat.id.clone() };
+    let line =
+        TerminalInput { agent: app.agent.client(node.host.as_ref())?, console: seat.id.clone() };
     Ok(Terminal { opened, said, line, _seat: seat })
 }
 
@@ -101,7 +102,7 @@ fn silent() -> Error {
     Error::unavailable(ErrorCode::EngineUnreachable, "the console closed before it was ready")
 }
 
-async fn next(said: &mut Chunks) -> Result<Option<ConsoleSaid>> {
+async fn next(said: &mut ChunkStream) -> Result<Option<ConsoleOutput>> {
     let Some(chunk) = said.next().await else { return Ok(None) };
     serde_json::from_slice(&chunk?)
         .map(Some)
@@ -110,17 +111,17 @@ async fn next(said: &mut Chunks) -> Result<Option<ConsoleSaid>> {
 
 impl Terminal {
     /// The next output; `None` when the terminal has ended.
-    pub async fn next(&mut self) -> Result<Option<ConsoleSaid>> {
+    pub async fn next(&mut self) -> Result<Option<ConsoleOutput>> {
         next(&mut self.said).await
     }
 }
 
-impl Line {
+impl TerminalInput {
     pub async fn tell(&self, line: String) -> Result<()> {
-        self.agent.look(&TellConsole { console: self.console.clone(), line }).await.map(drop)
+        self.agent.call(&SendConsoleLine { console: self.console.clone(), line }).await.map(drop)
     }
 
     pub async fn interrupt(&self) -> Result<()> {
-        self.agent.look(&InterruptConsole { console: self.console.clone() }).await.map(drop)
+        self.agent.call(&InterruptConsole { console: self.console.clone() }).await.map(drop)
     }
 }

@@ -5,30 +5,30 @@ use crate::{
     Actor, App,
     ops::{
         backups::child_backup,
-        restores::{latest::CopyLatest, restore_new::RestoreNew},
+        restores::{fresh_backup::CopyLatest, restore_new::RestoreNew},
     },
     plan::backups::schedule,
     requests::{
         backups::{may_create, schedules},
         clusters::{copy_expiry, resize},
-        restores::{self, Planned, Prepared, RestoreRequest, planning},
+        restores::{self, PlannedRestore, PreparedRestore, RestoreRequest, planning},
     },
-    state::{
+    services::{
         backups::{self, copies},
         clusters::{change_copy, copy_of, running},
         storages,
     },
 };
-use mainstay_drivers::storage::SNAPSHOT;
+use mainstay_drivers::storage::REFLINK_KIND;
 use mainstay_model::{
     ClusterId, Error, ErrorCode, OperationId, OptionalExtension, Result, Time,
     backup::{Backup, BackupKind},
-    cluster::{Cluster, CopyOf},
-    copy::CopyScope,
-    error::shown,
+    cluster::{Cluster, CopyConfig},
+    cluster_copy::CopyScope,
+    error::sanitize,
     schedule::Timing,
 };
-use mainstay_operations::{Filter, Operation, Tx};
+use mainstay_operations::{Operation, OperationFilter, Tx};
 use mainstay_store as store;
 use mainstay_store::storages::StorageRow;
 
@@ -64,7 +64,7 @@ fn timing(refresh: Option<&str>) -> Result<Option<Timing>> {
             "refresh",
             format!(
                 "\"{}\" is not a valid time to refresh a copy; examples: {examples}",
-                shown(text)
+                sanitize(text)
             ),
         )
     };
@@ -102,7 +102,7 @@ async fn storage_for_latest(app: &App, source: &Cluster) -> Result<StorageRow> {
         storages::list(app, &source.project)
             .await?
             .into_iter()
-            .filter(|row| row.kind == SNAPSHOT && has_last(row)),
+            .filter(|row| row.kind == REFLINK_KIND && has_last(row)),
     );
     let usable = rows
         .into_iter()
@@ -124,7 +124,7 @@ async fn plan_restore(
     name: &str,
     latest: bool,
     request: RestoreRequest,
-) -> Result<Planned> {
+) -> Result<PlannedRestore> {
     if !latest {
         let backup = Some(newest_backup(app, source).await?.id.to_string());
         return restores::plan(app, &source.project, &RestoreRequest { backup, ..request }).await;
@@ -149,7 +149,7 @@ async fn submit(
     by: &Actor,
     source: &Cluster,
     new_backup: Option<Backup>,
-    prepared: Prepared,
+    prepared: PreparedRestore,
 ) -> Result<OperationId> {
     let mut tx = app.store.begin_write().await?;
     let prepared = match new_backup {
@@ -158,7 +158,7 @@ async fn submit(
         None => prepared,
     };
     let operation = prepared.write(app, &mut tx).await?;
-    if let Some(scope) = &by.copies {
+    if let Some(scope) = &by.copy_scope {
         check_quota(&mut tx, scope).await?;
     }
     store::commit(tx).await?;
@@ -182,7 +182,7 @@ async fn check_quota(tx: &mut Tx, scope: &CopyScope) -> Result<()> {
 }
 
 pub(crate) async fn check_scripts(app: &App, source: &Cluster) -> Result<()> {
-    let engine = crate::state::hosts::engines::get(app, &source.engine).await?;
+    let engine = crate::services::hosts::engines::get(app, &source.engine).await?;
     if engine.capabilities.iter().any(|c| c == "scripts") {
         return Ok(());
     }
@@ -196,7 +196,11 @@ pub(crate) async fn check_scripts(app: &App, source: &Cluster) -> Result<()> {
 }
 
 /// What the copy would be, and a plan of its restore.
-pub async fn plan(app: &App, source: &Cluster, new: &NewCopy) -> Result<(Planned, CopyOf)> {
+pub async fn plan(
+    app: &App,
+    source: &Cluster,
+    new: &NewCopy,
+) -> Result<(PlannedRestore, CopyConfig)> {
     if new.script.is_some() {
         check_scripts(app, source).await?;
     }
@@ -208,7 +212,7 @@ pub async fn plan(app: &App, source: &Cluster, new: &NewCopy) -> Result<(Planned
     }
     let refresh = timing(new.refresh.as_deref())?;
     let next_at = next(refresh.as_ref(), app.now())?;
-    let copy = CopyOf {
+    let copy = CopyConfig {
         source: source.id.clone(),
         latest: new.latest,
         script: new.script.clone(),
@@ -274,10 +278,10 @@ pub async fn create(
 async fn repeat(app: &App, cluster: &Cluster, new: &NewCopy) -> Result<(ClusterId, OperationId)> {
     copy_expiry::extend(app, cluster, new.lifetime_seconds.unwrap_or_default()).await?;
     let kind = if new.latest { CopyLatest::KIND } else { RestoreNew::KIND };
-    let filter = Filter {
+    let filter = OperationFilter {
         cluster_key: Some(cluster.id.to_string()),
         kind: Some(kind.into()),
-        ..Filter::default()
+        ..OperationFilter::default()
     };
     let Some(first) = app.runner.list(filter, None, 1).await?.items.pop() else {
         let sentence = format!(

@@ -5,7 +5,7 @@ use crate::{
     ops::clusters::set_tls,
     plan::monitoring::connections::plain_text_clients,
     requests::submit::submit,
-    state::clusters::{alive, gateways},
+    services::clusters::{alive, gateways},
 };
 use mainstay_model::{
     Error, ErrorCode, OperationId, Result, cluster::Cluster, connection::PlainTextClient,

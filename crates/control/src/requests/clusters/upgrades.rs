@@ -4,7 +4,7 @@ use crate::{
     Actor, App,
     ops::clusters::upgrade::{major, minor, rehearse, release_of, undo},
     requests::submit::{submit, submit_to, submit_with},
-    state::{
+    services::{
         clusters::{
             running,
             topology::{self, Topology},
@@ -12,30 +12,30 @@ use crate::{
         hosts::{builds, engines},
     },
 };
-use mainstay_drivers::upgrade::{UpgradePlan, order, same_series};
+use mainstay_drivers::upgrade::{UpgradePlan, compare_versions, same_series};
 use mainstay_model::{
     Error, ErrorCode, NodeId, OperationId, Result,
     backup::Backup,
-    build::{OTHER_VERSIONS, Wanted, is_pinned, plain, summary},
-    cluster::{Cluster, PreviousVersion, Release},
+    build::{OTHER_VERSIONS_HINT, VersionRequirement, describe_builds, is_pinned, plain_version},
+    cluster::{Cluster, PreviousVersion, VersionConfig},
     engine::EngineEntry,
-    error::shown,
-    schedule::Window,
+    error::sanitize,
+    schedule::RecurringWindow,
 };
-use mainstay_operations::{Filter, Lock, Operation, Status};
+use mainstay_operations::{ExecutionStatus, LockMode, Operation, OperationFilter};
 use mainstay_rpc::verbs::PlanUpgrade;
 use mainstay_store as store;
 
 /// An upgrade that was checked.
 #[derive(Debug, Clone)]
-pub struct Planned {
-    pub to: Release,
+pub struct CheckedUpgrade {
+    pub to: VersionConfig,
     pub warnings: Vec<String>,
-    pub how: How,
+    pub how: UpgradeMethod,
 }
 
 #[derive(Debug, Clone)]
-pub enum How {
+pub enum UpgradeMethod {
     /// The nodes restart one by one.
     Restart,
     /// A copy of the data is upgraded, after a rehearsal with this backup.
@@ -44,7 +44,7 @@ pub enum How {
 
 /// `version` may be only the beginning of one. `None` is the newest version that serves the same
 /// data.
-pub async fn plan(app: &App, cluster: &Cluster, version: Option<&str>) -> Result<Planned> {
+pub async fn plan(app: &App, cluster: &Cluster, version: Option<&str>) -> Result<CheckedUpgrade> {
     running(cluster)?;
     let topology = topology::load(app, &cluster.id).await?;
     let node = topology.primary()?.id.clone();
@@ -53,11 +53,11 @@ pub async fn plan(app: &App, cluster: &Cluster, version: Option<&str>) -> Result
         return Err(same_version(cluster, &engines::get(app, &cluster.engine).await?));
     }
     let how = match found.restart_only {
-        true => How::Restart,
-        false => How::Copy { node, backup: Box::new(newest_backup(app, cluster).await?) },
+        true => UpgradeMethod::Restart,
+        false => UpgradeMethod::Copy { node, backup: Box::new(newest_backup(app, cluster).await?) },
     };
-    Ok(Planned {
-        to: Release { version: found.version, settings: found.settings },
+    Ok(CheckedUpgrade {
+        to: VersionConfig { version: found.version, settings: found.settings },
         warnings: found.warnings,
         how,
     })
@@ -72,7 +72,7 @@ async fn target(app: &App, topology: &Topology, typed: Option<&str>) -> Result<U
         version: version.map(Into::into),
     };
     if !is_pinned(&cluster.version) && !typed.is_some_and(|typed| typed.contains('+')) {
-        match app.agent.look(&ask(typed)).await {
+        match app.agent.call(&ask(typed)).await {
             Err(e) if e.code == ErrorCode::EngineNotInstalled && typed.is_some() => {}
             found => return found,
         }
@@ -83,14 +83,14 @@ async fn target(app: &App, topology: &Topology, typed: Option<&str>) -> Result<U
     // Java.
     let is_meant = |patch: &String| match typed {
         Some(typed) => typed == patch,
-        None => chosen.as_ref().is_none_or(|chosen| order(chosen, patch).is_le()),
+        None => chosen.as_ref().is_none_or(|chosen| compare_versions(chosen, patch).is_le()),
     };
     let patch = builds::newest(app, cluster).await?.filter(is_meant);
     let Some(version) = patch.or(chosen) else {
         if typed.is_some_and(|typed| typed.contains('+')) {
             return Err(no_build(&entry, cluster, typed));
         }
-        return app.agent.look(&ask(typed.or(Some(&cluster.version)))).await.map_err(|e| {
+        return app.agent.call(&ask(typed.or(Some(&cluster.version)))).await.map_err(|e| {
             match e.code {
                 ErrorCode::EngineNotInstalled if !entry.builds.is_empty() => {
                     Error { message: no_build(&entry, cluster, typed).message, ..e }
@@ -99,9 +99,9 @@ async fn target(app: &App, topology: &Topology, typed: Option<&str>) -> Result<U
             }
         });
     };
-    if order(&version, &cluster.version).is_lt() {
-        let to = plain(&version);
-        let from = plain(&cluster.version);
+    if compare_versions(&version, &cluster.version).is_lt() {
+        let to = plain_version(&version);
+        let from = plain_version(&cluster.version);
         return Err(Error::invalid(
             "to",
             format!("version {to} is older than {from}; only an upgrade can be undone"),
@@ -120,23 +120,26 @@ async fn target(app: &App, topology: &Topology, typed: Option<&str>) -> Result<U
         &Vec::from_iter(topology.primary_first().map(|node| node.host.clone())),
     )
     .await?;
-    app.agent.look(&ask(Some(&version))).await
+    app.agent.call(&ask(Some(&version))).await
 }
 
 fn no_build(entry: &EngineEntry, cluster: &Cluster, typed: Option<&str>) -> Error {
-    let Wanted { version, tags } = Wanted::parse(typed.unwrap_or_default());
+    let VersionRequirement { version, tags } = VersionRequirement::parse(typed.unwrap_or_default());
     let version = if version.is_empty() {
         cluster.version.split('.').next().unwrap_or_default()
     } else {
         &version
     };
-    let with =
-        if tags.is_empty() { String::new() } else { format!(" with {}", shown(&tags.join(", "))) };
+    let with = if tags.is_empty() {
+        String::new()
+    } else {
+        format!(" with {}", sanitize(&tags.join(", ")))
+    };
     let hint = match entry.builds.is_empty() {
         true => entry.install_hint.clone(),
         false => format!(
-            "with --to you can choose from {}; a cluster keeps its extensions, and {OTHER_VERSIONS}",
-            summary(&entry.builds)
+            "with --to you can choose from {}; a cluster keeps its extensions, and {OTHER_VERSIONS_HINT}",
+            describe_builds(&entry.builds)
         ),
     };
     Error::invalid(
@@ -144,18 +147,18 @@ fn no_build(entry: &EngineEntry, cluster: &Cluster, typed: Option<&str>) -> Erro
         format!(
             "{} {}{with} is not installed, and Mainstay has no such build; {hint}",
             entry.title,
-            shown(version)
+            sanitize(version)
         ),
     )
 }
 
 fn same_version(cluster: &Cluster, entry: &EngineEntry) -> Error {
     let name = &cluster.name;
-    let has = plain(&cluster.version);
+    let has = plain_version(&cluster.version);
     let extensions = entry
         .builds
         .iter()
-        .find(|build| build.pinned() == cluster.version)
+        .find(|build| build.pinned_version() == cluster.version)
         .map(|build| build.extensions.join(" and "));
     let with = extensions
         .filter(|names| !names.is_empty())
@@ -163,11 +166,11 @@ fn same_version(cluster: &Cluster, entry: &EngineEntry) -> Error {
         .unwrap_or_default();
     let mut installed = entry.plain_versions();
     installed.extend(entry.builds.iter().map(|build| build.version.clone()));
-    installed.sort_by(|a, b| order(b, a));
+    installed.sort_by(|a, b| compare_versions(b, a));
     installed.dedup();
     let newer: Vec<_> = installed
         .iter()
-        .filter(|version| order(version, has).is_gt())
+        .filter(|version| compare_versions(version, has).is_gt())
         .map(|version| format!("`--to {version}`"))
         .collect();
     let search = if is_pinned(&cluster.version) {
@@ -202,14 +205,14 @@ pub async fn upgrade(
     app: &App,
     by: &Actor,
     cluster: &Cluster,
-    planned: Planned,
+    planned: CheckedUpgrade,
     rehearse: bool,
 ) -> Result<OperationId> {
     let id = cluster.id.clone();
     let from = release_of(cluster);
     let to = planned.to;
     match planned.how {
-        How::Restart => {
+        UpgradeMethod::Restart => {
             submit::<minor::UpdateCluster>(
                 app,
                 by,
@@ -218,14 +221,14 @@ pub async fn upgrade(
             )
             .await
         }
-        How::Copy { node, backup } => {
+        UpgradeMethod::Copy { node, backup } => {
             refuse_second(app, cluster).await?;
             let rehearsal = rehearse.then(|| rehearse::State::new(&id, &backup.id, &to));
             let away_from = None;
             let away_until = None;
             let warnings = planned.warnings;
             let backup = None;
-            let lock = if rehearse { Lock::None } else { major::UpgradeCluster::LOCK };
+            let lock = if rehearse { LockMode::None } else { major::UpgradeCluster::LOCK };
             let state = major::State {
                 cluster: id,
                 node,
@@ -247,11 +250,11 @@ pub async fn upgrade(
 /// A second one would rehearse for nothing.
 async fn refuse_second(app: &App, cluster: &Cluster) -> Result<()> {
     let kind = Some(major::UpgradeCluster::KIND.into());
-    let others = Filter {
+    let others = OperationFilter {
         kind,
         cluster_key: Some(cluster.id.to_string()),
         active_only: true,
-        ..Filter::default()
+        ..OperationFilter::default()
     };
     match app
         .runner
@@ -259,7 +262,7 @@ async fn refuse_second(app: &App, cluster: &Cluster) -> Result<()> {
         .await?
         .items
         .iter()
-        .find(|other| other.status != Status::Stuck)
+        .find(|other| other.status != ExecutionStatus::Stuck)
     {
         None => Ok(()),
         Some(other) => {
@@ -279,10 +282,10 @@ pub async fn rehearse(
     app: &App,
     by: &Actor,
     cluster: &Cluster,
-    planned: &Planned,
-    window: Option<Window>,
+    planned: &CheckedUpgrade,
+    window: Option<RecurringWindow>,
 ) -> Result<OperationId> {
-    let How::Copy { backup, .. } = &planned.how else {
+    let UpgradeMethod::Copy { backup, .. } = &planned.how else {
         return Err(nothing_to_rehearse(&planned.to));
     };
     let state =
@@ -290,7 +293,7 @@ pub async fn rehearse(
     submit::<rehearse::RehearseUpgrade>(app, by, cluster, &state).await
 }
 
-pub fn nothing_to_rehearse(to: &Release) -> Error {
+pub fn nothing_to_rehearse(to: &VersionConfig) -> Error {
     let sentence = format!(
         "version {} uses the same data, so a restart is enough: upgrade without a rehearsal or a window",
         to.version
@@ -340,7 +343,8 @@ async fn refuse_missing(app: &App, engine: &str, version: &str) -> Result<()> {
         return builds::require(app, version, &[]).await;
     }
     let entry = engines::get(app, engine).await?;
-    let needs_same = engines::facts(app, engine).await?.is_some_and(|facts| facts.pinned);
+    let needs_same =
+        engines::facts(app, engine).await?.is_some_and(|facts| facts.needs_exact_version);
     let serves = |installed: &String| {
         installed == version
             || !needs_same
@@ -360,7 +364,7 @@ async fn refuse_missing(app: &App, engine: &str, version: &str) -> Result<()> {
 pub async fn undo(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
     let old = undoable(app, cluster).await?;
     let new = release_of(cluster);
-    let returning = crate::state::restores::db_users::returning_from(
+    let returning = crate::services::restores::db_users::returning_from(
         app,
         &cluster.id,
         &cluster.engine,

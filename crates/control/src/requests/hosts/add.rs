@@ -10,29 +10,29 @@ use crate::{
         submit::{subject_of, submission},
     },
     plan,
-    state::hosts::{self, providers, ssh},
+    services::hosts::{self, providers, ssh},
 };
-use mainstay_drivers::ssh::{MachineFacts, Remote, SignIn};
+use mainstay_drivers::ssh::{MachineInspection, RemoteMachine, SshCredential};
 use mainstay_model::{
     Error, ErrorCode, HostId, OperationId, ProjectId, Result,
     fleet::{self, Host, SshLogin},
 };
-use mainstay_operations::Lock;
+use mainstay_operations::LockMode;
 use std::net::IpAddr;
 
 pub struct Access {
     pub login: SshLogin,
     /// Used if the machine does not accept Mainstay's own key yet.
-    pub once: Option<SignIn>,
+    pub once: Option<SshCredential>,
 }
 
-struct Reached {
-    remote: Box<dyn Remote>,
-    facts: MachineFacts,
+struct ReachedMachine {
+    remote: Box<dyn RemoteMachine>,
+    facts: MachineInspection,
     has_own_key: bool,
 }
 
-async fn reach(app: &App, Access { login, once }: &Access) -> Result<Reached> {
+async fn reach(app: &App, Access { login, once }: &Access) -> Result<ReachedMachine> {
     let (remote, has_own_key) = match (ssh::connect(app, login).await, once) {
         (Err(e), Some(once)) if e.code == ErrorCode::SshRefused => {
             (app.ssh.connect(login, once, app.options.own_addresses.clone()).await?, false)
@@ -47,10 +47,10 @@ async fn reach(app: &App, Access { login, once }: &Access) -> Result<Reached> {
         }
         (connected, _) => (connected?, true),
     };
-    Ok(Reached { facts: remote.facts().await?, remote, has_own_key })
+    Ok(ReachedMachine { facts: remote.inspect().await?, remote, has_own_key })
 }
 
-async fn authorize(app: &App, login: &SshLogin, reached: &Reached) -> Result<()> {
+async fn authorize(app: &App, login: &SshLogin, reached: &ReachedMachine) -> Result<()> {
     if !reached.has_own_key {
         reached.remote.authorize(&ssh::public_key(app).await?).await?;
         let hint = "it was added to ~/.ssh/authorized_keys, which sshd does not seem to read; `mainstay host ssh-key` prints it";
@@ -78,7 +78,7 @@ pub async fn set_login(app: &App, host: &Host, mut access: Access) -> Result<()>
 
 /// The name as it is stored. An error if a host or a machine has it.
 pub async fn free_name(app: &App, name: &str) -> Result<String> {
-    let name = fleet::word("name", name)?;
+    let name = fleet::parse_name("name", name)?;
     match taken_names(app).await?.contains(&name) {
         true => Err(Error::conflict(
             ErrorCode::NameTaken,
@@ -96,7 +96,7 @@ pub(crate) async fn taken_names(app: &App) -> Result<Vec<String>> {
 }
 
 #[derive(Default)]
-pub struct Wish {
+pub struct NewHost {
     pub name: String,
     pub address: Option<IpAddr>,
     pub region: Option<String>,
@@ -104,21 +104,22 @@ pub struct Wish {
     pub no_etcd: bool,
 }
 
-pub struct Planned {
+pub struct PlannedHost {
     pub state: add_host::State,
     pub summary: Vec<String>,
     pub warnings: Vec<String>,
-    reached: Reached,
+    reached: ReachedMachine,
     /// The address that the first host gets, as it has none.
     first_address: Option<IpAddr>,
 }
 
 /// Signs in and checks the machine, and changes nothing there.
-pub async fn plan(app: &App, wish: Wish, access: Access) -> Result<Planned> {
+pub async fn plan(app: &App, wish: NewHost, access: Access) -> Result<PlannedHost> {
     let name = free_name(app, &wish.name).await?;
-    let labels = fleet::labels(wish.labels)?;
+    let labels = fleet::normalize_labels(wish.labels)?;
     let region = wish.region.as_deref().map(super::join::region).transpose()?.flatten();
-    let given = wish.address.map(|address| fleet::reachable("address", address)).transpose()?;
+    let given =
+        wish.address.map(|address| fleet::check_reachable("address", address)).transpose()?;
     let reached = reach(app, &access).await?;
     let all = hosts::all(app).await?;
     let (here, there) = reached.remote.addresses();
@@ -126,7 +127,7 @@ pub async fn plan(app: &App, wish: Wish, access: Access) -> Result<Planned> {
     plan::hosts::machines::check(&reached.facts, plan::hosts::machines::ARCH)?;
     let known = all.first().and_then(|first| first.address);
     if known.is_none()
-        && (fleet::reachable("ssh", here).is_err()
+        && (fleet::check_reachable("ssh", here).is_err()
             || fleet::is_public(there) && !fleet::is_public(here))
     {
         let why = "Mainstay does not know where that machine reaches it; start it once with `mainstay up --host-address IP`";
@@ -164,7 +165,7 @@ pub async fn plan(app: &App, wish: Wish, access: Access) -> Result<Planned> {
         installs_etcd,
         adds_key: !reached.has_own_key,
     };
-    Ok(Planned {
+    Ok(PlannedHost {
         state,
         summary,
         warnings,
@@ -179,7 +180,7 @@ pub(crate) fn installs_etcd(app: &App, is_refused: bool) -> bool {
 
 fn refuse_used(
     all: &[Host],
-    facts: &MachineFacts,
+    facts: &MachineInspection,
     (here, there): (IpAddr, IpAddr),
     given: Option<IpAddr>,
 ) -> Result<()> {
@@ -209,7 +210,7 @@ pub async fn add(
     app: &App,
     by: &Actor,
     project: &ProjectId,
-    Planned { state, reached, first_address, .. }: Planned,
+    PlannedHost { state, reached, first_address, .. }: PlannedHost,
 ) -> Result<OperationId> {
     if let Some(login) = &state.ssh {
         authorize(app, login, &reached).await?;
@@ -245,5 +246,7 @@ pub async fn submit(
     state: &add_host::State,
 ) -> Result<OperationId> {
     let subject = subject_of(project, "", &format!("host {}", state.name));
-    app.runner.submit(submission::<AddHost>(state, Some(subject), Lock::Exclusive, &by.name)?).await
+    app.runner
+        .submit(submission::<AddHost>(state, Some(subject), LockMode::Exclusive, &by.name)?)
+        .await
 }

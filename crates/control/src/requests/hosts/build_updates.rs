@@ -7,10 +7,10 @@ use crate::{
         submit::{subject_of, submission},
     },
     plan,
-    state::hosts::builds,
+    services::hosts::builds,
 };
 use mainstay_model::{OperationId, ProjectId, Result, build, build_search::BuildSearch};
-use mainstay_operations::Lock;
+use mainstay_operations::LockMode;
 use mainstay_rpc::verbs::SearchBuilds;
 use mainstay_store as store;
 
@@ -20,13 +20,13 @@ pub async fn plan(app: &App, engine: Option<&str>) -> Result<Vec<String>> {
     let known = builds::known(app).await?;
     let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
     let in_use: Vec<&str> =
-        clusters.iter().flat_map(|cluster| build::ids(&cluster.version)).collect();
+        clusters.iter().flat_map(|cluster| build::build_ids(&cluster.version)).collect();
     plan::hosts::build_updates::to_search(&known, &in_use, engine)
 }
 
 /// What the search would find. Only the channel's index is read, and no package.
 pub async fn preview(app: &App, ids: Vec<String>) -> Result<Vec<BuildSearch>> {
-    app.agent.look(&SearchBuilds { ids, checks_packages: false }).await
+    app.agent.call(&SearchBuilds { ids, checks_packages: false }).await
 }
 
 /// Submits the search for newer builds of `engine`, or of all builds that are installed or in use.
@@ -47,7 +47,7 @@ pub async fn search(
         .submit(submission::<UpdateEngines>(
             &state,
             Some(subject_of(project, "", "engines")),
-            Lock::None,
+            LockMode::None,
             &by.name,
         )?)
         .await

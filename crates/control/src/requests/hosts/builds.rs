@@ -10,26 +10,26 @@ use crate::{
         submit::{subject_of, submission},
     },
     requests,
-    state::hosts::{self, builds, engines},
+    services::hosts::{self, builds, engines},
 };
 use futures::future::join_all;
 use mainstay_model::{
     Error, ErrorCode, HostId, OperationId, ProjectId, Result,
     build::{self, EngineBuild},
-    error::shown,
+    error::sanitize,
     fleet::Host,
 };
-use mainstay_operations::{Lock, Operation};
+use mainstay_operations::{LockMode, Operation};
 use mainstay_rpc::{
     Verb,
-    verbs::{BuildLacks, ImportUpload, ListBuilds, StoreUpload, VerifyBuild, since},
+    verbs::{ImportUpload, ListBuilds, ListMissingBuilds, StoreUpload, VerifyBuild, min_protocol},
 };
 
 /// How many users of a build an error names.
 const NAMED: usize = 3;
 
 /// A build, and the hosts that have installed it.
-pub struct Placed {
+pub struct BuildPlacement {
     pub build: EngineBuild,
     pub hosts: Vec<Host>,
     /// Hosts that could not be asked, and why.
@@ -37,13 +37,16 @@ pub struct Placed {
 }
 
 /// By name, and newest first. Hosts of a version without builds have none.
-pub async fn list(app: &App) -> Result<Vec<Placed>> {
+pub async fn list(app: &App) -> Result<Vec<BuildPlacement>> {
     let mut all = hosts::all(app).await?;
-    all.retain(|host| app.agent.require(host.key().as_ref(), since(ListBuilds::NAME)).is_ok());
-    let lists = join_all(
-        all.iter()
-            .map(|host| async { app.agent.on(host.key().as_ref()).look(&ListBuilds {}).await }),
-    )
+    all.retain(|host| {
+        app.agent
+            .require_protocol(host.id_unless_first().as_ref(), min_protocol(ListBuilds::NAME))
+            .is_ok()
+    });
+    let lists = join_all(all.iter().map(|host| async {
+        app.agent.on(host.id_unless_first().as_ref()).call(&ListBuilds {}).await
+    }))
     .await;
     let mut known = builds::known(app).await?;
     for other in lists.iter().flatten().flatten().filter(|build| build.installed) {
@@ -51,7 +54,7 @@ pub async fn list(app: &App) -> Result<Vec<Placed>> {
             known.push(EngineBuild { installed: false, ..other.clone() });
         }
     }
-    known.sort_by(|a, b| a.name.cmp(&b.name).then(build::order(&b.version, &a.version)));
+    known.sort_by(|a, b| a.name.cmp(&b.name).then(build::compare_versions(&b.version, &a.version)));
     let place = |build: EngineBuild| {
         let has = |list: &Vec<EngineBuild>| {
             list.iter().any(|found| found.id == build.id && found.installed)
@@ -67,17 +70,17 @@ pub async fn list(app: &App) -> Result<Vec<Placed>> {
             .zip(&lists)
             .filter_map(|(host, list)| Some((host.clone(), list.as_ref().err()?.message.clone())))
             .collect();
-        Placed { build, hosts, unknown }
+        BuildPlacement { build, hosts, unknown }
     };
     Ok(known.into_iter().map(place).collect())
 }
 
 /// The one build that `spec` means, among those that take space on a host.
-pub async fn resolve(app: &App, spec: &str) -> Result<Placed> {
+pub async fn resolve(app: &App, spec: &str) -> Result<BuildPlacement> {
     let mut all = list(app).await?;
     all.retain(|placed| !placed.hosts.is_empty() || placed.build.download_bytes == 0);
     let builds: Vec<EngineBuild> = all.iter().map(|placed| placed.build.clone()).collect();
-    let found = build::matching(spec, &builds);
+    let found = build::matching_builds(spec, &builds);
     match (found.len(), all.into_iter().find(|placed| found.contains(&placed.build))) {
         (1, Some(placed)) => Ok(placed),
         (0, _) => Err(Error::not_found("installed build", spec)
@@ -85,7 +88,7 @@ pub async fn resolve(app: &App, spec: &str) -> Result<Placed> {
         _ => {
             let choices: Vec<String> = found.iter().map(EngineBuild::spec).collect();
             let labels: Vec<String> = found.iter().map(|build| format!("{} ({})", build.spec(), build.label())).collect();
-            let sentence = format!("{} means several builds; name one of {}", shown(spec), labels.join(", "));
+            let sentence = format!("{} means several builds; name one of {}", sanitize(spec), labels.join(", "));
             Err(Error { choices, ..Error::conflict(ErrorCode::Ambiguous, sentence) })
         }
     }
@@ -109,10 +112,13 @@ pub async fn plan_install(app: &App, specs: &[String], host_names: &[String]) ->
     let mut install = Install { builds: vec![], hosts: vec![] };
     for name in host_names {
         let host = requests::hosts::resolve(app, name).await?;
-        app.agent.require(host.key().as_ref(), since(ListBuilds::NAME))?;
-        app.agent.agent(host.key().as_ref())?;
+        app.agent
+            .require_protocol(host.id_unless_first().as_ref(), min_protocol(ListBuilds::NAME))?;
+        app.agent.client(host.id_unless_first().as_ref())?;
         install.hosts.extend(
-            host.key().map(|key| (key, host.name)).filter(|host| !install.hosts.contains(host)),
+            host.id_unless_first()
+                .map(|key| (key, host.name))
+                .filter(|host| !install.hosts.contains(host)),
         );
     }
     for spec in specs {
@@ -122,11 +128,14 @@ pub async fn plan_install(app: &App, specs: &[String], host_names: &[String]) ->
             .chain(install.hosts.iter().map(|(key, _)| Some(key)))
             .filter(|_| chosen.download_bytes == 0)
         {
-            for name in app.agent.on(host).look(&BuildLacks { id: chosen.id.clone() }).await? {
+            for name in
+                app.agent.on(host).call(&ListMissingBuilds { id: chosen.id.clone() }).await?
+            {
                 let installed: Vec<EngineBuild> =
                     known.iter().filter(|build| build.installed).cloned().collect();
                 needed.push(
-                    build::choose(&name, &installed).or_else(|_| build::choose(&name, &known))?,
+                    build::choose_build(&name, &installed)
+                        .or_else(|_| build::choose_build(&name, &known))?,
                 );
             }
         }
@@ -139,11 +148,11 @@ pub async fn plan_install(app: &App, specs: &[String], host_names: &[String]) ->
 
 /// For an engine without builds, the error says where else it comes from.
 async fn choose(app: &App, spec: &str, known: &[EngineBuild]) -> Result<EngineBuild> {
-    let refusal = match build::choose(spec, known) {
+    let refusal = match build::choose_build(spec, known) {
         Ok(build) => return Ok(build),
         Err(refusal) => refusal,
     };
-    match engines::get(app, build::read_spec(spec).0).await {
+    match engines::get(app, build::parse_spec(spec).0).await {
         Ok(entry) if entry.builds.is_empty() => Err(Error::invalid(
             "engines",
             format!(
@@ -179,20 +188,23 @@ async fn submit<O: Operation>(
         .submit(submission::<O>(
             state,
             Some(subject_of(project, "", "engines")),
-            Lock::None,
+            LockMode::None,
             &by.name,
         )?)
         .await
 }
 
 /// For each host that has the build or may have it: the differences, or why they are unknown.
-pub async fn verify(app: &App, placed: &Placed) -> Vec<(Host, Result<Vec<String>, String>)> {
+pub async fn verify(
+    app: &App,
+    placed: &BuildPlacement,
+) -> Vec<(Host, Result<Vec<String>, String>)> {
     let verb = VerifyBuild { id: placed.build.id.clone() };
     let check = |host: &Host| {
         let host = host.clone();
         let verb = &verb;
         async move {
-            let found = app.agent.on(host.key().as_ref()).look(verb).await;
+            let found = app.agent.on(host.id_unless_first().as_ref()).call(verb).await;
             (host, found.map_err(|e| e.message))
         }
     };
@@ -220,11 +232,14 @@ pub async fn remove(
     app: &App,
     by: &Actor,
     project: &ProjectId,
-    placed: Placed,
+    placed: BuildPlacement,
 ) -> Result<OperationId> {
     refuse_in_use(app, &placed.build).await?;
-    let hosts =
-        placed.hosts.into_iter().filter_map(|host| Some((host.key()?, host.name))).collect();
+    let hosts = placed
+        .hosts
+        .into_iter()
+        .filter_map(|host| Some((host.id_unless_first()?, host.name)))
+        .collect();
     submit::<RemoveEngine>(
         app,
         by,
@@ -235,9 +250,9 @@ pub async fn remove(
 }
 
 pub async fn store_upload(app: &App, upload: &str, offset: u64, data: Vec<u8>) -> Result<()> {
-    app.agent.look(&StoreUpload { upload: upload.into(), offset, data }).await.map(drop)
+    app.agent.call(&StoreUpload { upload: upload.into(), offset, data }).await.map(drop)
 }
 
 pub async fn import_upload(app: &App, upload: &str) -> Result<Vec<EngineBuild>> {
-    app.agent.look(&ImportUpload { upload: upload.into() }).await
+    app.agent.call(&ImportUpload { upload: upload.into() }).await
 }

@@ -5,7 +5,7 @@ use crate::{
     App, app,
     plan::hosts::claims::{Start, decide, outrank},
     requests::{people::tokens, restores::reconcile::RECOVERED_AT},
-    state::{
+    services::{
         hosts::{
             self,
             claims::{self, Record},
@@ -18,8 +18,8 @@ use crate::{
 use mainstay_drivers::claims::StorageClaims;
 use mainstay_model::{
     Error, ErrorCode, Result, Time,
-    alert::{AlertKind, Condition},
-    claim::Replaced,
+    alert::{AlertCondition, AlertKind},
+    claim::ReplacementCause,
     fleet::Host,
 };
 use mainstay_store as store;
@@ -35,7 +35,7 @@ const ALERT_OBJECT: &str = "control_plane";
 /// Puts the stored claim in force. Call it before any host is called or any storage is used.
 pub async fn open(app: &App, storages: Option<Arc<dyn StorageClaims>>) -> Result<()> {
     if let Some(storages) = storages {
-        let _ = app.leadership.storages.set(storages);
+        let _ = app.leadership.storage_claims.set(storages);
     }
     let (start, record) = load(app).await?;
     claims::enforce(app, &record.claim);
@@ -91,7 +91,7 @@ pub async fn start(app: &App) -> Result<()> {
     let found =
         claims::find_highest(app, if start == Start::Recovered { BEFORE_CLAIM } else { AT_START })
             .await?;
-    let machine = app.description().await?.host_name;
+    let machine = app.first_host_description().await?.host_name;
     match decide(start, &record.claim, found, app.now(), &machine) {
         Err(replaced) => app.leadership.step_down(replaced),
         Ok(_) if start == Start::Usual => {}
@@ -112,7 +112,7 @@ pub async fn start(app: &App) -> Result<()> {
 }
 
 /// Stores that this control plane was replaced, and makes that its only alert. It can be repeated.
-pub async fn record_replacement(app: &App, replaced: &Replaced) -> Result<()> {
+pub async fn record_replacement(app: &App, replaced: &ReplacementCause) -> Result<()> {
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let name = hosts::first(app).await?.name;
     let (_, record) = load(app).await?;
@@ -120,9 +120,9 @@ pub async fn record_replacement(app: &App, replaced: &Replaced) -> Result<()> {
         "{}. It changes no database, host or storage, and makes no backups. Databases that still run here accept writes that the other \
          Mainstay does not have. To save their data, run `mainstay agent open-node NODE` on this machine. Then stop it with `mainstay \
          down --engines`, and disable its service. If this Mainstay is to lead, run `mainstay host take-over` here",
-        replaced.cause()
+        replaced.describe()
     );
-    let condition = Condition::of_object(
+    let condition = AlertCondition::for_object(
         &project,
         AlertKind::ControlPlaneReplaced,
         ("control_plane", ALERT_OBJECT, &name),
@@ -143,17 +143,17 @@ pub async fn take_over(app: &App, first: &Host, confirm: Option<&str>) -> Result
         )
     };
     let replaced = app.leadership.replaced().ok_or_else(leads)?;
-    app::confirmed(confirm, &first.name)?;
+    app::require_confirmation(confirm, &first.name)?;
     let (_, record) = load(app).await?;
     let mut highest = claims::find_highest(app, BEFORE_CLAIM)
         .await?
         .map(|(claim, _)| claim)
         .unwrap_or_default()
         .max(record.claim.clone());
-    if let Replaced::By { claim, .. } = replaced {
+    if let ReplacementCause::By { claim, .. } = replaced {
         highest = highest.max(claim);
     }
-    let claim = outrank(&highest, app.now(), &app.description().await?.host_name);
+    let claim = outrank(&highest, app.now(), &app.first_host_description().await?.host_name);
     let mut tx = app.store.begin_write().await?;
     claims::write(&mut tx, &Record { claim, moved_from: None, replaced: None, ..record }).await?;
     // The other control plane has rebuilt etcd without this machine.

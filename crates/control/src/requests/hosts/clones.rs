@@ -1,17 +1,17 @@
 //! Clones: machines that use the identity of a host from another address.
 
-use crate::{App, state::hosts};
+use crate::{App, services::hosts};
 use mainstay_model::{HostId, Result};
 use std::net::IpAddr;
 
 /// A machine at `from` says that it lacks the address of `host`. It is a clone if that host
 /// answers. `None` is the first host.
 pub async fn report(app: &App, host: Option<&HostId>, from: IpAddr) -> Result<bool> {
-    let id = match host.and_then(|id| app.agent.known(id)) {
+    let id = match host.and_then(|id| app.agent.joined_host(id)) {
         None => hosts::first(app).await?.id,
         Some(known) => {
-            hosts::look(app, &known).await;
-            if app.agent.is_silent(host) {
+            hosts::check_health(app, &known).await;
+            if app.agent.is_unreachable(host) {
                 return Ok(false);
             }
             known.host.id

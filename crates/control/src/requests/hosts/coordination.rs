@@ -2,18 +2,18 @@
 
 use crate::{
     App,
-    state::{hosts, nodes::leaders},
+    services::{hosts, nodes::leaders},
 };
-use mainstay_drivers::install::{Distribution, Packages};
+use mainstay_drivers::install::{Distribution, DistroPackages};
 use mainstay_model::{
     Error, ErrorCode, Result,
-    leader::{Coordination, DEFAULT_LEASE_MS, LONGEST_LEASE_MS},
+    leader::{CoordinationConfig, DEFAULT_LEASE_MS, MAX_LEASE_MS},
 };
 
 /// Hosts of an earlier protocol always go by the default lease.
 const KNOWS_LEASE: u32 = 2;
 
-pub struct View {
+pub struct CoordinationView {
     pub is_available: bool,
     /// Whether users should do something about it.
     pub is_unwell: bool,
@@ -24,7 +24,7 @@ pub struct View {
     pub members: Vec<(String, Option<bool>)>,
 }
 
-pub async fn show(app: &App) -> Result<View> {
+pub async fn show(app: &App) -> Result<CoordinationView> {
     let stored = leaders::stored(app).await?;
     let all = hosts::all(app).await?;
     let name = |id: &mainstay_model::HostId| {
@@ -32,18 +32,18 @@ pub async fn show(app: &App) -> Result<View> {
             .find(|host| host.id == *id)
             .map_or("a host that was removed".into(), |host| host.name.clone())
     };
-    let Coordination { etcd, external, .. } = &stored.coordination;
+    let CoordinationConfig { etcd, external, .. } = &stored.coordination;
     let names = etcd.iter().map(name).chain(external.iter().cloned());
     let members: Vec<_> = names
-        .zip(stored.coordination.members())
-        .map(|(name, id)| (name, app.leaders.answers(&id)))
+        .zip(stored.coordination.etcd_members())
+        .map(|(name, id)| (name, app.failover.is_member_reachable(&id)))
         .collect();
     let (is_set_back, doubt, silence) = {
-        let all = app.leaders.etcd.lock();
+        let all = app.failover.etcd.lock();
         (
             all.values().any(|etcd| etcd.is_set_back),
             all.values().filter_map(|etcd| etcd.doubt.clone()).min(),
-            all.values().filter_map(|etcd| etcd.silence.clone()).min(),
+            all.values().filter_map(|etcd| etcd.first_error.clone()).min(),
         )
     };
     let silent: Vec<&str> = members
@@ -54,7 +54,7 @@ pub async fn show(app: &App) -> Result<View> {
     let is_available =
         !stored.is_rebuilding && members.iter().any(|(_, answers)| *answers == Some(true));
     let lacks = |host: &&mainstay_model::fleet::Host| {
-        app.leaders.etcd.lock().get(&host.id).is_some_and(|etcd| !etcd.is_installed)
+        app.failover.etcd.lock().get(&host.id).is_some_and(|etcd| !etcd.is_installed)
     };
     let lacking: Vec<&str> = all.iter().filter(lacks).map(|host| host.name.as_str()).collect();
     let mend = match external.is_empty() {
@@ -81,7 +81,7 @@ pub async fn show(app: &App) -> Result<View> {
         _ => format!("etcd has no majority, so no primary can be replaced or promoted. For each member that is down: {mend}"),
     };
     let lease_ms = stored.next_lease_ms.unwrap_or(stored.coordination.lease_ms());
-    Ok(View {
+    Ok(CoordinationView {
         lease_ms,
         is_available,
         is_unwell: stored.is_rebuilding || !silent.is_empty() || doubt.is_some(),
@@ -102,7 +102,7 @@ pub async fn rebuild(app: &App) -> Result<()> {
 /// All hosts must change to it together, so etcd is rebuilt.
 pub async fn set_lease(app: &App, seconds: f64) -> Result<()> {
     let lease_ms = (seconds * 1000.0).round() as u64;
-    if !(DEFAULT_LEASE_MS..=LONGEST_LEASE_MS).contains(&lease_ms) {
+    if !(DEFAULT_LEASE_MS..=MAX_LEASE_MS).contains(&lease_ms) {
         return Err(Error::invalid(
             "lease_seconds",
             "the lease must be between 4.5 and 60 seconds",
@@ -113,11 +113,11 @@ pub async fn set_lease(app: &App, seconds: f64) -> Result<()> {
         return Ok(());
     }
     require_all_hosts(app)?;
-    for known in app.agent.others() {
-        hosts::look(app, &known).await;
-        app.agent.require(Some(&known.host.id), KNOWS_LEASE)?;
+    for known in app.agent.joined_hosts() {
+        hosts::check_health(app, &known).await;
+        app.agent.require_protocol(Some(&known.host.id), KNOWS_LEASE)?;
     }
-    let set = |stored: &mut leaders::Stored| {
+    let set = |stored: &mut leaders::StoredFailover| {
         stored.next_lease_ms = Some(lease_ms);
         stored.is_rebuilding |= stored.coordination.has_etcd();
     };
@@ -142,10 +142,10 @@ pub(crate) async fn admit(app: &App, protocol: u32) -> Result<()> {
 }
 
 fn require_all_hosts(app: &App) -> Result<()> {
-    for known in app.agent.others() {
+    for known in app.agent.joined_hosts() {
         let hint = "etcd can only be rebuilt with all hosts; remove those that are gone for good";
         app.agent
-            .agent(Some(&known.host.id))
+            .client(Some(&known.host.id))
             .map_err(|e| Error::conflict(ErrorCode::HostUnreachable, e.message).with_hint(hint))?;
     }
     Ok(())
@@ -153,8 +153,8 @@ fn require_all_hosts(app: &App) -> Result<()> {
 
 /// Failover works with older versions of etcd than its clusters need.
 fn how_to_install(hosts: &[&str]) -> String {
-    match (Packages { names: "etcd-server", on: Distribution::ALL })
-        .command(Distribution::of_this_machine())
+    match (DistroPackages { names: "etcd-server", distributions: Distribution::ALL })
+        .install_command(Distribution::detect())
     {
         Some(command) => format!("run `{command}` on {}", hosts.join(", ")),
         None => format!(

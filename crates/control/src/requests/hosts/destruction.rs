@@ -4,12 +4,12 @@ use crate::{
     Actor, App,
     ops::{
         clusters::delete::cluster::DeleteCluster,
-        hosts::with_machines::{Machines, Vacating},
+        hosts::with_machines::{Machines, RemovesNodes},
         nodes::remove_node::RemoveNode,
     },
     plan::hosts::destruction::{obstacle, stays},
     requests::hosts::{machines::check_destroy, remove},
-    state::hosts::{
+    services::hosts::{
         self,
         duties::{Votes, duties},
         providers,
@@ -57,7 +57,7 @@ async fn plan(app: &App, by: &Actor, nodes: &[Node], votes: Votes) -> Result<Mac
     let mut machines = Machines::default();
     for machine in providers::machines(app).await? {
         let Some(host) = all.iter().find(|host| host.id == machine.host) else { continue };
-        if !nodes.iter().any(|node| node.host == host.key()) {
+        if !nodes.iter().any(|node| node.host == host.id_unless_first()) {
             continue;
         }
         let found = duties(app, host, &leaving, votes).await?;
@@ -78,7 +78,7 @@ pub fn summary(machines: &Machines) -> Vec<String> {
         format!(
             "machine {} and its disk will be destroyed and its host removed, which saves {}",
             machine.name,
-            machine.cost()
+            machine.format_cost()
         )
     });
     lines.collect()

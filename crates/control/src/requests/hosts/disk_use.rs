@@ -3,20 +3,20 @@
 use crate::{
     App, app,
     plan::monitoring::disk_alerts::Tenant,
-    state::{
+    services::{
         self,
         clusters::{
             managed,
-            topology::{self, Topology, census},
+            topology::{self, Topology, cached_clusters},
         },
         restores::replaced_data,
     },
 };
-use mainstay_drivers::disk_limits::LimitGoal;
+use mainstay_drivers::disk_limits::CleanupLevel;
 use mainstay_model::{
     Error, ErrorCode, HostId, Result, cluster::Cluster, disk::DiskUseKind, node::Node,
 };
-use mainstay_rpc::verbs::{Disk, LimitDiskUse, MeasureDiskUse, NodeUsage};
+use mainstay_rpc::verbs::{DiskStatus, GetNodeUsage, LimitDiskUse, MeasureDiskUse};
 use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -33,8 +33,12 @@ pub struct DiskUse {
 }
 
 /// What the project's clusters have on this disk, largest first. `None` if its host does not tell.
-pub async fn on_disk(app: &App, disk: &Disk, tenant: &Tenant) -> Result<Option<Vec<DiskUse>>> {
-    let census = census(app).await?;
+pub async fn on_disk(
+    app: &App,
+    disk: &DiskStatus,
+    tenant: &Tenant,
+) -> Result<Option<Vec<DiskUse>>> {
+    let census = cached_clusters(app).await?;
     let mut nodes: Vec<(&Topology, &Node)> = vec![];
     for (id, _) in &tenant.clusters {
         let Some(topology) = census.get(id) else { continue };
@@ -53,7 +57,7 @@ pub async fn on_disk(app: &App, disk: &Disk, tenant: &Tenant) -> Result<Option<V
 async fn measure(app: &App, nodes: &[(&Topology, &Node)]) -> Result<Vec<DiskUse>> {
     let Some((_, first)) = nodes.first() else { return Ok(vec![]) };
     let verb = MeasureDiskUse { nodes: nodes.iter().map(|(_, node)| node.id.clone()).collect() };
-    let measured = app.agent.on(first.host.as_ref()).look(&verb).await?;
+    let measured = app.agent.on(first.host.as_ref()).call(&verb).await?;
     let mut all = vec![];
     for &(topology, node) in nodes {
         let cluster = topology.cluster.name.as_str();
@@ -65,14 +69,14 @@ async fn measure(app: &App, nodes: &[(&Topology, &Node)]) -> Result<Vec<DiskUse>
             command,
         };
         if node.is_fenced() {
-            let usage = app.agent.look(&NodeUsage { node: node.id.clone() }).await?;
+            let usage = app.agent.call(&GetNodeUsage { node: node.id.clone() }).await?;
             all.push(row(
                 DiskUseKind::ReplacedData,
                 usage.data_bytes,
                 Some(format!("mainstay node remove {cluster} {}", node.name)),
             ));
         }
-        let has_slots = app.engine_can(&topology.cluster.engine, "slots").await?;
+        let has_slots = app.engine_supports(&topology.cluster.engine, "slots").await?;
         for found in measured.iter().filter(|found| found.node == node.id) {
             let command = match found.kind {
                 // They are a part of its data.
@@ -115,21 +119,21 @@ pub async fn free(
 ) -> Result<u64> {
     managed(cluster)?;
     if with_replaced_data {
-        app::confirmed(confirm, cluster.name.as_str())?;
+        app::require_confirmation(confirm, cluster.name.as_str())?;
     }
     let topology = topology::load(app, &cluster.id).await?;
     let hosts: BTreeSet<Option<HostId>> =
         topology.nodes.iter().map(|node| node.host.clone()).collect();
     let hosts: Vec<Option<HostId>> =
-        hosts.into_iter().filter(|host| !app.agent.is_silent(host.as_ref())).collect();
+        hosts.into_iter().filter(|host| !app.agent.is_unreachable(host.as_ref())).collect();
     let before = total_bytes(app, &topology, &hosts).await?;
     let mut failures: Vec<Error> = vec![];
     for host in &hosts {
-        let nodes = state::hosts::disk_use::readers(app, &[&topology], host.as_ref()).await?;
+        let nodes = services::hosts::disk_use::readers(app, &[&topology], host.as_ref()).await?;
         failures.extend(
             app.agent
                 .on(host.as_ref())
-                .look(&LimitDiskUse { nodes, goal: LimitGoal::DeleteSpare })
+                .call(&LimitDiskUse { nodes, goal: CleanupLevel::DeleteSpare })
                 .await?
                 .failures,
         );
@@ -150,7 +154,7 @@ pub async fn free(
         Some(e) if freed == 0 => Err(e),
         Some(e) => Err(e.context(format!(
             "{} were freed, but a log stays",
-            mainstay_model::amount::about(freed)
+            mainstay_model::amount::approximate_size(freed)
         ))),
         None => Ok(freed),
     }
@@ -165,7 +169,7 @@ async fn total_bytes(app: &App, topology: &Topology, hosts: &[Option<HostId>]) -
             .filter(|node| node.host == *host)
             .map(|node| node.id.clone())
             .collect();
-        let measured = app.agent.on(host.as_ref()).look(&MeasureDiskUse { nodes }).await?;
+        let measured = app.agent.on(host.as_ref()).call(&MeasureDiskUse { nodes }).await?;
         total += measured.iter().map(|found| found.bytes).sum::<u64>();
     }
     Ok(total)

@@ -3,19 +3,19 @@
 use crate::{
     App,
     app::{
-        disks::{Known, steady_days_to_full},
-        measures,
+        disks::{DiskHistory, steady_days_to_full},
+        recent_metrics,
     },
     plan::{
         monitoring::disk_alerts::{DiskUsage, Tenant},
-        storages::place,
+        storages::location,
     },
     requests::monitoring::thresholds::AllThresholds,
-    state::clusters::topology::census,
+    services::clusters::topology::cached_clusters,
 };
-use mainstay_drivers::storage::Place;
+use mainstay_drivers::storage::StorageLocation;
 use mainstay_model::{ProjectId, Result};
-use mainstay_rpc::verbs::{self, Disk, GiveReserve, KeepReserve};
+use mainstay_rpc::verbs::{self, AllocateReserve, DiskStatus, ReleaseReserve};
 use mainstay_store::{self as store, storages::StorageRow};
 use std::{
     collections::{BTreeSet, HashMap},
@@ -26,7 +26,7 @@ const SPACE_FOR_REQUEST: u64 = 1 << 20;
 
 /// Asks the agents for all disks. Those of other hosts are named `host:path`.
 pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
-    let census = census(app).await?;
+    let census = cached_clusters(app).await?;
     let (storages, thresholds) = {
         let mut conn = app.store.read().await?;
         (store::storages::all(&mut conn).await?, AllThresholds::read(&mut conn).await?)
@@ -36,27 +36,27 @@ pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
     let now = app.now();
     let mut found = app
         .agent
-        .look(&verbs::Disks { places: places.iter().map(|(path, _)| path.clone()).collect() })
+        .call(&verbs::ListDisks { places: places.iter().map(|(path, _)| path.clone()).collect() })
         .await?;
-    for known in app.agent.others() {
+    for known in app.agent.joined_hosts() {
         let there = app
             .agent
             .on(Some(&known.host.id))
-            .look(&verbs::Disks { places: vec![] })
+            .call(&verbs::ListDisks { places: vec![] })
             .await
             .unwrap_or_default();
-        found.extend(there.into_iter().map(|disk| Disk {
+        found.extend(there.into_iter().map(|disk| DiskStatus {
             path: format!("{}:{}", known.host.name, disk.path.display()).into(),
             ..disk
         }));
     }
-    app.disks.note(found, now);
-    let staying: Vec<_> = census.staying().collect();
+    app.disks.record(found, now);
+    let staying: Vec<_> = census.not_deleting().collect();
     let mut owners = HashMap::new();
     for (n, topology) in staying.iter().enumerate() {
         owners.extend(topology.nodes.iter().map(|node| (&node.id, n)));
     }
-    let tenants = |disk: &Disk| {
+    let tenants = |disk: &DiskStatus| {
         let mut all = vec![];
         let there: BTreeSet<usize> =
             disk.nodes.iter().filter_map(|node| owners.get(node).copied()).collect();
@@ -71,10 +71,10 @@ pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
         }
         all
     };
-    let usage = |k: &Known| DiskUsage {
+    let usage = |k: &DiskHistory| DiskUsage {
         tenants: vec![],
-        days_to_full: measures::days_to_full(&k.past),
-        steady_days_to_full: steady_days_to_full(&k.past),
+        days_to_full: recent_metrics::days_to_full(&k.history),
+        steady_days_to_full: steady_days_to_full(&k.history),
         is_known: k.at == now,
         disk: k.disk.clone(),
     };
@@ -84,8 +84,8 @@ pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
 }
 
 fn directory(row: &StorageRow) -> Option<PathBuf> {
-    match place::place_of(row).ok()? {
-        Place::Local { path } | Place::Snapshot { path } => Some(path),
+    match location::place_of(row).ok()? {
+        StorageLocation::Local { path } | StorageLocation::Reflink { path } => Some(path),
         _ => None,
     }
 }
@@ -102,19 +102,19 @@ pub async fn of_project(app: &App, project: &ProjectId) -> Result<Vec<(DiskUsage
 
 /// Reserves disk space, if there is plenty and none is reserved yet.
 pub(crate) async fn keep_reserve(app: &App) -> Result<()> {
-    for known in app.agent.others() {
+    for known in app.agent.joined_hosts() {
         // One that does not answer has an alert of its own.
-        let _ = app.agent.on(Some(&known.host.id)).look(&KeepReserve {}).await;
+        let _ = app.agent.on(Some(&known.host.id)).call(&AllocateReserve {}).await;
     }
-    app.agent.look(&KeepReserve {}).await.map(drop)
+    app.agent.call(&AllocateReserve {}).await.map(drop)
 }
 
 /// Releases this many bytes of the first host's reserved space, or all of it on every host. Returns
 /// how many were released.
 pub async fn release(app: &App, bytes: Option<u64>) -> Result<u64> {
     let mut released = 0;
-    for host in if bytes.is_some() { vec![None] } else { app.agent.answering() } {
-        released += app.agent.on(host.as_ref()).look(&GiveReserve { bytes }).await?.bytes;
+    for host in if bytes.is_some() { vec![None] } else { app.agent.reachable_hosts() } {
+        released += app.agent.on(host.as_ref()).call(&ReleaseReserve { bytes }).await?.bytes;
     }
     Ok(released)
 }
@@ -129,7 +129,7 @@ pub async fn release_for_request(app: &App) -> bool {
 /// latest measurement.
 pub async fn make_room_for_request(app: &App) {
     // The disks of other hosts are named `host:path`.
-    let has_no_room = |disk: &Disk| {
+    let has_no_room = |disk: &DiskStatus| {
         disk.path.is_absolute() && disk.reserve_bytes > 0 && disk.free_bytes < SPACE_FOR_REQUEST
     };
     let is_needed = app.disks.lock().iter().any(|known| has_no_room(&known.disk));

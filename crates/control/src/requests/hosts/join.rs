@@ -2,10 +2,10 @@
 
 use crate::{
     App,
-    state::{
+    services::{
         hosts::{
             self,
-            host_tokens::{self, Invitation, Kept, hash, keep, tokens},
+            host_tokens::{self, Invitation, StoredHostToken, hash, keep, tokens},
         },
         nodes::leaders,
         people::projects,
@@ -14,9 +14,9 @@ use crate::{
 use mainstay_model::{
     AuditId, Error, ErrorCode, HostId, Result, Time,
     audit::{AuditEntry, AuditResult},
-    fleet::{self, Host, Member},
+    fleet::{self, Host, HostIdentity},
 };
-use mainstay_rpc::verbs::peers::{Join, Joined};
+use mainstay_rpc::verbs::peers::{JoinInstallation, JoinedHost};
 use mainstay_store as store;
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -30,7 +30,7 @@ pub async fn invite(
         app,
         by,
         region.map(self::region).transpose()?.flatten(),
-        fleet::labels(labels)?,
+        fleet::normalize_labels(labels)?,
         None,
     )
     .await
@@ -39,7 +39,7 @@ pub async fn invite(
 pub(super) fn region(text: &str) -> Result<Option<String>> {
     Some(text)
         .filter(|text| !text.trim().is_empty())
-        .map(|text| fleet::word("region", text))
+        .map(|text| fleet::parse_name("region", text))
         .transpose()
 }
 
@@ -54,13 +54,13 @@ pub(super) fn refuse_taken(all: &[Host], name: &str, own: Option<&HostId>) -> Re
 }
 
 /// A refused request does not use the token up.
-pub async fn join(app: &App, asked: Join, from: IpAddr) -> Result<Joined> {
+pub async fn join(app: &App, asked: JoinInstallation, from: IpAddr) -> Result<JoinedHost> {
     crate::requests::hosts::coordination::admit(app, asked.protocol).await?;
     let first = hosts::first(app).await?;
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let mut tx = app.store.begin_write().await?;
     let mut tokens = tokens(&mut tx, app.now()).await?;
-    let fits = |kept: &&mut Kept| {
+    let fits = |kept: &&mut StoredHostToken| {
         kept.hash == hash(&asked.secret)
             && kept.used_by.as_ref().is_none_or(|key| *key == asked.public_key)
     };
@@ -73,9 +73,9 @@ pub async fn join(app: &App, asked: Join, from: IpAddr) -> Result<Joined> {
     token.used_by = Some(asked.public_key.clone());
     let others = store::hosts::all(&mut tx).await?.into_iter().filter(|host| host.id != first.id);
     let mut host = row(app, &asked, token, &others.chain([first.clone()]).collect::<Vec<_>>())?;
-    let (chain, certificate_until) = app.agent.network()?.sign(&host, &asked.public_key)?;
+    let (chain, certificate_until) = app.agent.network()?.sign_host(&host, &asked.public_key)?;
     leaders::change_in(&mut tx, |stored| _ = stored.removed.remove(&asked.public_key)).await?;
-    host.member = Some(Member { public_key: asked.public_key, certificate_until });
+    host.member = Some(HostIdentity { public_key: asked.public_key, certificate_until });
     store::hosts::put(&mut tx, &host).await?;
     store::audit::append(
         &mut tx,
@@ -84,12 +84,12 @@ pub async fn join(app: &App, asked: Join, from: IpAddr) -> Result<Joined> {
     .await?;
     keep(&mut tx, &tokens).await?;
     store::commit(tx).await?;
-    app.agent.remember(&host)?;
-    Ok(Joined { host: host.id, name: host.name, chain })
+    app.agent.cache_host(&host)?;
+    Ok(JoinedHost { host: host.id, name: host.name, chain })
 }
 
-fn row(app: &App, asked: &Join, token: &Kept, all: &[Host]) -> Result<Host> {
-    let address = Some(fleet::reachable("address", asked.address)?);
+fn row(app: &App, asked: &JoinInstallation, token: &StoredHostToken, all: &[Host]) -> Result<Host> {
+    let address = Some(fleet::check_reachable("address", asked.address)?);
     let listen_address = asked.listen_address;
     let before = all.iter().find(|host| {
         host.member.as_ref().is_some_and(|member| member.public_key == asked.public_key)
@@ -105,7 +105,7 @@ fn row(app: &App, asked: &Join, token: &Kept, all: &[Host]) -> Result<Host> {
     }
     if let Some(before) = before {
         let has_clone = app.leadership.clones.lock().contains_key(&before.id);
-        if has_clone && before.address != address && !app.agent.is_silent(own) {
+        if has_clone && before.address != address && !app.agent.is_unreachable(own) {
             let why = format!(
                 "this machine is a clone of host {}, which still runs; to add it as a new host, run `mainstay down --engines`, delete its \
                  data directory and join again",
@@ -120,7 +120,7 @@ fn row(app: &App, asked: &Join, token: &Kept, all: &[Host]) -> Result<Host> {
                    --engines`, then delete the directory or choose another with --data-dir";
         return Err(Error::conflict(ErrorCode::HasNodes, why));
     }
-    let name = fleet::word("name", &asked.name)?;
+    let name = fleet::parse_name("name", &asked.name)?;
     refuse_taken(all, &name, None)?;
     let id = token.host.clone().unwrap_or_default();
     let drained = token.host.is_some();

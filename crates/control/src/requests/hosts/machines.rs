@@ -15,25 +15,25 @@ use crate::{
         hosts::{destruction::obstacle, spread},
     },
     requests::{self, hosts::add},
-    state::{
+    services::{
         clusters::topology::nodes_on,
         hosts::{self, duties::storages_at, firewalls, providers},
     },
 };
 use futures::future::join_all;
-use mainstay_drivers::provider::{FoundMachine, Spread};
+use mainstay_drivers::provider::{FoundMachine, SpreadStrategy};
 use mainstay_model::{
-    Error, ErrorCode, HostId, Kind, MachineId, NodeId, OperationId, ProjectId, Result,
-    error::shown,
+    Error, ErrorCode, ErrorKind, HostId, MachineId, NodeId, OperationId, ProjectId, Result,
+    error::sanitize,
     fleet::{self, Host},
-    provider::{Account, Machine, MachinePlan, MachineStatus, Price},
-    text::count,
+    provider::{Machine, MachinePlan, MachineStatus, Price, ProviderAccount},
+    text::pluralize,
 };
-use mainstay_operations::{Filter, Lock, Operation};
+use mainstay_operations::{LockMode, Operation, OperationFilter};
 use mainstay_store as store;
 
 #[derive(Debug, Clone, Default)]
-pub struct Order {
+pub struct RentalRequest {
     pub provider: String,
     pub region: String,
     pub plan: String,
@@ -42,7 +42,7 @@ pub struct Order {
     pub no_etcd: bool,
 }
 
-pub struct Ordered {
+pub struct PlannedRental {
     pub hosts: Vec<add_host::State>,
     pub plan: MachinePlan,
     /// What is rented, and its price.
@@ -51,7 +51,7 @@ pub struct Ordered {
 }
 
 /// Which machines should be on different physical servers.
-pub enum Apart {
+pub enum SpreadRule {
     /// So many new ones in a row: the nodes of a new cluster, or of each of its shards.
     InRowsOf(usize),
     /// The new ones, and those of these hosts.
@@ -63,11 +63,11 @@ pub enum Apart {
 /// Everything that can be known before paying. Without a name, the machines get names of their own.
 pub async fn plan(
     app: &App,
-    order: &Order,
+    order: &RentalRequest,
     machines: usize,
     name: Option<&str>,
-    apart: &Apart,
-) -> Result<Ordered> {
+    apart: &SpreadRule,
+) -> Result<PlannedRental> {
     let account = providers::resolve(app, &order.provider).await?;
     check_limit(&account, &providers::machines(app).await?, machines)?;
     hosts::all(app).await?.iter().try_for_each(refuse_private)?;
@@ -89,16 +89,16 @@ pub async fn plan(
     };
     let sentence = format!(
         "{} of the plan {} will be rented from {} in {region}, for {}",
-        count(machines, "machine"),
+        pluralize(machines, "machine"),
         plan.name,
         account.name,
-        Price::in_words(plan.price.as_ref(), machines)
+        Price::format_total(plan.price.as_ref(), machines)
     );
     let new_host = |name| host_to_add(app, order, unordered(app, &account, name, &region, &plan));
     let hosts: Vec<_> = names.into_iter().map(new_host).collect();
     let warnings = provider.check_order(&firewalls::rules(app).await?, machines).await?;
-    let spread = provider.spread(&region, &plan.name).await?;
-    let mut ordered = Ordered { hosts, plan, sentence, warnings };
+    let spread = provider.spread_strategy(&region, &plan.name).await?;
+    let mut ordered = PlannedRental { hosts, plan, sentence, warnings };
     let mut existing = providers::machines(app).await?;
     existing.retain(|machine| machine.provider == account.id && machine.region == region);
     match keep_apart(&spread, &mut ordered.hosts, &existing, apart) {
@@ -113,7 +113,7 @@ pub async fn plan(
 
 fn unordered(
     app: &App,
-    account: &Account,
+    account: &ProviderAccount,
     name: String,
     region: &str,
     plan: &MachinePlan,
@@ -136,11 +136,11 @@ fn unordered(
     }
 }
 
-fn host_to_add(app: &App, order: &Order, machine: Machine) -> add_host::State {
+fn host_to_add(app: &App, order: &RentalRequest, machine: Machine) -> add_host::State {
     add_host::State {
         host: machine.host.clone(),
         name: machine.name.clone(),
-        region: fleet::word("region", &machine.region).ok(),
+        region: fleet::parse_name("region", &machine.region).ok(),
         installs_etcd: add::installs_etcd(app, order.no_etcd),
         machine: Some(machine),
         ..Default::default()
@@ -149,15 +149,15 @@ fn host_to_add(app: &App, order: &Order, machine: Machine) -> add_host::State {
 
 /// Gives the new machines their groups or zones. Returns what [`spread::are_apart`] says of them.
 fn keep_apart(
-    how: &Spread,
+    how: &SpreadStrategy,
     hosts: &mut [add_host::State],
     existing: &[Machine],
-    apart: &Apart,
+    apart: &SpreadRule,
 ) -> Option<bool> {
     let is_peer = |machine: &&Machine| match apart {
-        Apart::InRowsOf(_) => false,
-        Apart::FromHosts(hosts) => hosts.contains(&machine.host),
-        Apart::FromAll => true,
+        SpreadRule::InRowsOf(_) => false,
+        SpreadRule::FromHosts(hosts) => hosts.contains(&machine.host),
+        SpreadRule::FromAll => true,
     };
     let peers: Vec<_> =
         existing.iter().filter(is_peer).map(|machine| machine.placement.clone()).collect();
@@ -165,8 +165,9 @@ fn keep_apart(
     let machines: Vec<&mut Machine> =
         hosts.iter_mut().filter_map(|host| host.machine.as_mut()).collect();
     let new: Vec<_> = machines.iter().map(|machine| machine.id.clone()).collect();
-    let copies = if let Apart::InRowsOf(copies) = apart { *copies } else { new.len() };
-    let order = spread::Order { new: &new, copies: copies.max(1), peers: &peers, taken: &taken };
+    let copies = if let SpreadRule::InRowsOf(copies) = apart { *copies } else { new.len() };
+    let order =
+        spread::SpreadRequest { new: &new, copies: copies.max(1), peers: &peers, taken: &taken };
     let placements = spread::place(how, &order);
     for (machine, placement) in machines.into_iter().zip(&placements) {
         machine.placement.clone_from(placement);
@@ -189,11 +190,11 @@ fn refuse_private(host: &Host) -> Result<()> {
     Err(Error::conflict(ErrorCode::NoHostAddress, why))
 }
 
-fn choose(plans: Vec<MachinePlan>, order: &Order) -> Result<MachinePlan> {
+fn choose(plans: Vec<MachinePlan>, order: &RentalRequest) -> Result<MachinePlan> {
     let missing = || {
         Error::invalid(
             "plan",
-            format!("there is no plan \"{}\" in this region", shown(&order.plan)),
+            format!("there is no plan \"{}\" in this region", sanitize(&order.plan)),
         )
     };
     let plan = plans
@@ -212,9 +213,9 @@ fn choose(plans: Vec<MachinePlan>, order: &Order) -> Result<MachinePlan> {
         let why = format!(
             "the price has changed; the plan {} now costs {}",
             plan.name,
-            Price::in_words(plan.price.as_ref(), 1)
+            Price::format_total(plan.price.as_ref(), 1)
         );
-        return Err(Error::new(Kind::Stale, ErrorCode::PriceChanged, why));
+        return Err(Error::new(ErrorKind::Stale, ErrorCode::PriceChanged, why));
     }
     Ok(plan)
 }
@@ -230,8 +231,11 @@ pub struct MachineView {
 }
 
 /// Asks the providers now. Returns also why some could not be asked.
-pub async fn list(app: &App, accounts: &[Account]) -> Result<(Vec<MachineView>, Vec<Error>)> {
-    let ask = |id| async move { providers::open(app, id).await?.find(None).await };
+pub async fn list(
+    app: &App,
+    accounts: &[ProviderAccount],
+) -> Result<(Vec<MachineView>, Vec<Error>)> {
+    let ask = |id| async move { providers::open(app, id).await?.list_machines(None).await };
     let answers = join_all(accounts.iter().map(|account| ask(&account.id))).await;
     let rows = providers::machines(app).await?;
     let hosts = hosts::all(app).await?;
@@ -241,7 +245,7 @@ pub async fn list(app: &App, accounts: &[Account]) -> Result<(Vec<MachineView>, 
         let listed = answer.as_deref().unwrap_or_default();
         for row in rows.iter().filter(|row| row.provider == account.id) {
             let found =
-                listed.iter().find(|found| row.is(found.machine.as_ref(), &found.remote_id));
+                listed.iter().find(|found| row.matches(found.machine.as_ref(), &found.remote_id));
             let host = hosts.iter().find(|host| host.id == row.host);
             let has_nodes = match host {
                 Some(host) => Some(!nodes_on(app, host).await?.is_empty()),
@@ -264,7 +268,7 @@ pub async fn list(app: &App, accounts: &[Account]) -> Result<(Vec<MachineView>, 
             });
         }
         for found in listed.iter().filter(|found| {
-            !rows.iter().any(|row| row.is(found.machine.as_ref(), &found.remote_id))
+            !rows.iter().any(|row| row.matches(found.machine.as_ref(), &found.remote_id))
         }) {
             let reason = Some("Mainstay has no record of it, and never destroys it; delete it at the provider if it is not needed".into());
             let found = Some(found.clone());
@@ -284,8 +288,11 @@ pub async fn list(app: &App, accounts: &[Account]) -> Result<(Vec<MachineView>, 
 
 /// An operation that adds a host.
 async fn adding(app: &App) -> Result<Option<OperationId>> {
-    let active =
-        app.runner.list(Filter { active_only: true, ..Filter::default() }, None, 500).await?.items;
+    let active = app
+        .runner
+        .list(OperationFilter { active_only: true, ..OperationFilter::default() }, None, 500)
+        .await?
+        .items;
     Ok(active
         .into_iter()
         .find(|operation| operation.kind == add_host::AddHost::KIND)
@@ -304,7 +311,7 @@ fn status(
         Some(_) => format!("`mainstay host remove {name} --destroy`"),
         None => format!("`mainstay provider destroy-machine {name}`"),
     };
-    let unused = Some(format!("it costs {}; to end that, run {way_out}", row.cost()));
+    let unused = Some(format!("it costs {}; to end that, run {way_out}", row.format_cost()));
     match (found, has_nodes) {
         _ if is_adding && !row.is_set_up => (MachineStatus::Creating, None),
         (None, _) => (
@@ -341,8 +348,10 @@ pub async fn resolve(app: &App, id_or_name: &str) -> Result<Machine> {
 /// backups.
 pub async fn check_destroy(app: &App, machine: &Machine) -> Result<()> {
     let Some(remote_id) = &machine.remote_id else { return Ok(()) };
-    let Some(found) =
-        providers::open(app, &machine.provider).await?.get(&machine.region, remote_id).await?
+    let Some(found) = providers::open(app, &machine.provider)
+        .await?
+        .get_machine(&machine.region, remote_id)
+        .await?
     else {
         return Ok(());
     };
@@ -388,11 +397,11 @@ pub async fn destroy(
     machine: &Machine,
     confirm: Option<&str>,
 ) -> Result<OperationId> {
-    app::confirmed(confirm, &machine.name)?;
+    app::require_confirmation(confirm, &machine.name)?;
     let state = destroy_machine::State { machine: machine.id.clone() };
     let subject = subject_of(project, "", machine.id.as_str());
     app.runner
-        .submit(submission::<DestroyMachine>(&state, Some(subject), Lock::Exclusive, &by.name)?)
+        .submit(submission::<DestroyMachine>(&state, Some(subject), LockMode::Exclusive, &by.name)?)
         .await
 }
 
@@ -410,7 +419,7 @@ pub async fn left_idle(app: &App, leaving: &[NodeId]) -> Result<Vec<String>> {
         let there: Vec<_> =
             nodes.iter().filter(|node| node.host.as_ref() == Some(&machine.host)).collect();
         (!there.is_empty() && there.iter().all(|node| leaving.contains(&node.id))).then(|| {
-            format!("host {name} is left without nodes, and costs {} until its machine is destroyed, as by `mainstay host remove {name} --destroy`", machine.cost())
+            format!("host {name} is left without nodes, and costs {} until its machine is destroyed, as by `mainstay host remove {name} --destroy`", machine.format_cost())
         })
     };
     Ok(machines.iter().filter_map(sentence).collect())

@@ -3,15 +3,15 @@
 use crate::{
     App, app,
     plan::hosts::machines::ARCH,
-    state::hosts::providers::{self, INSTALLATION},
+    services::hosts::providers::{self, INSTALLATION},
 };
 use mainstay_drivers::provider::Provider;
 use mainstay_model::{
     Error, ErrorCode, ProviderId, Result, Secret,
-    error::shown,
+    error::sanitize,
     fleet,
-    provider::{Account, DEFAULT_MAX_MACHINES, MachinePlan, Price},
-    text::count,
+    provider::{DEFAULT_MAX_MACHINES, MachinePlan, Price, ProviderAccount},
+    text::pluralize,
 };
 use mainstay_store as store;
 
@@ -21,7 +21,7 @@ const PLANS_SECONDS: f64 = 60.0;
 
 /// What is `None` stays, or is the default.
 #[derive(Default)]
-pub struct Wish {
+pub struct ProviderSettings {
     pub token: Option<Secret>,
     pub access_key: Option<String>,
     pub secret_key: Option<Secret>,
@@ -31,9 +31,9 @@ pub struct Wish {
     pub max_machines: Option<u32>,
 }
 
-impl Wish {
+impl ProviderSettings {
     /// The changed account, and the new secret if there is one.
-    fn apply(self, account: Account) -> Result<(Account, Option<Secret>)> {
+    fn apply(self, account: ProviderAccount) -> Result<(ProviderAccount, Option<Secret>)> {
         let access_key = self.access_key.map(|key| key.trim().to_string()).or(account.access_key);
         let secret = match (&access_key, self.token, self.secret_key) {
             (Some(_), Some(_), _) => {
@@ -75,7 +75,7 @@ impl Wish {
         let ssh_keys = self.ssh_keys.map_or(Ok(account.ssh_keys), |keys| {
             keys.iter().map(|key| public_key(key)).collect()
         })?;
-        Ok((Account { access_key, image, ssh_keys, max_machines, ..account }, secret))
+        Ok((ProviderAccount { access_key, image, ssh_keys, max_machines, ..account }, secret))
     }
 }
 
@@ -96,14 +96,14 @@ pub async fn add(
     name: &str,
     kind: &str,
     endpoint: Option<&str>,
-    wish: Wish,
-) -> Result<Account> {
+    wish: ProviderSettings,
+) -> Result<ProviderAccount> {
     let id = ProviderId::new();
-    let name = fleet::word("name", name)?;
+    let name = fleet::parse_name("name", name)?;
     let kind = kind.trim().to_ascii_lowercase();
     let endpoint = endpoint.map(|url| url.trim().trim_end_matches('/').to_string());
     let (access_key, image, ssh_keys) = Default::default();
-    let new = Account {
+    let new = ProviderAccount {
         id,
         name,
         kind,
@@ -126,7 +126,7 @@ pub async fn add(
     save(app, account, &secret).await
 }
 
-async fn save(app: &App, account: Account, secret: &Secret) -> Result<Account> {
+async fn save(app: &App, account: ProviderAccount, secret: &Secret) -> Result<ProviderAccount> {
     let mut tx = app.store.begin_write().await?;
     if store::kv::get(&mut tx, INSTALLATION).await?.is_none() {
         store::kv::put(&mut tx, INSTALLATION, &providers::new_label()).await?;
@@ -136,7 +136,11 @@ async fn save(app: &App, account: Account, secret: &Secret) -> Result<Account> {
 }
 
 /// New credentials must see what the old ones have created, or machines would seem to be gone.
-pub async fn change(app: &App, old: Account, wish: Wish) -> Result<Account> {
+pub async fn change(
+    app: &App,
+    old: ProviderAccount,
+    wish: ProviderSettings,
+) -> Result<ProviderAccount> {
     let old_key = old.access_key.clone();
     let kept = store::providers::secret(&mut *app.store.read().await?, app.store.sealer(), &old.id)
         .await?;
@@ -165,7 +169,7 @@ pub async fn change(app: &App, old: Account, wish: Wish) -> Result<Account> {
 /// Returns a warning for each machine that is left behind.
 pub async fn remove(
     app: &App,
-    account: &Account,
+    account: &ProviderAccount,
     keeps_machines: bool,
     confirm: Option<&str>,
 ) -> Result<Vec<String>> {
@@ -181,11 +185,11 @@ pub async fn remove(
         let why = format!(
             "provider {0} has {1}; see `mainstay provider machines {0}`. To leave machines that run to you, add --keep-machines",
             account.name,
-            count(machines.len(), "machine")
+            pluralize(machines.len(), "machine")
         );
         return Err(Error::conflict(ErrorCode::ProviderInUse, why));
     }
-    app::confirmed(confirm, &account.name)?;
+    app::require_confirmation(confirm, &account.name)?;
     for machine in &machines {
         store::machines::delete(&mut tx, &machine.id).await?;
     }
@@ -194,7 +198,7 @@ pub async fn remove(
     Ok(machines
         .iter()
         .map(|machine| {
-            format!("machine {} keeps running, and costs {}", machine.name, machine.cost())
+            format!("machine {} keeps running, and costs {}", machine.name, machine.format_cost())
         })
         .collect())
 }
@@ -219,7 +223,7 @@ async fn ask_plans(provider: &dyn Provider, region: &str) -> Result<(String, Vec
             "region",
             format!(
                 "there is no region \"{}\"; the regions are {}",
-                shown(region),
+                sanitize(region),
                 regions.join(", ")
             ),
         ));
@@ -241,44 +245,47 @@ async fn ask_plans(provider: &dyn Provider, region: &str) -> Result<(String, Vec
 }
 
 /// Each call that changes nothing, and what it found.
-pub async fn check(app: &App, account: &Account) -> Result<Vec<(&'static str, Result<String>)>> {
+pub async fn check(
+    app: &App,
+    account: &ProviderAccount,
+) -> Result<Vec<(&'static str, Result<String>)>> {
     let provider = providers::open(app, &account.id).await?;
     let regions = provider.regions().await;
     let first = regions.as_ref().ok().and_then(|all| all.first()).map(|region| region.name.clone());
     let none = || Error::failed(ErrorCode::ProviderProtocol, "the provider lists no region");
     let mut calls = vec![(
         "regions",
-        regions.and_then(
-            |all| if all.is_empty() { Err(none()) } else { Ok(count(all.len(), "region")) },
-        ),
+        regions.and_then(|all| {
+            if all.is_empty() { Err(none()) } else { Ok(pluralize(all.len(), "region")) }
+        }),
     )];
     let Some(region) = first else { return Ok(calls) };
     let describe = |(_, plans): (String, Vec<MachinePlan>)| {
         let cheapest = plans.iter().find(|plan| plan.unavailable.is_none());
         let from = cheapest
             .map(|plan| {
-                format!("; {} costs {}", plan.name, Price::in_words(plan.price.as_ref(), 1))
+                format!("; {} costs {}", plan.name, Price::format_total(plan.price.as_ref(), 1))
             })
             .unwrap_or_default();
-        format!("{} in {region}{from}", count(plans.len(), "plan"))
+        format!("{} in {region}{from}", pluralize(plans.len(), "plan"))
     };
     calls.push(("plans", ask_plans(&*provider, &region).await.map(describe)));
     calls.push(("image", provider.image(&region, ARCH).await));
     calls.push((
         "machines",
         provider
-            .find(None)
+            .list_machines(None)
             .await
-            .map(|all| format!("{} of this installation", count(all.len(), "machine"))),
+            .map(|all| format!("{} of this installation", pluralize(all.len(), "machine"))),
     ));
     calls.push((
         "disks and addresses",
-        provider.leftovers().await.map(|all| format!("{} without a machine", all.len())),
+        provider.orphaned_resources().await.map(|all| format!("{} without a machine", all.len())),
     ));
     let obstacles = |warnings: Vec<String>| {
         if warnings.is_empty() { "no obstacle is known".to_string() } else { warnings.join(". ") }
     };
-    let rules = crate::state::hosts::firewalls::rules(app).await?;
+    let rules = crate::services::hosts::firewalls::rules(app).await?;
     calls.push(("orders", provider.check_order(&rules, 1).await.map(obstacles)));
     let firewall = |exists| {
         format!("{} in {region}", if exists { "exists" } else { "comes with the first machine" })

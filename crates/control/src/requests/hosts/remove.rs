@@ -4,14 +4,14 @@ use super::{HostView, drain_to, show};
 use crate::{
     Actor, App, app,
     requests::nodes,
-    state::{
+    services::{
         hosts::{forget_host::forget, placement, ssh},
         nodes::leaders,
     },
 };
 use mainstay_model::{
     Error, ErrorCode, OperationId, Result,
-    cluster::{Cluster, Wanted},
+    cluster::{Cluster, DesiredState},
     fleet::Host,
     node::Node,
     remedy,
@@ -22,9 +22,9 @@ pub async fn plan_remove(app: &App, host: &Host, is_gone: bool) -> Result<Vec<St
     let name = &host.name;
     refuse_first(host)?;
     let HostView { nodes, seen, .. } = show(app, host.clone()).await?;
-    if !nodes.is_empty() && (seen.silent.is_none() || !is_gone) {
+    if !nodes.is_empty() && (seen.health_error.is_none() || !is_gone) {
         let names: Vec<&str> = nodes.iter().map(|(_, node)| node.name.as_str()).collect();
-        let way = match seen.silent {
+        let way = match seen.health_error {
             None => format!("move them with `mainstay host drain {name}`"),
             Some(_) => {
                 "it does not answer; if the machine and its data are gone for good, add --gone"
@@ -51,14 +51,18 @@ fn refuse_first(host: &Host) -> Result<()> {
 
 fn what_is_lost((cluster, node): &(Cluster, Node)) -> String {
     match (&cluster.name, &node.name) {
-        (_, node) if cluster.wanted == Wanted::Deleted => format!("{node} loses its data"),
-        (of, name) if cluster.depends_on(&node.id) => {
+        (_, node) if cluster.desired_state == DesiredState::Deleted => {
+            format!("{node} loses its data")
+        }
+        (of, name) if cluster.is_sole_primary(&node.id) => {
             format!(
                 "{name}, the primary of {of}, loses its data; afterwards, {}",
-                remedy::hint(of.as_str())
+                remedy::repair_hint(of.as_str())
             )
         }
-        (of, name) => format!("{name} loses its data; afterwards, {}", remedy::hint(of.as_str())),
+        (of, name) => {
+            format!("{name} loses its data; afterwards, {}", remedy::repair_hint(of.as_str()))
+        }
     }
 }
 
@@ -79,7 +83,7 @@ pub async fn remove(
     confirm: Option<&str>,
 ) -> Result<Removal> {
     let lost = plan_remove(app, host, is_gone).await?;
-    app::confirmed(confirm, &host.name)?;
+    app::require_confirmation(confirm, &host.name)?;
     let ssh_key_left = revoke_ssh_key(app, host).await?;
     forget(app, host, !lost.is_empty(), None).await?;
     Ok(Removal { lost, ssh_key_left })
@@ -119,15 +123,15 @@ pub async fn plan_replace(app: &App, old: &Host, new: &Host, is_gone: bool) -> R
     }
     let view = show(app, old.clone()).await?;
     for (cluster, node) in
-        view.nodes.iter().filter(|(cluster, _)| cluster.wanted != Wanted::Deleted)
+        view.nodes.iter().filter(|(cluster, _)| cluster.desired_state != DesiredState::Deleted)
     {
-        if view.seen.silent.is_some() && !is_gone && cluster.depends_on(&node.id) {
+        if view.seen.health_error.is_some() && !is_gone && cluster.is_sole_primary(&node.id) {
             let of = &cluster.name;
             let name = &node.name;
             let why = format!(
                 "host {} does not answer, and {name} there is the primary of {of}; add --gone to give up its data. Otherwise, {}",
                 old.name,
-                remedy::hint(of.as_str())
+                remedy::repair_hint(of.as_str())
             );
             return Err(Error::conflict(ErrorCode::HostInUse, why));
         }
@@ -144,8 +148,8 @@ pub async fn replace(
     confirm: Option<&str>,
 ) -> Result<Replacement> {
     let HostView { nodes, seen, .. } = plan_replace(app, old, new, is_gone).await?;
-    app::confirmed(confirm, &old.name)?;
-    if seen.silent.is_none() {
+    app::require_confirmation(confirm, &old.name)?;
+    if seen.health_error.is_none() {
         return Ok(Replacement {
             begun: drain_to(app, by, old, Some(&new.name)).await?,
             is_removed: false,
@@ -155,17 +159,22 @@ pub async fn replace(
     let ssh_key_left = revoke_ssh_key(app, old).await?;
     forget(app, old, true, Some(new)).await?;
     let mut begun = vec![];
-    for there in
-        nodes.chunk_by(|a, b| a.0.id == b.0.id).filter(|there| there[0].0.wanted != Wanted::Deleted)
+    for there in nodes
+        .chunk_by(|a, b| a.0.id == b.0.id)
+        .filter(|there| there[0].0.desired_state != DesiredState::Deleted)
     {
         let cluster = &there[0].0;
         let names = there.iter().map(|(_, node)| node.name.clone()).collect::<Vec<_>>();
-        let rebuilt = match there.iter().find(|(_, node)| cluster.depends_on(&node.id)) {
+        let rebuilt = match there.iter().find(|(_, node)| cluster.is_sole_primary(&node.id)) {
             Some(primary) => Err(Error::conflict(ErrorCode::NoData, what_is_lost(primary))),
             None => nodes::resync(app, by, cluster, &names, Some(cluster.name.as_str()))
                 .await
                 .map_err(|e| Error {
-                    message: format!("{}; {}", e.message, remedy::hint(cluster.name.as_str())),
+                    message: format!(
+                        "{}; {}",
+                        e.message,
+                        remedy::repair_hint(cluster.name.as_str())
+                    ),
                     ..e
                 }),
         };
@@ -177,7 +186,7 @@ pub async fn replace(
 /// A warning if failover between hosts would end without this host.
 pub async fn ends_failover(app: &App, host: &Host) -> Result<Option<String>> {
     let is_needed = leaders::stored(app).await?.coordination.etcd.contains(&host.id)
-        && app.agent.others().len() < 3;
+        && app.agent.joined_hosts().len() < 3;
     Ok(is_needed.then(|| {
         "fewer than three hosts are left, so that no cluster fails over between hosts".into()
     }))

@@ -8,8 +8,8 @@ use crate::{
     Actor, App,
     ops::nodes::{promote, shards::promote as in_shard},
     requests::{nodes, submit::submit_with},
-    state::{
-        clusters::topology::{Topology, census},
+    services::{
+        clusters::topology::{Topology, cached_clusters},
         hosts::{self, shutdowns},
         nodes::shards,
     },
@@ -18,12 +18,12 @@ use futures::{StreamExt, stream};
 use mainstay_model::{
     AuditEntry, AuditId, AuditResult, ClusterId, Error, ErrorCode, HostId, NodeId, OperationId,
     Result,
-    cluster::Wanted,
+    cluster::DesiredState,
     fleet::Host,
-    leader::{Key, Replication},
+    leader::{LeaderRecord, ReplicationMode},
     node::Node,
 };
-use mainstay_operations::{Lock, Status};
+use mainstay_operations::{ExecutionStatus, LockMode};
 use mainstay_store as store;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -44,7 +44,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// Promotions at the same time. More of them would pause each one's clients for longer.
 const AT_ONCE: usize = 4;
 
-struct Announced<'a> {
+struct HostShutdown<'a> {
     app: &'a App,
     host: &'a Host,
     hosts: &'a [Host],
@@ -56,13 +56,13 @@ pub async fn hand_over(app: &App, key: Option<HostId>) -> Result<Vec<String>> {
     let all = hosts::all(app).await?;
     let host = all
         .iter()
-        .find(|host| host.key() == key)
+        .find(|host| host.id_unless_first() == key)
         .ok_or_else(|| Error::conflict(ErrorCode::HostRemoved, "this host was removed"))?;
-    let mut sentences = if app.agent.is_alone() {
+    let mut sentences = if app.agent.is_single_host() {
         vec!["no primary is handed over, as there is no other host".to_string()]
     } else {
         shutdowns::note(app, key.clone(), LONGEST.as_secs().cast_signed());
-        let announced = Announced { app, host, hosts: &all, at: Instant::now() };
+        let announced = HostShutdown { app, host, hosts: &all, at: Instant::now() };
         let done = announced.all_clusters().await;
         shutdowns::note(app, key, STOPS_WITHIN_SECONDS);
         done?
@@ -73,17 +73,17 @@ pub async fn hand_over(app: &App, key: Option<HostId>) -> Result<Vec<String>> {
     Ok(sentences)
 }
 
-impl Announced<'_> {
+impl HostShutdown<'_> {
     fn has_node(&self, topology: &Topology) -> bool {
-        topology.nodes.iter().any(|node| node.host == self.host.key())
+        topology.nodes.iter().any(|node| node.host == self.host.id_unless_first())
     }
 
     async fn all_clusters(&self) -> Result<Vec<String>> {
-        let census = census(self.app).await?;
+        let census = cached_clusters(self.app).await?;
         let mut each = vec![];
-        for topology in census.staying() {
+        for topology in census.not_deleting() {
             // The operations of all clusters stop with the first host.
-            let is_concerned = self.host.key().is_none() || self.has_node(topology);
+            let is_concerned = self.host.id_unless_first().is_none() || self.has_node(topology);
             if is_concerned && !topology.cluster.setup.attached {
                 each.push(Box::pin(async move {
                     let done = self.cluster(&topology.cluster.id).await;
@@ -111,11 +111,13 @@ impl Announced<'_> {
         }
         let topology = shards::load(self.app, id).await?;
         let mut sentences = vec![];
-        if topology.cluster.wanted != Wanted::Running || topology.cluster.is_multi_primary() {
+        if topology.cluster.desired_state != DesiredState::Running
+            || topology.cluster.is_multi_primary()
+        {
             return Ok(sentences);
         }
         for old in &topology.nodes {
-            if old.host == self.host.key() && topology.is_primary(old) {
+            if old.host == self.host.id_unless_first() && topology.is_primary(old) {
                 let done = self.replace(id, &old.id).await;
                 sentences.push(done.unwrap_or_else(|e| {
                     format!("the primary {} was not handed over: {e}", old.name)
@@ -138,14 +140,27 @@ impl Announced<'_> {
         // A running backup must not keep the primary on a host that goes down.
         let operation = if stored.is_sharded() {
             let state = in_shard::State { cluster: id.clone(), node: new.id.clone(), force: false };
-            submit_with::<in_shard::PromoteInShard>(app, &by, &stored, &state, Lock::Joining)
-                .await?
+            submit_with::<in_shard::PromoteInShard>(
+                app,
+                &by,
+                &stored,
+                &state,
+                LockMode::ExclusiveWithShared,
+            )
+            .await?
         } else {
             let state = promote::State {
                 backs_up_later: true,
                 ..promote::State::new(id, &new.id, &old.id)
             };
-            submit_with::<promote::Promote>(app, &by, &stored, &state, Lock::Joining).await?
+            submit_with::<promote::Promote>(
+                app,
+                &by,
+                &stored,
+                &state,
+                LockMode::ExclusiveWithShared,
+            )
+            .await?
         };
         outcome(app, &operation, &by).await.map(|outcome| match outcome {
             None => format!("{} has taken over from {}", new.name, old.name),
@@ -165,12 +180,13 @@ impl Announced<'_> {
             return Some(format!("other clusters took more than {} s", LAST_BEGIN.as_secs()));
         }
         let is_needed = |host: &Host| {
-            host.key().is_none() || topology.nodes.iter().any(|node| node.host == host.key())
+            host.id_unless_first().is_none()
+                || topology.nodes.iter().any(|node| node.host == host.id_unless_first())
         };
         let mut others =
             self.hosts.iter().filter(|host| host.id != self.host.id && is_needed(host));
         others
-            .find(|host| shutdowns::is_under_way(self.app, &host.key()))
+            .find(|host| shutdowns::is_under_way(self.app, &host.id_unless_first()))
             .map(|host| format!("host {} is shutting down too", host.name))
     }
 
@@ -184,7 +200,7 @@ impl Announced<'_> {
                 && topology.cluster.primary_of(&node.id) == Some(&old.id)
         });
         replicas.sort_by_key(|node| {
-            let host = self.hosts.iter().find(|host| host.key() == node.host);
+            let host = self.hosts.iter().find(|host| host.id_unless_first() == node.host);
             (host.map(|host| (host.drained, host.region != self.host.region)), node.number)
         });
         let mut refusal =
@@ -202,9 +218,9 @@ impl Announced<'_> {
     async fn wait_for_hosts(&self) -> Result<Option<String>> {
         let began = Instant::now();
         loop {
-            let census = census(self.app).await?;
+            let census = cached_clusters(self.app).await?;
             let mut unsettled = vec![];
-            for topology in census.serving() {
+            for topology in census.expected_running() {
                 if self.has_node(topology)
                     && !topology.cluster.setup.attached
                     && !is_settled(self.app, topology)
@@ -229,9 +245,9 @@ impl Announced<'_> {
 async fn is_worked_on(app: &App, cluster: &ClusterId) -> Result<bool> {
     Ok(app
         .runner
-        .blocker(cluster.as_str(), Lock::Joining)
+        .blocker(cluster.as_str(), LockMode::ExclusiveWithShared)
         .await?
-        .is_some_and(|holder| holder.status != Status::Stuck))
+        .is_some_and(|holder| holder.status != ExecutionStatus::Stuck))
 }
 
 /// `None` if the promotion has succeeded. One that takes too long is cancelled, so that it holds no
@@ -244,7 +260,7 @@ async fn outcome(app: &App, operation: &OperationId, by: &Actor) -> Result<Optio
     }
     let view = app.runner.get(operation).await?;
     let why = view.error.map(|e| format!(": {e}")).unwrap_or_default();
-    Ok((view.status != Status::Succeeded)
+    Ok((view.status != ExecutionStatus::Succeeded)
         .then(|| format!("has the status {}{why}", view.status.as_str())))
 }
 
@@ -253,14 +269,16 @@ async fn outcome(app: &App, operation: &OperationId, by: &Actor) -> Result<Optio
 fn is_settled(app: &App, topology: &Topology) -> bool {
     let leaving = shutdowns::leaving(app, topology);
     // In strict mode the primary never gives up its last replica.
-    let does_without = |key: &Key| {
-        key.paused || key.replication == Replication::Strict || key.heirs.is_disjoint(&leaving)
+    let does_without = |key: &LeaderRecord| {
+        key.paused
+            || key.replication == ReplicationMode::Strict
+            || key.candidates.is_disjoint(&leaving)
     };
-    let settled = app.leaders.settled.lock();
+    let settled = app.failover.synced.lock();
     let Some(standing) = settled.clusters.get(&topology.cluster.id) else { return false };
     standing.leaving == leaving
         && standing.topology.cluster.primary == topology.cluster.primary
-        && standing.key.as_ref().is_none_or(does_without)
+        && standing.record.as_ref().is_none_or(does_without)
 }
 
 async fn audit(app: &App, host: &Host, sentences: &[String]) -> Result<()> {

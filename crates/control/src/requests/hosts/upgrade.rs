@@ -8,22 +8,22 @@ use crate::{
         submit::{subject_of, submission},
     },
     plan,
-    state::{clusters::topology::nodes_on, hosts},
+    services::{clusters::topology::nodes_on, hosts},
 };
 use futures::future::try_join_all;
 use mainstay_model::{Error, ErrorCode, OperationId, ProjectId, Result, fleet::Host};
 use mainstay_operations::Operation;
 
 #[derive(Default)]
-pub struct Planned {
+pub struct PlannedHostUpgrade {
     pub hosts: Vec<Host>,
     pub warnings: Vec<String>,
 }
 
 /// Those of these hosts, or of all, that run another program. Each of them is signed in to, so that
 /// the operation does not end half way.
-pub async fn plan(app: &App, names: &[String]) -> Result<Planned> {
-    let mut planned = Planned::default();
+pub async fn plan(app: &App, names: &[String]) -> Result<PlannedHostUpgrade> {
+    let mut planned = PlannedHostUpgrade::default();
     let mut chosen = hosts::all(app).await?;
     let named = try_join_all(names.iter().map(|name| resolve(app, name))).await?;
     if let Some(Host { name, .. }) = named.iter().find(|host| host.member.is_none()) {
@@ -44,7 +44,7 @@ pub async fn plan(app: &App, names: &[String]) -> Result<Planned> {
         let nodes = nodes_on(app, host).await?;
         let primaries: Vec<_> = nodes
             .iter()
-            .filter(|(cluster, node)| cluster.depends_on(&node.id))
+            .filter(|(cluster, node)| cluster.is_sole_primary(&node.id))
             .map(|(_, node)| &*node.name)
             .collect();
         if is_outdated && !primaries.is_empty() {
@@ -58,8 +58,8 @@ pub async fn plan(app: &App, names: &[String]) -> Result<Planned> {
 }
 
 async fn is_outdated(app: &App, host: &Host) -> Result<bool> {
-    if app.agent.known(&host.id).and_then(|known| known.seen.protocol())
-        > Some(mainstay_rpc::PROTOCOL)
+    if app.agent.joined_host(&host.id).and_then(|known| known.last_seen.protocol())
+        > Some(mainstay_rpc::PROTOCOL_VERSION)
     {
         let why =
             format!("host {} runs a newer version of Mainstay; upgrade the first host", host.name);
@@ -75,7 +75,7 @@ pub async fn upgrade(
     app: &App,
     by: &Actor,
     project: &ProjectId,
-    planned: &Planned,
+    planned: &PlannedHostUpgrade,
 ) -> Result<OperationId> {
     let state =
         upgrade_hosts::State { hosts: planned.hosts.iter().map(|host| host.id.clone()).collect() };

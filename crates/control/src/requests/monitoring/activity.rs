@@ -9,7 +9,7 @@ use mainstay_model::{
     cluster::Cluster,
     node::{Crash, Node},
 };
-use mainstay_operations::{Filter, Status};
+use mainstay_operations::{ExecutionStatus, OperationFilter};
 use mainstay_store::{
     self as store, Paging,
     alerts::AlertFilter,
@@ -80,7 +80,8 @@ async fn entries(
 
 /// Newest first.
 pub async fn latest(app: &App, cluster: &Cluster) -> Result<Vec<Event>> {
-    let of_cluster = Filter { cluster_key: Some(cluster.id.to_string()), ..Filter::default() };
+    let of_cluster =
+        OperationFilter { cluster_key: Some(cluster.id.to_string()), ..OperationFilter::default() };
     let operations = app.runner.list(of_cluster, None, OPERATIONS).await?.items;
     let (alerts, crashes) = {
         let mut conn = app.store.read().await?;
@@ -119,10 +120,10 @@ pub async fn marks(
         .map(|crash| (crash.at, "crash"))
         .chain(cluster.failover.as_ref().map(|last| (last.at, "promotion")))
         .collect();
-    let filter = Filter {
+    let filter = OperationFilter {
         cluster_key: Some(cluster.id.to_string()),
-        status: Some(Status::Succeeded),
-        ..Filter::default()
+        status: Some(ExecutionStatus::Succeeded),
+        ..OperationFilter::default()
     };
     let mut cursor: Option<String> = None;
     // Enough for a month of hourly backups.

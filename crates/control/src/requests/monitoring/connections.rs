@@ -1,6 +1,6 @@
 //! The log of a cluster's connections, of all hosts together.
 
-use crate::{App, requests::clusters::tls::has_endpoints, state::clusters::gateways};
+use crate::{App, requests::clusters::tls::has_endpoints, services::clusters::gateways};
 use mainstay_model::{
     Error, Result,
     cluster::Cluster,

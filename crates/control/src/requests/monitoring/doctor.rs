@@ -7,16 +7,16 @@ mod projects;
 use crate::{
     Actor, App,
     plan::monitoring::doctor::{
-        self as planner, Acceptance, Finding, INSTALLATION, State, acceptance_key,
+        self as planner, Acceptance, DoctorFinding, INSTALLATION, State, acceptance_key,
         checks::{CHECKS, Check, Test},
-        facts::Facts,
+        facts::DoctorFacts,
     },
     requests,
-    state::{clusters::topology::census, hosts},
+    services::{clusters::topology::cached_clusters, hosts},
 };
 use mainstay_model::{
     ClusterId, Error, HostId, ProjectId, Result,
-    error::{nearest, shown},
+    error::{closest_name, sanitize},
     project::Project,
 };
 use mainstay_store as store;
@@ -35,7 +35,11 @@ pub struct Target {
 
 /// The findings of `only`, or of all projects that the caller sees. Those of hosts and the
 /// installation are for administrators.
-pub async fn examine(app: &App, by: &Actor, only: Option<&ProjectId>) -> Result<Vec<Finding>> {
+pub async fn examine(
+    app: &App,
+    by: &Actor,
+    only: Option<&ProjectId>,
+) -> Result<Vec<DoctorFinding>> {
     let accepted = accepted_keys(app).await?;
     let mut findings =
         with_facts(app, by, only, |facts| planner::examine(facts, &accepted)).await?;
@@ -47,17 +51,17 @@ async fn with_facts<T>(
     app: &App,
     by: &Actor,
     only: Option<&ProjectId>,
-    judge: impl FnOnce(&Facts) -> T,
+    judge: impl FnOnce(&DoctorFacts) -> T,
 ) -> Result<T> {
     let mut visible = store::projects::list(&mut *app.store.read().await?).await?;
-    visible.retain(|project| by.sees(&project.id) && only.is_none_or(|id| *id == project.id));
-    let census = census(app).await?;
+    visible.retain(|project| by.can_see(&project.id) && only.is_none_or(|id| *id == project.id));
+    let census = cached_clusters(app).await?;
     let projects = projects::gather(app, &census, visible).await?;
-    let description = app.description().await?;
-    let mut facts = Facts {
+    let description = app.first_host_description().await?;
+    let mut facts = DoctorFacts {
         clusters: clusters::gather(app, &census, &projects, &description).await?,
         projects: projects.values().cloned().collect(),
-        ..Facts::default()
+        ..DoctorFacts::default()
     };
     if by.administrator {
         facts.hosts = installation::hosts(app).await?;
@@ -71,7 +75,7 @@ async fn accepted_keys(app: &App) -> Result<HashSet<String>> {
     Ok(keys.iter().filter_map(|key| key.strip_prefix(ACCEPTED)).map(String::from).collect())
 }
 
-async fn add_acceptances(app: &App, findings: &mut [Finding]) -> Result<()> {
+async fn add_acceptances(app: &App, findings: &mut [DoctorFinding]) -> Result<()> {
     let mut conn = app.store.read().await?;
     for finding in findings.iter_mut().filter(|finding| finding.state == State::Accepted) {
         for object in &mut finding.objects {
@@ -136,8 +140,8 @@ fn check_with(code: &str) -> Result<&'static Check> {
     if let Some(check) = CHECKS.iter().find(|check| check.code == code) {
         return Ok(check);
     }
-    let unknown = Error::invalid("code", format!("no finding has the code \"{}\"", shown(code)));
-    Err(match nearest(code, CHECKS.iter().map(|check| check.code)) {
+    let unknown = Error::invalid("code", format!("no finding has the code \"{}\"", sanitize(code)));
+    Err(match closest_name(code, CHECKS.iter().map(|check| check.code)) {
         Some(near) => unknown.with_hint(format!("did you mean {near}?")),
         None => unknown.with_hint("`mainstay doctor` shows the codes"),
     })
@@ -177,7 +181,7 @@ pub async fn accept(app: &App, by: &Actor, target: &Target, reason: Option<&str>
 /// The keys are read first, so that none of an object that is created meanwhile is among them.
 async fn orphaned_keys(app: &App) -> Result<HashSet<String>> {
     let mut keys = accepted_keys(app).await?;
-    let census = census(app).await?;
+    let census = cached_clusters(app).await?;
     let hosts = hosts::all(app).await?;
     keys.retain(|key| {
         let object = key.split('/').next().unwrap_or_default();

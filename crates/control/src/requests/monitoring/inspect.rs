@@ -4,23 +4,23 @@ use crate::{
     App,
     plan::monitoring::connections::session_clients,
     requests::nodes,
-    state::clusters::{self, gateways, topology},
+    services::clusters::{self, gateways, topology},
 };
 use futures::future::join_all;
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
-    Error, ErrorCode, Kind, Result, Time,
+    Error, ErrorCode, ErrorKind, Result, Time,
     browse::{DataItems, DataRows, PageRequest},
     cluster::Cluster,
     node::EngineState,
-    server_log::{FoundEntries, LogEntry, LogFilter},
-    workload::{DbSession, LargeItem, Largest, PreparedTransaction, QueryStats},
+    server_log::{LogEntry, LogFilter, LogSearchResult},
+    workload::{DbSession, LargeItem, LargestItems, PreparedTransaction, QueryStats},
 };
 use mainstay_rpc::{
-    Chunks, Verb,
+    ChunkStream, Verb,
     verbs::{
-        BrowseItems, BrowseRows, DownloadLogs, EndSession, FoundQueries, ListLargest, ListPrepared,
-        ListSessions, NodeLogs, SearchLogs, TopQueries, since,
+        BrowseItems, BrowseRows, DownloadLogs, EndSession, FoundQueries, GetNodeLogs, ListLargest,
+        ListPrepared, ListSessions, ListTopQueries, SearchLogs, min_protocol,
     },
 };
 
@@ -42,7 +42,7 @@ async fn ask_all<V: Verb>(
     let mut replies = vec![];
     let mut failures = vec![];
     for (node, reply) in
-        nodes.iter().zip(join_all(verbs.iter().map(|verb| app.agent.look(verb))).await)
+        nodes.iter().zip(join_all(verbs.iter().map(|verb| app.agent.call(verb))).await)
     {
         match reply {
             Ok(reply) => replies.push(reply),
@@ -95,7 +95,7 @@ pub async fn prepared_transactions(
     let mut all = vec![];
     let mut warnings = vec![];
     for node in primaries {
-        match app.agent.look(&ListPrepared { plan: topology.plan(node)? }).await {
+        match app.agent.call(&ListPrepared { plan: topology.plan(node)? }).await {
             Ok(found) => all.extend(found),
             Err(e) => warnings.push(format!(
                 "the prepared transactions of {} are left out: {}",
@@ -116,7 +116,7 @@ pub async fn end_session(
     let topology = clusters::serving(app, cluster).await?;
     let plan = topology.plan(nodes::find(&topology, node)?)?;
     let gone = Error::new(
-        Kind::NotFound,
+        ErrorKind::NotFound,
         ErrorCode::SessionEnded,
         format!("{} has no client session {session}; it may have ended", plan.name),
     );
@@ -124,14 +124,14 @@ pub async fn end_session(
     if mainstay_store::dry_run::is_active()
         && app
             .agent
-            .look(&ListSessions { plan: plan.clone() })
+            .call(&ListSessions { plan: plan.clone() })
             .await?
             .iter()
             .all(|known| known.id != session)
     {
         return Err(gone);
     }
-    if app.agent.look(&EndSession { plan, session, terminates }).await? {
+    if app.agent.call(&EndSession { plan, session, terminates }).await? {
         Ok(())
     } else {
         Err(gone)
@@ -152,7 +152,7 @@ pub async fn top_queries(
         ));
     }
     let (replies, warnings) =
-        ask_all(app, cluster, |plan| TopQueries { plan, since, until }).await?;
+        ask_all(app, cluster, |plan| ListTopQueries { plan, since, until }).await?;
     let covers =
         replies.iter().filter_map(|found| found.covers).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
     let needs_setting = replies.iter().find_map(|found| found.needs_setting.clone());
@@ -171,8 +171,8 @@ pub async fn top_queries(
 }
 
 /// The name of a key can be a secret, such as a session token.
-pub async fn largest(app: &App, cluster: &Cluster, hides_keys: bool) -> Result<Largest> {
-    let mut found = app.agent.look(&ListLargest { plan: primary(app, cluster).await? }).await?;
+pub async fn largest(app: &App, cluster: &Cluster, hides_keys: bool) -> Result<LargestItems> {
+    let mut found = app.agent.call(&ListLargest { plan: primary(app, cluster).await? }).await?;
     found
         .items
         .iter_mut()
@@ -182,7 +182,7 @@ pub async fn largest(app: &App, cluster: &Cluster, hides_keys: bool) -> Result<L
 }
 
 async fn primary(app: &App, cluster: &Cluster) -> Result<NodePlan> {
-    crate::state::nodes::shards::refuse(
+    crate::services::nodes::shards::refuse(
         cluster,
         "its keys cannot be listed here",
         "use the terminal, or a cluster client",
@@ -191,12 +191,12 @@ async fn primary(app: &App, cluster: &Cluster) -> Result<NodePlan> {
 }
 
 pub async fn items(app: &App, cluster: &Cluster, request: PageRequest) -> Result<DataItems> {
-    app.agent.look(&BrowseItems { plan: primary(app, cluster).await?, request }).await
+    app.agent.call(&BrowseItems { plan: primary(app, cluster).await?, request }).await
 }
 
 pub async fn rows(app: &App, cluster: &Cluster, request: PageRequest) -> Result<DataRows> {
     let verb = BrowseRows { plan: primary(app, cluster).await?, request };
-    let page = app.agent.look(&verb).await?;
+    let page = app.agent.call(&verb).await?;
     page.check_selection(&verb.request.selection)?;
     Ok(page)
 }
@@ -205,7 +205,7 @@ pub async fn rows(app: &App, cluster: &Cluster, request: PageRequest) -> Result<
 /// as an older agent returns any other log unchanged.
 async fn refuse_unfiltered(app: &App, cluster: &Cluster, filter: &LogFilter) -> Result<()> {
     if !filter.hides_queries
-        || (!cluster.setup.attached && app.engine_can(&cluster.engine, "log_filters").await?)
+        || (!cluster.setup.attached && app.engine_supports(&cluster.engine, "log_filters").await?)
     {
         return Ok(());
     }
@@ -223,7 +223,7 @@ pub async fn logs(
     filter: LogFilter,
     limit: u64,
     cursor: Option<String>,
-) -> Result<(String, FoundEntries)> {
+) -> Result<(String, LogSearchResult)> {
     if !(1..=MAX_LOG_ENTRIES).contains(&limit) {
         return Err(Error::invalid(
             "lines",
@@ -235,20 +235,21 @@ pub async fn logs(
     let node = nodes::find(&topology, node)?;
     let is_plain = cursor.is_none()
         && filter == LogFilter { hides_queries: filter.hides_queries, ..LogFilter::default() };
-    let is_old_host = app.agent.require(node.host.as_ref(), since(SearchLogs::NAME)).is_err()
-        && !filter.hides_queries;
+    let is_old_host =
+        app.agent.require_protocol(node.host.as_ref(), min_protocol(SearchLogs::NAME)).is_err()
+            && !filter.hides_queries;
     if is_plain && (is_old_host || cluster.setup.attached) {
-        let lines = app.agent.look(&NodeLogs { node: node.id.clone(), lines: limit }).await?;
+        let lines = app.agent.call(&GetNodeLogs { node: node.id.clone(), lines: limit }).await?;
         let entries: Vec<_> =
             lines.into_iter().map(|text| LogEntry { text, ..LogEntry::default() }).collect();
         return Ok((
             node.name.clone(),
-            FoundEntries { matches: entries.len() as u64, entries, cursor: String::new() },
+            LogSearchResult { matches: entries.len() as u64, entries, cursor: String::new() },
         ));
     }
     Ok((
         node.name.clone(),
-        app.agent.look(&SearchLogs { plan: topology.plan(node)?, filter, limit, cursor }).await?,
+        app.agent.call(&SearchLogs { plan: topology.plan(node)?, filter, limit, cursor }).await?,
     ))
 }
 
@@ -258,7 +259,7 @@ pub async fn download_logs(
     cluster: &Cluster,
     node: &str,
     filter: LogFilter,
-) -> Result<(String, Chunks)> {
+) -> Result<(String, ChunkStream)> {
     refuse_unfiltered(app, cluster, &filter).await?;
     let topology = topology::load(app, &cluster.id).await?;
     let plan = topology.plan(nodes::find(&topology, node)?)?;

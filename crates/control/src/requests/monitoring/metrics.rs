@@ -5,42 +5,42 @@
 
 use crate::{
     App,
-    app::measures::{Curves, NodeCurves, stored_curves},
+    app::recent_metrics::{ChartData, NodeChart, stored_series},
     plan::monitoring::metrics::Range,
-    state::clusters::topology,
+    services::clusters::topology,
 };
 use mainstay_model::{Result, Time, cluster::Cluster, node::Node};
 use mainstay_store as store;
 use std::collections::BTreeMap;
 
 /// The curves of a cluster's nodes, by node number, for a range that ends at `end`.
-pub async fn until(app: &App, cluster: &Cluster, range: Range, end: Time) -> Result<Curves> {
+pub async fn until(app: &App, cluster: &Cluster, range: Range, end: Time) -> Result<ChartData> {
     let topology = topology::load(app, &cluster.id).await?;
     let now = app.now().micros().div_euclid(1_000_000);
     let (to, times) = range.times(end.micros().div_euclid(1_000_000).min(now));
     let mut stored = vec![];
     if !range.is_recent() {
         stored = store::metrics::since(&mut *app.store.read().await?, to - range.seconds).await?;
-        stored.extend(app.measures.buckets(now + 1));
+        stored.extend(app.metrics.unstored_buckets(now + 1));
     }
     let curves = |n: &Node| {
         let (series, maxima) = match range.is_recent() {
-            true => (app.measures.curves(&n.id, &range, to), BTreeMap::new()),
-            false => stored_curves(&stored, &n.id, &range, to),
+            true => (app.metrics.series(&n.id, &range, to), BTreeMap::new()),
+            false => stored_series(&stored, &n.id, &range, to),
         };
         let node = n.id.clone();
         let name = n.name.clone();
         let is_primary = topology.is_primary(n);
-        NodeCurves {
+        NodeChart {
             node,
             name,
             is_primary,
             series,
             maxima,
-            days_to_full: app.measures.days_to_full(&n.id),
+            days_to_full: app.metrics.days_to_full(&n.id),
         }
     };
-    Ok(Curves {
+    Ok(ChartData {
         step_seconds: range.step,
         times,
         nodes: topology.nodes.iter().map(curves).collect(),

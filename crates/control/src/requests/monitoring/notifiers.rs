@@ -3,13 +3,13 @@
 use crate::{
     App,
     plan::monitoring::notices::Draft,
-    state::monitoring::{alerts, notices},
+    services::monitoring::{alerts, notices},
 };
-use mainstay_drivers::notifier::{Channel, Notifier, NotifierSpec};
+use mainstay_drivers::notifier::{NotificationChannel, Notifier, NotifierSpec};
 use mainstay_model::{
-    Error, ErrorCode, Kind, Name, NotifierId, ProjectId, Result, Secret,
-    alert::{AlertKind, Condition},
-    notice::{Events, Notice, NoticeKind},
+    Error, ErrorCode, ErrorKind, Name, NotifierId, ProjectId, Result, Secret,
+    alert::{AlertCondition, AlertKind},
+    notification::{EventFilter, Notification, NotificationKind},
 };
 use mainstay_operations::Tx;
 use mainstay_store as store;
@@ -28,15 +28,15 @@ const SHOWN: i64 = 20;
 #[derive(Debug, Clone)]
 pub struct NewNotifier {
     pub name: String,
-    pub channel: Channel,
+    pub channel: NotificationChannel,
     pub secret: Option<Secret>,
-    pub events: Events,
+    pub events: EventFilter,
 }
 
 /// The options of `notifier set`; `None` changes nothing.
 #[derive(Debug, Clone, Default)]
-pub struct Changes {
-    pub events: Option<Events>,
+pub struct NotifierChange {
+    pub events: Option<EventFilter>,
     pub enabled: Option<bool>,
     pub url: Option<String>,
     pub secret: Option<Secret>,
@@ -56,7 +56,7 @@ pub struct NotifierView {
 async fn check_target(app: &App, spec: &NotifierSpec) -> Result<String> {
     let notifier = app.notifiers.open(spec, own_addresses(app).await?)?;
     match notifier.check().await {
-        Err(e) if e.kind == Kind::Invalid => return Err(e),
+        Err(e) if e.kind == ErrorKind::Invalid => return Err(e),
         Err(e) => tracing::info!("notification channel {} cannot send now: {e}", spec.name),
         Ok(()) => {}
     }
@@ -93,8 +93,8 @@ pub async fn add(app: &App, project: &ProjectId, new: NewNotifier) -> Result<Not
     Ok(row)
 }
 
-fn check_events(kind: &str, events: &Events) -> Result<()> {
-    match kind != "webhook" && events.wants(NoticeKind::Heartbeat) {
+fn check_events(kind: &str, events: &EventFilter) -> Result<()> {
+    match kind != "webhook" && events.includes_kind(NotificationKind::Heartbeat) {
         true => {
             Err(Error::invalid("events", "a heartbeat is sent every minute, and only to a webhook"))
         }
@@ -121,7 +121,7 @@ pub(crate) async fn open(app: &App, id: &NotifierId) -> Result<Arc<dyn Notifier>
 }
 
 /// With a link to the page that shows what it is about.
-pub(crate) async fn send(app: &App, id: &NotifierId, notice: &Notice) -> Result<String> {
+pub(crate) async fn send(app: &App, id: &NotifierId, notice: &Notification) -> Result<String> {
     let project = store::projects::get(&mut *app.store.read().await?, &notice.project).await?.name;
     let page = match (&notice.cluster, notice.object_kind.as_str()) {
         (Some(cluster), kind @ ("backup" | "restore")) => format!("clusters/{cluster}/{kind}s"),
@@ -134,15 +134,16 @@ pub(crate) async fn send(app: &App, id: &NotifierId, notice: &Notice) -> Result<
         .dashboard_url
         .as_ref()
         .map(|base| format!("{}/p/{project}/{page}", base.trim_end_matches('/')));
-    let sent = open(app, id).await?.send(&Notice { link, ..notice.clone() }, app.now()).await?;
+    let sent =
+        open(app, id).await?.send(&Notification { link, ..notice.clone() }, app.now()).await?;
     // The message is delivered. An error would send it again.
     if let Err(e) = report_refusals(app, id, &sent.refusals).await {
         tracing::warn!(
-            inside = e.inside,
+            inside = e.internal_detail,
             "the alert about the recipients of notification channel {id} was not saved: {e}"
         );
     }
-    Ok([vec![sent.answer], sent.refusals].concat().join("; "))
+    Ok([vec![sent.response], sent.refusals].concat().join("; "))
 }
 
 /// The object of the alert about refused recipients. It is not the notifier itself, so the other
@@ -171,7 +172,7 @@ async fn report_refusals(app: &App, id: &NotifierId, refusals: &[String]) -> Res
              or remove the channel and add it again without the address",
             refusals.join("; ")
         );
-        let condition = Condition::of_object(
+        let condition = AlertCondition::for_object(
             &row.project,
             AlertKind::NotifierUnwell,
             ("notifier", object.as_str(), name.as_str()),
@@ -226,7 +227,7 @@ pub async fn list(app: &App, project: &ProjectId) -> Result<Vec<NotifierView>> {
 }
 
 /// Those of all projects that are enabled and want this.
-pub(crate) async fn wanting(app: &App, kind: NoticeKind) -> Result<Vec<NotifierRow>> {
+pub(crate) async fn wanting(app: &App, kind: NotificationKind) -> Result<Vec<NotifierRow>> {
     let mut conn = app.store.read().await?;
     let mut all = vec![];
     for project in store::projects::list(&mut conn).await? {
@@ -234,7 +235,7 @@ pub(crate) async fn wanting(app: &App, kind: NoticeKind) -> Result<Vec<NotifierR
             store::notifiers::list(&mut conn, &project.id)
                 .await?
                 .into_iter()
-                .filter(|row| row.enabled && row.events.wants(kind)),
+                .filter(|row| row.enabled && row.events.includes_kind(kind)),
         );
     }
     Ok(all)
@@ -244,14 +245,14 @@ pub(crate) async fn wanting(app: &App, kind: NoticeKind) -> Result<Vec<NotifierR
 async fn changed_spec(
     app: &App,
     row: &NotifierRow,
-    changes: &Changes,
+    changes: &NotifierChange,
 ) -> Result<Option<NotifierSpec>> {
     if changes.url.is_none() && changes.secret.is_none() {
         return Ok(None);
     }
     let mut changed = spec(app, &row.id).await?;
     if let Some(url) = &changes.url {
-        let Channel::Webhook(webhook) = &mut changed.channel else {
+        let NotificationChannel::Webhook(webhook) = &mut changed.channel else {
             return Err(Error::invalid(
                 "url",
                 "an e-mail channel has no URL; for another mail server, add a new channel",
@@ -268,7 +269,7 @@ async fn changed_spec(
 }
 
 /// Notifications that are still queued go to the new URL.
-pub async fn set(app: &App, row: &NotifierRow, changes: Changes) -> Result<NotifierRow> {
+pub async fn set(app: &App, row: &NotifierRow, changes: NotifierChange) -> Result<NotifierRow> {
     changes.events.iter().try_for_each(|events| check_events(&row.kind, events))?;
     let spec = changed_spec(app, row, &changes).await?;
     let target = match &spec {
@@ -285,7 +286,7 @@ pub async fn set(app: &App, row: &NotifierRow, changes: Changes) -> Result<Notif
                 "notification channel {} was changed by another request; reload and retry",
                 row.name
             );
-            return Err(Error::new(Kind::Stale, ErrorCode::Stale, why));
+            return Err(Error::new(ErrorKind::Stale, ErrorCode::Stale, why));
         }
         row.revision += 1;
     }
@@ -319,7 +320,7 @@ pub async fn remove(app: &App, row: &NotifierRow) -> Result<()> {
 /// Sends a test message, bypassing the queue. Returns the server's answer.
 pub async fn test(app: &App, row: &NotifierRow) -> Result<String> {
     let draft = Draft {
-        kind: NoticeKind::Test,
+        kind: NotificationKind::Test,
         cluster: None,
         object_kind: "notifier",
         object: row.id.to_string(),

@@ -4,7 +4,7 @@ use crate::App;
 use mainstay_model::{
     ClusterId, Error, ProjectId, Result,
     cluster::Cluster,
-    threshold::{ALL, Row, Thresholds},
+    threshold::{ALL, ThresholdSpec, Thresholds},
 };
 use mainstay_store as store;
 use sqlx::AnyConnection;
@@ -32,30 +32,36 @@ impl AllThresholds {
     pub fn holding(&self, project: &ProjectId, cluster: Option<&ClusterId>) -> Thresholds {
         let own = cluster.map(|id| self.set_by(id.as_str())).unwrap_or_default();
         match self.0.get(project.as_str()) {
-            Some(outer) => own.over(outer),
+            Some(outer) => own.inheriting_from(outer),
             None => own,
         }
     }
 }
 
 /// A threshold and where it was set.
-pub struct View {
-    pub row: &'static Row,
+pub struct ThresholdView {
+    pub row: &'static ThresholdSpec,
     pub value: u64,
     /// `cluster`, `project` or `default`.
     pub from: &'static str,
 }
 
-pub async fn view(app: &App, project: &ProjectId, cluster: Option<&Cluster>) -> Result<Vec<View>> {
+pub async fn view(
+    app: &App,
+    project: &ProjectId,
+    cluster: Option<&Cluster>,
+) -> Result<Vec<ThresholdView>> {
     let all = AllThresholds::read(&mut *app.store.read().await?).await?;
     let of_cluster = cluster.map(|c| all.set_by(c.id.as_str())).unwrap_or_default();
     let of_project = all.set_by(project.as_str());
-    let one =
-        |row: &'static Row| match (of_cluster.get(row.threshold), of_project.get(row.threshold)) {
-            (Some(value), _) => View { row, value, from: "cluster" },
-            (_, Some(value)) => View { row, value, from: "project" },
-            _ => View { row, value: row.default, from: "default" },
-        };
+    let one = |row: &'static ThresholdSpec| match (
+        of_cluster.get(row.threshold),
+        of_project.get(row.threshold),
+    ) {
+        (Some(value), _) => ThresholdView { row, value, from: "cluster" },
+        (_, Some(value)) => ThresholdView { row, value, from: "project" },
+        _ => ThresholdView { row, value: row.default, from: "default" },
+    };
     Ok(ALL.iter().map(one).collect())
 }
 

@@ -8,7 +8,7 @@ use crate::{
         nodes::slot_map::{self, Move},
     },
     requests::{clusters::settings, submit::submit},
-    state::{
+    services::{
         clusters::{self, topology::Topology},
         hosts::{engines, placement},
         nodes::shards,
@@ -17,14 +17,14 @@ use crate::{
 use futures::future::join_all;
 use mainstay_model::{
     Error, ErrorCode, HostId, NodeId, OperationId, Result,
-    cluster::{Cluster, Mode},
+    cluster::{Cluster, ClusterMode},
     engine::RecommendedSetting,
     shard::HashSlots,
 };
 use mainstay_rpc::verbs::{CheckConversion, FindLargeKeys};
 use std::collections::BTreeMap;
 
-pub struct Planned {
+pub struct PlannedReshard {
     /// Whether the cluster has no shards yet.
     pub converts: bool,
     pub slots_to_move: u64,
@@ -39,9 +39,9 @@ pub struct Planned {
     lower_sizes: Vec<RecommendedSetting>,
 }
 
-pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<Planned> {
+pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<PlannedReshard> {
     clusters::serving(app, cluster).await?;
-    let entry = engines::with_mode(app, &cluster.engine, Mode::Sharded).await?;
+    let entry = engines::with_mode(app, &cluster.engine, ClusterMode::Sharded).await?;
     clusters::check_shards(app, count)?;
     let topology = shards::load(app, &cluster.id).await?;
     let cluster = &topology.cluster;
@@ -60,7 +60,7 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<Planned> {
     let each = cluster.setup.shards.first().map_or(topology.nodes.len(), |shard| shard.nodes.len());
     let placed = placement::choose_shards(
         app,
-        &Cluster { mode: Mode::Sharded, ..cluster.clone() },
+        &Cluster { mode: ClusterMode::Sharded, ..cluster.clone() },
         added.len(),
         each,
         &[],
@@ -90,7 +90,7 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<Planned> {
     warnings.extend(
         lower_sizes.iter().map(|setting| plan::nodes::shards::size_warning(cluster, setting)),
     );
-    Ok(Planned {
+    Ok(PlannedReshard {
         converts,
         lower_sizes,
         slots_to_move: moves.iter().map(|one| one.slots.len() as u64).sum(),
@@ -143,7 +143,7 @@ async fn large_key_warnings(app: &App, topology: &Topology, moves: &[Move]) -> R
         let slots = of_shard.iter().flat_map(|one| one.slots.iter()).collect();
         let verb = FindLargeKeys { plan: topology.plan(source)?, slots };
         searches.push(async move {
-            plan::nodes::shards::large_key_warnings(&source.name, app.agent.look(&verb).await)
+            plan::nodes::shards::large_key_warnings(&source.name, app.agent.call(&verb).await)
         });
     }
     Ok(join_all(searches).await.concat())
@@ -164,7 +164,7 @@ async fn check_conversion(app: &App, topology: &Topology) -> Result<()> {
         return refuse("it must have one primary, and automatic failover must be on, as shards always fail over".into());
     }
     shards::check_endpoint_address(cluster.read_write.host.parse().ok())?;
-    app.agent.look(&CheckConversion { plan: topology.primary_plan()? }).await.map(drop)
+    app.agent.call(&CheckConversion { plan: topology.primary_plan()? }).await.map(drop)
 }
 
 /// A conversion must be confirmed, as clients that know no shards stop working.
@@ -172,13 +172,13 @@ pub async fn set(
     app: &App,
     by: &Actor,
     cluster: &Cluster,
-    planned: Planned,
+    planned: PlannedReshard,
     confirm: Option<&str>,
 ) -> Result<OperationId> {
     if !planned.converts {
         return submit::<reshard::Reshard>(app, by, cluster, &planned.state).await;
     }
-    app::confirmed(confirm, cluster.name.as_str())?;
+    app::require_confirmation(confirm, cluster.name.as_str())?;
     let state = convert::State {
         reshard: planned.state,
         before: None,

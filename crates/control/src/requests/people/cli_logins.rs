@@ -4,14 +4,14 @@
 use crate::{
     App,
     app::{
-        Person,
-        cli_logins::{CliLogin, Decision},
+        SignedInUser,
+        cli_logins::{LoginDecision, PendingLogin},
     },
     requests::people::{sessions, tokens},
 };
 use mainstay_model::{
-    Error, ErrorCode, Kind, Result, Secret, SessionId,
-    user::{Session, User},
+    Error, ErrorCode, ErrorKind, Result, Secret, SessionId,
+    user::{User, UserSession},
 };
 use mainstay_store as store;
 use std::net::IpAddr;
@@ -25,7 +25,12 @@ const CODE_LENGTH: usize = 8;
 const CLIENT_MAX: usize = 100;
 
 /// Returns the secret for [`poll`] too.
-pub fn start(app: &App, client: &str, from: IpAddr, network: IpAddr) -> Result<(CliLogin, Secret)> {
+pub fn start(
+    app: &App,
+    client: &str,
+    client_ip: IpAddr,
+    network: IpAddr,
+) -> Result<(PendingLogin, Secret)> {
     let secret = tokens::draw(POLL_PREFIX);
     let code = (0..CODE_LENGTH)
         .map(|_| char::from(ALPHABET[rand::random_range(0..ALPHABET.len())]))
@@ -36,11 +41,11 @@ pub fn start(app: &App, client: &str, from: IpAddr, network: IpAddr) -> Result<(
         .filter(|c| c.is_alphanumeric() || "@.-_".contains(*c))
         .take(CLIENT_MAX)
         .collect();
-    let login = CliLogin {
+    let login = PendingLogin {
         code,
-        hash: tokens::hash(secret.reveal()),
+        secret_hash: tokens::hash(secret.reveal()),
         client,
-        from,
+        client_ip,
         network,
         created_at: app.now(),
         decision: None,
@@ -50,29 +55,37 @@ pub fn start(app: &App, client: &str, from: IpAddr, network: IpAddr) -> Result<(
 }
 
 /// The code in two halves, as people read it.
-pub fn shown_code(login: &CliLogin) -> String {
+pub fn shown_code(login: &PendingLogin) -> String {
     let (first, second) = login.code.split_at(CODE_LENGTH / 2);
     format!("{first}-{second}")
 }
 
-pub fn find(app: &App, typed: &str) -> Result<CliLogin> {
-    app.cli_logins.waiting(&normalized(typed), app.now()).ok_or_else(unknown_code)
+pub fn find(app: &App, typed: &str) -> Result<PendingLogin> {
+    app.cli_logins.find_pending(&normalized(typed), app.now()).ok_or_else(unknown_code)
 }
 
-pub fn decide(app: &App, person: &Person, typed: &str, approves: bool) -> Result<CliLogin> {
-    let decision =
-        if approves { Decision::Approved(person.session.id.clone()) } else { Decision::Denied };
+pub fn decide(
+    app: &App,
+    person: &SignedInUser,
+    typed: &str,
+    approves: bool,
+) -> Result<PendingLogin> {
+    let decision = if approves {
+        LoginDecision::Approved(person.session.id.clone())
+    } else {
+        LoginDecision::Denied
+    };
     app.cli_logins.decide(&normalized(typed), decision, app.now()).ok_or_else(unknown_code)
 }
 
 /// `None` while nobody has decided.
-pub async fn poll(app: &App, secret: &str) -> Result<Option<(User, Session, Secret)>> {
-    let login = app.cli_logins.collect(&tokens::hash(secret), app.now()).ok_or_else(expired)?;
+pub async fn poll(app: &App, secret: &str) -> Result<Option<(User, UserSession, Secret)>> {
+    let login = app.cli_logins.poll(&tokens::hash(secret), app.now()).ok_or_else(expired)?;
     match &login.decision {
         None => Ok(None),
-        Some(Decision::Denied) => Err(Error::forbidden("the login was denied in the browser")
+        Some(LoginDecision::Denied) => Err(Error::forbidden("the login was denied in the browser")
             .with_code(ErrorCode::LoginDenied)),
-        Some(Decision::Approved(by)) => begin_session(app, &login, by).await.map(Some),
+        Some(LoginDecision::Approved(by)) => begin_session(app, &login, by).await.map(Some),
     }
 }
 
@@ -80,9 +93,9 @@ pub async fn poll(app: &App, secret: &str) -> Result<Option<(User, Session, Secr
 /// for ever.
 async fn begin_session(
     app: &App,
-    login: &CliLogin,
+    login: &PendingLogin,
     approved_by: &SessionId,
-) -> Result<(User, Session, Secret)> {
+) -> Result<(User, UserSession, Secret)> {
     let now = app.now();
     let mut tx = app.store.begin_write().await?;
     let approving = store::sessions::get(&mut tx, approved_by).await?;
@@ -91,13 +104,13 @@ async fn begin_session(
         .ok_or_else(approver_signed_out)?;
     let user = store::users::get(&mut tx, &approving.user).await?;
     let secret = tokens::draw(SESSION_PREFIX);
-    let agent = format!("Command line of {}", login.client);
-    let session = Session {
+    let user_agent = format!("Command line of {}", login.client);
+    let session = UserSession {
         id: SessionId::new(),
         created_at: now,
         last_seen_at: now,
-        from: login.from.to_string(),
-        agent,
+        from: login.client_ip.to_string(),
+        user_agent,
         ..approving
     };
     store::sessions::insert(&mut tx, &session, &tokens::hash(secret.reveal())).await?;
@@ -112,12 +125,12 @@ fn normalized(typed: &str) -> String {
 fn unknown_code() -> Error {
     let why =
         "no command line is waiting with this code; check the code, or run `mainstay login` again";
-    Error::new(Kind::NotFound, ErrorCode::NotFound, why)
+    Error::new(ErrorKind::NotFound, ErrorCode::NotFound, why)
 }
 
 fn expired() -> Error {
     let why = "the code has expired, or Mainstay was restarted; run `mainstay login` again";
-    Error::new(Kind::NotFound, ErrorCode::LoginExpired, why)
+    Error::new(ErrorKind::NotFound, ErrorCode::LoginExpired, why)
 }
 
 fn approver_signed_out() -> Error {

@@ -3,12 +3,12 @@
 use crate::{
     Actor, App,
     requests::people::{passwords, second_factors, sessions, tokens, wrong},
-    state::people::{projects, sso},
+    services::people::{projects, sso},
 };
 use mainstay_model::{
-    Error, ErrorCode, Kind, LinkId, Result, Role, Secret, UserId,
+    Error, ErrorCode, ErrorKind, LinkId, Result, Role, Secret, UserId,
     project::Project,
-    user::{self, Link, LinkKind, Session, User},
+    user::{self, LinkKind, OneTimeLink, User, UserSession},
 };
 use mainstay_operations::Tx;
 use mainstay_store as store;
@@ -44,7 +44,7 @@ pub struct Accept<'a> {
 fn used() -> Error {
     let why = "this link was already used or has expired; ask for a new one. The link for the first administrator is printed by \
                `mainstay up` on the host";
-    Error::new(Kind::NotFound, ErrorCode::LinkUsed, why)
+    Error::new(ErrorKind::NotFound, ErrorCode::LinkUsed, why)
 }
 
 /// The sign-in that would ask for the second factor is refused too, so the link would only lock its
@@ -55,15 +55,15 @@ fn cannot_sign_in() -> Error {
     Error::forbidden(why).with_code(ErrorCode::SsoRequired)
 }
 
-async fn put(tx: &mut Tx, link: &Link) -> Result<Secret> {
+async fn put(tx: &mut Tx, link: &OneTimeLink) -> Result<Secret> {
     let secret = tokens::draw(PREFIX);
     store::links::insert(tx, link, &tokens::hash(secret.reveal())).await?;
     Ok(secret)
 }
 
-fn new(app: &App, kind: LinkKind, seconds: i64, made_by: &str) -> Link {
+fn new(app: &App, kind: LinkKind, seconds: i64, made_by: &str) -> OneTimeLink {
     let now = app.now();
-    Link {
+    OneTimeLink {
         id: LinkId::new(),
         kind,
         project: None,
@@ -98,21 +98,22 @@ pub async fn invite(
     email: &str,
     role: Role,
     days: Option<i64>,
-) -> Result<(Link, Secret)> {
+) -> Result<(OneTimeLink, Secret)> {
     let days = days.unwrap_or(INVITATION_DAYS);
     if !(1..=30).contains(&days) {
         return Err(Error::invalid("expires", "1 to 30 days"));
     }
-    let link = Link {
+    let link = OneTimeLink {
         project: Some(project.id.clone()),
         role: Some(role),
-        email: Some(user::email(email)?),
+        email: Some(user::parse_email(email)?),
         ..new(app, LinkKind::Invitation, days * 86_400, &actor.name)
     };
     let mut tx = app.store.begin_write().await?;
     // A new invitation replaces the previous one for the same address.
     for old in store::links::of_project(&mut tx, &project.id, app.now()).await? {
-        if old.email.as_deref().map(user::key) == link.email.as_deref().map(user::key) {
+        if old.email.as_deref().map(user::lookup_key) == link.email.as_deref().map(user::lookup_key)
+        {
             store::links::remove(&mut tx, &old.id).await?;
         }
     }
@@ -122,11 +123,11 @@ pub async fn invite(
 }
 
 /// Unused invitations to a project.
-pub async fn invitations(app: &App, project: &Project) -> Result<Vec<Link>> {
+pub async fn invitations(app: &App, project: &Project) -> Result<Vec<OneTimeLink>> {
     store::links::of_project(&mut *app.store.read().await?, &project.id, app.now()).await
 }
 
-pub async fn withdraw(app: &App, project: &Project, id: &str) -> Result<Link> {
+pub async fn withdraw(app: &App, project: &Project, id: &str) -> Result<OneTimeLink> {
     let missing = || Error::not_found("invitation", id);
     let id = LinkId::parse(id).ok_or_else(missing)?;
     let mut tx = app.store.begin_write().await?;
@@ -141,8 +142,8 @@ pub async fn withdraw(app: &App, project: &Project, id: &str) -> Result<Link> {
 }
 
 /// A link for a user who forgot the password. The old password works until the link is used.
-pub async fn password_link(app: &App, actor: &Actor, of: &User) -> Result<(Link, Secret)> {
-    let link = Link {
+pub async fn password_link(app: &App, actor: &Actor, of: &User) -> Result<(OneTimeLink, Secret)> {
+    let link = OneTimeLink {
         user: Some(of.id.clone()),
         email: Some(of.email.clone()),
         ..new(app, LinkKind::Password, PASSWORD_SECONDS, &actor.name)
@@ -181,7 +182,7 @@ pub async fn accept(
     app: &App,
     token: &str,
     answer: Accept<'_>,
-) -> Result<(User, Option<(Session, Secret)>)> {
+) -> Result<(User, Option<(UserSession, Secret)>)> {
     let link =
         store::links::by_hash(&mut *app.store.read().await?, &tokens::hash(token), app.now())
             .await?
@@ -230,7 +231,7 @@ pub async fn accept(
     Ok((user, session))
 }
 
-async fn check_new_password(app: &App, link: &Link, answer: &Accept<'_>) -> Result<()> {
+async fn check_new_password(app: &App, link: &OneTimeLink, answer: &Accept<'_>) -> Result<()> {
     let Some(id) = &link.user else {
         let email = link.email.as_deref().or(answer.email);
         return passwords::check_new(
@@ -247,7 +248,7 @@ async fn check_new_password(app: &App, link: &Link, answer: &Accept<'_>) -> Resu
 async fn newcomer(
     app: &App,
     tx: &mut Tx,
-    link: &Link,
+    link: &OneTimeLink,
     answer: &Accept<'_>,
     hash: &str,
 ) -> Result<User> {
@@ -258,11 +259,11 @@ async fn newcomer(
     // An invitation is valid for one e-mail address.
     let email = match &link.email {
         Some(email) => email.clone(),
-        None => user::email(answer.email.ok_or_else(|| needed("email"))?)?,
+        None => user::parse_email(answer.email.ok_or_else(|| needed("email"))?)?,
     };
     let user = User {
         id: UserId::new(),
-        name: user::name(answer.name.ok_or_else(|| needed("name"))?)?,
+        name: user::parse_name(answer.name.ok_or_else(|| needed("name"))?)?,
         email,
         administrator: link.kind == LinkKind::First,
         created_at: app.now(),
@@ -275,7 +276,7 @@ async fn newcomer(
     Ok(user)
 }
 
-async fn renewed(tx: &mut Tx, link: &Link, hash: &str) -> Result<User> {
+async fn renewed(tx: &mut Tx, link: &OneTimeLink, hash: &str) -> Result<User> {
     let id = link.user.as_ref().ok_or_else(used)?;
     let user = store::users::get(tx, id).await?;
     if user.disabled_at.is_some() {
@@ -287,7 +288,7 @@ async fn renewed(tx: &mut Tx, link: &Link, hash: &str) -> Result<User> {
 }
 
 /// The first administrator owns the first project. An invitation never takes rights away.
-pub(super) async fn join(app: &App, tx: &mut Tx, link: &Link, user: &User) -> Result<()> {
+pub(super) async fn join(app: &App, tx: &mut Tx, link: &OneTimeLink, user: &User) -> Result<()> {
     let (project, role) = match (link.kind, &link.project, link.role) {
         (LinkKind::First, ..) => {
             (store::projects::by_name(tx, projects::DEFAULT).await?.id, Role::Owner)

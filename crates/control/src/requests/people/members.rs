@@ -2,9 +2,9 @@
 
 use crate::{App, requests::people::sso_accounts};
 use mainstay_model::{
-    Error, ErrorCode, Kind, ProjectId, Result, Role, UserId,
+    Error, ErrorCode, ErrorKind, ProjectId, Result, Role, UserId,
     project::Project,
-    user::{User, key},
+    user::{User, lookup_key},
 };
 use mainstay_operations::Tx;
 use mainstay_store as store;
@@ -57,7 +57,7 @@ async fn keep_an_owner(tx: &mut Tx, project: &Project, leaving: &Member) -> Resu
         return Ok(());
     }
     let why = format!("{} must have an owner; make another member an owner first", project.name);
-    Err(Error::new(Kind::Conflict, ErrorCode::LastOwner, why))
+    Err(Error::new(ErrorKind::Conflict, ErrorCode::LastOwner, why))
 }
 
 pub async fn set_role(app: &App, project: &Project, named: &str, role: Role) -> Result<Member> {
@@ -103,6 +103,6 @@ pub(crate) async fn may_leave(tx: &mut Tx, user: &UserId) -> Result<()> {
 
 /// Whether `named` is the user's ID, name or e-mail address.
 pub(crate) fn is(user: &User, named: &str) -> bool {
-    let named = key(named);
-    user.id.as_str() == named || key(&user.name) == named || key(&user.email) == named
+    let named = lookup_key(named);
+    user.id.as_str() == named || lookup_key(&user.name) == named || lookup_key(&user.email) == named
 }

@@ -8,19 +8,19 @@ use argon2::{
 use mainstay_identity::passwords::refuse_common;
 use mainstay_model::{
     Error, ErrorCode, Result,
-    user::{self, PASSWORD_MAX},
+    user::{self, MAX_PASSWORD_CHARS},
 };
 use std::time::Duration;
 use tokio::sync::{OnceCell, Semaphore};
 
 static TURNS: Semaphore = Semaphore::const_new(2);
-const PATIENCE: Duration = Duration::from_secs(10);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A hash to check against if the user does not exist, so that it takes as long.
 static NO_USER: OnceCell<String> = OnceCell::const_new();
 
 /// Fails unless a user with this name and e-mail address may choose the password.
 pub async fn check_new(password: &str, name: &str, email: &str) -> Result<()> {
-    user::password(password)?;
+    user::check_password(password)?;
     let password = password.to_string();
     // These are not validated yet when a user is created.
     let about_user = [name, email].map(|text| text.chars().take(256).collect::<String>());
@@ -49,10 +49,10 @@ pub async fn hash(password: &str) -> Result<String> {
 /// `None` if the user does not exist: always `false`, after the same time. Texts that are too long
 /// are not hashed.
 pub async fn verify(password: &str, hash: Option<&str>) -> Result<bool> {
-    if password.chars().nth(PASSWORD_MAX).is_some() {
+    if password.chars().nth(MAX_PASSWORD_CHARS).is_some() {
         return Err(Error::invalid(
             "password",
-            format!("a password can have at most {PASSWORD_MAX} characters"),
+            format!("a password can have at most {MAX_PASSWORD_CHARS} characters"),
         ));
     }
     let hash = hash.filter(|hash| is_set(hash));
@@ -77,7 +77,7 @@ async fn in_turn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
             "too many sign-ins at the same time; try again in a moment",
         )
     };
-    let turn = tokio::time::timeout(PATIENCE, TURNS.acquire())
+    let turn = tokio::time::timeout(QUEUE_TIMEOUT, TURNS.acquire())
         .await
         .map_err(|_| busy())?
         .map_err(Error::internal)?;

@@ -3,7 +3,7 @@
 use crate::{
     Actor, App,
     requests::{restores::recovery_keys, storages},
-    state::restores::recovery_keys::RECOVERY,
+    services::restores::recovery_keys::RECOVERY,
 };
 use mainstay_model::{Error, Name, ProjectId, Result, Role, Secret, project::Project};
 use mainstay_store as store;
@@ -22,7 +22,7 @@ pub async fn create(app: &App, actor: &Actor, name: &str) -> Result<Project> {
     store::projects::insert(&mut tx, &project).await?;
     ensure_recovery_key(app, &mut tx, &project.id).await?;
     storages::put_local(app, &mut tx, &project).await?;
-    if let Some(person) = &actor.person {
+    if let Some(person) = &actor.signed_in {
         store::members::put(&mut tx, &project.id, person.user_id(), Role::Owner, app.now()).await?;
     }
     store::commit(tx).await?;

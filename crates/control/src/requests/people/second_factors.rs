@@ -6,9 +6,9 @@
 
 use crate::{
     App,
-    app::Person,
+    app::SignedInUser,
     requests::people::{passwords, users, wrong},
-    state::people::sso,
+    services::people::sso,
 };
 use mainstay_identity::{
     second_factor::{SecondFactor, Setup},
@@ -18,7 +18,7 @@ use mainstay_model::{Error, ErrorCode, Result, Secret, UserId, user::User};
 use mainstay_operations::Tx;
 use mainstay_store as store;
 
-pub use mainstay_identity::second_factor::Proof;
+pub use mainstay_identity::second_factor::CodeKind;
 
 const SECRET_KIND: &str = "second_factor";
 /// The key exists while every password needs a second factor.
@@ -72,7 +72,7 @@ pub(super) async fn admit(
     tx: &mut Tx,
     user: &UserId,
     code: Option<&str>,
-) -> Result<Result<Option<Proof>>> {
+) -> Result<Result<Option<CodeKind>>> {
     let mut factor = load(app, tx, user).await?;
     let required = is_required(tx).await?;
     let verdict = match (factor.is_enabled(), required, given(code)) {
@@ -126,7 +126,7 @@ pub async fn set_up(
 
 /// Ends the user's other sessions, which began without this second factor. Returns how many there
 /// were.
-pub async fn confirm(app: &App, person: &Person, code: &str) -> Result<u64> {
+pub async fn confirm(app: &App, person: &SignedInUser, code: &str) -> Result<u64> {
     let user = person.user_id();
     let mut tx = app.store.begin_write().await?;
     let mut factor = load(app, &mut tx, user).await?;
@@ -212,7 +212,7 @@ fn check_if_enabled(app: &App, factor: &mut SecondFactor, code: Option<&str>) ->
 }
 
 async fn enrolment(app: &App, user: &User, setup: Setup) -> Result<Enrolment> {
-    let host = app.description().await.map(|first| first.host_name).unwrap_or_default();
+    let host = app.first_host_description().await.map(|first| first.host_name).unwrap_or_default();
     let uri = totp::uri(&setup.secret, &host, &user.email)?;
     let qr_svg = totp::qr_svg(&uri)?;
     Ok(Enrolment { setup, uri, qr_svg })

@@ -2,17 +2,17 @@
 
 use crate::{
     Actor, App,
-    app::Person,
+    app::SignedInUser,
     requests::people::{
         passwords,
-        second_factors::{self, Proof},
+        second_factors::{self, CodeKind},
         tokens, wrong,
     },
-    state::people::sso,
+    services::people::sso,
 };
 use mainstay_model::{
-    Error, ErrorCode, Kind, Result, Role, Secret, SessionId, Time, UserId,
-    user::{Session, User},
+    Error, ErrorCode, ErrorKind, Result, Role, Secret, SessionId, Time, UserId,
+    user::{User, UserSession},
 };
 use mainstay_store as store;
 use std::net::IpAddr;
@@ -34,7 +34,7 @@ pub async fn sign_in(
     code: Option<&str>,
     from: IpAddr,
     agent: &str,
-) -> Result<((User, Session, Secret), Option<Proof>)> {
+) -> Result<((User, UserSession, Secret), Option<CodeKind>)> {
     sso::refuse_if_sso_required(app).await?;
     let found = store::users::named(&mut *app.store.read().await?, name).await?;
     let right = passwords::verify(password, found.as_ref().map(|(_, hash)| hash.as_str())).await?;
@@ -57,34 +57,34 @@ pub(crate) async fn begin(
     user: &UserId,
     from: IpAddr,
     agent: &str,
-) -> Result<(Session, Secret)> {
+) -> Result<(UserSession, Secret)> {
     let secret = tokens::draw(PREFIX);
     let now = app.now();
-    let session = Session {
+    let session = UserSession {
         id: SessionId::new(),
         user: user.clone(),
         created_at: now,
         last_seen_at: now,
         expires_at: now.plus_days(DAYS),
         from: from.to_string(),
-        agent: agent.chars().filter(|c| !c.is_control()).take(AGENT_MAX).collect(),
+        user_agent: agent.chars().filter(|c| !c.is_control()).take(AGENT_MAX).collect(),
     };
     store::sessions::insert(tx, &session, &tokens::hash(secret.reveal())).await?;
     let mut user = store::users::get(tx, user).await?;
-    user.note_signed_in(from);
+    user.record_sign_in(from);
     store::users::update(tx, &user).await?;
     Ok((session, secret))
 }
 
-pub(super) fn is_good(session: &Session, now: Time) -> bool {
+pub(super) fn is_good(session: &UserSession, now: Time) -> bool {
     now < session.expires_at && now < session.last_seen_at.plus_seconds(IDLE_SECONDS)
 }
 
 /// The user of the session with this secret. For the role in a project, see [`Actor::role_in`].
-pub async fn authenticate(app: &App, secret: &str, from: Option<IpAddr>) -> Result<Actor> {
+pub async fn authenticate(app: &App, secret: &str, client_ip: Option<IpAddr>) -> Result<Actor> {
     let ended = || {
         Error::new(
-            Kind::Unauthenticated,
+            ErrorKind::Unauthenticated,
             ErrorCode::SessionEnded,
             "the session has ended; sign in again",
         )
@@ -104,9 +104,9 @@ pub async fn authenticate(app: &App, secret: &str, from: Option<IpAddr>) -> Resu
         administrator: rights.administrator,
         project: None,
         role: Role::Viewer,
-        from,
-        person: Some(Box::new(Person { user, session, memberships })),
-        copies: None,
+        client_ip,
+        signed_in: Some(Box::new(SignedInUser { user, session, memberships })),
+        copy_scope: None,
     })
 }
 
@@ -131,7 +131,7 @@ pub async fn stays(
         return Ok(maker.is_none_or(|user| user.disabled_at.is_none())
             && sso::allows_token(&mut conn, row, app.now()).await?);
     }
-    let Some(person) = &actor.person else { return Ok(false) };
+    let Some(person) = &actor.signed_in else { return Ok(false) };
     let Some(session) = store::sessions::get(&mut conn, &person.session.id).await? else {
         return Ok(false);
     };
@@ -162,7 +162,7 @@ pub async fn touch(app: &App, session: &SessionId) -> Result<()> {
 }
 
 /// Active sessions, newest first.
-pub async fn sessions(app: &App, user: &UserId) -> Result<Vec<Session>> {
+pub async fn sessions(app: &App, user: &UserId) -> Result<Vec<UserSession>> {
     let all = store::sessions::of_user(&mut *app.store.read().await?, user).await?;
     Ok(all.into_iter().filter(|s| is_good(s, app.now())).collect())
 }
@@ -185,7 +185,7 @@ pub async fn end_others(app: &App, user: &UserId, kept: Option<&SessionId>) -> R
 }
 
 /// Deletes sessions that have ended.
-pub async fn forget(app: &App) -> Result<()> {
+pub async fn prune_sessions(app: &App) -> Result<()> {
     let now = app.now();
     let mut tx = app.store.begin_write().await?;
     store::sessions::forget_ended(&mut tx, now, now.plus_seconds(-IDLE_SECONDS)).await?;

@@ -1,6 +1,6 @@
 //! The linked accounts and their rights, for the lists of users and members.
 
-use crate::{App, state::people::sso};
+use crate::{App, services::people::sso};
 use mainstay_model::{
     Project, ProjectId, Result, Role, UserId,
     sso::{LinkedAccount, UserRights},

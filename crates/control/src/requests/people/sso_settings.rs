@@ -1,10 +1,10 @@
 //! The single sign-on settings: the identity provider, the mappings of its groups, and whether it
 //! is required.
 
-use crate::{App, app::confirmed, state::people::sso};
+use crate::{App, app::require_confirmation, services::people::sso};
 use mainstay_model::{
-    Error, ErrorCode, Kind, ProjectId, Result, Secret,
-    error::shown,
+    Error, ErrorCode, ErrorKind, ProjectId, Result, Secret,
+    error::sanitize,
     sso::{GroupMapping, SsoSettings},
 };
 use mainstay_operations::Tx;
@@ -150,7 +150,7 @@ async fn suspend_all(app: &App, tx: &mut Tx, why: &str) -> Result<()> {
 pub async fn remove(app: &App, typed: Option<&str>) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let settings = sso::settings(&mut tx).await?;
-    confirmed(typed, &settings.name)?;
+    require_confirmation(typed, &settings.name)?;
     suspend_all(app, &mut tx, "single sign-on was removed").await?;
     store::sso::delete_settings(&mut tx).await?;
     store::commit(tx).await
@@ -215,9 +215,9 @@ pub async fn unmap_group(app: &App, group: &str, project: Option<&ProjectId>) ->
         let target = if project.is_some() { "a role in this project" } else { "administrator" };
         let why = format!(
             "the group \"{}\" is not mapped to {target}; `mainstay sso show` lists the mappings",
-            shown(group)
+            sanitize(group)
         );
-        return Err(Error::new(Kind::NotFound, ErrorCode::NotFound, why));
+        return Err(Error::new(ErrorKind::NotFound, ErrorCode::NotFound, why));
     };
     settings.mappings.remove(at);
     store::sso::put_settings(&mut tx, &settings).await?;

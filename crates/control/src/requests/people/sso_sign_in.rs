@@ -5,20 +5,20 @@
 
 use crate::{
     App,
-    app::Person,
+    app::SignedInUser,
     requests::people::{
         links,
         passwords::{self, NO_PASSWORD},
         second_factors, sessions, tokens,
     },
-    state::people::sso,
+    services::people::sso,
 };
 use mainstay_identity::oidc::{self, Authorization, Identity};
 use mainstay_model::{
-    Error, ErrorCode, Kind, Result, Secret, SessionId, Time, UserId,
-    error::shown,
+    Error, ErrorCode, ErrorKind, Result, Secret, SessionId, Time, UserId,
+    error::sanitize,
     sso::{LinkedAccount, SsoSettings, check_return_address},
-    user::{self, Link, LinkKind, Session, User},
+    user::{self, LinkKind, OneTimeLink, User, UserSession},
 };
 use mainstay_operations::Tx;
 use mainstay_store as store;
@@ -64,7 +64,7 @@ pub struct Callback<'a> {
 #[derive(Debug)]
 pub struct SignedIn {
     pub user: User,
-    pub session: Session,
+    pub session: UserSession,
     pub secret: Secret,
     /// The page to open.
     pub next: String,
@@ -77,7 +77,7 @@ pub async fn join_purpose(app: &App, token: &Secret) -> Result<Purpose> {
 }
 
 /// The password is needed, so that an unattended browser is not enough to take over the account.
-pub async fn link_purpose(app: &App, person: &Person, password: &Secret) -> Result<Purpose> {
+pub async fn link_purpose(app: &App, person: &SignedInUser, password: &Secret) -> Result<Purpose> {
     refuse_if_linked(&mut *app.store.read().await?, &person.user).await?;
     let hash = store::users::password(&mut *app.store.read().await?, person.user_id()).await?;
     if !passwords::verify(password.reveal(), Some(&hash)).await? {
@@ -251,7 +251,8 @@ async fn refuse_if_linked(conn: &mut Tx, user: &User) -> Result<()> {
 /// may have claimed somebody else's.
 async fn create_user(app: &App, tx: &mut Tx, identity: &Identity) -> Result<User> {
     let id = UserId::new();
-    let verified = identity.verified_email.as_deref().and_then(|email| user::email(email).ok());
+    let verified =
+        identity.verified_email.as_deref().and_then(|email| user::parse_email(email).ok());
     let email = verified.unwrap_or_else(|| format!("{id}@sso.invalid"));
     if store::users::named(tx, &email).await?.is_some() {
         let why = format!(
@@ -285,7 +286,7 @@ async fn free_name(tx: &mut Tx, identity: &Identity) -> Result<String> {
         .take_while(|c| *c != '@')
         .take(56)
         .collect();
-    let base = user::name(&wanted).unwrap_or_else(|_| "user".into());
+    let base = user::parse_name(&wanted).unwrap_or_else(|_| "user".into());
     let mut name = base.clone();
     let mut number = 1;
     while store::users::named(tx, &name).await?.is_some() {
@@ -295,13 +296,13 @@ async fn free_name(tx: &mut Tx, identity: &Identity) -> Result<String> {
     Ok(name)
 }
 
-async fn invitation(app: &App, conn: &mut Tx, hash: &str) -> Result<Link> {
+async fn invitation(app: &App, conn: &mut Tx, hash: &str) -> Result<OneTimeLink> {
     let link = store::links::by_hash(conn, hash, app.now())
         .await?
         .filter(|link| link.kind == LinkKind::Invitation);
     link.ok_or_else(|| {
         Error::new(
-            Kind::NotFound,
+            ErrorKind::NotFound,
             ErrorCode::LinkUsed,
             "this invitation was already used or has expired; ask for a new one",
         )
@@ -310,7 +311,7 @@ async fn invitation(app: &App, conn: &mut Tx, hash: &str) -> Result<Link> {
 
 fn start_again(why: &str) -> Error {
     Error::new(
-        Kind::Unauthenticated,
+        ErrorKind::Unauthenticated,
         ErrorCode::SsoStateInvalid,
         format!("{why}; start again on the sign-in page"),
     )
@@ -318,8 +319,9 @@ fn start_again(why: &str) -> Error {
 
 /// Names some of the groups, so that an administrator sees how the provider spells them.
 fn no_role(identity: &Identity, settings: &SsoSettings) -> Error {
-    let name = shown(identity.name.as_ref().unwrap_or(&identity.subject));
-    let groups: Vec<String> = identity.groups.iter().take(10).map(|group| shown(group)).collect();
+    let name = sanitize(identity.name.as_ref().unwrap_or(&identity.subject));
+    let groups: Vec<String> =
+        identity.groups.iter().take(10).map(|group| sanitize(group)).collect();
     let why = if groups.is_empty() {
         format!("the identity provider names no groups in the claim \"{}\"", settings.groups_claim)
     } else {

@@ -1,8 +1,9 @@
 //! API tokens: shown once, kept as a hash.
 
-use crate::{Actor, App, state::people::sso};
+use crate::{Actor, App, services::people::sso};
 use mainstay_model::{
-    Error, ErrorCode, Name, ProjectId, Result, Secret, TokenId, UserId, copy::CopyScope, role::Role,
+    Error, ErrorCode, Name, ProjectId, Result, Secret, TokenId, UserId, cluster_copy::CopyScope,
+    role::Role,
 };
 use mainstay_store as store;
 use mainstay_store::tokens::TokenRow;
@@ -107,10 +108,10 @@ pub async fn ensure_administrator(app: &App, existing: Option<&str>) -> Result<O
 }
 
 /// Looked up by its hash, so that the time does not depend on how much of a token is right.
-pub async fn authenticate(app: &App, token: &str, from: Option<IpAddr>) -> Result<Actor> {
+pub async fn authenticate(app: &App, token: &str, client_ip: Option<IpAddr>) -> Result<Actor> {
     let refused = || {
         Error::new(
-            mainstay_model::Kind::Unauthenticated,
+            mainstay_model::ErrorKind::Unauthenticated,
             ErrorCode::Unauthenticated,
             "the token is unknown, revoked or expired",
         )
@@ -132,9 +133,9 @@ pub async fn authenticate(app: &App, token: &str, from: Option<IpAddr>) -> Resul
         administrator: row.is_administrator,
         project: row.project,
         role: if row.copies.is_some() { Role::Viewer } else { row.role },
-        from,
-        person: None,
-        copies: row.copies.map(Box::new),
+        client_ip,
+        signed_in: None,
+        copy_scope: row.copies.map(Box::new),
     })
 }
 

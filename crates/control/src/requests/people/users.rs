@@ -5,7 +5,7 @@ use crate::{
     requests::people::{members, passwords, wrong},
 };
 use mainstay_model::{
-    Error, ErrorCode, Kind, Result, SessionId, UserId,
+    Error, ErrorCode, ErrorKind, Result, SessionId, UserId,
     user::{self, User},
 };
 use mainstay_operations::Tx;
@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 
 /// What an administrator can change. `None` changes nothing.
 #[derive(Debug, Clone, Default)]
-pub struct Change {
+pub struct UserChange {
     pub administrator: Option<bool>,
     pub disabled: Option<bool>,
 }
@@ -50,7 +50,7 @@ async fn keep_an_administrator(tx: &mut Tx, leaving: &User) -> Result<()> {
         return Ok(());
     }
     Err(Error::new(
-        Kind::Conflict,
+        ErrorKind::Conflict,
         ErrorCode::LastAdmin,
         format!(
             "{} is the last administrator; make another user an administrator first",
@@ -59,7 +59,7 @@ async fn keep_an_administrator(tx: &mut Tx, leaving: &User) -> Result<()> {
     ))
 }
 
-pub async fn change(app: &App, id: &UserId, change: Change) -> Result<User> {
+pub async fn change(app: &App, id: &UserId, change: UserChange) -> Result<User> {
     let mut tx = app.store.begin_write().await?;
     let before = store::users::get(&mut tx, id).await?;
     let disabled_at = match change.disabled {
@@ -99,8 +99,12 @@ pub async fn delete(app: &App, id: &UserId) -> Result<()> {
 
 pub async fn set_profile(app: &App, id: &UserId, new: Profile) -> Result<User> {
     let before = store::users::get(&mut *app.store.read().await?, id).await?;
-    let email =
-        new.email.as_deref().map(user::email).transpose()?.unwrap_or_else(|| before.email.clone());
+    let email = new
+        .email
+        .as_deref()
+        .map(user::parse_email)
+        .transpose()?
+        .unwrap_or_else(|| before.email.clone());
     if email != before.email {
         let needed =
             || Error::invalid("password", "enter your password to change the e-mail address");
@@ -109,11 +113,16 @@ pub async fn set_profile(app: &App, id: &UserId, new: Profile) -> Result<User> {
     let mut tx = app.store.begin_write().await?;
     let now = store::users::get(&mut tx, id).await?;
     let after = User {
-        name: new.name.as_deref().map(user::name).transpose()?.unwrap_or_else(|| now.name.clone()),
+        name: new
+            .name
+            .as_deref()
+            .map(user::parse_name)
+            .transpose()?
+            .unwrap_or_else(|| now.name.clone()),
         email,
         preferences: new
             .preferences
-            .map(user::preferences)
+            .map(user::check_preferences)
             .transpose()?
             .unwrap_or_else(|| now.preferences.clone()),
         ..now

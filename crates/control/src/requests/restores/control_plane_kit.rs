@@ -3,12 +3,12 @@
 
 use crate::{
     Actor, App,
-    plan::storages::place,
+    plan::storages::location,
     requests::restores::{
         recovery_keys,
         recovery_kit::{self, Kit},
     },
-    state::{
+    services::{
         backups::{control_plane_key, self_backup},
         monitoring::alerts,
         people::projects,
@@ -48,7 +48,7 @@ pub async fn confirm_saved(app: &App, key: &Secret) -> Result<()> {
     .await?;
     store::commit(tx).await?;
     // A check that is under way may raise the alert again.
-    app.signals.something_ended.notify_one();
+    app.signals.backup_alerts_due.notify_one();
     Ok(())
 }
 
@@ -69,12 +69,12 @@ pub async fn delete_earlier_backups(app: &App) -> Result<()> {
         return Err(Error::conflict(ErrorCode::NoBackups, why));
     }
     for row in
-        self_backup::all_storages(app).await?.iter().filter(|row| place::as_of(row).is_none())
+        self_backup::all_storages(app).await?.iter().filter(|row| location::as_of(row).is_none())
     {
         let Some(repository) = self_backup::earlier_repository(app, row).await? else {
             return Ok(());
         };
-        if place::takes_backups(row)
+        if location::takes_backups(row)
             && self_backup::standing(app, row)
                 .await?
                 .last
@@ -91,7 +91,8 @@ pub async fn delete_earlier_backups(app: &App) -> Result<()> {
             .agent
             .perform(id.as_str(), app.now().micros(), &RemoveRepository { repository }, |_| {})
             .await;
-        if let Some(why) = deleted.map_err(|e| e.context(format!("storage {}", row.name)))?.stays {
+        if let Some(why) = deleted.map_err(|e| e.context(format!("storage {}", row.name)))?.refusal
+        {
             return Err(Error::conflict(
                 ErrorCode::Locked,
                 format!("storage {} refuses to delete them: {why}", row.name),

@@ -7,7 +7,7 @@ use crate::{
         backups::damage,
         restores::{delta, restore::RestorePlan},
     },
-    state::{clusters::topology::Topology, hosts::engines},
+    services::{clusters::topology::Topology, hosts::engines},
 };
 use mainstay_drivers::delta::DeltaMethod;
 use mainstay_model::{Error, ErrorCode, RestoreId, Result, backup::Backup};
@@ -45,14 +45,14 @@ impl Overwrite {
                 "a limited token can read this copy, and its files would be overwritten before they are masked",
             ));
         }
-        if damage::is_damaged(backup) || backup.may_have_sound_copy() && !self.skip_safety_backup {
+        if damage::is_damaged(backup) || backup.may_have_intact_copy() && !self.skip_safety_backup {
             return Err(refused(
                 "this backup may fail the checks of a restore, after the current files were overwritten",
             ));
         }
         let support = app
             .agent
-            .look(&CheckDelta { plan: topology.primary_plan()?, facts: backup.facts.clone() })
+            .call(&CheckDelta { plan: topology.primary_plan()?, facts: backup.metadata.clone() })
             .await?;
         let method = support
             .method
@@ -63,7 +63,7 @@ impl Overwrite {
                 cluster.name
             ));
         } else {
-            if !app.observed(&topology.primary()?.id).serves() {
+            if !app.observed(&topology.primary()?.id).is_serving() {
                 let why = format!(
                     "{} does not run, so no safety backup can be made; start it, {}",
                     cluster.name,
@@ -92,7 +92,7 @@ impl Overwrite {
         }
         plan.warnings.extend(delta::warnings(method == DeltaMethod::Compare));
         if !self.skip_safety_backup {
-            let days = app.options.previous_days;
+            let days = app.options.replaced_data_days;
             plan.notes
                 .push(format!("a safety backup will be made after writes have stopped; with it, you can undo the restore for {days} days"));
             let volatile =

@@ -14,7 +14,7 @@ mod survivors;
 
 use crate::App;
 use mainstay_model::{ClusterId, Error, ErrorCode, OperationId, Result, Time};
-use mainstay_operations::{Status, View};
+use mainstay_operations::{ExecutionStatus, OperationView};
 use std::time::Duration;
 
 #[derive(Debug, Clone, Default)]
@@ -31,7 +31,7 @@ pub struct Options {
 pub trait Watcher: Sync {
     fn note(&self, text: &str);
     /// It is called again and again while the operation runs, and once when it has ended.
-    fn progress(&self, operation: View);
+    fn progress(&self, operation: OperationView);
 }
 
 /// Waits for the operation. An error unless it succeeds.
@@ -45,7 +45,7 @@ async fn finish(app: &App, watcher: &dyn Watcher, operation: &OperationId) -> Re
     };
     watcher.progress(ended.clone());
     match ended.status {
-        Status::Succeeded => Ok(()),
+        ExecutionStatus::Succeeded => Ok(()),
         _ => Err(ended.error.unwrap_or_else(|| {
             Error::failed(ErrorCode::Cancelled, format!("operation {operation} was cancelled"))
         })),
@@ -54,8 +54,11 @@ async fn finish(app: &App, watcher: &dyn Watcher, operation: &OperationId) -> Re
 
 /// Waits for what Mainstay has started by itself, such as the start of a cluster's endpoint.
 async fn wait_until_free(app: &App, cluster: &ClusterId) -> Result<()> {
-    while let Some(holder) =
-        app.runner.holder(cluster.as_str()).await?.filter(|holder| holder.status != Status::Stuck)
+    while let Some(holder) = app
+        .runner
+        .lock_holder(cluster.as_str())
+        .await?
+        .filter(|holder| holder.status != ExecutionStatus::Stuck)
     {
         app.runner.wait(&holder.id).await?;
     }

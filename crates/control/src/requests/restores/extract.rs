@@ -12,16 +12,16 @@ use crate::{
         },
         submit::submit,
     },
-    state::{
+    services::{
         clusters::{running, topology},
         hosts::{self, engines},
     },
 };
-use mainstay_drivers::{extract::Part, storage::SNAPSHOT};
+use mainstay_drivers::{extract::ExtractSpec, storage::REFLINK_KIND};
 use mainstay_model::{
     Error, ErrorCode, NodeId, OperationId, ProjectId, Result, Time, cluster::Cluster,
 };
-use mainstay_rpc::verbs::CheckPart;
+use mainstay_rpc::verbs::CheckExtract;
 use mainstay_store as store;
 
 #[derive(Debug, Clone, Default)]
@@ -74,20 +74,20 @@ pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> R
     let target =
         requests::clusters::resolve(app, project, to).await.map_err(|e| e.with_field("to"))?;
     running(&target)?;
-    crate::state::nodes::shards::refuse(
+    crate::services::nodes::shards::refuse(
         &target,
         "single keys cannot be restored into it",
         "restore them into a cluster without shards",
     )?;
     let Source { backup, replay } = source::find(app, project, &request.source).await?;
-    crate::state::clusters::accepts_unmasked(&target, Some(&backup.cluster))?;
-    crate::state::clusters::accepts_backup_of(&target, &backup.cluster)?;
+    crate::services::clusters::accepts_unmasked(&target, Some(&backup.cluster))?;
+    crate::services::clusters::accepts_backup_of(&target, &backup.cluster)?;
     check_engine_for_rows(&backup, &target.engine, &target.version)?;
     supported(app, &backup.engine).await?;
     let copy =
         source::choose_copy(app, project, &backup, request.source.storage.as_deref()).await?;
     let host = hosts::of_primary(app, &target.id).await?;
-    if copy.kind != SNAPSHOT && !restores_in_part(app, &backup.engine).await? {
+    if copy.kind != REFLINK_KIND && !restores_in_part(app, &backup.engine).await? {
         refuse_without_space(
             app,
             host.as_ref(),
@@ -96,7 +96,7 @@ pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> R
         .await?;
     }
     let node = NodeId::new();
-    let part = Part {
+    let part = ExtractSpec {
         database: request.database.clone(),
         name: request.name.clone(),
         rename: request.rename.clone(),
@@ -104,14 +104,16 @@ pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> R
         stage: format!("mainstay_{node}"),
     };
     let primary = topology::load(app, &target.id).await?.primary_plan()?;
-    let mut facts = backup.facts.clone().unwrap_or_default();
+    let mut facts = backup.metadata.clone().unwrap_or_default();
     if replay.is_some() {
         // A table may have become a logged one between the backup and the point in time.
         facts.unlogged.clear();
     }
-    let check = CheckPart { target: primary, facts, part: part.clone() };
-    let rows = app.agent.look(&check).await?;
-    let tested = store::drills::last_passed(&mut *app.store.read().await?, &backup.cluster).await?;
+    let check = CheckExtract { target: primary, facts, part: part.clone() };
+    let rows = app.agent.call(&check).await?;
+    let tested =
+        store::restore_test_results::last_passed(&mut *app.store.read().await?, &backup.cluster)
+            .await?;
     let until = replay.map(|r| r.until);
     Ok(Extraction {
         recovery_point: until.unwrap_or(backup.data_as_of()),
@@ -142,7 +144,7 @@ pub async fn run(
 ) -> Result<(Cluster, OperationId)> {
     let Extraction { target, state, .. } = plan(app, project, request).await?;
     if request.replace {
-        app::confirmed(request.source.confirm.as_deref(), target.name.as_str())?;
+        app::require_confirmation(request.source.confirm.as_deref(), target.name.as_str())?;
     }
     let operation = submit::<extract::Extract>(app, by, &target, &state).await?;
     Ok((target, operation))

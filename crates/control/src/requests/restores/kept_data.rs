@@ -4,15 +4,15 @@
 use crate::{
     App,
     plan::restores::restore::RestorePlan,
-    state::{clusters::topology::Topology, hosts::engines, nodes::destroy},
+    services::{clusters::topology::Topology, hosts::engines, nodes::destroy},
 };
-use mainstay_model::{Result, cluster::Wanted};
+use mainstay_model::{Result, cluster::DesiredState};
 
 /// Adds what remains of the current data after a restore next to it.
 pub(super) async fn describe(app: &App, topology: &Topology, plan: &mut RestorePlan) -> Result<()> {
     let target = &topology.cluster;
     let primary = topology.primary()?;
-    if !target.has_own_failover() && app.observed(&primary.id).lacks_data() {
+    if !target.has_own_failover() && app.observed(&primary.id).needs_data() {
         plan.warnings.push(format!(
             "{} has no data, so no safety backup can be made, and the restore cannot be undone",
             primary.name
@@ -21,9 +21,9 @@ pub(super) async fn describe(app: &App, topology: &Topology, plan: &mut RestoreP
     }
     plan.notes.push(format!(
         "the current data will be kept for {} days; undo the restore to return to it",
-        app.options.previous_days
+        app.options.replaced_data_days
     ));
-    if target.wanted == Wanted::Stopped {
+    if target.desired_state == DesiredState::Stopped {
         plan.warnings.push(format!(
             "{} is stopped, so no safety backup can be made; the cluster runs after the restore",
             target.name
@@ -46,14 +46,14 @@ pub(super) async fn of_replicas(
     is_given_up: bool,
 ) -> Result<Vec<String>> {
     if topology.cluster.is_sharded()
-        || crate::state::nodes::multi_primary::vote(app, &topology.cluster).await?
+        || crate::services::nodes::multi_primary::vote(app, &topology.cluster).await?
     {
         return Ok(vec![]);
     }
     let fate = if is_given_up {
         "overwritten".into()
     } else {
-        format!("kept for {} days", app.options.previous_days)
+        format!("kept for {} days", app.options.replaced_data_days)
     };
     let mut warnings = vec![];
     for replica in topology.replicas() {

@@ -8,20 +8,20 @@ use crate::{
         source::{self, RestoreRequest, Source},
         space::refuse_without_space,
     },
-    state::clusters::topology,
+    services::clusters::topology,
 };
 use futures::StreamExt;
-pub use mainstay_drivers::partial::Subset;
-use mainstay_drivers::{engine::NodePlan, storage::SNAPSHOT};
+pub use mainstay_drivers::partial::RestoreSubset;
+use mainstay_drivers::{engine::NodePlan, storage::REFLINK_KIND};
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, Kind, OperationId, OptionalExtension, ProjectId, Result,
+    ClusterId, Error, ErrorCode, ErrorKind, OperationId, OptionalExtension, ProjectId, Result,
+    backup_contents::{BackupContents, ExportFormat},
     cluster::Cluster,
-    contents::{BackupContents, ExportFormat},
 };
-use mainstay_operations::{Lock, Operation};
+use mainstay_operations::{LockMode, Operation};
 use mainstay_rpc::{
-    Chunks,
-    verbs::{ExportPart, ListContents, QueryOpened},
+    ChunkStream,
+    verbs::{ExportTable, ListContents, QueryStagedData},
 };
 use mainstay_store as store;
 use std::time::Duration;
@@ -37,7 +37,7 @@ pub async fn open(
     by: &Actor,
     project: &ProjectId,
     request: &RestoreRequest,
-    subset: Option<Subset>,
+    subset: Option<RestoreSubset>,
     seconds: u64,
 ) -> Result<(Cluster, OperationId)> {
     let Source { backup, replay } = source::find(app, project, request).await?;
@@ -57,7 +57,7 @@ pub async fn open(
         .ok_or_else(missing)?;
     let copy = source::choose_copy(app, project, &backup, request.storage.as_deref()).await?;
     let is_partial = subset.is_some() && restores_in_part(app, &backup.engine).await?;
-    if copy.kind != SNAPSHOT && !is_partial {
+    if copy.kind != REFLINK_KIND && !is_partial {
         refuse_without_space(
             app,
             None,
@@ -79,14 +79,14 @@ pub async fn open(
     let submit = submit::submission::<open_backup::OpenBackup>(
         &state,
         Some(submit::subject(&cluster)),
-        Lock::None,
+        LockMode::None,
         &by.name,
     )?;
     Ok((cluster, app.runner.submit(submit).await?))
 }
 
 /// An opened backup, in one of its databases.
-pub struct Opened {
+pub struct OpenedDatabase {
     operation: OperationId,
     plan: NodePlan,
     label: String,
@@ -97,7 +97,7 @@ pub async fn opened(
     project: &ProjectId,
     id: &str,
     database: Option<&str>,
-) -> Result<Opened> {
+) -> Result<OpenedDatabase> {
     let missing = || Error::not_found("opened backup", id);
     let operation = OperationId::parse(id).ok_or_else(missing)?;
     let view = app.runner.get(&operation).await?;
@@ -113,17 +113,17 @@ pub async fn opened(
     if let Some(database) = database {
         plan.accounts.user.database = Some(database.into());
     }
-    Ok(Opened { operation, plan, label })
+    Ok(OpenedDatabase { operation, plan, label })
 }
 
-impl Opened {
+impl OpenedDatabase {
     /// Waits for the instance, which only begins to start with the step `open`.
     pub async fn contents(self, app: &App) -> Result<BackupContents> {
         let list = ListContents { plan: self.plan, label: self.label };
         let until = Instant::now() + STARTS_WITHIN;
         loop {
-            let error = match app.agent.look(&list).await {
-                Err(e) if e.code == ErrorCode::NotOpen || e.kind == Kind::Unavailable => e,
+            let error = match app.agent.call(&list).await {
+                Err(e) if e.code == ErrorCode::NotOpen || e.kind == ErrorKind::Unavailable => e,
                 answer => return answer,
             };
             let view = app.runner.get(&self.operation).await?;
@@ -139,14 +139,19 @@ impl Opened {
 
     /// The result of a query that only reads: rows are lines, and a tab separates columns.
     pub async fn query(self, app: &App, query: String) -> Result<String> {
-        app.agent.look(&QueryOpened { plan: self.plan, label: self.label, query }).await
+        app.agent.call(&QueryStagedData { plan: self.plan, label: self.label, query }).await
     }
 
     /// Returns when the first part is there, so that a wrong name is an error and no file.
-    pub async fn export(self, app: &App, name: String, format: ExportFormat) -> Result<Chunks> {
+    pub async fn export(
+        self,
+        app: &App,
+        name: String,
+        format: ExportFormat,
+    ) -> Result<ChunkStream> {
         let mut chunks = app
             .agent
-            .chunks(&ExportPart { plan: self.plan, label: self.label, name, format })
+            .chunks(&ExportTable { plan: self.plan, label: self.label, name, format })
             .await?;
         let first = chunks.next().await.transpose()?;
         Ok(Box::pin(futures::stream::iter(first.map(Ok)).chain(chunks)))

@@ -20,7 +20,7 @@ use crate::{
             space,
         },
     },
-    state::{
+    services::{
         self,
         clusters::{
             preconditions,
@@ -30,22 +30,22 @@ use crate::{
         monitoring::probe,
     },
 };
-use mainstay_drivers::{storage::SNAPSHOT, upgrade::order};
+use mainstay_drivers::{storage::REFLINK_KIND, upgrade::compare_versions};
 use mainstay_model::{
     ClusterName, Error, ErrorCode, OptionalExtension, ProjectId, Result, Time,
-    backup::{Backup, Copy},
-    build::plain,
-    cluster::{Cluster, Mode, Release, Wanted},
+    backup::{Backup, StoredCopy},
+    build::plain_version,
+    cluster::{Cluster, ClusterMode, DesiredState, VersionConfig},
     node::Node,
 };
 use mainstay_operations::Operation;
-use mainstay_rpc::verbs::{AccountNames, CheckTarget, NameAccounts, PlanUpgrade};
+use mainstay_rpc::verbs::{AccountNames, CheckRestoreTarget, NameAccounts, PlanUpgrade};
 use mainstay_store as store;
 use std::collections::BTreeMap;
 
 /// A plan and the hash that confirms it.
 #[derive(Debug, Clone)]
-pub struct Planned {
+pub struct PlannedRestore {
     pub plan: RestorePlan,
     pub hash: String,
     pub(crate) backup: Backup,
@@ -57,7 +57,7 @@ pub struct Planned {
     pub(crate) origin: Option<Cluster>,
     pub(super) accept_differences: bool,
     /// The version that the target gets together with the data.
-    pub(super) upgrade: Option<Release>,
+    pub(super) upgrade: Option<VersionConfig>,
     /// Of a new cluster.
     pub(super) shards: Option<u32>,
     /// The node with which a new copy shares its blocks. The agent checks the space for the rest.
@@ -66,7 +66,11 @@ pub struct Planned {
     pub(super) overwrite: Option<Overwrite>,
 }
 
-pub async fn plan(app: &App, project: &ProjectId, request: &RestoreRequest) -> Result<Planned> {
+pub async fn plan(
+    app: &App,
+    project: &ProjectId,
+    request: &RestoreRequest,
+) -> Result<PlannedRestore> {
     let neither_nor_both =
         || Error::invalid("to", "choose either an existing cluster (to) or a new one (new)");
     if request.to.is_some() == request.new.is_some() {
@@ -97,7 +101,7 @@ pub async fn plan(app: &App, project: &ProjectId, request: &RestoreRequest) -> R
     }?;
     planned.plan.warnings.extend(source::time_warning(app, &planned.backup.engine, request).await);
     if request.undoes.is_none() && !request.is_copy {
-        let inventory = state::backups::offsite::inventory(
+        let inventory = services::backups::offsite::inventory(
             &mut *app.store.read().await?,
             &planned.backup.cluster,
         )
@@ -118,7 +122,7 @@ pub async fn plan(app: &App, project: &ProjectId, request: &RestoreRequest) -> R
         planned.plan.warnings.push("counts that differ from those of the backup are accepted and listed; other checks must pass".into());
     }
     // Data restored from a snapshot on this host shares its disk blocks.
-    if planned.copy_kind != SNAPSHOT && !request.delta && planned.shares_with.is_none() {
+    if planned.copy_kind != REFLINK_KIND && !request.delta && planned.shares_with.is_none() {
         space::check(app, planned.target.as_ref(), &mut planned.plan, request.is_copy).await?;
     }
     Ok(planned)
@@ -126,14 +130,14 @@ pub async fn plan(app: &App, project: &ProjectId, request: &RestoreRequest) -> R
 
 fn base(
     source: &Source,
-    copy: &Copy,
+    copy: &StoredCopy,
     target: &str,
     action: Action,
     steps: &[mainstay_operations::Step],
 ) -> RestorePlan {
     let backup = &source.backup;
     let replay = source.replay.as_ref();
-    let suspicious = backup.proof == mainstay_model::backup::Proof::Suspicious;
+    let suspicious = backup.verification == mainstay_model::backup::Verification::Suspicious;
     RestorePlan {
         backup: backup.id.clone(),
         storage: copy.storage.clone(),
@@ -151,14 +155,18 @@ fn base(
             .map(|s| s.title.to_string())
             .collect(),
         recovery_point: replay.map_or(backup.data_as_of(), |r| r.until),
-        position: backup.facts.as_ref().and_then(|f| f.stop.clone()).filter(|_| replay.is_none()),
+        position: backup
+            .metadata
+            .as_ref()
+            .and_then(|f| f.stop.clone())
+            .filter(|_| replay.is_none()),
         until: replay.map(|r| r.until),
         window: replay.and_then(|r| r.view.window()),
         gaps: replay.map(|r| r.view.gaps()).unwrap_or_default(),
         log_parts: replay.map(|r| r.parts.clone()).unwrap_or_default(),
         space_needed_bytes: backup.data_bytes.unwrap_or(0) + replay.map_or(0, |r| r.bytes),
         notes: vec![],
-        warnings: match backup.facts.as_ref().and_then(damage::damaged) {
+        warnings: match backup.metadata.as_ref().and_then(damage::damaged) {
             Some(damage) => vec![format!(
                 "this backup will fail the checks of a restore: {damage}; choose an older one"
             )],
@@ -174,15 +182,15 @@ async fn plan_into(
     app: &App,
     project: &ProjectId,
     source: Source,
-    copy: Copy,
+    copy: StoredCopy,
     to: &str,
     request: &RestoreRequest,
-) -> Result<Planned> {
+) -> Result<PlannedRestore> {
     let backup = &source.backup;
     let target = requests::clusters::resolve(app, project, to).await?;
-    state::clusters::alive(&target)?;
-    state::clusters::managed(&target)?;
-    state::clusters::accepts_backup_of(&target, &backup.cluster)?;
+    services::clusters::alive(&target)?;
+    services::clusters::managed(&target)?;
+    services::clusters::accepts_backup_of(&target, &backup.cluster)?;
     let topology = topology::load(app, &target.id).await?;
     preconditions::require_hosts(app, topology.primary_first()).await?;
     let upgrade =
@@ -214,12 +222,12 @@ async fn plan_into(
     if topology.replicas().next().is_some() {
         plan.notes.push("the replicas will be rebuilt from the restored primary".into());
     }
-    let is_stopped = target.wanted == Wanted::Stopped;
+    let is_stopped = target.desired_state == DesiredState::Stopped;
     let overwrite = request.delta.then(|| Overwrite {
         skip_safety_backup: request.skip_safety_backup,
         undoes: request.undoes.clone(),
     });
-    probe::look(app, &topology).await?;
+    probe::probe_cluster(app, &topology).await?;
     match &overwrite {
         Some(overwrite) => overwrite.complete(app, &topology, backup, &mut plan).await?,
         None => kept_data::describe(app, &topology, &mut plan).await?,
@@ -228,7 +236,7 @@ async fn plan_into(
     let accounts =
         store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &target.id).await?;
     let returning =
-        state::restores::db_users::returning(app, backup, plan.until, &accounts).await?;
+        services::restores::db_users::returning(app, backup, plan.until, &accounts).await?;
     plan.warnings
         .extend(crate::plan::restores::db_users::returning(target.name.as_str(), &returning));
     let names = AccountNames { user: accounts.user.user, database: accounts.user.database };
@@ -254,7 +262,7 @@ async fn plan_into(
     let backup = source.backup;
     let target = Some(target);
     let copy_kind = copy.kind;
-    Ok(Planned {
+    Ok(PlannedRestore {
         hash,
         plan,
         until,
@@ -272,8 +280,8 @@ async fn plan_into(
 
 /// What the target loses besides its newer writes.
 async fn lost_with_data(app: &App, source: &Source, target: &Cluster) -> Result<Vec<String>> {
-    let slots = state::clusters::slots::lost_with_data(app, &target.id).await?;
-    let contents = source.backup.facts.as_ref().and_then(|facts| facts.contents.as_ref());
+    let slots = services::clusters::slots::lost_with_data(app, &target.id).await?;
+    let contents = source.backup.metadata.as_ref().and_then(|facts| facts.contents.as_ref());
     let others = contents.map(|contents| format!("only what the backup has remains: {contents}"));
     Ok([source.emptied(), slots, others].into_iter().flatten().collect())
 }
@@ -283,9 +291,9 @@ async fn refuse_unreadable(app: &App, backup: &Backup, target: &Cluster) -> Resu
     match engines::facts(app, &target.engine).await? {
         Some(facts) if facts.reads_backups_of.contains(&backup.engine) => Ok(()),
         Some(facts)
-            if facts.pinned
+            if facts.needs_exact_version
                 && backup.engine == target.engine
-                && plain(&backup.engine_version) != plain(&target.version) =>
+                && plain_version(&backup.engine_version) != plain_version(&target.version) =>
         {
             let made = &backup.engine_version;
             let has = &target.version;
@@ -310,7 +318,7 @@ async fn refuse_lost_extensions(
     app: &App,
     backup: &Backup,
     target: &Cluster,
-    upgrade: Option<&Release>,
+    upgrade: Option<&VersionConfig>,
 ) -> Result<()> {
     let version = upgrade.map_or(&target.version, |to| &to.version);
     let lost =
@@ -334,7 +342,7 @@ pub(crate) async fn plan_ahead(
     app: &App,
     backup: Backup,
     request: &RestoreRequest,
-) -> Result<Planned> {
+) -> Result<PlannedRestore> {
     engines::refuse_attached(app, &backup).await?;
     let project = backup.project.clone();
     let copy =
@@ -358,33 +366,37 @@ pub(crate) async fn plan_ahead(
 
 /// The version and the settings that the cluster needs for the data of a backup, if it has an older
 /// major version.
-async fn newer_release(app: &App, topology: &Topology, backup: &Backup) -> Result<Option<Release>> {
+async fn newer_release(
+    app: &App,
+    topology: &Topology,
+    backup: &Backup,
+) -> Result<Option<VersionConfig>> {
     let cluster = &topology.cluster;
     let made = &backup.engine_version;
-    if backup.engine != cluster.engine || order(made, &cluster.version).is_le() {
+    if backup.engine != cluster.engine || compare_versions(made, &cluster.version).is_le() {
         return Ok(None);
     }
     let (_, version) =
-        engines::choose_for_data(app, &backup.engine, made, Mode::Single, false).await?;
+        engines::choose_for_data(app, &backup.engine, made, ClusterMode::Single, false).await?;
     if version == cluster.version {
         return Ok(None);
     }
-    state::hosts::builds::require(app, &version, &[topology.primary()?.host.clone()]).await?;
+    services::hosts::builds::require(app, &version, &[topology.primary()?.host.clone()]).await?;
     let found = app
         .agent
-        .look(&PlanUpgrade { plan: topology.primary_plan()?, version: Some(version) })
+        .call(&PlanUpgrade { plan: topology.primary_plan()?, version: Some(version) })
         .await?;
-    Ok(Some(Release { version: found.version, settings: found.settings }))
+    Ok(Some(VersionConfig { version: found.version, settings: found.settings }))
 }
 
 async fn plan_new(
     app: &App,
     project: &ProjectId,
     source: Source,
-    copy: Copy,
+    copy: StoredCopy,
     new: &str,
     request: &RestoreRequest,
-) -> Result<Planned> {
+) -> Result<PlannedRestore> {
     let name = ClusterName::parse(new).map_err(|e| e.with_field("new"))?;
     if store::clusters::by_name(&mut *app.store.read().await?, project, name.as_str()).await.is_ok()
     {
@@ -398,11 +410,11 @@ async fn plan_new(
     }
     let shards = request
         .shards
-        .or(source.backup.facts.as_ref().map(|facts| facts.shards.len() as u32))
+        .or(source.backup.metadata.as_ref().map(|facts| facts.shards.len() as u32))
         .filter(|shards| *shards > 0);
-    shards.map_or(Ok(()), |shards| state::clusters::check_shards(app, shards))?;
-    let mode = if shards.is_some() { Mode::Sharded } else { Mode::Single };
-    if let Some(facts) = source.backup.facts.as_ref().filter(|_| !request.use_installed) {
+    shards.map_or(Ok(()), |shards| services::clusters::check_shards(app, shards))?;
+    let mode = if shards.is_some() { ClusterMode::Sharded } else { ClusterMode::Single };
+    if let Some(facts) = source.backup.metadata.as_ref().filter(|_| !request.use_installed) {
         hosts::found_builds::learn_from_backup(app, facts).await?;
     }
     let (_, version) = engines::choose_for_data(
@@ -422,13 +434,13 @@ async fn plan_new(
         .await
         .optional()?;
     restore::add_heritage(&mut plan, source.backup.cluster_name.as_str(), origin.as_ref());
-    if source.backup.facts.as_ref().is_some_and(|facts| !facts.users.is_empty()) {
+    if source.backup.metadata.as_ref().is_some_and(|facts| !facts.users.is_empty()) {
         plan.notes
             .push("the database users get new passwords, and deleted ones are disabled".into());
     }
     let names = app
         .agent
-        .look(&NameAccounts { engine: source.backup.engine.clone(), cluster: name })
+        .call(&NameAccounts { engine: source.backup.engine.clone(), cluster: name })
         .await?;
     let settings = origin.as_ref().map(|c| c.settings.clone()).unwrap_or_default();
     plan.warnings
@@ -437,12 +449,12 @@ async fn plan_new(
         plan.notes.push(format!(
             "{} gets {}, each with one node",
             plan.target,
-            mainstay_model::text::count(shards, "shard")
+            mainstay_model::text::pluralize(shards, "shard")
         ));
         plan.warnings.extend(crate::plan::nodes::shards::warnings(shards as usize, 0));
     }
     let shares_with = if request.is_copy {
-        state::restores::copy_basis::for_new_copy(app, &source.backup).await?
+        services::restores::copy_basis::for_new_copy(app, &source.backup).await?
     } else {
         None
     };
@@ -453,7 +465,7 @@ async fn plan_new(
     let hash = plan
         .hash(&(basis.unwrap_or_default() + &shards.map(|n| format!("/{n}")).unwrap_or_default()));
     let until = source.replay.map(|r| r.until);
-    Ok(Planned {
+    Ok(PlannedRestore {
         hash,
         plan,
         until,
@@ -478,15 +490,16 @@ async fn engine_warnings(
     settings: &BTreeMap<String, String>,
     shards: u32,
 ) -> Result<Vec<String>> {
-    let Some(mut facts) = backup.facts.clone() else { return Ok(vec![]) };
+    let Some(mut facts) = backup.metadata.clone() else { return Ok(vec![]) };
     facts.memory_bytes = facts.memory_bytes.map(|bytes| bytes / u64::from(shards));
-    app.agent.look(&CheckTarget { names, settings: settings.clone(), facts }).await
+    app.agent.call(&CheckRestoreTarget { names, settings: settings.clone(), facts }).await
 }
 
 /// An error if rows of the backup cannot be copied to the server. The backup runs with its own
 /// version, and a newer server reads what an older one writes.
 pub(super) fn check_engine_for_rows(backup: &Backup, engine: &str, version: &str) -> Result<()> {
-    let is_older = backup.engine == engine && order(&backup.engine_version, version).is_lt();
+    let is_older =
+        backup.engine == engine && compare_versions(&backup.engine_version, version).is_lt();
     if is_older { Ok(()) } else { check_engine(backup, engine, version) }
 }
 
@@ -513,8 +526,9 @@ fn check_engine(backup: &Backup, engine: &str, version: &str) -> Result<()> {
 
 /// Whether both have the same major version.
 fn compatible(made_by: &str, read_by: &str) -> bool {
-    let parts =
-        |v: &str| -> Vec<u32> { plain(v).split('.').map_while(|p| p.parse().ok()).collect() };
+    let parts = |v: &str| -> Vec<u32> {
+        plain_version(v).split('.').map_while(|p| p.parse().ok()).collect()
+    };
     let made = parts(made_by);
     let read = parts(read_by);
     !made.is_empty() && made.first() == read.first()

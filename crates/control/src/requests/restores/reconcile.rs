@@ -9,25 +9,25 @@
 //! storage is complete, as a snapshot is published only after it was verified.
 
 pub mod adopt;
-pub mod found;
-mod logs;
+pub mod findings;
+mod wal_parts;
 
 pub use adopt::Believe;
 
 use crate::{
     ops::backups::back_up,
-    plan::storages::place,
+    plan::storages::location,
     requests::{
         people::tokens,
-        restores::reconcile::found::{Gaps, Lying, Seen, Settled},
+        restores::reconcile::findings::{Gaps, Lying, ReconcileReport, Seen},
     },
-    state::{journal::StoreDatabase, storages},
+    services::{journal::StoreDatabase, storages},
 };
-use mainstay_drivers::storage::{Place, STORAGE_EMPTY, StorageSpec, Storages};
+use mainstay_drivers::storage::{STORAGE_EMPTY, StorageLocation, StorageSpec, Storages};
 use mainstay_model::{
     Error, ErrorCode, Name, Result, Secret, StorageId, Time,
-    backup::{Backup, BackupStatus, Copy},
-    cluster::{Cluster, ClusterStatus, Wanted},
+    backup::{Backup, BackupStatus, StoredCopy},
+    cluster::{Cluster, ClusterStatus, DesiredState},
     restore::RestoreStatus,
 };
 use mainstay_operations::{Journal, Tx};
@@ -46,7 +46,7 @@ const WHY: &str = "interrupted by a recovery of Mainstay's own database";
 pub struct Origin<'a> {
     /// The storage that it was in, by its ID at the time of the backup.
     pub storage: Option<StorageId>,
-    pub place: &'a Place,
+    pub place: &'a StorageLocation,
     /// What logged in there. The credentials in the backup may have expired or been replaced since.
     pub secret: Option<&'a Secret>,
     /// The directory of the storage `local` in the new data directory.
@@ -60,7 +60,7 @@ pub async fn settle(
     origin: &Origin<'_>,
     believe: Believe,
     now: Time,
-) -> Result<Settled> {
+) -> Result<ReconcileReport> {
     let journal = Journal::open(Arc::new(StoreDatabase(opened.clone()))).await?;
     let why = Error::failed(
         ErrorCode::Recovered,
@@ -68,9 +68,9 @@ pub async fn settle(
             "{WHY}, and it will not continue; check the current state and start it again if needed"
         ),
     );
-    let mut settled = Settled {
-        interrupted_operations: journal.interrupt_all(&why, now).await?,
-        ..Settled::default()
+    let mut settled = ReconcileReport {
+        interrupted_operations: journal.fail_unfinished(&why, now).await?,
+        ..ReconcileReport::default()
     };
     let mut tx = opened.begin_write().await?;
     settled.to_old_folders = move_storages(opened, &mut tx, origin).await?;
@@ -89,7 +89,7 @@ pub async fn settle(
         .collect();
     // This host's member of etcd has lost its data, and primaries may have changed since the copy
     // was made.
-    crate::state::nodes::leaders::change_in(&mut tx, |stored| {
+    crate::services::nodes::leaders::change_in(&mut tx, |stored| {
         stored.is_rebuilding |= stored.coordination.has_etcd()
     })
     .await?;
@@ -98,7 +98,7 @@ pub async fn settle(
     let rows = store::storages::all(&mut *opened.read().await?).await?;
     let seen = look_for_copies(opened, storages, &rows, origin.local, &mut settled).await?;
     adopt::all(opened, storages, &seen, believe, now, &mut settled).await?;
-    logs::all(opened, storages, &seen, &mut settled).await?;
+    wal_parts::all(opened, storages, &seen, &mut settled).await?;
     settled.clusters.sort();
     settled.gaps.save(opened).await.map(|()| settled)
 }
@@ -111,8 +111,10 @@ pub async fn search_again(
     believe: Believe,
     now: Time,
 ) -> Result<()> {
-    let mut settled =
-        Settled { gaps: Gaps::load(&mut *opened.read().await?).await?, ..Settled::default() };
+    let mut settled = ReconcileReport {
+        gaps: Gaps::load(&mut *opened.read().await?).await?,
+        ..ReconcileReport::default()
+    };
     let unread = std::mem::take(&mut settled.gaps.unread);
     let mut rows = store::storages::all(&mut *opened.read().await?).await?;
     rows.retain(|row| unread.iter().any(|unread| unread.storage == row.id));
@@ -121,7 +123,7 @@ pub async fn search_again(
     }
     let seen = look_for_copies(opened, storages, &rows, local, &mut settled).await?;
     adopt::all(opened, storages, &seen, believe, now, &mut settled).await?;
-    logs::all(opened, storages, &seen, &mut settled).await?;
+    wal_parts::all(opened, storages, &seen, &mut settled).await?;
     settled.gaps.save(opened).await
 }
 
@@ -135,10 +137,11 @@ async fn move_storages(opened: &Store, tx: &mut Tx, origin: &Origin<'_>) -> Resu
         .find(|row| origin.storage.as_ref() == Some(&row.id));
     for project in store::projects::list(tx).await? {
         for row in store::storages::list(tx, &project.id).await? {
-            let old: Place = serde_json::from_value(row.place.clone()).map_err(Error::internal)?;
+            let old: StorageLocation =
+                serde_json::from_value(row.place.clone()).map_err(Error::internal)?;
             // The editions of a bucket need the new login too.
             let is_edition = |named: &StorageRow| {
-                matches!(old, Place::S3(_))
+                matches!(old, StorageLocation::S3(_))
                     && named.project == row.project
                     && named.place == row.place
             };
@@ -149,7 +152,7 @@ async fn move_storages(opened: &Store, tx: &mut Tx, origin: &Origin<'_>) -> Resu
                     .await?;
             }
             let place = if is_origin { origin.place.clone() } else { old };
-            let here = matches!(&place, Place::Local { path } if path == origin.local);
+            let here = matches!(&place, StorageLocation::Local { path } if path == origin.local);
             let name = if row.name.as_str() == storages::DEFAULT && !here {
                 unused(tx, &row).await?
             } else {
@@ -232,8 +235,8 @@ async fn end_restores(tx: &mut Tx, now: Time) -> Result<()> {
 async fn release(tx: &mut Tx, mut cluster: Cluster) -> Result<()> {
     let unfinished =
         matches!(cluster.phase, Some(ClusterStatus::Creating | ClusterStatus::Deleting));
-    if cluster.wanted == Wanted::Deleted {
-        cluster.wanted = Wanted::Running;
+    if cluster.desired_state == DesiredState::Deleted {
+        cluster.desired_state = DesiredState::Running;
     }
     // Otherwise a restart that fails much later would return to the version before that update.
     cluster.setup.rolling_update = None;
@@ -255,16 +258,17 @@ async fn look_for_copies(
     storages: &dyn Storages,
     rows: &[StorageRow],
     local: &Path,
-    settled: &mut Settled,
+    settled: &mut ReconcileReport,
 ) -> Result<Seen> {
     let mut seen = Seen::new();
     let mut emptied = HashSet::new();
     let projects = store::projects::list(&mut *opened.read().await?).await?;
     for row in rows {
         let spec = storages::spec(opened, row).await?;
-        match content(storages, &spec, place::is_offsite(row)).await {
+        match content(storages, &spec, location::is_offsite(row)).await {
             Ok(found) => {
-                if found.is_empty() && matches!(&spec.place, Place::Local { path } if path == local)
+                if found.is_empty()
+                    && matches!(&spec.place, StorageLocation::Local { path } if path == local)
                 {
                     emptied.insert(row.id.clone());
                 }
@@ -316,9 +320,10 @@ async fn lost(
     seen: &Seen,
     emptied: &HashSet<StorageId>,
 ) -> Result<u64> {
-    let at = (found::path(tx, &backup.project, &backup.cluster).await?, backup.cluster.clone());
-    let is_lost =
-        |c: &Copy| c.is_good() && seen.get(&c.storage).is_some_and(|lying| !lying.contains(&at));
+    let at = (findings::path(tx, &backup.project, &backup.cluster).await?, backup.cluster.clone());
+    let is_lost = |c: &StoredCopy| {
+        c.is_good() && seen.get(&c.storage).is_some_and(|lying| !lying.contains(&at))
+    };
     let mut count = 0;
     for copy in backup.copies.iter_mut().filter(|c| is_lost(c)) {
         let why = "not found when Mainstay's own database was recovered; if the storage is available again, run `backup verify`";

@@ -11,11 +11,11 @@ use crate::{
         backups::suspicious,
         storages::{
             deletions::{self, Incident},
-            place,
+            location,
         },
     },
     requests::{self, backups::schedules, restores, storages::NewStorage},
-    state::{
+    services::{
         self, clusters,
         hosts::engines,
         people::projects,
@@ -23,38 +23,39 @@ use crate::{
     },
 };
 use mainstay_drivers::storage::{
-    FoundRepository, Holds, Place, StorageSpec, not_opened, refuse_unread_successor,
+    DiscoveredRepository, RepositoryContent, StorageLocation, StorageSpec, check_later_editions,
+    describe_unopened,
 };
 use mainstay_model::{
     BackupId, ClusterName, Error, ErrorCode, OperationId, OptionalExtension, ProjectId, Result,
     Secret, StorageId, Time,
-    cluster::{Cluster, Mode},
+    cluster::{Cluster, ClusterMode},
     control_plane_key,
-    error::shown,
+    error::sanitize,
     restore::Restore,
 };
-use mainstay_operations::{Filter, Lock, Operation, Status};
+use mainstay_operations::{ExecutionStatus, LockMode, Operation, OperationFilter};
 use mainstay_rpc::verbs::{DiscoverStorage, FindDeletions};
 use mainstay_store as store;
 use mainstay_store::{Paging, restores::RestoreFilter, storages::StorageRow};
 
 /// The place to recover from.
 #[derive(Debug, Clone)]
-pub enum From {
+pub enum RecoverySource {
     /// A storage of the project.
     Storage(Box<StorageRow>),
     /// A place that is not a storage yet. It becomes one when something is recovered from it.
     Place(Box<NewStorage>),
 }
 
-impl From {
+impl RecoverySource {
     /// The place as it was at that time. It becomes a read-only storage of its own.
-    pub async fn as_of(self, app: &App, time: Time) -> Result<From> {
+    pub async fn as_of(self, app: &App, time: Time) -> Result<RecoverySource> {
         let new = match self {
-            From::Place(new) => *new,
-            From::Storage(row) => {
+            RecoverySource::Place(new) => *new,
+            RecoverySource::Storage(row) => {
                 let StorageSpec { place, secret, limits, .. } =
-                    state::storages::spec(&app.store, &row).await?;
+                    services::storages::spec(&app.store, &row).await?;
                 NewStorage {
                     name: row.name.to_string(),
                     place,
@@ -65,13 +66,16 @@ impl From {
                 }
             }
         };
-        Ok(From::Place(Box::new(NewStorage { place: new.place.at(Some(time))?, ..new })))
+        Ok(RecoverySource::Place(Box::new(NewStorage {
+            place: new.place.with_as_of(Some(time))?,
+            ..new
+        })))
     }
 
     async fn spec(&self, app: &App) -> Result<StorageSpec> {
         match self {
-            From::Storage(row) => state::storages::spec(&app.store, row).await,
-            From::Place(new) => requests::storages::unlisted(new),
+            RecoverySource::Storage(row) => services::storages::spec(&app.store, row).await,
+            RecoverySource::Place(new) => requests::storages::unlisted(new),
         }
     }
 }
@@ -79,7 +83,7 @@ impl From {
 /// The options of `recover`.
 #[derive(Debug, Clone)]
 pub struct Request {
-    pub from: From,
+    pub from: RecoverySource,
     pub key: Secret,
     /// The cluster's name, or its ID if two clusters have the same name.
     pub cluster: String,
@@ -92,28 +96,37 @@ pub struct Request {
 }
 
 /// Lists the backups in the place. Nothing is saved.
-pub async fn list(app: &App, from: &From, key: &Secret) -> Result<Vec<FoundRepository>> {
-    app.agent.look(&DiscoverStorage { storage: from.spec(app).await?, recovery: key.clone() }).await
+pub async fn list(
+    app: &App,
+    from: &RecoverySource,
+    key: &Secret,
+) -> Result<Vec<DiscoveredRepository>> {
+    app.agent.call(&DiscoverStorage { storage: from.spec(app).await?, recovery: key.clone() }).await
 }
 
 /// What somebody deleted or overwrote there, newest first.
-pub async fn incidents(app: &App, from: &From) -> Result<Vec<Incident>> {
+pub async fn incidents(app: &App, from: &RecoverySource) -> Result<Vec<Incident>> {
     Ok(deletions::incidents(
         app.agent
-            .look(&FindDeletions { storage: from.spec(app).await?, expected: None })
+            .call(&FindDeletions { storage: from.spec(app).await?, expected: None })
             .await?
             .unwrap_or_default(),
     ))
 }
 
 /// The project's storage at this place, or a new one.
-async fn storage(app: &App, project: &ProjectId, from: From, edition: u32) -> Result<StorageRow> {
+async fn storage(
+    app: &App,
+    project: &ProjectId,
+    from: RecoverySource,
+    edition: u32,
+) -> Result<StorageRow> {
     let place = match &from {
-        From::Storage(row) if row.edition == edition => return Ok((**row).clone()),
-        From::Storage(row) => place::place_of(row)?,
-        From::Place(new) => new.place.clone(),
+        RecoverySource::Storage(row) if row.edition == edition => return Ok((**row).clone()),
+        RecoverySource::Storage(row) => location::place_of(row)?,
+        RecoverySource::Place(new) => new.place.clone(),
     };
-    let rows = state::storages::list(app, project).await?;
+    let rows = services::storages::list(app, project).await?;
     for row in &rows {
         if row.edition == edition && same_place(row, &place)? {
             return Ok(row.clone());
@@ -121,14 +134,14 @@ async fn storage(app: &App, project: &ProjectId, from: From, edition: u32) -> Re
     }
     let new = match from {
         // Every installation has a storage `local`, and so has the kit of another one.
-        From::Place(new) if rows.iter().any(|row| row.name.as_str() == new.name) => {
+        RecoverySource::Place(new) if rows.iter().any(|row| row.name.as_str() == new.name) => {
             NewStorage { name: format!("recovered-{:08x}", rand::random::<u32>()), ..*new }
         }
-        From::Place(new) => *new,
+        RecoverySource::Place(new) => *new,
         // The storage does not know these repositories yet, or no longer.
-        From::Storage(row) => {
-            let spec = state::storages::spec(&app.store, &row).await?;
-            let name = format!("{}{}{edition}", row.name, state::storages::EDITION);
+        RecoverySource::Storage(row) => {
+            let spec = services::storages::spec(&app.store, &row).await?;
+            let name = format!("{}{}{edition}", row.name, services::storages::EDITION);
             NewStorage {
                 name,
                 place,
@@ -142,8 +155,9 @@ async fn storage(app: &App, project: &ProjectId, from: From, edition: u32) -> Re
     requests::storages::add_edition(app, project, new, edition).await
 }
 
-fn same_place(row: &StorageRow, place: &Place) -> Result<bool> {
-    Ok(serde_json::from_value::<Place>(row.place.clone()).map_err(Error::internal)? == *place)
+fn same_place(row: &StorageRow, place: &StorageLocation) -> Result<bool> {
+    Ok(serde_json::from_value::<StorageLocation>(row.place.clone()).map_err(Error::internal)?
+        == *place)
 }
 
 pub async fn recover(
@@ -163,13 +177,13 @@ pub async fn recover(
         return repeated(app, &there, repository).await;
     }
     if !request.use_installed {
-        state::hosts::found_builds::learn_from_backup(app, &backup.facts).await?;
+        services::hosts::found_builds::learn_from_backup(app, &backup.facts).await?;
     }
     let (entry, version) = engines::choose_for_data(
         app,
         &backup.facts.engine,
         &backup.facts.pinned_version(),
-        Mode::Single,
+        ClusterMode::Single,
         request.use_installed,
     )
     .await?;
@@ -180,7 +194,7 @@ pub async fn recover(
         name,
         engine: entry.name,
         version,
-        mode: Mode::Single,
+        mode: ClusterMode::Single,
         replicas: 0,
         shards: Some(backup.facts.shards.len() as u32).filter(|shards| *shards > 0),
         port: entry.default_port,
@@ -198,7 +212,7 @@ pub async fn recover(
 
 /// The cluster and the backup to recover.
 struct Source<'a> {
-    repository: &'a FoundRepository,
+    repository: &'a DiscoveredRepository,
     backup: &'a BackupId,
     exactly: bool,
     storage: &'a StorageId,
@@ -236,7 +250,7 @@ async fn submit(
     let submit = submit::submission::<recover_cluster::RecoverCluster>(
         &state,
         Some(submit::subject(&cluster)),
-        Lock::Exclusive,
+        LockMode::Exclusive,
         &by.name,
     )?;
     let mut tx = app.store.begin_write().await?;
@@ -253,25 +267,26 @@ async fn submit(
 
 /// The repository of the requested cluster, and the backup to restore.
 pub fn choose<'a>(
-    found: &'a [FoundRepository],
+    found: &'a [DiscoveredRepository],
     cluster: &str,
     backup: Option<&str>,
-) -> Result<(&'a FoundRepository, &'a mainstay_drivers::storage::FoundBackup)> {
-    let named = |r: &&FoundRepository| {
-        r.holds == Holds::Cluster && (r.name == cluster || r.cluster.as_str() == cluster)
+) -> Result<(&'a DiscoveredRepository, &'a mainstay_drivers::storage::DiscoveredBackup)> {
+    let named = |r: &&DiscoveredRepository| {
+        r.holds == RepositoryContent::Cluster
+            && (r.name == cluster || r.cluster.as_str() == cluster)
     };
     // A cluster with such an ID would share its place in every storage with Mainstay's own backups.
-    let all: Vec<&FoundRepository> = found
+    let all: Vec<&DiscoveredRepository> = found
         .iter()
         .filter(named)
         .filter(|r| !control_plane_key::is_repository(&r.cluster))
         .collect();
     // After a change of the encryption key, a cluster has several repositories: the latest one
     // counts.
-    let holds = |r: &&&FoundRepository| {
+    let holds = |r: &&&DiscoveredRepository| {
         backup.is_none_or(|id| r.backups.iter().any(|b| b.backup.as_str() == id))
     };
-    let newest = |r: &FoundRepository| {
+    let newest = |r: &DiscoveredRepository| {
         r.backups.iter().rev().find(|b| b.error.is_none()).map(|b| b.created_at)
     };
     let one_cluster = all.windows(2).all(|two| two[0].cluster == two[1].cluster);
@@ -286,7 +301,7 @@ pub fn choose<'a>(
             let why = format!(
                 "the storage has {} clusters named {}; use an id instead: {}",
                 ids.len(),
-                shown(cluster),
+                sanitize(cluster),
                 ids.join(", ")
             );
             return Err(Error::invalid("cluster", why).with_code(ErrorCode::Ambiguous));
@@ -294,7 +309,7 @@ pub fn choose<'a>(
     };
     let chosen = match backup {
         None => {
-            refuse_unread_successor(found, repository)?;
+            check_later_editions(found, repository)?;
             suspicious::chosen(&repository.backups, &repository.name)?
         }
         Some(id) => repository
@@ -308,10 +323,11 @@ pub fn choose<'a>(
     Ok((repository, chosen.ok_or_else(missing)?))
 }
 
-fn nothing_of(found: &[FoundRepository], cluster: &str) -> Error {
-    let also = not_opened(found);
+fn nothing_of(found: &[DiscoveredRepository], cluster: &str) -> Error {
+    let also = describe_unopened(found);
     let mut e = Error::not_found("cluster", cluster);
-    e.message = format!("the storage has no readable backup of a cluster {}{also}", shown(cluster));
+    e.message =
+        format!("the storage has no readable backup of a cluster {}{also}", sanitize(cluster));
     e
 }
 
@@ -319,7 +335,7 @@ fn nothing_of(found: &[FoundRepository], cluster: &str) -> Error {
 async fn refuse_anothers(
     app: &App,
     project: &ProjectId,
-    repository: &FoundRepository,
+    repository: &DiscoveredRepository,
 ) -> Result<()> {
     let mut conn = app.store.read().await?;
     let owner = match store::clusters::get(&mut conn, &repository.cluster).await.optional()? {
@@ -346,7 +362,7 @@ async fn refuse_anothers(
 async fn repeated(
     app: &App,
     there: &Cluster,
-    repository: &FoundRepository,
+    repository: &DiscoveredRepository,
 ) -> Result<(Restore, OperationId)> {
     let taken = || {
         Error::conflict(
@@ -355,14 +371,14 @@ async fn repeated(
         )
         .with_field("as")
     };
-    let filter = Filter {
+    let filter = OperationFilter {
         cluster_key: Some(there.id.to_string()),
         kind: Some(recover_cluster::RecoverCluster::KIND.into()),
-        ..Filter::default()
+        ..OperationFilter::default()
     };
     let operation = app.runner.list(filter, None, 1).await?.items.into_iter().next();
     let operation = operation
-        .filter(|o| o.status == Status::Succeeded || o.status.is_active())
+        .filter(|o| o.status == ExecutionStatus::Succeeded || o.status.is_active())
         .ok_or_else(taken)?;
     let filter = RestoreFilter { target: Some(there.id.clone()), ..RestoreFilter::default() };
     let restores =

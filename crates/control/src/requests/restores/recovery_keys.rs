@@ -9,12 +9,12 @@
 use crate::{
     Actor, App,
     ops::{restores::set_recovery_keys, submit},
-    state::restores::recovery_keys::{self, FIRST, Named, RECOVERY},
+    services::restores::recovery_keys::{self, AdditionalKey, FIRST, RECOVERY},
 };
 use mainstay_model::{
     Error, ErrorCode, Name, OperationId, ProjectId, Result, Secret, Time, project::Project,
 };
-use mainstay_operations::{Lock, Submit, Tx};
+use mainstay_operations::{LockMode, Submission, Tx};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +23,7 @@ const MOST: usize = 8;
 
 /// The result of the last check with a recovery key alone.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Checked {
+pub struct KeyCheckResult {
     pub at: Time,
     pub ok: bool,
     pub detail: String,
@@ -35,14 +35,14 @@ pub struct KeysView {
     pub names: Vec<(String, Option<Time>)>,
     /// Whether all repositories have exactly these keys.
     pub in_place: bool,
-    pub checked: Option<Checked>,
+    pub checked: Option<KeyCheckResult>,
 }
 
 fn checked_key(project: &ProjectId) -> String {
     format!("recovery_check/{project}")
 }
 
-async fn keep(tx: &mut Tx, project: &ProjectId, named: &[Named]) -> Result<()> {
+async fn keep(tx: &mut Tx, project: &ProjectId, named: &[AdditionalKey]) -> Result<()> {
     store::kv::put(
         tx,
         &recovery_keys::list_key(project),
@@ -77,7 +77,7 @@ pub async fn view(app: &App, project: &ProjectId) -> Result<KeysView> {
     })
 }
 
-pub async fn note_checked(app: &App, project: &ProjectId, checked: &Checked) -> Result<()> {
+pub async fn note_checked(app: &App, project: &ProjectId, checked: &KeyCheckResult) -> Result<()> {
     let text = serde_json::to_string(checked).map_err(Error::internal)?;
     let mut tx = app.store.begin_write().await?;
     store::kv::put(&mut tx, &checked_key(project), &text).await?;
@@ -140,7 +140,7 @@ pub async fn add(
         &key,
     )
     .await?;
-    named.push(Named { name, created_at: app.now() });
+    named.push(AdditionalKey { name, created_at: app.now() });
     keep(&mut tx, &project.id, &named).await?;
     Ok((key, submit(app, by, project, tx).await?))
 }
@@ -190,7 +190,7 @@ pub(super) async fn submit(
     Ok(operation)
 }
 
-pub(crate) fn submission(project: &Project, by: &str) -> Result<Submit> {
+pub(crate) fn submission(project: &Project, by: &str) -> Result<Submission> {
     let state = set_recovery_keys::State {
         project: project.id.clone(),
         mark: String::new(),
@@ -200,7 +200,7 @@ pub(crate) fn submission(project: &Project, by: &str) -> Result<Submit> {
     submit::submission::<set_recovery_keys::SetRecoveryKeys>(
         &state,
         Some(subject),
-        Lock::Exclusive,
+        LockMode::Exclusive,
         by,
     )
 }

@@ -6,9 +6,9 @@ use crate::{
     App,
     ops::restores::set_recovery_keys,
     requests::{backups, people::projects},
-    state::storages,
+    services::storages,
 };
-use mainstay_drivers::storage::{Place, RepositoryRef, StorageSpec};
+use mainstay_drivers::storage::{RepositoryRef, StorageLocation, StorageSpec};
 use mainstay_model::{
     BackupId, ClusterName, Result, Secret, Time,
     backup::{Backup, BackupKind},
@@ -22,7 +22,7 @@ pub struct Kit {
     pub key: Secret,
     pub storages: Vec<(StorageRow, StorageSpec)>,
     pub borg: Vec<BorgKey>,
-    pub by_hand: Vec<ByHand>,
+    pub by_hand: Vec<KitRestoreGuide>,
 }
 
 /// What `borg key export` returns for one repository.
@@ -36,13 +36,13 @@ pub struct BorgKey {
 }
 
 /// A cluster's latest good backup, and the commands to restore it.
-pub struct ByHand {
+pub struct KitRestoreGuide {
     pub cluster: ClusterName,
     pub backup: BackupId,
     pub engine: String,
     pub engine_version: String,
     pub made_at: Time,
-    pub copies: Vec<backups::ByHand>,
+    pub copies: Vec<backups::ManualRestore>,
 }
 
 /// Includes storages that do not respond, as their address and credentials are known.
@@ -83,8 +83,8 @@ pub(super) async fn places(
 /// The keys of the repository with the backups, and of the one with the WAL archive if there is
 /// one.
 async fn borg_keys(app: &App, repository: RepositoryRef) -> Vec<BorgKey> {
-    let Place::Borg(place) = &repository.storage.place else { return vec![] };
-    let at = format!("{}/{}", place.repository.trim_end_matches('/'), repository.below());
+    let StorageLocation::Borg(place) = &repository.storage.place else { return vec![] };
+    let at = format!("{}/{}", place.repository.trim_end_matches('/'), repository.relative_path());
     let key = |at, export| BorgKey {
         storage: repository.storage.name.clone(),
         repository: at,
@@ -92,21 +92,21 @@ async fn borg_keys(app: &App, repository: RepositoryRef) -> Vec<BorgKey> {
         export,
     };
     let of_backups =
-        app.agent.look(&ExportKey { repository: repository.clone(), of_log: false }).await;
-    let of_log = app.agent.look(&ExportKey { repository: repository.clone(), of_log: true }).await;
+        app.agent.call(&ExportKey { repository: repository.clone(), of_log: false }).await;
+    let of_log = app.agent.call(&ExportKey { repository: repository.clone(), of_log: true }).await;
     let missing = || mainstay_model::Error::internal("the Borg repository has no key to export");
     let mut keys = vec![key(at.clone(), of_backups.and_then(|export| export.ok_or_else(missing)))];
     keys.extend(of_log.transpose().map(|export| key(format!("{at}.log"), export)));
     keys
 }
 
-async fn by_hand(app: &App, project: &Project) -> Result<Vec<ByHand>> {
+async fn by_hand(app: &App, project: &Project) -> Result<Vec<KitRestoreGuide>> {
     let mut all = Vec::new();
     for backup in newest(app, project).await? {
         let copies = backups::commands(app, &backup).await?;
         let engine = backup.engine;
         let engine_version = backup.engine_version;
-        all.push(ByHand {
+        all.push(KitRestoreGuide {
             cluster: backup.cluster_name,
             backup: backup.id,
             engine,

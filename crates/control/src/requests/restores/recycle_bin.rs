@@ -8,14 +8,14 @@ use crate::{
         restores::{restore_new, undelete_cluster},
     },
     requests::{self, restores},
-    state::{backups, clusters, hosts::engines},
+    services::{backups, clusters, hosts::engines},
 };
 use mainstay_model::{
     ClusterId, ClusterName, Error, ErrorCode, OperationId, OptionalExtension, ProjectId, Result,
     backup::{Backup, BackupKind},
-    cluster::{Cluster, ClusterStatus, Wanted},
+    cluster::{Cluster, ClusterStatus, DesiredState},
 };
-use mainstay_operations::Lock;
+use mainstay_operations::LockMode;
 use mainstay_store as store;
 
 /// Finds a deleted cluster by ID or name.
@@ -79,7 +79,7 @@ pub async fn source(app: &App, cluster: &Cluster) -> Result<Backup> {
         )
     };
     let found = found.ok_or_else(none)?;
-    crate::state::hosts::engines::refuse_attached(app, found).await.map(|()| found.clone())
+    crate::services::hosts::engines::refuse_attached(app, found).await.map(|()| found.clone())
 }
 
 /// Whether the cluster gets its previous address again. Otherwise clients need a new connection
@@ -130,7 +130,7 @@ pub async fn undelete(
     let mut cluster = Cluster {
         name,
         version,
-        wanted: Wanted::Running,
+        desired_state: DesiredState::Running,
         deleted_at: None,
         bin: None,
         ..deleted.clone()
@@ -168,7 +168,7 @@ pub async fn undelete(
     let submit = ops::submit::submission::<undelete_cluster::UndeleteCluster>(
         &state,
         Some(ops::submit::subject(&cluster)),
-        Lock::Exclusive,
+        LockMode::Exclusive,
         &by.name,
     )?;
     let mut tx = app.store.begin_write().await?;
@@ -199,7 +199,7 @@ pub async fn purge(
     confirm: Option<&str>,
 ) -> Result<OperationId> {
     may_purge(app, deleted).await?;
-    app::confirmed(confirm, deleted.name.as_str())?;
+    app::require_confirmation(confirm, deleted.name.as_str())?;
     let state = purge::State {
         cluster: deleted.id.clone(),
         due_only: false,

@@ -3,9 +3,9 @@
 
 use crate::{
     App,
-    plan::storages::place,
+    plan::storages::location,
     requests::restores::disaster,
-    state::{
+    services::{
         backups::{offsite, self_backup},
         monitoring::alerts,
         people::projects,
@@ -13,7 +13,7 @@ use crate::{
 };
 use mainstay_model::{
     Error, ErrorCode, Result, Time,
-    alert::{AlertKind, Condition},
+    alert::{AlertCondition, AlertKind},
     rehearsal::{Rehearsal, Rehearsals, RehearsedCluster},
 };
 use mainstay_operations::Tx;
@@ -57,7 +57,7 @@ pub async fn get(app: &App, id: &str) -> Result<Rehearsal> {
 }
 
 async fn require_offsite_storage(app: &App) -> Result<()> {
-    if self_backup::all_storages(app).await?.iter().any(place::is_offsite) {
+    if self_backup::all_storages(app).await?.iter().any(location::is_offsite) {
         return Ok(());
     }
     let why = "a rehearsal recovers from off-site storages, and the project default has none; add one with `mainstay storage add`";
@@ -164,7 +164,7 @@ pub async fn record(app: &App, mut report: Rehearsal) -> Result<()> {
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let condition = report.failure().map(|why| {
         let sentence = format!("the rehearsal of the disaster recovery failed: {why}. See `mainstay rehearsal show {}`", report.id);
-        Condition::of_object(&project, AlertKind::RehearsalFailed, ("control_plane", "rehearsal", "Mainstay"), sentence)
+        AlertCondition::for_object(&project, AlertKind::RehearsalFailed, ("control_plane", "rehearsal", "Mainstay"), sentence)
     });
     change(app, |all| {
         (all.requested_at, all.started_at) = (None, None);

@@ -4,17 +4,17 @@ use crate::{
     App,
     plan::{backups::damage, restores::restore::whole_second},
     requests::{self, backups::pitr},
-    state::{self, backups::wal_archive, storages},
+    services::{self, backups::wal_catalogue, storages},
 };
-use mainstay_drivers::storage::SNAPSHOT;
+use mainstay_drivers::storage::REFLINK_KIND;
 use mainstay_model::{
     ClusterId, Error, ErrorCode, OptionalExtension, ProjectId, RestoreId, Result, StorageId, Time,
-    backup::{Backup, Copy},
-    log::Keeping,
-    moment,
+    backup::{Backup, StoredCopy},
     restore::is_latest,
+    time_input,
+    wal::PitrConfig,
 };
-use mainstay_rpc::verbs::SnapshotFacts;
+use mainstay_rpc::verbs::GetBackupMetadata;
 use mainstay_store as store;
 use std::time::Duration;
 
@@ -62,7 +62,7 @@ pub(super) struct Source {
 impl Source {
     /// A sentence about tables that will be empty, as backups do not contain their rows.
     pub fn emptied(&self) -> Option<String> {
-        damage::emptied_by_restore(self.backup.facts.as_ref()?)
+        damage::emptied_by_restore(self.backup.metadata.as_ref()?)
     }
 }
 
@@ -87,19 +87,19 @@ pub(super) async fn find(
     };
     let is_usable = |b: &Backup| {
         b.is_restorable()
-            || request.accept_differences && b.may_only_differ()
-            || request.storage.is_some() && b.may_have_sound_copy()
+            || request.accept_differences && b.may_be_intact()
+            || request.storage.is_some() && b.may_have_intact_copy()
     };
     if let Some(backup) = named.as_ref().filter(|b| !is_usable(b)) {
-        let error = state::backups::not_restorable(backup);
-        return Err(if backup.may_have_sound_copy() {
+        let error = services::backups::not_restorable(backup);
+        return Err(if backup.may_have_intact_copy() {
             error.with_hint("to try another copy, name its storage with --storage")
         } else {
             error
         });
     }
     if let Some(backup) = &named {
-        state::hosts::engines::refuse_attached(app, backup).await?;
+        services::hosts::engines::refuse_attached(app, backup).await?;
     }
     let Some(until) = &request.until else {
         let backup = named.ok_or_else(|| {
@@ -108,10 +108,10 @@ pub(super) async fn find(
         return Ok(Source { backup, replay: None });
     };
     let until = Time::from(
-        moment::parse(until, app.now(), None).map_err(|e| e.with_field("until"))?.timestamp(),
+        time_input::parse(until, app.now(), None).map_err(|e| e.with_field("until"))?.timestamp(),
     );
     let (cluster, keeping) = from_cluster(app, project, request, named.as_ref()).await?;
-    let chosen = wal_archive::choose(app, &cluster, named.as_ref(), until).await?;
+    let chosen = wal_catalogue::choose_for_restore(app, &cluster, named.as_ref(), until).await?;
     let bytes = chosen.parts.iter().map(|p| p.bytes).sum();
     let parts = chosen.parts.iter().map(|p| p.snapshot.clone()).collect();
     let view = pitr::view_of(app, &cluster, keeping).await?;
@@ -121,8 +121,8 @@ pub(super) async fn find(
 /// A warning if the engine cannot stop exactly at the point in time of a request that was found
 /// valid.
 pub async fn time_warning(app: &App, engine: &str, request: &RestoreRequest) -> Option<String> {
-    let until = moment::parse(request.until.as_deref()?, app.now(), None).ok()?.timestamp();
-    let facts = state::hosts::engines::facts(app, engine).await.ok()??;
+    let until = time_input::parse(request.until.as_deref()?, app.now(), None).ok()?.timestamp();
+    let facts = services::hosts::engines::facts(app, engine).await.ok()??;
     whole_second(until.into()).filter(|_| facts.logs_whole_seconds)
 }
 
@@ -148,7 +148,7 @@ async fn from_cluster(
     project: &ProjectId,
     request: &RestoreRequest,
     named: Option<&Backup>,
-) -> Result<(ClusterId, Option<Keeping>)> {
+) -> Result<(ClusterId, Option<PitrConfig>)> {
     if let Some(backup) = named {
         let name = &backup.cluster_name;
         if request
@@ -166,7 +166,7 @@ async fn from_cluster(
         let cluster = store::clusters::get(&mut *app.store.read().await?, &backup.cluster)
             .await
             .optional()?;
-        return Ok((backup.cluster.clone(), cluster.and_then(|c| c.log)));
+        return Ok((backup.cluster.clone(), cluster.and_then(|c| c.pitr)));
     }
     let name = request.from_cluster.as_deref().or(request.to.as_deref());
     let missing =
@@ -174,7 +174,7 @@ async fn from_cluster(
     let cluster = requests::clusters::resolve(app, project, name.ok_or_else(missing)?)
         .await
         .map_err(|e| e.with_field("from_cluster"))?;
-    Ok((cluster.id, cluster.log))
+    Ok((cluster.id, cluster.pitr))
 }
 
 /// The copy to restore from: the first that its storage can still read. Snapshots on this host come
@@ -184,11 +184,11 @@ pub(super) async fn choose_copy(
     project: &ProjectId,
     backup: &Backup,
     storage: Option<&str>,
-) -> Result<Copy> {
+) -> Result<StoredCopy> {
     let wanted = storage_id(app, project, storage).await?;
-    let fits = |c: &&Copy| c.is_good() && wanted.as_ref().is_none_or(|s| &c.storage == s);
-    let mut copies: Vec<&Copy> = backup.copies.iter().filter(fits).collect();
-    copies.sort_by_key(|c| c.kind != SNAPSHOT);
+    let fits = |c: &&StoredCopy| c.is_good() && wanted.as_ref().is_none_or(|s| &c.storage == s);
+    let mut copies: Vec<&StoredCopy> = backup.copies.iter().filter(fits).collect();
+    copies.sort_by_key(|c| c.kind != REFLINK_KIND);
     let mut slow = None;
     let mut unreadable = Vec::new();
     for copy in copies {
@@ -224,23 +224,23 @@ pub(super) async fn choose_copy(
             )
         }
         Some(name) => {
-            let let_go = |c: &Copy| wanted.as_ref() == Some(&c.storage) && c.is_let_go();
+            let let_go = |c: &StoredCopy| wanted.as_ref() == Some(&c.storage) && c.is_discarded();
             let why = if backup.copies.iter().any(let_go) { ": it had expired" } else { "" };
             Error::invalid(
                 "storage",
                 format!("backup {} has no good copy in storage {name}{why}", backup.id),
             )
         }
-        None => state::backups::not_restorable(backup),
+        None => services::backups::not_restorable(backup),
     })
 }
 
 /// Asks the storage for the copy. `false` if it does not answer in time.
-async fn readable(app: &App, backup: &Backup, copy: &Copy) -> Result<bool> {
+async fn readable(app: &App, backup: &Backup, copy: &StoredCopy) -> Result<bool> {
     let (repository, snapshot) =
-        state::backups::good_copy(app, backup, Some(&copy.storage)).await?;
-    let look = SnapshotFacts { repository, snapshot };
-    match tokio::time::timeout(COPY_ANSWERS, app.agent.look(&look)).await {
+        services::backups::good_copy(app, backup, Some(&copy.storage)).await?;
+    let look = GetBackupMetadata { repository, snapshot };
+    match tokio::time::timeout(COPY_ANSWERS, app.agent.call(&look)).await {
         Ok(found) => found.map(|_| true),
         Err(_) => Ok(false),
     }

@@ -3,11 +3,11 @@
 use crate::{
     App,
     plan::restores::restore::RestorePlan,
-    state::{self, clusters::topology, hosts},
+    services::{self, clusters::topology, hosts},
 };
-use mainstay_drivers::disk_limits::Space;
-use mainstay_model::{Error, ErrorCode, HostId, Kind, Result, cluster::Cluster};
-use mainstay_rpc::verbs::Describe;
+use mainstay_drivers::disk_limits::DiskSpace;
+use mainstay_model::{Error, ErrorCode, ErrorKind, HostId, Result, cluster::Cluster};
+use mainstay_rpc::verbs::DescribeAgent;
 
 /// A restore may use the margin that the databases need, as it may be their only way back. A copy
 /// for tests may not.
@@ -19,7 +19,7 @@ pub(super) async fn check(
 ) -> Result<()> {
     let left = match target {
         Some(target) => left_beside(app, target, plan).await?,
-        None if app.agent.is_alone() => {
+        None if app.agent.is_single_host() => {
             Some(refuse_without_space(app, None, plan.space_needed_bytes).await?)
         }
         // The host of a new cluster is not chosen yet; its agent checks that.
@@ -32,7 +32,7 @@ pub(super) async fn check(
         mib(left.margin())
     );
     if is_copy {
-        return Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, sentence)
+        return Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, sentence)
             .with_hint(format!("free {} first", mib(left.margin() - left.free_bytes))));
     }
     plan.warnings.push(format!("{sentence}, so logs that replicas need may be deleted"));
@@ -40,9 +40,13 @@ pub(super) async fn check(
 }
 
 /// `None` if that is unknown.
-async fn left_beside(app: &App, target: &Cluster, plan: &mut RestorePlan) -> Result<Option<Space>> {
+async fn left_beside(
+    app: &App,
+    target: &Cluster,
+    plan: &mut RestorePlan,
+) -> Result<Option<DiskSpace>> {
     let support = match topology::load(app, &target.id).await?.primary_plan() {
-        Ok(primary) => state::restores::delta::support(app, primary).await,
+        Ok(primary) => services::restores::delta::support(app, primary).await,
         Err(_) => Default::default(),
     };
     if support.shares_blocks() {
@@ -51,11 +55,11 @@ async fn left_beside(app: &App, target: &Cluster, plan: &mut RestorePlan) -> Res
         return Ok(None);
     }
     // Shards may be on other hosts, whose agents check their own part.
-    let parts = if app.agent.is_alone() { 1 } else { target.setup.shards.len().max(1) };
+    let parts = if app.agent.is_single_host() { 1 } else { target.setup.shards.len().max(1) };
     let host = hosts::of_primary(app, &target.id).await?;
     match refuse_without_space(app, host.as_ref(), plan.space_needed_bytes / parts as u64).await {
         Err(e)
-            if e.kind == Kind::NoSpace
+            if e.kind == ErrorKind::NoSpace
                 && support.method.is_some()
                 && !target.is_multi_primary() =>
         {
@@ -71,12 +75,12 @@ pub(super) async fn refuse_without_space(
     app: &App,
     host: Option<&HostId>,
     bytes: u64,
-) -> Result<Space> {
-    let space = Space::from(&app.agent.on(host).look(&Describe {}).await?.host);
+) -> Result<DiskSpace> {
+    let space = DiskSpace::from(&app.agent.on(host).call(&DescribeAgent {}).await?.host);
     let free = space.free_bytes;
     let needed = bytes.saturating_add(bytes / 10);
     if free >= needed {
-        return Ok(Space { free_bytes: free - needed, ..space });
+        return Ok(DiskSpace { free_bytes: free - needed, ..space });
     }
     let why = format!(
         "the restore needs {} in addition to the current data, but only {} are free; free {} first",
@@ -84,7 +88,7 @@ pub(super) async fn refuse_without_space(
         mib(free),
         mib(needed - free)
     );
-    Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, why))
+    Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, why))
 }
 
 fn mib(bytes: u64) -> String {

@@ -10,12 +10,12 @@ use mainstay_model::{
     AuditId, Result, Time,
     audit::{AuditEntry, AuditResult},
 };
-use mainstay_rpc::verbs::LastActs;
+use mainstay_rpc::verbs::GetAgentRecords;
 use mainstay_store as store;
 
 /// Must run before the runner starts, as that assigns new numbers.
 pub async fn check(app: &App) -> Result<()> {
-    let acts = app.agent.look(&LastActs {}).await?;
+    let acts = app.agent.call(&GetAgentRecords {}).await?;
     let known = app.runner.last_generation().await?;
     if acts.generation <= known {
         return Ok(());

@@ -3,27 +3,28 @@
 use crate::{
     Actor, App,
     ops::{storages::undelete_storage, submit},
-    plan::storages::{deletions, place},
-    state::{
+    plan::storages::{deletions, location},
+    services::{
         backups::self_backup,
         storages::{self, repositories},
     },
 };
-use mainstay_drivers::{storage::Place, versions::Expected};
+use mainstay_drivers::{object_versions::ExpectedRepository, storage::StorageLocation};
 use mainstay_model::{
     ClusterId, Error, ErrorCode, OperationId, Result, Time,
     backup::{BackupStatus, Check},
-    moment,
+    time_input,
 };
-use mainstay_operations::Lock;
+use mainstay_operations::LockMode;
 use mainstay_rpc::verbs::FindDeletions;
 use mainstay_store::{self as store, Paging, backups::BackupFilter, storages::StorageRow};
 use std::collections::BTreeMap;
 
 /// A time for `as_of`, as it was typed.
 pub fn past_time(text: &str, now: Time) -> Result<Time> {
-    match Time::from(moment::parse(text, now, None).map_err(|e| e.with_field("as_of"))?.timestamp())
-    {
+    match Time::from(
+        time_input::parse(text, now, None).map_err(|e| e.with_field("as_of"))?.timestamp(),
+    ) {
         // The client's clock may be a little ahead.
         time if time > now.plus_seconds(60) => Err(Error::invalid(
             "as_of",
@@ -35,7 +36,7 @@ pub fn past_time(text: &str, now: Time) -> Result<Time> {
 
 /// The row of the storage's check; `None` if it keeps no versions.
 pub(super) async fn check(app: &App, row: &StorageRow) -> Result<Option<Check>> {
-    if !matches!(place::place_of(row)?, Place::S3(place) if place.as_of.is_none()) {
+    if !matches!(location::place_of(row)?, StorageLocation::S3(place) if place.as_of.is_none()) {
         return Ok(None);
     }
     let storage = storages::spec(&app.store, row).await?;
@@ -45,13 +46,13 @@ pub(super) async fn check(app: &App, row: &StorageRow) -> Result<Option<Check>> 
         looks += 1;
         let found = match app
             .agent
-            .look(&FindDeletions { storage: storage.clone(), expected: Some(before.clone()) })
+            .call(&FindDeletions { storage: storage.clone(), expected: Some(before.clone()) })
             .await
         {
             Ok(found) => found,
             Err(e) => {
                 return Ok(alarm(row).or_else(|| {
-                    Some(Check::absent(deletions::CHECK, format!("unknown: {}", e.message)))
+                    Some(Check::skipped(deletions::CHECK, format!("unknown: {}", e.message)))
                 }));
             }
         };
@@ -74,7 +75,7 @@ pub(super) fn alarm(row: &StorageRow) -> Option<Check> {
         .cloned()
 }
 
-async fn expected(app: &App, row: &StorageRow) -> Result<Vec<Expected>> {
+async fn expected(app: &App, row: &StorageRow) -> Result<Vec<ExpectedRepository>> {
     let mut copies: BTreeMap<ClusterId, (Vec<String>, Vec<Time>)> = BTreeMap::new();
     let filter = BackupFilter { project: Some(row.project.clone()), ..BackupFilter::default() };
     let mut paging = Paging::new(Some(500), None)?;
@@ -82,7 +83,7 @@ async fn expected(app: &App, row: &StorageRow) -> Result<Vec<Expected>> {
         let page = store::backups::list(&mut *app.store.read().await?, &filter, &paging).await?;
         for backup in page.items.iter().filter(|backup| backup.status != BackupStatus::Deleting) {
             let Some(copy) =
-                backup.copies.iter().find(|copy| copy.storage == row.id && !copy.is_let_go())
+                backup.copies.iter().find(|copy| copy.storage == row.id && !copy.is_discarded())
             else {
                 continue;
             };
@@ -94,7 +95,7 @@ async fn expected(app: &App, row: &StorageRow) -> Result<Vec<Expected>> {
         let Some(next) = page.next else { break };
         paging.cursor = Some(next);
     }
-    if let Some(self_backup::Last { repository: Some(repository), snapshot, .. }) =
+    if let Some(self_backup::LastSelfBackup { repository: Some(repository), snapshot, .. }) =
         self_backup::standing(app, row).await?.last
     {
         copies.insert(repository, (vec![snapshot], vec![]));
@@ -102,14 +103,19 @@ async fn expected(app: &App, row: &StorageRow) -> Result<Vec<Expected>> {
     let mut all = Vec::new();
     for (cluster, (snapshots, damaged)) in copies {
         let project = repositories::path_project(app, &row.project, &cluster).await?;
-        all.push(Expected { project, cluster, snapshots, damaged: damaged.into_iter().min() });
+        all.push(ExpectedRepository {
+            project,
+            cluster,
+            snapshots,
+            damaged: damaged.into_iter().min(),
+        });
     }
     Ok(all)
 }
 
 /// The time that [`undelete`] would use, or why it would refuse.
 pub async fn undelete_time(app: &App, row: &StorageRow, as_of: Option<&str>) -> Result<Time> {
-    let place = place::place_of(row)?;
+    let place = location::place_of(row)?;
     let asked = as_of.map(|text| past_time(text, app.now())).transpose()?;
     let missing = || {
         Error::invalid(
@@ -117,16 +123,16 @@ pub async fn undelete_time(app: &App, row: &StorageRow, as_of: Option<&str>) -> 
             format!("a time is required; `mainstay storage check {}` suggests one", row.name),
         )
     };
-    place.clone().at(Some(app.now())).map_err(|e| e.with_field("storage"))?;
+    place.clone().with_as_of(Some(app.now())).map_err(|e| e.with_field("storage"))?;
     let time = asked.or(place.as_of()).ok_or_else(missing)?;
     if place.as_of().is_none() {
         return Ok(time);
     }
     // Two storages in the same place would delete each other's backups.
-    let is_same = |other: &Place| other.as_of().is_none() && other.is_same_as(&place);
+    let is_same = |other: &StorageLocation| other.as_of().is_none() && other.is_same_as(&place);
     let rows = storages::list(app, &row.project).await?;
     match rows.iter().find(|other| {
-        other.edition == row.edition && place::place_of(other).is_ok_and(|other| is_same(&other))
+        other.edition == row.edition && location::place_of(other).is_ok_and(|other| is_same(&other))
     }) {
         None => Ok(time),
         Some(other) => {
@@ -155,7 +161,7 @@ pub async fn undelete(
         .submit(submit::submission::<undelete_storage::UndeleteStorage>(
             &state,
             Some(subject),
-            Lock::Exclusive,
+            LockMode::Exclusive,
             &by.name,
         )?)
         .await

@@ -5,14 +5,14 @@ use crate::{
     App,
     plan::storages::{
         health::{self, FailedUpload},
-        place,
+        location,
     },
-    state::backups::self_backup,
+    services::backups::self_backup,
 };
 use mainstay_model::{
     Result, StorageId, Time,
-    backup::{Backup, BackupStatus, Copy},
-    cluster::Wanted,
+    backup::{Backup, BackupStatus, StoredCopy},
+    cluster::DesiredState,
 };
 use mainstay_store::{self as store, storages::StorageRow};
 use sqlx::AnyConnection;
@@ -32,7 +32,7 @@ pub async fn with_uploads(app: &App, mut rows: Vec<StorageRow>) -> Result<Vec<St
         failures.entry(storage).or_default().push(failure);
     }
     drop(conn);
-    for row in rows.iter_mut().filter(|row| place::takes_backups(row)) {
+    for row in rows.iter_mut().filter(|row| location::takes_backups(row)) {
         let mut failures = failures.remove(&row.id).unwrap_or_default();
         failures.extend(of_own_backup(app, row).await?);
         row.last_check = health::with_uploads(row.last_check.as_ref(), &failures);
@@ -56,7 +56,7 @@ async fn newest_with(conn: &mut AnyConnection, status: BackupStatus) -> Result<V
 }
 
 /// The copies that were never stored, each with the time of its last attempt.
-fn missing_copies(backup: &Backup) -> impl Iterator<Item = (&Copy, Time)> {
+fn missing_copies(backup: &Backup) -> impl Iterator<Item = (&StoredCopy, Time)> {
     let missing = backup
         .copies
         .iter()
@@ -94,18 +94,19 @@ async fn of_backups(conn: &mut AnyConnection) -> Result<Vec<(StorageId, FailedUp
 async fn of_wal(conn: &mut AnyConnection, now: Time) -> Result<Vec<(StorageId, FailedUpload)>> {
     let mut all = vec![];
     for (id, archive) in store::storages::wal_archives(conn).await? {
-        for (storage, place) in archive.places {
+        for (storage, place) in archive.storages {
             let Some(trouble) = place
-                .trouble
+                .last_error
                 .filter(|trouble| now.seconds_since(trouble.since) >= WAL_GRACE_SECONDS)
             else {
                 continue;
             };
             let cluster = store::clusters::get(conn, &id).await?;
             if cluster.deleted_at.is_none()
-                && cluster.log.is_some_and(|keeping| keeping.storages.contains(&storage))
+                && cluster.pitr.is_some_and(|keeping| keeping.storages.contains(&storage))
             {
-                let is_ongoing = cluster.wanted == Wanted::Running && archive.trouble.is_none();
+                let is_ongoing =
+                    cluster.desired_state == DesiredState::Running && archive.last_error.is_none();
                 let sentence = format!(
                     "the WAL of cluster {} was not stored: {}",
                     cluster.name, trouble.sentence

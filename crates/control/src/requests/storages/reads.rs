@@ -7,10 +7,10 @@ use crate::{
         read_budget::{FullRead, Reader, allowed_per_month, runs_per_month},
         scrub,
     },
-    state::storages::read_budget,
+    services::storages::read_budget,
 };
 use mainstay_model::{
-    Result, StorageId, Time, backup::Backup, cluster::Cluster, drill::DrillResult,
+    Result, StorageId, Time, backup::Backup, cluster::Cluster, restore_test::RestoreTestOutcome,
 };
 use mainstay_store::{self as store, Paging, storages::StorageRow};
 use sqlx::AnyConnection;
@@ -21,12 +21,12 @@ pub struct ReadReport {
     /// In an average month, if the stored data keeps its size.
     pub expected_bytes: u64,
     pub last_month: Vec<FullRead>,
-    pub postponed: Vec<Postponed>,
+    pub postponed: Vec<DeferredRead>,
 }
 
 /// A read that is due and waits for the budget.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Postponed {
+pub struct DeferredRead {
     pub cluster_name: String,
     pub reader: Reader,
     /// `None` if the budget is 0.
@@ -40,7 +40,7 @@ pub async fn report(app: &App, row: &StorageRow) -> Result<Option<ReadReport>> {
     }
     let mut conn = app.store.read().await?;
     let budgets = read_budget::budgets(&mut conn, &row.project).await?;
-    let with_wal = store::log::clusters_in(&mut conn, &row.id).await?;
+    let with_wal = store::wal::clusters_in(&mut conn, &row.id).await?;
     let clusters =
         [store::clusters::all_alive(&mut conn).await?, store::clusters::in_bin(&mut conn).await?]
             .concat();
@@ -56,9 +56,9 @@ pub async fn report(app: &App, row: &StorageRow) -> Result<Option<ReadReport>> {
         let tested = store::backups::last_good(&mut conn, &cluster.id).await?;
         let tested = tested.filter(|_| cluster.deleted_at.is_none() && !cluster.setup.attached);
         let share = tested.map_or(0.0, |backup| share_of_tests(&backup, &row.id, &budgets));
-        let tests = share * runs_per_month(app.options.drill_interval_days);
+        let tests = share * runs_per_month(app.options.restore_test_interval_days);
         let (scrubs, allowed_tests) = allowed_per_month(
-            runs_per_month(app.options.reread_interval_days),
+            runs_per_month(app.options.scrub_interval_days),
             tests,
             row.limits.read_budget,
         );
@@ -100,7 +100,7 @@ async fn postponed(
     row: &StorageRow,
     cluster: &Cluster,
     reader: Reader,
-) -> Result<Option<Postponed>> {
+) -> Result<Option<DeferredRead>> {
     let now = app.now();
     let until = read_budget::history(conn, &row.id, &cluster.id).await?.next_turn(
         reader,
@@ -112,23 +112,25 @@ async fn postponed(
     }
     let is_due = match reader {
         Reader::Scrub => {
-            let last = store::readings::get(conn, &cluster.id, &row.id).await?;
+            let last = store::scrubs::get(conn, &cluster.id, &row.id).await?;
             scrub::is_due(
                 now,
                 scrub::known_since(cluster, row),
                 last.as_ref(),
-                app.options.reread_interval_days,
+                app.options.scrub_interval_days,
             )
         }
         Reader::RestoreTest => {
             let tests =
-                store::drills::list(conn, &cluster.id, &Paging::new(Some(1), None)?).await?.items;
+                store::restore_test_results::list(conn, &cluster.id, &Paging::new(Some(1), None)?)
+                    .await?
+                    .items;
             let next = tests
                 .first()
-                .filter(|t| t.result == DrillResult::Passed)
-                .map(|t| t.at.plus_days(app.options.drill_interval_days));
+                .filter(|t| t.result == RestoreTestOutcome::Passed)
+                .map(|t| t.at.plus_days(app.options.restore_test_interval_days));
             next.is_none_or(|next| next <= now)
         }
     };
-    Ok(is_due.then(|| Postponed { cluster_name: cluster.name.to_string(), reader, until }))
+    Ok(is_due.then(|| DeferredRead { cluster_name: cluster.name.to_string(), reader, until }))
 }

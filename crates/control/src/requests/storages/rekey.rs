@@ -9,18 +9,18 @@ use crate::{
     Actor, App,
     ops::{storages::rekey_storage, submit},
 };
-use mainstay_model::{OperationId, Result, StorageId, text::count};
-use mainstay_operations::Lock;
+use mainstay_model::{OperationId, Result, StorageId, text::pluralize};
+use mainstay_operations::LockMode;
 use mainstay_store::{self as store, storages::StorageRow};
 
 /// The sentences that describe the change.
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub struct RekeyPlan {
     pub does: String,
     pub warnings: Vec<String>,
 }
 
-pub async fn plan(app: &App, row: &StorageRow) -> Result<Plan> {
+pub async fn plan(app: &App, row: &StorageRow) -> Result<RekeyPlan> {
     let mut conn = app.store.read().await?;
     rekey_storage::may(&mut conn, row).await?;
     let schedules = store::schedules::of_storage(&mut conn, &row.project, &row.id).await?.len();
@@ -40,9 +40,10 @@ pub async fn plan(app: &App, row: &StorageRow) -> Result<Plan> {
         ),
     ];
     if schedules > 0 {
-        does = format!("{does}; {} will use the new repositories", count(schedules, "schedule"));
+        does =
+            format!("{does}; {} will use the new repositories", pluralize(schedules, "schedule"));
     }
-    Ok(Plan { does, warnings })
+    Ok(RekeyPlan { does, warnings })
 }
 
 pub async fn rekey(app: &App, by: &Actor, row: &StorageRow) -> Result<OperationId> {
@@ -58,7 +59,7 @@ pub async fn rekey(app: &App, by: &Actor, row: &StorageRow) -> Result<OperationI
         .submit(submit::submission::<rekey_storage::RekeyStorage>(
             &state,
             Some(subject),
-            Lock::Exclusive,
+            LockMode::Exclusive,
             &by.name,
         )?)
         .await

@@ -8,7 +8,7 @@ use crate::{
     },
 };
 use mainstay_model::{OperationId, Result};
-use mainstay_operations::Lock;
+use mainstay_operations::LockMode;
 use mainstay_store::storages::StorageRow;
 
 pub async fn repair(app: &App, by: &Actor, row: &StorageRow) -> Result<OperationId> {
@@ -17,7 +17,7 @@ pub async fn repair(app: &App, by: &Actor, row: &StorageRow) -> Result<Operation
         .submit(submit::submission::<RepairStorage>(
             &State::new(&row.id),
             Some(subject),
-            Lock::Exclusive,
+            LockMode::Exclusive,
             &by.name,
         )?)
         .await

@@ -2,12 +2,12 @@
 
 use crate::{
     App, app,
-    state::storages::{DEFAULT, retire},
+    services::storages::{DEFAULT, retire},
 };
 use mainstay_model::{
     Error, ErrorCode, Result,
     backup::{Backup, BackupStatus},
-    text::count,
+    text::pluralize,
 };
 use mainstay_operations::Tx;
 use mainstay_store::{self as store, storages::StorageRow};
@@ -28,10 +28,10 @@ pub async fn plan(app: &App, row: &StorageRow) -> Result<Vec<String>> {
         let names = Vec::from_iter(names).join(", ");
         sentences.push(format!(
             "{} of {names} will be forgotten, as no other storage has a copy",
-            count(lost.len(), "backup")
+            pluralize(lost.len(), "backup")
         ));
     }
-    if !store::log::clusters_in(conn, &row.id).await?.is_empty() {
+    if !store::wal::clusters_in(conn, &row.id).await?.is_empty() {
         sentences.push(format!(
             "the WAL in storage {} will be forgotten, which may shorten recovery windows",
             row.name
@@ -69,12 +69,12 @@ async fn check(conn: &mut Tx, row: &StorageRow) -> Result<Vec<Backup>> {
 pub async fn run(app: &App, row: &StorageRow, confirm: Option<&str>) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     check(&mut tx, row).await?;
-    app::confirmed(confirm, row.name.as_str())?;
+    app::require_confirmation(confirm, row.name.as_str())?;
     let local = store::storages::by_name(&mut tx, &row.project, DEFAULT).await?;
     retire::forget_contents(&mut tx, row).await?;
     retire::redirect(&mut tx, row, &local.id).await?;
     retire::delete(&mut tx, &row.id).await?;
     store::commit(tx).await?;
-    app.signals.something_ended.notify_one();
+    app.signals.backup_alerts_due.notify_one();
     Ok(())
 }

@@ -8,26 +8,28 @@ use crate::{
     },
     plan::backups::pitr::{base_to_copy, doubtful_base, lacks_base},
     requests::backups::pitr,
-    state::{
+    services::{
         backups::{
-            archive_wal, cluster_storages, copy_queue, offsite,
-            wal_archive::{self, Catalogue, close},
+            cluster_storages, copy_queue, offsite, wal_archiver,
+            wal_catalogue::{self, WalCatalogue, close_chain},
         },
-        clusters::topology::{self, census},
+        clusters::topology::{self, cached_clusters},
         storages::{repositories, undeletable},
     },
     tasks::supervisor::catch_panic,
 };
-use mainstay_drivers::storage::{LOG, SnapshotLabel};
+use mainstay_drivers::storage::{SnapshotLabel, WAL_KIND};
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, OptionalExtension, Result, StorageId, Time,
     backup::BackupStatus,
-    cluster::{Cluster, ClusterStatus, Wanted},
-    log::{Archive, Keeping, Line, Outdated, Part, Reached, Trouble},
-    node::Position,
+    cluster::{Cluster, ClusterStatus, DesiredState},
+    node::WalPosition,
+    wal::{
+        ArchiveFailure, PitrConfig, SupersededPart, WalArchiveState, WalChain, WalPart, WalProgress,
+    },
 };
-use mainstay_operations::{Filter, Operation};
-use mainstay_rpc::verbs::{DeleteSnapshots, KeptLog, StoreLog};
+use mainstay_operations::{Operation, OperationFilter};
+use mainstay_rpc::verbs::{DeleteSnapshots, SpoolStatus, StoreWalPart};
 use mainstay_store as store;
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -38,7 +40,11 @@ const BASE_AGAIN_SECONDS: i64 = 120;
 /// These operations replay WAL into a temporary instance, and have no row among the restores.
 async fn has_temporary_restore(app: &App) -> Result<bool> {
     for kind in [Drill::KIND, Extract::KIND, OpenBackup::KIND] {
-        let active = Filter { kind: Some(kind.into()), active_only: true, ..Filter::default() };
+        let active = OperationFilter {
+            kind: Some(kind.into()),
+            active_only: true,
+            ..OperationFilter::default()
+        };
         if !app.runner.list(active, None, 1).await?.items.is_empty() {
             return Ok(true);
         }
@@ -53,7 +59,7 @@ pub async fn all(app: &Arc<App>) -> Result<()> {
     futures::future::join_all(clusters.iter().map(|cluster| async move {
         if let Err(e) = update_cluster(app, cluster).await {
             tracing::warn!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "WAL archiving of cluster {cluster} could not be checked and will be retried: {e}"
             );
         }
@@ -65,18 +71,20 @@ pub async fn all(app: &Arc<App>) -> Result<()> {
 /// Clusters with WAL archiving, and clusters that still have an archive.
 async fn concerned(app: &App) -> Result<BTreeSet<ClusterId>> {
     let mut all: BTreeSet<ClusterId> =
-        store::log::clusters(&mut *app.store.read().await?).await?.into_iter().collect();
-    all.extend(census(app).await?.clusters().filter(|c| c.log.is_some()).map(|c| c.id.clone()));
+        store::wal::archiving_clusters(&mut *app.store.read().await?).await?.into_iter().collect();
+    all.extend(
+        cached_clusters(app).await?.clusters().filter(|c| c.pitr.is_some()).map(|c| c.id.clone()),
+    );
     Ok(all)
 }
 
 /// Deletes parts that no restore needs any more.
-pub async fn expire(app: &App) -> Result<()> {
-    for id in store::log::with_parts(&mut *app.store.read().await?).await? {
+pub async fn expire_parts(app: &App) -> Result<()> {
+    for id in store::wal::clusters_with_parts(&mut *app.store.read().await?).await? {
         let Some(cluster) = find(app, &id).await? else { continue };
         if let Err(e) = pitr::expire(app, &cluster).await {
             tracing::warn!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "expired parts of the WAL archive of {} could not be deleted, retrying later: {e}",
                 cluster.name
             );
@@ -93,18 +101,18 @@ async fn update_cluster(app: &Arc<App>, id: &ClusterId) -> Result<()> {
     let Some(cluster) = find(app, id).await?.filter(|c| c.deleted_at.is_none()) else {
         return forget(app, id, vec![]).await;
     };
-    let Some(keeping) = cluster.log.clone() else { return release(app, &cluster).await };
+    let Some(keeping) = cluster.pitr.clone() else { return release(app, &cluster).await };
     // While the final backup is made, the last writes are still archived.
-    if cluster.wanted != Wanted::Running
+    if cluster.desired_state != DesiredState::Running
         || cluster.phase.is_some_and(|phase| phase != ClusterStatus::Deleting)
     {
         return Ok(());
     }
-    let kept = archive_wal::keep(app, &cluster).await;
+    let kept = wal_archiver::ensure_archiving(app, &cluster).await;
     let Some((line, kept)) = note(app, &cluster, kept).await? else { return Ok(()) };
     if let (Some(at), bytes) = (kept.at, kept.position.bytes) {
         for storage in &keeping.storages {
-            begin_store(app, &cluster, &line, storage, &kept, Reached { bytes, at }).await?;
+            begin_store(app, &cluster, &line, storage, &kept, WalProgress { bytes, at }).await?;
         }
     }
     base(app, &cluster, &keeping).await
@@ -116,12 +124,12 @@ async fn release(app: &App, cluster: &Cluster) -> Result<()> {
     }
     let topology = topology::load(app, &cluster.id).await?;
     // A replica holds WAL until it is told, so the archive is not forgotten before.
-    if topology.nodes.iter().any(|node| app.agent.is_silent(node.host.as_ref())) {
-        return archive_wal::release(app, &cluster.id, topology.plans()?).await;
+    if topology.nodes.iter().any(|node| app.agent.is_unreachable(node.host.as_ref())) {
+        return wal_archiver::stop_archiving(app, &cluster.id, topology.plans()?).await;
     }
     if let Err(e) = delete_replaced(app, cluster).await {
         tracing::warn!(
-            inside = e.inside,
+            inside = e.internal_detail,
             "a replaced part of the WAL archive of {} stays in its storage: {e}",
             cluster.name
         );
@@ -131,21 +139,22 @@ async fn release(app: &App, cluster: &Cluster) -> Result<()> {
 
 /// A replaced part is deleted with the next upload, and none follows the last.
 async fn delete_replaced(app: &App, cluster: &Cluster) -> Result<()> {
-    let archive =
-        store::log::archive(&mut *app.store.read().await?, &cluster.id).await?.unwrap_or_default();
-    if wal_archive::in_use(&mut *app.store.read().await?, &cluster.id).await? {
+    let archive = store::wal::archive_state(&mut *app.store.read().await?, &cluster.id)
+        .await?
+        .unwrap_or_default();
+    if wal_catalogue::is_in_use(&mut *app.store.read().await?, &cluster.id).await? {
         return Ok(());
     }
     for (storage, place) in archive
-        .places
+        .storages
         .into_iter()
-        .filter(|(_, place)| !place.garbage.is_empty() && place.trouble.is_none())
+        .filter(|(_, place)| !place.garbage.is_empty() && place.last_error.is_none())
     {
         let Some(repository) = repositories::repository_there(app, cluster, &storage).await? else {
             continue;
         };
         let snapshots = place.garbage.into_iter().map(|part| part.snapshot).collect();
-        app.agent.look(&DeleteSnapshots { repository, snapshots, prune: false }).await?;
+        app.agent.call(&DeleteSnapshots { repository, snapshots, prune: false }).await?;
     }
     Ok(())
 }
@@ -156,11 +165,11 @@ async fn forget(
     id: &ClusterId,
     nodes: Vec<mainstay_drivers::engine::NodePlan>,
 ) -> Result<()> {
-    archive_wal::release(app, id, nodes).await?;
+    wal_archiver::stop_archiving(app, id, nodes).await?;
     let mut tx = app.store.begin_write().await?;
     // If it was enabled again in the meantime, the archive has a new line.
-    if store::clusters::get(&mut tx, id).await.optional()?.is_none_or(|c| c.log.is_none()) {
-        store::log::remove_archive(&mut tx, id).await?;
+    if store::clusters::get(&mut tx, id).await.optional()?.is_none_or(|c| c.pitr.is_none()) {
+        store::wal::remove_archive_state(&mut tx, id).await?;
     }
     store::commit(tx).await
 }
@@ -169,30 +178,30 @@ async fn forget(
 async fn note(
     app: &App,
     cluster: &Cluster,
-    kept: Result<(Line, KeptLog)>,
-) -> Result<Option<(Line, KeptLog)>> {
+    kept: Result<(WalChain, SpoolStatus)>,
+) -> Result<Option<(WalChain, SpoolStatus)>> {
     let now = app.now();
     let mut tx = app.store.begin_write().await?;
-    let Some(mut archive) = store::log::archive(&mut tx, &cluster.id).await? else {
+    let Some(mut archive) = store::wal::archive_state(&mut tx, &cluster.id).await? else {
         return Ok(None);
     };
     let before = archive.clone();
     let mut go_on = None;
     match kept {
-        Err(e) => trouble(&mut archive.trouble, now, e.message),
-        Ok((line, _)) if archive.line.as_ref() != Some(&line) => {}
-        Ok((_, KeptLog { broken: Some(why), .. })) => {
+        Err(e) => trouble(&mut archive.last_error, now, e.message),
+        Ok((line, _)) if archive.chain.as_ref() != Some(&line) => {}
+        Ok((_, SpoolStatus { broken: Some(why), .. })) => {
             tracing::warn!("the WAL archive of cluster {} has a gap: {why}", cluster.name);
-            close(&mut archive, now, &why);
+            close_chain(&mut archive, now, &why);
         }
         Ok((line, kept)) => {
             match kept.at {
                 Some(at) => {
-                    archive.reached = Some(Reached { bytes: kept.position.bytes, at });
-                    archive.trouble = None;
+                    archive.received = Some(WalProgress { bytes: kept.position.bytes, at });
+                    archive.last_error = None;
                 }
                 None => trouble(
-                    &mut archive.trouble,
+                    &mut archive.last_error,
                     now,
                     "WAL archiving is behind or not connected".into(),
                 ),
@@ -201,15 +210,15 @@ async fn note(
         }
     }
     if archive != before {
-        store::log::put_archive(&mut tx, &cluster.id, &archive).await?;
+        store::wal::put_archive_state(&mut tx, &cluster.id, &archive).await?;
         store::commit(tx).await?;
     }
     Ok(go_on)
 }
 
-fn trouble(slot: &mut Option<Trouble>, now: Time, sentence: String) {
+fn trouble(slot: &mut Option<ArchiveFailure>, now: Time, sentence: String) {
     let since = slot.as_ref().map_or(now, |t| t.since);
-    *slot = Some(Trouble { since, sentence });
+    *slot = Some(ArchiveFailure { since, sentence });
 }
 
 /// Starts storing new WAL in this storage, in the background. Without new WAL, only the time is
@@ -217,12 +226,12 @@ fn trouble(slot: &mut Option<Trouble>, now: Time, sentence: String) {
 async fn begin_store(
     app: &Arc<App>,
     cluster: &Cluster,
-    line: &Line,
+    line: &WalChain,
     storage: &StorageId,
-    kept: &KeptLog,
-    reached: Reached,
+    kept: &SpoolStatus,
+    reached: WalProgress,
 ) -> Result<()> {
-    if !app.storing_logs.begin(&cluster.id, storage) {
+    if !app.wal_uploads.try_begin(&cluster.id, storage) {
         return Ok(());
     }
     let app = app.clone();
@@ -236,15 +245,15 @@ async fn begin_store(
                 .await;
         if let Err(e) = outcome {
             tracing::warn!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "the WAL of {} could not be stored in storage {storage} and will be retried: {e}",
                 cluster.name
             );
             if let Err(e) = place_trouble(&app, &cluster.id, &storage, Some(e.message)).await {
-                tracing::warn!(inside = e.inside, "and that could not be recorded: {e}");
+                tracing::warn!(inside = e.internal_detail, "and that could not be recorded: {e}");
             }
         }
-        app.storing_logs.end(&cluster.id, &storage);
+        app.wal_uploads.end(&cluster.id, &storage);
     });
     Ok(())
 }
@@ -252,14 +261,14 @@ async fn begin_store(
 async fn store_one(
     app: &App,
     cluster: &Cluster,
-    line: &Line,
+    line: &WalChain,
     storage: &StorageId,
-    kept: &KeptLog,
-    reached: &Reached,
+    kept: &SpoolStatus,
+    reached: &WalProgress,
 ) -> Result<()> {
-    let parts = store::log::parts(&mut *app.store.read().await?, &cluster.id).await?;
-    let ours = |p: &&Part| &p.storage == storage && p.line == line.id;
-    let (mut from, grows) = archive_wal::next_part(&parts, storage, line, app.now());
+    let parts = store::wal::parts(&mut *app.store.read().await?, &cluster.id).await?;
+    let ours = |p: &&WalPart| &p.storage == storage && p.chain_id == line.id;
+    let (mut from, grows) = wal_archiver::next_part(&parts, storage, line, app.now());
     // The spool still has the part that grows, so a damaged one is stored again.
     let is_sound = grows.is_none_or(|part| part.damage.is_none());
     if let Some(last) = parts.iter().filter(ours).find(|p| p.to >= reached.bytes && is_sound) {
@@ -277,7 +286,7 @@ async fn store_one(
         backup: pending.clone(),
         cluster: cluster.id.clone(),
         cluster_name: cluster.name.to_string(),
-        kind: LOG.into(),
+        kind: WAL_KIND.into(),
         description: format!("WAL archive, line {}", line.id),
         created_at: app.now(),
     };
@@ -286,7 +295,7 @@ async fn store_one(
     let to = kept.position.clone();
     let removed = garbage.clone();
     let garbage = garbage.into_iter().map(|g| g.snapshot).collect();
-    let verb = StoreLog {
+    let verb = StoreWalPart {
         plan,
         line: line.id.clone(),
         repository,
@@ -296,15 +305,15 @@ async fn store_one(
         until: reached.at,
         garbage,
     };
-    let host = store::log::archive(&mut *app.store.read().await?, &cluster.id)
+    let host = store::wal::archive_state(&mut *app.store.read().await?, &cluster.id)
         .await?
         .and_then(|archive| archive.host);
-    let stored = app.agent.on(host.as_ref()).look(&verb).await?;
+    let stored = app.agent.on(host.as_ref()).call(&verb).await?;
     // Parts that could not be deleted are tried again with the next part.
     let (removed, stays) =
-        stored.garbage.clone().map_or((vec![], None), |done| (removed, done.stays));
+        stored.garbage.clone().map_or((vec![], None), |done| (removed, done.refusal));
     let end = stored.to.clone();
-    let part = archive_wal::part(app, cluster, line, storage, &pending, stored);
+    let part = wal_archiver::new_part(app, cluster, line, storage, &pending, stored);
     record(
         app,
         cluster,
@@ -320,18 +329,19 @@ async fn pending(
     app: &App,
     cluster: &ClusterId,
     storage: &StorageId,
-    line: &Line,
-) -> Result<(BackupId, Vec<Outdated>)> {
+    line: &WalChain,
+) -> Result<(BackupId, Vec<SupersededPart>)> {
     let mut tx = app.store.begin_write().await?;
-    let mut archive = store::log::archive(&mut tx, cluster).await?.unwrap_or_default();
-    if archive.line.as_ref() != Some(line) {
+    let mut archive = store::wal::archive_state(&mut tx, cluster).await?.unwrap_or_default();
+    if archive.chain.as_ref() != Some(line) {
         return Err(Error::conflict(
             ErrorCode::LineEnded,
             "the WAL archive was restarted in the meantime",
         ));
     }
-    let in_use = wal_archive::in_use(&mut tx, cluster).await? || has_temporary_restore(app).await?;
-    let place = archive.places.entry(storage.clone()).or_default();
+    let in_use =
+        wal_catalogue::is_in_use(&mut tx, cluster).await? || has_temporary_restore(app).await?;
+    let place = archive.storages.entry(storage.clone()).or_default();
     // A restore that is running may need the part that was replaced.
     let garbage = if in_use { vec![] } else { place.garbage.clone() };
     if let Some(pending) = &place.pending {
@@ -339,7 +349,7 @@ async fn pending(
     }
     let id = BackupId::new();
     place.pending = Some(id.clone());
-    store::log::put_archive(&mut tx, cluster, &archive).await?;
+    store::wal::put_archive_state(&mut tx, cluster, &archive).await?;
     store::commit(tx).await?;
     Ok((id, garbage))
 }
@@ -349,50 +359,54 @@ async fn pending(
 async fn record(
     app: &App,
     cluster: &Cluster,
-    (part, end): (&Part, Position),
-    replaced: Option<&Part>,
-    (removed, stays): (&[Outdated], Option<&str>),
+    (part, end): (&WalPart, WalPosition),
+    replaced: Option<&WalPart>,
+    (removed, stays): (&[SupersededPart], Option<&str>),
 ) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     for (old, why) in removed.iter().zip(stays.iter().cycle()) {
-        let gone =
-            Part { id: old.part.clone(), snapshot: old.snapshot.clone(), bytes: 0, ..part.clone() };
-        store::left_behind::put(
+        let gone = WalPart {
+            id: old.part.clone(),
+            snapshot: old.snapshot.clone(),
+            bytes: 0,
+            ..part.clone()
+        };
+        store::undeletable_objects::put(
             &mut tx,
             &undeletable::of_part(&gone, cluster.name.as_str(), why, app.now()),
         )
         .await?;
     }
-    let mut archive = store::log::archive(&mut tx, &part.cluster).await?.unwrap_or_default();
-    if archive.line.as_ref().is_some_and(|line| line.id == part.line)
+    let mut archive = store::wal::archive_state(&mut tx, &part.cluster).await?.unwrap_or_default();
+    if archive.chain.as_ref().is_some_and(|line| line.id == part.chain_id)
         && archive.stored.as_ref().is_none_or(|last| last.bytes < end.bytes)
     {
         archive.stored = Some(end);
     }
-    let place = archive.places.entry(part.storage.clone()).or_default();
+    let place = archive.storages.entry(part.storage.clone()).or_default();
     place.garbage.retain(|g| !removed.contains(g));
-    (place.pending, place.trouble) = (None, None);
+    (place.pending, place.last_error) = (None, None);
     let mut part = part.clone();
     if let Some(old) = replaced {
-        place.garbage.push(Outdated { part: old.id.clone(), snapshot: old.snapshot.clone() });
-        store::log::remove_part(&mut tx, &old.id).await?;
+        place.garbage.push(SupersededPart { part: old.id.clone(), snapshot: old.snapshot.clone() });
+        store::wal::remove_part(&mut tx, &old.id).await?;
         // It is as old as the first part that it replaced.
         part.stored_at = old.stored_at;
     }
-    store::log::put_part(&mut tx, &part).await?;
-    store::log::put_archive(&mut tx, &part.cluster, &archive).await?;
+    store::wal::put_part(&mut tx, &part).await?;
+    store::wal::put_archive_state(&mut tx, &part.cluster, &archive).await?;
     store::commit(tx).await
 }
 
 /// There was no new WAL, so the stored WAL is complete up to now.
-async fn advance(app: &App, cluster: &Cluster, last: &Part, at: Time) -> Result<()> {
+async fn advance(app: &App, cluster: &Cluster, last: &WalPart, at: Time) -> Result<()> {
     if last.until < at {
         let mut tx = app.store.begin_write().await?;
         // It may have been locked, or found damaged, in the meantime.
         if let Some(fresh) =
-            store::log::parts(&mut tx, &cluster.id).await?.into_iter().find(|p| p.id == last.id)
+            store::wal::parts(&mut tx, &cluster.id).await?.into_iter().find(|p| p.id == last.id)
         {
-            store::log::put_part(&mut tx, &Part { until: at, ..fresh }).await?;
+            store::wal::put_part(&mut tx, &WalPart { until: at, ..fresh }).await?;
         }
         store::commit(tx).await?;
     }
@@ -406,17 +420,19 @@ async fn place_trouble(
     sentence: Option<String>,
 ) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
-    let Some(mut archive) = store::log::archive(&mut tx, cluster).await? else { return Ok(()) };
-    let place = archive.places.entry(storage.clone()).or_default();
-    let before = place.trouble.clone();
+    let Some(mut archive) = store::wal::archive_state(&mut tx, cluster).await? else {
+        return Ok(());
+    };
+    let place = archive.storages.entry(storage.clone()).or_default();
+    let before = place.last_error.clone();
     match sentence {
-        None => place.trouble = None,
-        Some(sentence) => trouble(&mut place.trouble, app.now(), sentence),
+        None => place.last_error = None,
+        Some(sentence) => trouble(&mut place.last_error, app.now(), sentence),
     }
-    if place.trouble == before {
+    if place.last_error == before {
         return Ok(());
     }
-    store::log::put_archive(&mut tx, cluster, &archive).await?;
+    store::wal::put_archive_state(&mut tx, cluster, &archive).await?;
     store::commit(tx).await
 }
 
@@ -424,14 +440,14 @@ async fn place_trouble(
 
 /// Makes a base backup if there is none, copies it to off-site storages that have WAL without one,
 /// and starts a restore test if the only one is suspicious.
-async fn base(app: &App, cluster: &Cluster, keeping: &Keeping) -> Result<()> {
-    let all = Catalogue::load(&mut *app.store.read().await?, &cluster.id).await?;
+async fn base(app: &App, cluster: &Cluster, keeping: &PitrConfig) -> Result<()> {
+    let all = WalCatalogue::load(&mut *app.store.read().await?, &cluster.id).await?;
     if let Some(doubtful) = doubtful_base(&all.bases, &all.parts) {
         return super::restore_tests::test_now(app, doubtful).await;
     }
     // A storage that takes no WAL takes no backup either.
     let unwell = |s: &StorageId| {
-        all.archive.as_ref().and_then(|a| a.places.get(s)).is_some_and(|p| p.trouble.is_some())
+        all.archive.as_ref().and_then(|a| a.storages.get(s)).is_some_and(|p| p.last_error.is_some())
     };
     let lacks = |s: &StorageId| !unwell(s) && lacks_base(&all.bases, &all.parts, s) == Some(true);
     let running = all.bases.iter().any(|b| b.status == BackupStatus::Running);
@@ -449,14 +465,16 @@ async fn base(app: &App, cluster: &Cluster, keeping: &Keeping) -> Result<()> {
         return Ok(());
     }
     let mut tx = app.store.begin_write().await?;
-    let Some(mut archive) = store::log::archive(&mut tx, &cluster.id).await? else { return Ok(()) };
+    let Some(mut archive) = store::wal::archive_state(&mut tx, &cluster.id).await? else {
+        return Ok(());
+    };
     if !may_ask(Some(&archive), app.now()) {
         return Ok(());
     }
     archive.base_asked_at = Some(app.now());
-    store::log::put_archive(&mut tx, &cluster.id, &archive).await?;
+    store::wal::put_archive_state(&mut tx, &cluster.id, &archive).await?;
     if is_needed {
-        child_backup::begin_for_log(app, &mut tx, cluster, keeping).await?;
+        child_backup::begin_for_pitr(app, &mut tx, cluster, keeping).await?;
     }
     for (base, storage) in to_copy {
         copy_queue::push(&mut tx, &base.id, &[storage]).await?;
@@ -466,7 +484,7 @@ async fn base(app: &App, cluster: &Cluster, keeping: &Keeping) -> Result<()> {
     Ok(())
 }
 
-fn may_ask(archive: Option<&Archive>, now: Time) -> bool {
+fn may_ask(archive: Option<&WalArchiveState>, now: Time) -> bool {
     archive
         .is_some_and(|a| a.base_asked_at.is_none_or(|t| now >= t.plus_seconds(BASE_AGAIN_SECONDS)))
 }

@@ -3,19 +3,19 @@
 
 use crate::{
     App,
-    state::backups::damage::{self, Scrub, Which},
+    services::backups::damage::{self, Scrub, SnapshotFilter},
 };
-use mainstay_drivers::storage::Depth;
+use mainstay_drivers::storage::ScrubDepth;
 use mainstay_model::{ClusterId, OptionalExtension, Result, StorageId};
-use mainstay_rpc::verbs::NewDamage;
+use mainstay_rpc::verbs::ListNewDamage;
 use mainstay_store as store;
 
 pub async fn all(app: &App) -> Result<()> {
-    for (storage, cluster) in app.agent.look(&NewDamage {}).await? {
+    for (storage, cluster) in app.agent.call(&ListNewDamage {}).await? {
         // Mainstay's own backups and storages that were only searched are not in the catalogue.
         if let Err(e) = spread(app, &cluster, &storage).await.optional() {
             tracing::warn!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "could not find out which backups use damaged data in storage {storage}: {e}"
             );
         }
@@ -24,8 +24,9 @@ pub async fn all(app: &App) -> Result<()> {
 }
 
 async fn spread(app: &App, cluster: &ClusterId, storage: &StorageId) -> Result<()> {
-    let scrub = Scrub::new(app, cluster, storage, Which::Good, Depth::Structure).await?;
-    scrub.record(app, &app.agent.look(&scrub.verb).await?).await
+    let scrub =
+        Scrub::new(app, cluster, storage, SnapshotFilter::Good, ScrubDepth::Structure).await?;
+    scrub.record(app, &app.agent.call(&scrub.verb).await?).await
 }
 
 /// A storage is healthy again when what was damaged is repaired, deleted or expired.

@@ -33,7 +33,7 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
         tokio::select! {
             () = shutdown.cancelled() => return,
             _ = hour.tick() => activate(&app, NAME, all(&app)).await,
-            () = app.dirty.bell.notified() => {
+            () = app.dirty.wakeup.notified() => {
                 if shutdown.run_until_cancelled(tokio::time::sleep(SOON)).await.is_none() {
                     return;
                 }
@@ -71,7 +71,10 @@ async fn apply_to(app: &App, clusters: BTreeSet<ClusterId>) -> Result<Clock> {
     let clock = look_at_clock(app).await?;
     for cluster in &clusters {
         if let Err(e) = sweep::run(app, cluster, clock, false).await {
-            tracing::warn!(inside = e.inside, "retention did not run for cluster {cluster}: {e}");
+            tracing::warn!(
+                inside = e.internal_detail,
+                "retention did not run for cluster {cluster}: {e}"
+            );
         }
     }
     Ok(clock)

@@ -13,8 +13,8 @@
 use crate::{
     App,
     requests::backups::retention::{self, catalogue},
-    state::{
-        backups::{self, archive_wal::is_grown, wal_archive},
+    services::{
+        backups::{self, wal_archiver::is_final, wal_catalogue},
         monitoring::alerts,
         storages::repositories,
     },
@@ -22,11 +22,11 @@ use crate::{
 use mainstay_drivers::storage::RepositoryRef;
 use mainstay_model::{
     BackupId, ClusterId, OptionalExtension, Result, StorageId, Time,
-    alert::{AlertKind, Condition},
-    backup::{Backup, BackupStatus, Copy, CopyLock},
+    alert::{AlertCondition, AlertKind},
+    backup::{Backup, BackupStatus, ObjectLock, StoredCopy},
     cluster::Cluster,
-    log::Part,
-    text::count,
+    text::pluralize,
+    wal::WalPart,
 };
 use mainstay_rpc::verbs::LockSnapshot;
 use mainstay_store::{self as store, Paging, backups::BackupFilter, storages::StorageRow};
@@ -41,9 +41,9 @@ pub const SPAN_SECONDS: i64 = catalogue::GRACE_SECONDS;
 const RENEW_SECONDS: i64 = SPAN_SECONDS / 2;
 
 /// Checks all backups, a page at a time, as old ones may be kept longer than planned.
-pub async fn all(app: &App) -> Result<()> {
+pub async fn lock_all(app: &App) -> Result<()> {
     let able = able(app).await?;
-    let mut kept = Kept::default();
+    let mut kept = RetainedBackups::default();
     for storage in &able {
         let mut paging = Paging::default();
         while let Some(next) = page(app, storage, &mut kept, &paging).await? {
@@ -68,7 +68,7 @@ async fn settle_alerts(app: &App) -> Result<()> {
             continue;
         }
         let mut failed = locks_in(&mut conn, &row.id).await?;
-        failed.retain(|lock| lock.error.is_some() && lock.wanted > app.now());
+        failed.retain(|lock| lock.error.is_some() && lock.requested_until > app.now());
         let Some(why) =
             failed.iter().max_by_key(|lock| lock.tried_at).and_then(|lock| lock.error.as_deref())
         else {
@@ -77,11 +77,11 @@ async fn settle_alerts(app: &App) -> Result<()> {
         let sentence = format!(
             "{} of backups or WAL in storage {} could not be set or extended, so that data may be deleted early: {why}. Check the \
              bucket's object lock and the access key's permissions; Mainstay tries again every 10 minutes",
-            count(failed.len(), "lock"),
+            pluralize(failed.len(), "lock"),
             row.name
         );
         let object = ("storage", row.id.as_str(), row.name.as_str());
-        conditions.push(Condition::of_object(
+        conditions.push(AlertCondition::for_object(
             &row.project,
             AlertKind::ObjectLockFailed,
             object,
@@ -93,7 +93,7 @@ async fn settle_alerts(app: &App) -> Result<()> {
 }
 
 /// The locks of the good copies and of the parts of WAL archives in a storage.
-async fn locks_in(conn: &mut AnyConnection, storage: &StorageId) -> Result<Vec<CopyLock>> {
+async fn locks_in(conn: &mut AnyConnection, storage: &StorageId) -> Result<Vec<ObjectLock>> {
     let mut locks = vec![];
     let filter = BackupFilter { storage: Some(storage.clone()), ..Default::default() };
     let mut paging = Paging::default();
@@ -109,8 +109,8 @@ async fn locks_in(conn: &mut AnyConnection, storage: &StorageId) -> Result<Vec<C
         let Some(next) = page.next else { break };
         paging.cursor = Some(next);
     }
-    for cluster in store::log::clusters_in(conn, storage).await? {
-        let parts = store::log::parts(conn, &cluster).await?;
+    for cluster in store::wal::clusters_in(conn, storage).await? {
+        let parts = store::wal::parts(conn, &cluster).await?;
         locks.extend(
             parts.into_iter().filter(|part| &part.storage == storage).filter_map(|part| part.lock),
         );
@@ -119,9 +119,9 @@ async fn locks_in(conn: &mut AnyConnection, storage: &StorageId) -> Result<Vec<C
 }
 
 /// Checks the latest backups only, which have no lock yet.
-pub async fn newest(app: &App) -> Result<()> {
+pub async fn lock_newest(app: &App) -> Result<()> {
     let able = able(app).await?;
-    let mut kept = Kept::default();
+    let mut kept = RetainedBackups::default();
     for storage in &able {
         page(app, storage, &mut kept, &Paging::default()).await?;
     }
@@ -137,7 +137,7 @@ async fn parts(app: &App, able: &HashSet<StorageId>) -> Result<()> {
     if able.is_empty() {
         return Ok(());
     }
-    for cluster in store::log::with_parts(&mut *app.store.read().await?).await? {
+    for cluster in store::wal::clusters_with_parts(&mut *app.store.read().await?).await? {
         all_parts(app, &cluster, able).await?;
     }
     Ok(())
@@ -147,7 +147,7 @@ async fn parts(app: &App, able: &HashSet<StorageId>) -> Result<()> {
 async fn page(
     app: &App,
     storage: &StorageId,
-    kept: &mut Kept,
+    kept: &mut RetainedBackups,
     paging: &Paging,
 ) -> Result<Option<String>> {
     let filter = BackupFilter { storage: Some(storage.clone()), ..Default::default() };
@@ -166,9 +166,9 @@ async fn page(
 
 /// What retention keeps, cached for each cluster.
 #[derive(Default)]
-struct Kept(HashMap<ClusterId, HashSet<BackupId>>);
+struct RetainedBackups(HashMap<ClusterId, HashSet<BackupId>>);
 
-impl Kept {
+impl RetainedBackups {
     async fn is_kept(&mut self, app: &App, backup: &Backup) -> Result<bool> {
         if !self.0.contains_key(&backup.cluster) {
             let catalogue = retention::Catalogue::load(
@@ -192,14 +192,14 @@ fn can_lock(row: &StorageRow) -> bool {
 
 /// A lock that is needed.
 #[derive(Debug, Clone, Copy, PartialEq)]
-struct Due {
+struct RequiredLock {
     until: Time,
     /// Whether the backup has a fixed end, so that the lock is not renewed.
     has_day: bool,
 }
 
 /// The lock that the copy needs, if it does not have it yet.
-fn due(backup: &Backup, copy: &Copy, now: Time) -> Option<Due> {
+fn due(backup: &Backup, copy: &StoredCopy, now: Time) -> Option<RequiredLock> {
     let settled = matches!(backup.status, BackupStatus::Completed | BackupStatus::Partial);
     if !settled || !copy.is_good() {
         return None;
@@ -210,25 +210,25 @@ fn due(backup: &Backup, copy: &Copy, now: Time) -> Option<Due> {
     }
     match copy.expires_at.or(backup.expires_at.filter(|t| *t > now)) {
         Some(until) => {
-            is_due(copy.lock.as_ref(), until, now).then_some(Due { until, has_day: true })
+            is_due(copy.lock.as_ref(), until, now).then_some(RequiredLock { until, has_day: true })
         }
         None => {
             let least = now.plus_seconds(RENEW_SECONDS);
             is_due(copy.lock.as_ref(), least, now)
-                .then_some(Due { until: now.plus_seconds(SPAN_SECONDS), has_day: false })
+                .then_some(RequiredLock { until: now.plus_seconds(SPAN_SECONDS), has_day: false })
         }
     }
 }
 
 /// Whether a longer lock is needed, and it is time to try.
-fn is_due(lock: Option<&CopyLock>, until: Time, now: Time) -> bool {
+fn is_due(lock: Option<&ObjectLock>, until: Time, now: Time) -> bool {
     !lock.is_some_and(|l| match l.error {
-        None => l.wanted >= until,
+        None => l.requested_until >= until,
         Some(_) => l.tried_at <= now && now.seconds_since(l.tried_at) < AGAIN_SECONDS,
     })
 }
 
-async fn lock(app: &App, backup: &Backup, copy: &Copy, until: Time) -> Result<()> {
+async fn lock(app: &App, backup: &Backup, copy: &StoredCopy, until: Time) -> Result<()> {
     let (repository, snapshot): (RepositoryRef, String) =
         backups::good_copy(app, backup, Some(&copy.storage)).await?;
     let made = make(app, repository, snapshot, until).await;
@@ -250,17 +250,17 @@ async fn lock(app: &App, backup: &Backup, copy: &Copy, until: Time) -> Result<()
     store::commit(tx).await
 }
 
-async fn make(app: &App, repository: RepositoryRef, snapshot: String, until: Time) -> CopyLock {
+async fn make(app: &App, repository: RepositoryRef, snapshot: String, until: Time) -> ObjectLock {
     let tried_at = app.now();
     let keep_seconds = until.seconds_since(tried_at).ceil().max(0.0) as u64;
-    let made = app.agent.look(&LockSnapshot { repository, snapshot, keep_seconds }).await;
+    let made = app.agent.call(&LockSnapshot { repository, snapshot, keep_seconds }).await;
     let error = made.as_ref().err().map(|e| e.message.clone());
-    CopyLock { until: made.ok().and_then(|m| m.until), wanted: until, tried_at, error }
+    ObjectLock { until: made.ok().and_then(|m| m.until), requested_until: until, tried_at, error }
 }
 
 /// A storage cannot shorten a lock, so the later end counts.
-fn extended(made: CopyLock, before: Option<&CopyLock>) -> CopyLock {
-    CopyLock { until: made.until.max(before.and_then(|l| l.until)), ..made }
+fn extended(made: ObjectLock, before: Option<&ObjectLock>) -> ObjectLock {
+    ObjectLock { until: made.until.max(before.and_then(|l| l.until)), ..made }
 }
 
 // ---- parts of logs ----
@@ -272,19 +272,20 @@ async fn all_parts(app: &App, id: &ClusterId, able: &HashSet<StorageId>) -> Resu
     else {
         return Ok(());
     };
-    let days = cluster.log.as_ref().map_or(0, |k| k.keep_days);
-    let parts = store::log::parts(&mut *app.store.read().await?, id).await?;
-    let due: Vec<(Part, Time)> = parts
+    let days = cluster.pitr.as_ref().map_or(0, |k| k.keep_days);
+    let parts = store::wal::parts(&mut *app.store.read().await?, id).await?;
+    let due: Vec<(WalPart, Time)> = parts
         .into_iter()
-        .filter(|p| able.contains(&p.storage) && is_grown(p, now))
+        .filter(|p| able.contains(&p.storage) && is_final(p, now))
         .filter_map(|p| part_due(p, days, now))
         .collect();
     if due.is_empty() {
         return Ok(());
     }
     // Parts before the oldest base backup are not locked again.
-    let from =
-        retention::Catalogue::load(&mut *app.store.read().await?, id, now).await?.log_from(now);
+    let from = retention::Catalogue::load(&mut *app.store.read().await?, id, now)
+        .await?
+        .wal_needed_from(now);
     for (part, until) in
         due.into_iter().filter(|(part, _)| from.is_none_or(|from| part.until >= from))
     {
@@ -293,35 +294,35 @@ async fn all_parts(app: &App, id: &ClusterId, able: &HashSet<StorageId>) -> Resu
     Ok(())
 }
 
-fn part_due(part: Part, days: i64, now: Time) -> Option<(Part, Time)> {
+fn part_due(part: WalPart, days: i64, now: Time) -> Option<(WalPart, Time)> {
     let least = now.plus_seconds(RENEW_SECONDS);
     let until = part.until.plus_days(days).max(now.plus_seconds(SPAN_SECONDS));
     is_due(part.lock.as_ref(), least, now).then_some((part, until))
 }
 
-async fn lock_part(app: &App, cluster: &Cluster, part: &Part, until: Time) -> Result<()> {
+async fn lock_part(app: &App, cluster: &Cluster, part: &WalPart, until: Time) -> Result<()> {
     let repository = repositories::repository(app, cluster, &part.storage).await?;
     let made = make(app, repository, part.snapshot.clone(), until).await;
     if let Some(e) = &made.error {
         tracing::warn!("a part of the WAL archive of {} could not be locked: {e}", cluster.name);
     }
-    wal_archive::note_lock(app, part, extended(made, part.lock.as_ref())).await
+    wal_catalogue::record_lock(app, part, extended(made, part.lock.as_ref())).await
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use mainstay_model::backup::Facts;
+    use mainstay_model::backup::BackupMetadata;
     use mainstay_testkit::backups::{backup, good_copy};
 
     const HOUR: i64 = 3_600_000_000;
 
     #[test]
     fn a_copy_with_a_time_of_its_own_is_locked_until_then_and_not_beyond() {
-        let mut backup = backup(1, Facts::default());
+        let mut backup = backup(1, BackupMetadata::default());
         (backup.status, backup.expires_at) = (BackupStatus::Completed, Some(Time(2000 * HOUR)));
         let mut copy = good_copy(&StorageId::new());
-        let until = |copy: &Copy, now| {
+        let until = |copy: &StoredCopy, now| {
             due(&backup, copy, Time(now * HOUR)).map(|d| (d.until.0 / HOUR, d.has_day))
         };
         assert_eq!(until(&copy, 100), Some((2000, true)));
@@ -329,29 +330,34 @@ mod tests {
         assert_eq!((until(&copy, 100), until(&copy, 500)), (Some((500, true)), None));
     }
 
-    fn locked(wanted: i64) -> CopyLock {
-        CopyLock { until: Some(Time(wanted)), wanted: Time(wanted), tried_at: Time(0), error: None }
+    fn locked(wanted: i64) -> ObjectLock {
+        ObjectLock {
+            until: Some(Time(wanted)),
+            requested_until: Time(wanted),
+            tried_at: Time(0),
+            error: None,
+        }
     }
 
     #[test]
     fn what_has_no_day_is_locked_again_when_half_of_it_is_over() {
         let now = Time(1000 * HOUR);
         let due =
-            |lock: Option<CopyLock>| is_due(lock.as_ref(), now.plus_seconds(RENEW_SECONDS), now);
+            |lock: Option<ObjectLock>| is_due(lock.as_ref(), now.plus_seconds(RENEW_SECONDS), now);
         assert!(due(None));
         assert!(due(Some(locked(1000 * HOUR))));
         assert!(due(Some(locked(1035 * HOUR))));
         assert!(!due(Some(locked(1036 * HOUR))));
         assert!(!due(Some(locked(2000 * HOUR))));
         let failed =
-            |at: i64| CopyLock { error: Some("away".into()), tried_at: Time(at), ..locked(0) };
+            |at: i64| ObjectLock { error: Some("away".into()), tried_at: Time(at), ..locked(0) };
         assert!(!due(Some(failed(1000 * HOUR - 1))), "it was tried a moment ago");
         assert!(due(Some(failed(999 * HOUR))));
     }
 
     #[test]
     fn a_lock_is_never_said_to_be_shorter_than_it_was() {
-        let away = CopyLock { until: None, error: Some("away".into()), ..locked(9) };
+        let away = ObjectLock { until: None, error: Some("away".into()), ..locked(9) };
         assert_eq!(extended(away, Some(&locked(5))).until, Some(Time(5)));
         assert_eq!(extended(locked(3), Some(&locked(5))).until, Some(Time(5)));
         assert_eq!(extended(locked(7), None).until, Some(Time(7)));

@@ -2,17 +2,17 @@
 
 use crate::{
     Actor, App,
-    plan::storages::place,
+    plan::storages::location,
     requests::backups::copy_to_storage,
-    state::{
+    services::{
         backups::{copies, copy_queue, offsite},
-        clusters::topology::census,
+        clusters::topology::cached_clusters,
         monitoring::alerts,
     },
 };
 use mainstay_model::{
-    Kind, OptionalExtension, Result,
-    alert::{AlertKind, Condition},
+    ErrorKind, OptionalExtension, Result,
+    alert::{AlertCondition, AlertKind},
     backup::{Backup, BackupKind, BackupStatus},
     cluster::Cluster,
 };
@@ -23,7 +23,7 @@ pub async fn start_copies(app: &App) -> Result<()> {
     for entry in &queued {
         match start_copy(app, entry).await {
             // Another operation uses the backup, so the entry stays.
-            Err(e) if e.kind == Kind::Conflict => {}
+            Err(e) if e.kind == ErrorKind::Conflict => {}
             started => started?,
         }
     }
@@ -36,7 +36,7 @@ async fn start_copy(app: &App, entry: &copy_queue::Entry) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let backup = store::backups::get(&mut tx, &entry.0).await.optional()?;
     let storage =
-        store::storages::get(&mut tx, &entry.1).await.optional()?.filter(place::takes_backups);
+        store::storages::get(&mut tx, &entry.1).await.optional()?.filter(location::takes_backups);
     if backup.as_ref().is_some_and(|backup| backup.status == BackupStatus::Running) {
         return Ok(());
     }
@@ -57,20 +57,20 @@ async fn start_copy(app: &App, entry: &copy_queue::Entry) -> Result<()> {
 }
 
 pub async fn settle_alerts(app: &App) -> Result<()> {
-    let census = census(app).await?;
-    let clusters: Vec<&Cluster> = census.staying().map(|topology| &topology.cluster).collect();
+    let census = cached_clusters(app).await?;
+    let clusters: Vec<&Cluster> = census.not_deleting().map(|topology| &topology.cluster).collect();
     let assessments = offsite::assess(app, &clusters).await?;
     let condition = |cluster: &&Cluster| {
         let sentence = assessments.get(&cluster.id)?.alert(cluster, app.now())?;
-        Some(Condition::of_cluster(cluster, AlertKind::OffsiteBehind, sentence))
+        Some(AlertCondition::for_cluster(cluster, AlertKind::OffsiteBehind, sentence))
     };
-    let mut holding: Vec<Condition> = clusters.iter().filter_map(condition).collect();
+    let mut holding: Vec<AlertCondition> = clusters.iter().filter_map(condition).collect();
     holding.extend(partial_final_backups(app).await?);
     alerts::settle(app, &[AlertKind::OffsiteBehind], &holding).await
 }
 
 /// No other alert watches the backups of a deleted cluster.
-async fn partial_final_backups(app: &App) -> Result<Vec<Condition>> {
+async fn partial_final_backups(app: &App) -> Result<Vec<AlertCondition>> {
     let filter = BackupFilter {
         status: Some(BackupStatus::Partial),
         kind: Some(BackupKind::Final),
@@ -90,7 +90,7 @@ async fn partial_final_backups(app: &App) -> Result<Vec<Condition>> {
         let sentence = format!(
             "the final backup of {name} is not in storage {storage}; run `mainstay backup copy {id} --storage {storage}`"
         );
-        Some(Condition::of_object(
+        Some(AlertCondition::for_object(
             &backup.project,
             AlertKind::OffsiteBehind,
             ("backup", id.as_str(), name.as_str()),

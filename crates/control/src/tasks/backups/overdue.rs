@@ -13,15 +13,15 @@ use crate::{
         monitoring::damaged_nodes,
     },
     requests::backups::groups,
-    state::{backups::wal_archive, monitoring::alerts, storages::read_budget},
+    services::{backups::wal_catalogue, monitoring::alerts, storages::read_budget},
     tasks::{backups::self_backup, supervisor::repeat},
 };
 use mainstay_model::{
     ClusterId, Result, ScheduleId, Time,
-    alert::{AlertKind, Condition},
+    alert::{AlertCondition, AlertKind},
     backup::Backup,
-    cluster::{Cluster, Wanted},
-    drill::DrillResult,
+    cluster::{Cluster, DesiredState},
+    restore_test::RestoreTestOutcome,
     schedule::{Schedule, ScheduleRun},
 };
 use mainstay_store::{self as store, storages::StorageRow};
@@ -33,13 +33,13 @@ pub(crate) const NAME: &str = "overdue";
 const PERIOD: Duration = Duration::from_secs(60);
 
 pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
-    repeat(&app, NAME, PERIOD, &app.signals.something_ended, shutdown, |app| Box::pin(all(app)))
+    repeat(&app, NAME, PERIOD, &app.signals.backup_alerts_due, shutdown, |app| Box::pin(all(app)))
         .await;
 }
 
 pub async fn all(app: &App) -> Result<()> {
     let mut watched = watched_clusters(&mut *app.store.read().await?).await?;
-    add_log_state(app, &mut watched).await?;
+    add_wal_problems(app, &mut watched).await?;
     let places = store::storages::all(&mut *app.store.read().await?)
         .await?
         .into_iter()
@@ -58,8 +58,10 @@ pub async fn all(app: &App) -> Result<()> {
     holding.extend(self_backup::late(app).await?);
     holding.extend(self_backup::unsaved_key(app).await?);
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
-    let is_open = |c: &Condition| open.iter().any(|a| c.is(a.condition.kind, &a.condition.object));
-    let is_decided = |c: &Condition| overdue::KINDS.contains(&c.kind) && !damaged_nodes::decides(c);
+    let is_open =
+        |c: &AlertCondition| open.iter().any(|a| c.is_about(a.condition.kind, &a.condition.object));
+    let is_decided =
+        |c: &AlertCondition| overdue::KINDS.contains(&c.kind) && !damaged_nodes::decides(c);
     alerts::settle_where(app, is_decided, &overdue::one_matter_each(holding, is_open)).await
 }
 
@@ -90,15 +92,15 @@ async fn watched_clusters(conn: &mut AnyConnection) -> Result<Vec<WatchedCluster
         let Some(cluster) = schedule.owner.cluster().cloned() else { continue };
         schedules.entry(cluster).or_default().push((schedule, run));
     }
-    let mut known = Known {
+    let mut known = LatestBackups {
         good: store::backups::last_good_of_all(conn).await?.into_iter().collect(),
         bad: store::backups::newest_bad_of_all(conn).await?.into_iter().collect(),
         doubtful: store::backups::newest_doubtful_of_all(conn).await?.into_iter().collect(),
-        passed: store::drills::newest_of_all(conn, DrillResult::Passed)
+        passed: store::restore_test_results::newest_of_all(conn, RestoreTestOutcome::Passed)
             .await?
             .into_iter()
             .collect(),
-        failed: store::drills::newest_of_all(conn, DrillResult::Failed)
+        failed: store::restore_test_results::newest_of_all(conn, RestoreTestOutcome::Failed)
             .await?
             .into_iter()
             .collect(),
@@ -113,7 +115,7 @@ async fn watched_clusters(conn: &mut AnyConnection) -> Result<Vec<WatchedCluster
             cluster,
         }
     };
-    Ok(clusters.into_iter().filter(|c| c.wanted != Wanted::Deleted).map(of).collect())
+    Ok(clusters.into_iter().filter(|c| c.desired_state != DesiredState::Deleted).map(of).collect())
 }
 
 /// Groups with a schedule.
@@ -146,10 +148,10 @@ async fn watched_groups(conn: &mut AnyConnection) -> Result<Vec<WatchedGroup>> {
 }
 
 /// Adds what is wrong with the WAL archives.
-async fn add_log_state(app: &App, watched: &mut [WatchedCluster]) -> Result<()> {
+async fn add_wal_problems(app: &App, watched: &mut [WatchedCluster]) -> Result<()> {
     let mut conn = app.store.read().await?;
-    for watched in watched.iter_mut().filter(|w| w.cluster.log.is_some()) {
-        let kept = wal_archive::Catalogue::load(&mut conn, &watched.cluster.id).await?;
+    for watched in watched.iter_mut().filter(|w| w.cluster.pitr.is_some()) {
+        let kept = wal_catalogue::WalCatalogue::load(&mut conn, &watched.cluster.id).await?;
         watched.log = pitr::behind(
             &watched.cluster,
             &kept.bases,
@@ -162,7 +164,7 @@ async fn add_log_state(app: &App, watched: &mut [WatchedCluster]) -> Result<()> 
 }
 
 /// What was read, by cluster.
-struct Known {
+struct LatestBackups {
     good: HashMap<ClusterId, Result<Backup>>,
     bad: HashMap<ClusterId, Result<Backup>>,
     doubtful: HashMap<ClusterId, Result<Backup>>,
@@ -171,7 +173,7 @@ struct Known {
     whole: HashMap<ScheduleId, Time>,
 }
 
-impl Known {
+impl LatestBackups {
     fn found(
         &mut self,
         cluster: &ClusterId,
@@ -206,14 +208,14 @@ impl Known {
 }
 
 /// Alerts of clusters whose state is unknown stay open.
-async fn undecided(app: &App, watched: &[WatchedCluster]) -> Result<Vec<Condition>> {
+async fn undecided(app: &App, watched: &[WatchedCluster]) -> Result<Vec<AlertCondition>> {
     let unknown: Vec<&Cluster> =
         watched.iter().filter(|w| w.backups.is_err()).map(|w| &w.cluster).collect();
     if unknown.is_empty() {
         return Ok(vec![]);
     }
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
-    let is_open = |c: &Condition| match c.kind {
+    let is_open = |c: &AlertCondition| match c.kind {
         AlertKind::BackupFailed
         | AlertKind::DrillFailed
         | AlertKind::DrillOverdue

@@ -13,17 +13,17 @@ use crate::{
         storages::read_budget::Reader,
     },
     requests::{self, restores::recovery_keys},
-    state::{backups::restore_tests, storages::read_budget},
+    services::{backups::restore_tests, storages::read_budget},
     tasks::{backups::store_test_results, supervisor::repeat},
 };
 use mainstay_model::{
-    ClusterId, Kind, OperationId, OptionalExtension, Result, StorageId, Time,
-    backup::{Backup, BackupKind, Copy, Proof},
-    cluster::{Cluster, Wanted},
-    drill::{DrillRecord, DrillResult},
+    ClusterId, ErrorKind, OperationId, OptionalExtension, Result, StorageId, Time,
+    backup::{Backup, BackupKind, StoredCopy, Verification},
+    cluster::{Cluster, DesiredState},
+    restore_test::{RestoreTestOutcome, RestoreTestRecord},
 };
-use mainstay_operations::{Filter, Operation};
-use mainstay_rpc::verbs::Describe;
+use mainstay_operations::{Operation, OperationFilter};
+use mainstay_rpc::verbs::DescribeAgent;
 use mainstay_store::{self as store, Paging};
 use std::{
     collections::{HashMap, HashSet},
@@ -38,7 +38,8 @@ const PERIOD: Duration = Duration::from_secs(600);
 const NEWEST: i64 = 20;
 
 pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
-    repeat(&app, NAME, PERIOD, &app.signals.drill_ended, shutdown, |app| Box::pin(all(app))).await;
+    repeat(&app, NAME, PERIOD, &app.signals.restore_test_ended, shutdown, |app| Box::pin(all(app)))
+        .await;
 }
 
 /// Each part runs although an earlier one failed.
@@ -51,11 +52,12 @@ pub async fn all(app: &App) -> Result<()> {
 /// Starts a backup of each cluster whose latest restore test failed and that has no good backup
 /// since.
 pub async fn replace_failed(app: &App) -> Result<()> {
-    let clusters = store::drills::with_failures(&mut *app.store.read().await?).await?;
+    let clusters =
+        store::restore_test_results::with_failures(&mut *app.store.read().await?).await?;
     for id in &clusters {
         if let Err(e) = replace(app, id).await {
             tracing::warn!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "cluster {id} has no new backup yet after its restore test failed; retrying: {e}"
             );
         }
@@ -65,7 +67,9 @@ pub async fn replace_failed(app: &App) -> Result<()> {
 
 async fn replace(app: &App, id: &ClusterId) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
-    let Some(failed) = store::drills::failed_since(&mut tx, id).await? else { return Ok(()) };
+    let Some(failed) = store::restore_test_results::failed_since(&mut tx, id).await? else {
+        return Ok(());
+    };
     let Some(cluster) = store::clusters::get(&mut tx, id).await.optional()? else { return Ok(()) };
     let newest = store::backups::newest(&mut tx, id, NEWEST).await?;
     if !runs(&cluster) || !test_schedule::needs_another(app.now(), &failed, &newest) {
@@ -85,7 +89,9 @@ async fn replace(app: &App, id: &ClusterId) -> Result<()> {
 }
 
 fn runs(cluster: &Cluster) -> bool {
-    cluster.wanted == Wanted::Running && cluster.phase.is_none() && cluster.deleted_at.is_none()
+    cluster.desired_state == DesiredState::Running
+        && cluster.phase.is_none()
+        && cluster.deleted_at.is_none()
 }
 
 // ---- which is next ----
@@ -93,24 +99,24 @@ fn runs(cluster: &Cluster) -> bool {
 /// A cluster that needs a restore test.
 struct Due {
     backup: Backup,
-    copy: Copy,
+    copy: StoredCopy,
     /// Whether the copy's storage has a read budget.
     has_budget: bool,
-    history: Vec<DrillRecord>,
+    history: Vec<RestoreTestRecord>,
     why: &'static str,
 }
 
 fn rules(app: &App) -> test_schedule::Rules {
     test_schedule::Rules {
-        interval_days: app.options.drill_interval_days,
-        quiet_seconds: app.options.drill_quiet_seconds,
+        interval_days: app.options.restore_test_interval_days,
+        quiet_seconds: app.options.restore_test_delay_seconds,
         again_seconds: 86_400,
     }
 }
 
 /// Starts at most one restore test: that of the cluster whose last one is the longest ago.
 pub async fn once(app: &App) -> Result<()> {
-    if app.options.drill_interval_days <= 0 || is_drilling(app).await? {
+    if app.options.restore_test_interval_days <= 0 || is_drilling(app).await? {
         return Ok(());
     }
     let mut free = None;
@@ -118,7 +124,7 @@ pub async fn once(app: &App) -> Result<()> {
         let Some(due) = due_test(app, &cluster).await? else { continue };
         let free = match free {
             Some(free) => free,
-            None => *free.insert(app.agent.look(&Describe {}).await?.host.disk_free_bytes),
+            None => *free.insert(app.agent.call(&DescribeAgent {}).await?.host.disk_free_bytes),
         };
         match test_schedule::no_room(app.now(), &due.backup, free, &due.history) {
             Some(why) => leave_out(app, &due.backup, why).await?,
@@ -130,10 +136,10 @@ pub async fn once(app: &App) -> Result<()> {
 }
 
 async fn is_drilling(app: &App) -> Result<bool> {
-    let drilling = Filter {
+    let drilling = OperationFilter {
         kind: Some(ops::backups::restore_test::Drill::KIND.into()),
         active_only: true,
-        ..Filter::default()
+        ..OperationFilter::default()
     };
     Ok(!app.runner.list(drilling, None, 1).await?.items.is_empty())
 }
@@ -143,7 +149,7 @@ async fn is_drilling(app: &App) -> Result<bool> {
 async fn in_turn(app: &App) -> Result<Vec<Cluster>> {
     let mut conn = app.store.read().await?;
     let last: HashMap<ClusterId, Time> =
-        store::drills::last_tries(&mut conn).await?.into_iter().collect();
+        store::restore_test_results::last_tries(&mut conn).await?.into_iter().collect();
     let mut clusters = store::clusters::all_alive(&mut conn).await?;
     let doubtful: HashSet<ClusterId> =
         store::backups::with_doubtful(&mut conn).await?.into_iter().collect();
@@ -170,14 +176,15 @@ async fn due_test(app: &App, cluster: &Cluster) -> Result<Option<Due>> {
     let Some(backup) = test_schedule::candidate(app.now(), &newest, rules(app)) else {
         return Ok(None);
     };
-    let history = store::drills::list(&mut conn, &cluster.id, &Paging::default()).await?.items;
+    let history =
+        store::restore_test_results::list(&mut conn, &cluster.id, &Paging::default()).await?.items;
     let keys_changed = recovery_keys::changed_at(&mut conn, &cluster.project).await?;
     let why_due =
         |backup: &Backup| test_schedule::due(app.now(), backup, &history, keys_changed, rules(app));
     let Some(why) = why_due(backup) else { return Ok(None) };
     let budgets = read_budget::budgets(&mut conn, &cluster.project).await?;
     drop(conn);
-    let due = |backup: &Backup, copy: Copy, why| {
+    let due = |backup: &Backup, copy: StoredCopy, why| {
         let has_budget = budgets.contains_key(&copy.storage);
         Due { backup: backup.clone(), copy, has_budget, history: history.clone(), why }
     };
@@ -186,10 +193,10 @@ async fn due_test(app: &App, cluster: &Cluster) -> Result<Option<Due>> {
     }
     // While the newest backup waits for a budget, an older one that is untested and costs nothing
     // is better than no test.
-    let is_free = |copy: &Copy| copy.is_good() && !budgets.contains_key(&copy.storage);
+    let is_free = |copy: &StoredCopy| copy.is_good() && !budgets.contains_key(&copy.storage);
     newest.retain(|backup| backup.copies.iter().any(is_free));
     let older = test_schedule::candidate(app.now(), &newest, rules(app))
-        .filter(|backup| backup.proof != Proof::Drilled);
+        .filter(|backup| backup.verification != Verification::Drilled);
     Ok(older.and_then(|backup| {
         Some(due(
             backup,
@@ -200,7 +207,11 @@ async fn due_test(app: &App, cluster: &Cluster) -> Result<Option<Due>> {
 }
 
 /// A copy in a storage without a read budget, or else in one whose budget allows a test now.
-async fn choose_copy(app: &App, backup: &Backup, history: &[DrillRecord]) -> Result<Option<Copy>> {
+async fn choose_copy(
+    app: &App,
+    backup: &Backup,
+    history: &[RestoreTestRecord],
+) -> Result<Option<StoredCopy>> {
     let mut conn = app.store.read().await?;
     let budgets = read_budget::budgets(&mut conn, &backup.project).await?;
     if let Some(free) =
@@ -224,9 +235,9 @@ async fn choose_copy(app: &App, backup: &Backup, history: &[DrillRecord]) -> Res
 async fn leave_out(app: &App, backup: &Backup, why: String) -> Result<()> {
     tracing::warn!("no restore test of cluster {}: {why}", backup.cluster_name);
     let mut tx = app.store.begin_write().await?;
-    store::drills::insert(
+    store::restore_test_results::insert(
         &mut tx,
-        &restore_tests::record(app, backup, DrillResult::NotDone, None, Some(why)),
+        &restore_tests::record(app, backup, RestoreTestOutcome::NotDone, None, Some(why)),
     )
     .await?;
     store::commit(tx).await
@@ -266,10 +277,13 @@ async fn begin(app: &App, cluster: &Cluster, due: &Due) -> Result<bool> {
 
 /// Tests this backup out of turn, if the read budgets allow it and no other operation is using it.
 pub(crate) async fn test_now(app: &App, backup: &Backup) -> Result<()> {
-    let history =
-        store::drills::list(&mut *app.store.read().await?, &backup.cluster, &Paging::default())
-            .await?
-            .items;
+    let history = store::restore_test_results::list(
+        &mut *app.store.read().await?,
+        &backup.cluster,
+        &Paging::default(),
+    )
+    .await?
+    .items;
     let Some(copy) = choose_copy(app, backup, &history).await? else { return Ok(()) };
     submit(app, backup, &copy, None).await.map(drop)
 }
@@ -278,7 +292,7 @@ pub(crate) async fn test_now(app: &App, backup: &Backup) -> Result<()> {
 async fn submit(
     app: &App,
     backup: &Backup,
-    copy: &Copy,
+    copy: &StoredCopy,
     until: Option<Time>,
 ) -> Result<Option<OperationId>> {
     if !read_budget::reserve(app, &copy.storage, &backup.cluster, Reader::RestoreTest).await? {
@@ -291,7 +305,7 @@ async fn submit(
         read_budget::release(app, &copy.storage, &backup.cluster, Reader::RestoreTest).await?;
     }
     match submitted {
-        Err(e) if e.kind == Kind::Conflict => Ok(None),
+        Err(e) if e.kind == ErrorKind::Conflict => Ok(None),
         submitted => submitted.map(Some),
     }
 }

@@ -4,11 +4,11 @@ use crate::{
     App,
     plan::backups::preflight,
     requests::{self, storages},
-    state,
+    services,
 };
 use mainstay_model::{
-    Kind, Result, Time,
-    backup::{Backup, BackupStatus, Copy},
+    ErrorKind, Result, Time,
+    backup::{Backup, BackupStatus, StoredCopy},
 };
 use mainstay_store::{self as store, Paging};
 use std::{sync::Arc, time::Duration};
@@ -18,7 +18,7 @@ const TRIES: u32 = 5;
 const LOOK_SECONDS: i64 = 300;
 
 pub(crate) fn period(app: &App) -> Duration {
-    Duration::from_secs((app.options.copy_again_seconds / 3).clamp(1, LOOK_SECONDS) as u64)
+    Duration::from_secs((app.options.copy_retry_seconds / 3).clamp(1, LOOK_SECONDS) as u64)
 }
 
 pub async fn all(app: &Arc<App>) -> Result<()> {
@@ -39,10 +39,10 @@ pub async fn all(app: &Arc<App>) -> Result<()> {
 
 async fn retry_copies_of(app: &Arc<App>, backup: &Backup) -> Result<()> {
     let ended = backup.finished_at.unwrap_or(backup.created_at);
-    let due: Vec<&Copy> = backup
+    let due: Vec<&StoredCopy> = backup
         .copies
         .iter()
-        .filter(|c| is_due(c, ended, app.now(), app.options.copy_again_seconds))
+        .filter(|c| is_due(c, ended, app.now(), app.options.copy_retry_seconds))
         .collect();
     if due.is_empty() {
         return Ok(());
@@ -54,10 +54,10 @@ async fn retry_copies_of(app: &Arc<App>, backup: &Backup) -> Result<()> {
     let needed =
         preflight::room_for_copy(&others, &copy.storage, backup.data_bytes.unwrap_or_default());
     if let Err(e) = complete(app, backup, copy, needed).await
-        && !matches!(e.kind, Kind::Conflict | Kind::NotFound)
+        && !matches!(e.kind, ErrorKind::Conflict | ErrorKind::NotFound)
     {
         tracing::warn!(
-            inside = e.inside,
+            inside = e.internal_detail,
             "the copy of backup {} in storage {} is still missing: {e}",
             backup.id,
             copy.storage_name
@@ -66,7 +66,7 @@ async fn retry_copies_of(app: &Arc<App>, backup: &Backup) -> Result<()> {
     Ok(())
 }
 
-fn is_due(copy: &Copy, ended: Time, now: Time, first_seconds: i64) -> bool {
+fn is_due(copy: &StoredCopy, ended: Time, now: Time, first_seconds: i64) -> bool {
     let wait = first_seconds * 4_i64.pow(copy.tries.min(TRIES));
     let wanted = copy.expires_at.is_none_or(|t| t > now);
     let open = wanted
@@ -76,16 +76,16 @@ fn is_due(copy: &Copy, ended: Time, now: Time, first_seconds: i64) -> bool {
     open && now.seconds_since(copy.tried_at.unwrap_or(ended)) >= wait as f64
 }
 
-fn is_superseded(copy: &Copy, backup: &Backup, others: &[Backup]) -> bool {
+fn is_superseded(copy: &StoredCopy, backup: &Backup, others: &[Backup]) -> bool {
     let newer = others.iter().filter(|o| o.created_at > backup.created_at && o.is_good());
     newer.flat_map(|o| &o.copies).any(|c| c.storage == copy.storage && c.is_good())
 }
 
 /// The attempt is counted when it starts. Even a storage with little free space may have enough for
 /// this copy.
-async fn complete(app: &Arc<App>, backup: &Backup, copy: &Copy, needed: u64) -> Result<()> {
+async fn complete(app: &Arc<App>, backup: &Backup, copy: &StoredCopy, needed: u64) -> Result<()> {
     let row = store::storages::get(&mut *app.store.read().await?, &copy.storage).await?;
-    if !crate::plan::storages::place::takes_backups(&row) {
+    if !crate::plan::storages::location::takes_backups(&row) {
         return Ok(());
     }
     let report = storages::check(app, &row).await?;
@@ -94,7 +94,7 @@ async fn complete(app: &Arc<App>, backup: &Backup, copy: &Copy, needed: u64) -> 
     }
     let mut tx = app.store.begin_write().await?;
     let mut fresh = store::backups::get(&mut tx, &backup.id).await?;
-    state::backups::copies::may_add(&fresh, &row)?;
+    services::backups::copies::may_add(&fresh, &row)?;
     if let Some(counted) = fresh.copies.iter_mut().find(|c| c.storage == row.id) {
         (counted.tries, counted.tried_at) = (counted.tries + 1, Some(app.now()));
     }
@@ -115,8 +115,8 @@ mod tests {
     use super::*;
     use mainstay_model::StorageId;
 
-    fn failed(tries: u32, tried_at: Option<Time>) -> Copy {
-        Copy {
+    fn failed(tries: u32, tried_at: Option<Time>) -> StoredCopy {
+        StoredCopy {
             storage: StorageId::new(),
             storage_name: "second".into(),
             kind: "s3".into(),
@@ -136,14 +136,14 @@ mod tests {
     #[test]
     fn tries_come_later_and_later_and_end() {
         let minutes = |m: i64| Time(m * 60_000_000);
-        let due = |copy: &Copy, now| is_due(copy, minutes(0), minutes(now), 600);
+        let due = |copy: &StoredCopy, now| is_due(copy, minutes(0), minutes(now), 600);
         assert!(!due(&failed(0, None), 9));
         assert!(due(&failed(0, None), 10));
         let once = failed(1, Some(minutes(10)));
         assert!(!due(&once, 49));
         assert!(due(&once, 50));
         assert!(!due(&failed(TRIES, Some(minutes(10))), 1_000_000));
-        let damaged = Copy { snapshot: Some("x".into()), ..failed(0, None) };
+        let damaged = StoredCopy { snapshot: Some("x".into()), ..failed(0, None) };
         assert!(!due(&damaged, 1_000));
     }
 }

@@ -10,10 +10,10 @@ use crate::{
     tasks::supervisor::activate,
 };
 use mainstay_model::{
-    Error, Kind, OptionalExtension, Result, ScheduleId, Time,
+    Error, ErrorKind, OptionalExtension, Result, ScheduleId, Time,
     backup::BackupStatus,
-    cluster::{Cluster, Wanted},
-    schedule::{Overlap, Owner, RunStatus, Schedule, ScheduleRun},
+    cluster::{Cluster, DesiredState},
+    schedule::{OverlapPolicy, RunStatus, Schedule, ScheduleOwner, ScheduleRun},
 };
 use mainstay_operations::Tx;
 use mainstay_store as store;
@@ -65,7 +65,10 @@ pub async fn tick(app: &App) -> Result<Option<Time>> {
             }
             for id in some {
                 if let Err(e) = handle_alone(app, id).await {
-                    tracing::warn!(inside = e.inside, "schedule {id} could not run, retrying: {e}");
+                    tracing::warn!(
+                        inside = e.internal_detail,
+                        "schedule {id} could not run, retrying: {e}"
+                    );
                     postpone(app, id, e.message).await?;
                 }
             }
@@ -83,8 +86,8 @@ async fn together(app: &App, ids: &[ScheduleId]) -> Result<bool> {
     let mut tx = app.store.begin_write().await?;
     for id in ids {
         match handle(app, &mut tx, id).await? {
-            Handled::Done => {}
-            Handled::Held(_) => return Ok(false),
+            ScheduleOutcome::Done => {}
+            ScheduleOutcome::Held(_) => return Ok(false),
         }
     }
     store::commit(tx).await?;
@@ -92,7 +95,7 @@ async fn together(app: &App, ids: &[ScheduleId]) -> Result<bool> {
 }
 
 /// The result for one schedule.
-enum Handled {
+enum ScheduleOutcome {
     Done,
     /// The cluster is in use, or the previous backup is still running. Nothing was written.
     Held(String),
@@ -101,17 +104,17 @@ enum Handled {
 async fn handle_alone(app: &App, id: &ScheduleId) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     match handle(app, &mut tx, id).await? {
-        Handled::Done => store::commit(tx).await,
-        Handled::Held(by) => {
+        ScheduleOutcome::Done => store::commit(tx).await,
+        ScheduleOutcome::Held(by) => {
             drop(tx);
             postpone(app, id, by).await
         }
     }
 }
 
-async fn handle(app: &App, tx: &mut Tx, id: &ScheduleId) -> Result<Handled> {
+async fn handle(app: &App, tx: &mut Tx, id: &ScheduleId) -> Result<ScheduleOutcome> {
     let Some(mut schedule) = store::schedules::get(tx, id).await.optional()? else {
-        return Ok(Handled::Done);
+        return Ok(ScheduleOutcome::Done);
     };
     let now = app.now();
     let decision = schedule::decide(now, &schedule, schedules::rules(app))?;
@@ -130,12 +133,12 @@ async fn handle(app: &App, tx: &mut Tx, id: &ScheduleId) -> Result<Handled> {
     if let Some(nominal) = decision.run
         && let Some(by) = make(app, tx, &schedule, nominal).await?
     {
-        return Ok(Handled::Held(by));
+        return Ok(ScheduleOutcome::Held(by));
     }
     (schedule.done_until, schedule.next_at, schedule.waiting) =
         (decision.done_until, decision.next_at, None);
     store::schedules::update(tx, &schedule).await?;
-    Ok(Handled::Done)
+    Ok(ScheduleOutcome::Done)
 }
 
 fn written(
@@ -182,7 +185,7 @@ async fn make(
     }
     match begin(app, tx, schedule, &mut run).await {
         Ok(()) => {}
-        Err(e) if e.kind == Kind::Conflict => return Ok(Some(e.message)),
+        Err(e) if e.kind == ErrorKind::Conflict => return Ok(Some(e.message)),
         Err(e) => return Err(e),
     }
     store::schedules::set_run(tx, &run).await?;
@@ -192,11 +195,11 @@ async fn make(
 /// Starts the backup of a cluster, or those of all members of a group.
 async fn begin(app: &App, tx: &mut Tx, schedule: &Schedule, run: &mut ScheduleRun) -> Result<()> {
     match &schedule.owner {
-        Owner::Cluster { cluster, .. } => {
+        ScheduleOwner::Cluster { cluster, .. } => {
             let cluster = store::clusters::get(tx, cluster).await?;
             run.backup = Some(backups::begin_scheduled(app, tx, &cluster, schedule).await?);
         }
-        Owner::Group { group, .. } => {
+        ScheduleOwner::Group { group, .. } => {
             run.group_backup = Some(groups::begin_scheduled(app, tx, group, schedule).await?)
         }
     }
@@ -210,7 +213,7 @@ async fn obstacle(app: &App, tx: &mut Tx, schedule: &Schedule) -> Result<Option<
     }
     for id in &schedule.storages {
         match store::storages::get(tx, id).await {
-            Err(e) if e.kind == Kind::NotFound => {
+            Err(e) if e.kind == ErrorKind::NotFound => {
                 return Ok(Some(Obstacle::LeftOut(format!(
                     "storage {id} was removed; change the storages of the schedule"
                 ))));
@@ -229,30 +232,30 @@ async fn obstacle(app: &App, tx: &mut Tx, schedule: &Schedule) -> Result<Option<
         .unwrap_or_default();
     let why = format!("its previous backup {id} was still running");
     let obstacle = match schedule.overlap {
-        Overlap::Skip => Obstacle::LeftOut(why),
-        Overlap::Queue => Obstacle::Waits(why),
+        OverlapPolicy::Skip => Obstacle::LeftOut(why),
+        OverlapPolicy::Queue => Obstacle::Waits(why),
     };
     Ok(is_running.then_some(obstacle))
 }
 
 /// A cluster, or a member of the group, that is not supposed to run, or whose data is still to be
 /// restored.
-async fn absent(app: &App, tx: &mut Tx, owner: &Owner) -> Result<Option<String>> {
-    let said = |cluster: &Cluster| match cluster.wanted {
-        Wanted::Running => cluster
+async fn absent(app: &App, tx: &mut Tx, owner: &ScheduleOwner) -> Result<Option<String>> {
+    let said = |cluster: &Cluster| match cluster.desired_state {
+        DesiredState::Running => cluster
             .primary
             .as_ref()
             .filter(|node| app.observed(node).missing)
             .map(|_| "has no data until a backup is restored"),
-        Wanted::Stopped => Some("is stopped"),
-        Wanted::Deleted => Some("is deleted"),
+        DesiredState::Stopped => Some("is stopped"),
+        DesiredState::Deleted => Some("is deleted"),
     };
     match owner {
-        Owner::Cluster { cluster, .. } => {
+        ScheduleOwner::Cluster { cluster, .. } => {
             Ok(said(&store::clusters::get(tx, cluster).await?)
                 .map(|how| format!("the cluster {how}")))
         }
-        Owner::Group { group, .. } => {
+        ScheduleOwner::Group { group, .. } => {
             for member in store::groups::get(tx, group).await?.members {
                 let cluster = store::clusters::get(tx, &member).await?;
                 if let Some(how) = said(&cluster) {
@@ -280,7 +283,7 @@ async fn postpone(app: &App, id: &ScheduleId, why: String) -> Result<()> {
             store::commit(tx).await
         }
         Ok(_) => Ok(()),
-        Err(Error { kind: Kind::NotFound, .. }) => Ok(()),
+        Err(Error { kind: ErrorKind::NotFound, .. }) => Ok(()),
         Err(e) => Err(e),
     }
 }

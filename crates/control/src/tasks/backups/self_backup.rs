@@ -8,20 +8,20 @@
 
 use crate::{
     App,
-    plan::storages::place,
-    state::backups::{
+    plan::storages::location,
+    services::backups::{
         control_plane_key,
-        self_backup::{self, KEEP, Last, Standing},
+        self_backup::{self, KEEP, LastSelfBackup, SelfBackupStatus},
     },
     tasks::supervisor::activate,
 };
-use mainstay_drivers::storage::{CONTROL_PLANE, SnapshotLabel};
+use mainstay_drivers::storage::{CONTROL_PLANE_KIND, SnapshotLabel};
 use mainstay_model::{
     BackupId, Error, OperationId, Result, Time,
-    alert::{AlertKind, Condition},
+    alert::{AlertCondition, AlertKind},
 };
-use mainstay_operations::{Filter, Status};
-use mainstay_rpc::verbs::{StoreControlPlane, StoredCopy};
+use mainstay_operations::{ExecutionStatus, OperationFilter};
+use mainstay_rpc::verbs::{StoreControlPlane, StoredControlPlane};
 use mainstay_store::{self as store, storages::StorageRow};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -71,7 +71,7 @@ const URGENT_SECONDS: f64 = 10.0;
 #[derive(Debug, Clone, PartialEq)]
 pub struct CopyView {
     pub storage_name: String,
-    pub last: Option<Last>,
+    pub last: Option<LastSelfBackup>,
     pub late: bool,
     pub tried_at: Option<Time>,
     pub error: Option<String>,
@@ -79,7 +79,7 @@ pub struct CopyView {
 
 /// The known changes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Seen {
+pub struct ObservedChanges {
     mark: String,
     /// The latest change.
     at: Time,
@@ -89,8 +89,8 @@ pub struct Seen {
 
 /// Runs until `shutdown`. Without `is_automatic` it makes only the copies that are asked for.
 pub async fn run(app: Arc<App>, is_automatic: bool, shutdown: CancellationToken) {
-    let Some(dir) = app.options.control_plane_copies.clone() else { return };
-    let mut seen: Option<Seen> = None;
+    let Some(dir) = app.options.self_backup_dir.clone() else { return };
+    let mut seen: Option<ObservedChanges> = None;
     loop {
         let asked = tokio::select! {
             () = shutdown.cancelled() => return,
@@ -102,14 +102,20 @@ pub async fn run(app: Arc<App>, is_automatic: bool, shutdown: CancellationToken)
 }
 
 /// Makes the copies that are due, by way of `dir`.
-pub async fn check(app: &App, dir: &Path, seen: &mut Option<Seen>, asked: bool) -> Result<()> {
+pub async fn check(
+    app: &App,
+    dir: &Path,
+    seen: &mut Option<ObservedChanges>,
+    asked: bool,
+) -> Result<()> {
     let mark = mark(app).await?;
     let now = app.now();
-    let last = seen.get_or_insert_with(|| Seen { mark: String::new(), at: now, since: now });
+    let last =
+        seen.get_or_insert_with(|| ObservedChanges { mark: String::new(), at: now, since: now });
     if last.mark != mark {
         (last.mark, last.at) = (mark, now);
     }
-    let quiet = now.seconds_since(last.at) >= app.options.control_plane_quiet_seconds;
+    let quiet = now.seconds_since(last.at) >= app.options.self_backup_delay_seconds;
     let waited = now.seconds_since(last.since);
     let ready = asked || quiet || waited >= AT_LAST_SECONDS;
     let urgent_at = last_urgent_change(app).await?;
@@ -120,7 +126,7 @@ pub async fn check(app: &App, dir: &Path, seen: &mut Option<Seen>, asked: bool) 
         let is_urgent = urgent_at > copied_at
             && copied_at.is_none_or(|at| now.seconds_since(at) >= URGENT_SECONDS);
         let is_time = ready
-            || is_urgent && place::is_offsite(&row)
+            || is_urgent && location::is_offsite(&row)
             || standing.last.is_none() && waited >= FIRST_SECONDS;
         if asked || (is_time && is_due(&standing, &last.mark, now)) {
             due.push((row, standing));
@@ -135,7 +141,7 @@ pub async fn check(app: &App, dir: &Path, seen: &mut Option<Seen>, asked: bool) 
     copy(app, dir, &last.mark.clone(), due).await
 }
 
-fn is_due(standing: &Standing, mark: &str, now: Time) -> bool {
+fn is_due(standing: &SelfBackupStatus, mark: &str, now: Time) -> bool {
     let waits = standing.error.is_some()
         && standing.tried_at.is_some_and(|t| now.seconds_since(t) < AGAIN_SECONDS);
     let covered = standing
@@ -149,7 +155,7 @@ fn is_due(standing: &Standing, mark: &str, now: Time) -> bool {
 /// Identifies the current state. Reads and the copies themselves do not change it.
 async fn mark(app: &App) -> Result<String> {
     let acts = store::audit::head(&mut *app.store.read().await?).await?.rows;
-    let recent = app.runner.list(Filter::default(), None, RECENT).await?.items;
+    let recent = app.runner.list(OperationFilter::default(), None, RECENT).await?.items;
     let ended = recent.iter().filter_map(|o| o.finished_at).max().map_or(0, Time::micros);
     let newest = recent.first().map(|o| o.id.clone());
     Ok(format!("{acts}/{ended}/{}", newest.as_ref().map_or("", OperationId::as_str)))
@@ -157,9 +163,9 @@ async fn mark(app: &App) -> Result<String> {
 
 /// When an [`URGENT`] operation last succeeded, or a kit was saved.
 async fn last_urgent_change(app: &App) -> Result<Option<Time>> {
-    let recent = app.runner.list(Filter::default(), None, RECENT).await?.items;
+    let recent = app.runner.list(OperationFilter::default(), None, RECENT).await?.items;
     let urgent = recent.iter().filter(|operation| {
-        operation.status == Status::Succeeded && URGENT.contains(&operation.kind.as_str())
+        operation.status == ExecutionStatus::Succeeded && URGENT.contains(&operation.kind.as_str())
     });
     Ok(urgent
         .filter_map(|operation| operation.finished_at)
@@ -170,18 +176,23 @@ async fn last_urgent_change(app: &App) -> Result<Option<Time>> {
 /// The storages that get new copies.
 async fn taking(app: &App) -> Result<Vec<StorageRow>> {
     let mut rows = self_backup::all_storages(app).await?;
-    rows.retain(place::takes_backups);
+    rows.retain(location::takes_backups);
     Ok(rows)
 }
 
 /// Makes a copy in each of the storages. An error in one does not affect the others.
-async fn copy(app: &App, dir: &Path, mark: &str, due: Vec<(StorageRow, Standing)>) -> Result<()> {
+async fn copy(
+    app: &App,
+    dir: &Path,
+    mark: &str,
+    due: Vec<(StorageRow, SelfBackupStatus)>,
+) -> Result<()> {
     let id = BackupId::new();
     let made_at = app.now();
     // The keys must exist before the database is copied, so that a recovered Mainstay has them.
     let repository = control_plane_key::keys(app).await?.repository;
-    for cluster in crate::state::clusters::topology::census(app).await?.clusters() {
-        crate::state::storages::repositories::own_key(app, &cluster.id).await?;
+    for cluster in crate::services::clusters::topology::cached_clusters(app).await?.clusters() {
+        crate::services::storages::repositories::own_key(app, &cluster.id).await?;
     }
     let laid = lay(app, dir, &id).await;
     for (row, mut standing) in due {
@@ -191,11 +202,11 @@ async fn copy(app: &App, dir: &Path, mark: &str, due: Vec<(StorageRow, Standing)
         };
         standing.tried_at = Some(made_at);
         match stored {
-            Ok(StoredCopy { stored, stays }) => {
-                standing.stays = stays;
+            Ok(StoredControlPlane { stored, refusal }) => {
+                standing.stays = refusal;
                 let covers = mark.to_string();
                 let repository = Some(repository.clone());
-                standing.last = Some(Last {
+                standing.last = Some(LastSelfBackup {
                     at: made_at,
                     snapshot: stored.snapshot,
                     data_bytes: stored.data_bytes,
@@ -206,7 +217,7 @@ async fn copy(app: &App, dir: &Path, mark: &str, due: Vec<(StorageRow, Standing)
             }
             Err(e) => {
                 tracing::warn!(
-                    inside = e.inside,
+                    inside = e.internal_detail,
                     "Mainstay's own database was not backed up to storage {}: {e}",
                     row.name
                 );
@@ -217,13 +228,13 @@ async fn copy(app: &App, dir: &Path, mark: &str, due: Vec<(StorageRow, Standing)
     }
     if control_plane_key::saved_at(app).await?.is_none() {
         // Raises the alert now.
-        app.signals.something_ended.notify_one();
+        app.signals.backup_alerts_due.notify_one();
     }
     // Deletes the local copy, as it contains the key.
     clear(dir).await
 }
 
-async fn keep(app: &App, row: &StorageRow, standing: &Standing) -> Result<()> {
+async fn keep(app: &App, row: &StorageRow, standing: &SelfBackupStatus) -> Result<()> {
     let text = serde_json::to_string(standing).map_err(Error::internal)?;
     let mut tx = app.store.begin_write().await?;
     store::kv::put(&mut tx, &self_backup::standing_key(row), &text).await?;
@@ -244,12 +255,12 @@ async fn lay(app: &App, dir: &Path, id: &BackupId) -> Result<()> {
     })
     .await?;
     let file = copy.join("mainstay.db");
-    if app.store.kind() == store::Kind::Sqlite {
+    if app.store.kind() == store::StoreKind::Sqlite {
         return app.store.copy_to(&file).await;
     }
     let target =
         store::Store::open(&store::sqlite_url(&file)?, store::Sealer::from_key(key)).await?;
-    let copied = crate::state::journal::transfer(&app.store, &target).await;
+    let copied = crate::services::journal::transfer(&app.store, &target).await;
     target.close().await;
     copied
 }
@@ -268,13 +279,18 @@ async fn blocking(work: impl FnOnce() -> std::io::Result<()> + Send + 'static) -
     done.map_err(|e| Error::from(e).context("the copy of Mainstay's own database"))
 }
 
-async fn put(app: &App, row: &StorageRow, id: &BackupId, made_at: Time) -> Result<StoredCopy> {
+async fn put(
+    app: &App,
+    row: &StorageRow,
+    id: &BackupId,
+    made_at: Time,
+) -> Result<StoredControlPlane> {
     let repository = self_backup::repository(app, row).await?;
     let label = SnapshotLabel {
         backup: id.clone(),
         cluster: repository.cluster.clone(),
         cluster_name: "control-plane".into(),
-        kind: CONTROL_PLANE.into(),
+        kind: CONTROL_PLANE_KIND.into(),
         description: "Mainstay's own database and its key".into(),
         created_at: made_at,
     };
@@ -292,15 +308,15 @@ pub async fn list(app: &App) -> Result<Vec<CopyView>> {
     for row in taking(app).await? {
         let standing = self_backup::standing(app, &row).await?;
         let late = is_late(&standing, &mark, row.created_at, now);
-        let Standing { last, tried_at, error, .. } = standing;
+        let SelfBackupStatus { last, tried_at, error, .. } = standing;
         all.push(CopyView { storage_name: row.name.to_string(), last, late, tried_at, error });
     }
     Ok(all)
 }
 
 /// A condition for each storage whose latest copy is late.
-pub(crate) async fn late(app: &App) -> Result<Vec<Condition>> {
-    if app.options.control_plane_copies.is_none() {
+pub(crate) async fn late(app: &App) -> Result<Vec<AlertCondition>> {
+    if app.options.self_backup_dir.is_none() {
         return Ok(vec![]);
     }
     let mark = mark(app).await?;
@@ -316,10 +332,8 @@ pub(crate) async fn late(app: &App) -> Result<Vec<Condition>> {
 }
 
 /// A condition while there are copies, and no administrator has saved their key.
-pub(crate) async fn unsaved_key(app: &App) -> Result<Option<Condition>> {
-    if app.options.control_plane_copies.is_none()
-        || control_plane_key::saved_at(app).await?.is_some()
-    {
+pub(crate) async fn unsaved_key(app: &App) -> Result<Option<AlertCondition>> {
+    if app.options.self_backup_dir.is_none() || control_plane_key::saved_at(app).await?.is_some() {
         return Ok(None);
     }
     let sentence = "no administrator has saved the key of Mainstay's own backups, and recovery keys and kits of projects do not open new \
@@ -328,7 +342,7 @@ pub(crate) async fn unsaved_key(app: &App) -> Result<Option<Condition>> {
     for row in self_backup::all_storages(app).await? {
         if self_backup::standing(app, &row).await?.last.is_some() {
             let object = ("control_plane", control_plane_key::ALERT_OBJECT, "Mainstay");
-            return Ok(Some(Condition::of_object(
+            return Ok(Some(AlertCondition::for_object(
                 &row.project,
                 AlertKind::ControlPlaneKeyUnsaved,
                 object,
@@ -339,7 +353,7 @@ pub(crate) async fn unsaved_key(app: &App) -> Result<Option<Condition>> {
     Ok(None)
 }
 
-fn condition(row: &StorageRow, standing: &Standing) -> Condition {
+fn condition(row: &StorageRow, standing: &SelfBackupStatus) -> AlertCondition {
     let last = standing
         .last
         .as_ref()
@@ -349,7 +363,7 @@ fn condition(row: &StorageRow, standing: &Standing) -> Condition {
         "storage {} should have a newer backup of Mainstay's own database, but {last}{why}",
         row.name
     );
-    Condition::of_object(
+    AlertCondition::for_object(
         &row.project,
         AlertKind::ControlPlaneLate,
         ("storage", row.id.as_str(), row.name.as_str()),
@@ -358,7 +372,7 @@ fn condition(row: &StorageRow, standing: &Standing) -> Condition {
 }
 
 /// Whether the latest copy is too old. For a new storage, the time counts from when it was added.
-fn is_late(standing: &Standing, mark: &str, added: Time, now: Time) -> bool {
+fn is_late(standing: &SelfBackupStatus, mark: &str, added: Time, now: Time) -> bool {
     let newest = standing.last.as_ref().map_or(added, |l| l.at);
     let age = now.seconds_since(newest);
     let covered = standing.last.as_ref().is_some_and(|l| l.covers == mark);
@@ -369,29 +383,29 @@ fn is_late(standing: &Standing, mark: &str, added: Time, now: Time) -> bool {
 mod tests {
     use super::*;
 
-    fn standing(at: i64, covers: &str) -> Standing {
+    fn standing(at: i64, covers: &str) -> SelfBackupStatus {
         let repository = Some(mainstay_model::ClusterId::new());
-        let last = Last {
+        let last = LastSelfBackup {
             at: Time(0).plus_seconds(at),
             snapshot: "s".into(),
             data_bytes: 1,
             covers: covers.into(),
             repository,
         };
-        Standing { last: Some(last), ..Standing::default() }
+        SelfBackupStatus { last: Some(last), ..SelfBackupStatus::default() }
     }
 
     #[test]
     fn due_after_a_change_after_a_day_and_not_at_once_after_a_failure() {
         let now = Time(0).plus_seconds(100_000);
-        assert!(is_due(&Standing::default(), "a", now));
+        assert!(is_due(&SelfBackupStatus::default(), "a", now));
         assert!(!is_due(&standing(99_000, "a"), "a", now));
         assert!(is_due(&standing(99_000, "a"), "b", now));
         assert!(is_due(&standing(1, "a"), "a", now));
-        let failed = |at| Standing {
+        let failed = |at| SelfBackupStatus {
             error: Some("full".into()),
             tried_at: Some(Time(0).plus_seconds(at)),
-            ..Standing::default()
+            ..SelfBackupStatus::default()
         };
         assert!(!is_due(&failed(99_900), "a", now));
         assert!(is_due(&failed(99_000), "a", now));
@@ -418,7 +432,7 @@ mod tests {
         assert!(is_late(&standing(196_000, "a"), "b", Time(0), now));
         assert!(!is_late(&standing(196_000, "a"), "a", Time(0), now));
         assert!(is_late(&standing(100_000, "a"), "a", Time(0), now), "at least once a day");
-        assert!(is_late(&Standing::default(), "a", Time(0), now));
-        assert!(!is_late(&Standing::default(), "a", now, now));
+        assert!(is_late(&SelfBackupStatus::default(), "a", Time(0), now));
+        assert!(!is_late(&SelfBackupStatus::default(), "a", now, now));
     }
 }

@@ -3,18 +3,18 @@
 
 use crate::{
     App,
-    state::{clusters::topology::census, storages::repositories},
+    services::{clusters::topology::cached_clusters, storages::repositories},
 };
 use mainstay_drivers::{
     storage::SnapshotLabel,
-    tested::{TESTS, Tested, Tests},
+    test_results::{TEST_RESULTS_KIND, TestVerdict, TestVerdicts},
 };
 use mainstay_model::{
     BackupId, Error, Result, StorageId,
-    backup::{Backup, Copy, Proof},
+    backup::{Backup, StoredCopy, Verification},
     cluster::Cluster,
 };
-use mainstay_rpc::verbs::StoreTests;
+use mainstay_rpc::verbs::StoreTestResults;
 use mainstay_store as store;
 use std::collections::BTreeMap;
 
@@ -23,8 +23,8 @@ pub(crate) const KEY_PREFIX: &str = "restore_tests/";
 
 /// A storage that does not respond does not delay the others and is updated the next time.
 pub async fn all(app: &App) -> Result<()> {
-    let census = census(app).await?;
-    app.test_results_stored.keep_only(|id| census.get(id).is_some());
+    let census = cached_clusters(app).await?;
+    app.test_results_stored.retain(|id| census.get(id).is_some());
     for topology in census.all() {
         let cluster = &topology.cluster;
         let Some(change) = app.last_changes.get(&cluster.id) else { continue };
@@ -39,7 +39,7 @@ pub async fn all(app: &App) -> Result<()> {
                 is_stored = false;
                 let name = &cluster.name;
                 tracing::warn!(
-                    inside = e.inside,
+                    inside = e.internal_detail,
                     "the results of restore tests of {name} could not be saved in storage {storage}: {e}"
                 );
             }
@@ -52,10 +52,10 @@ pub async fn all(app: &App) -> Result<()> {
 }
 
 /// The results for the good copies in each storage.
-fn by_storage(all: &[Backup]) -> BTreeMap<StorageId, Tests> {
-    let mut places: BTreeMap<StorageId, Tests> = BTreeMap::new();
+fn by_storage(all: &[Backup]) -> BTreeMap<StorageId, TestVerdicts> {
+    let mut places: BTreeMap<StorageId, TestVerdicts> = BTreeMap::new();
     for backup in all {
-        for copy in backup.copies.iter().filter(|c| Copy::is_good(c)) {
+        for copy in backup.copies.iter().filter(|c| StoredCopy::is_good(c)) {
             let tests = places.entry(copy.storage.clone()).or_default();
             tests.extend(shown(backup).map(|tested| (backup.id.clone(), tested)));
         }
@@ -64,21 +64,26 @@ fn by_storage(all: &[Backup]) -> BTreeMap<StorageId, Tests> {
 }
 
 /// Only what a backup in a storage does not show by itself.
-fn shown(backup: &Backup) -> Option<Tested> {
+fn shown(backup: &Backup) -> Option<TestVerdict> {
     let why = || backup.error.clone().unwrap_or_else(|| "its restore test found damage".into());
-    match (&backup.drill, backup.proof) {
-        (Some(drill), _) if !drill.ok => Some(Tested::Damaged(why())),
-        (_, Proof::Drilled) => Some(Tested::Passed),
-        (_, Proof::Suspicious) => {
+    match (&backup.restore_test, backup.verification) {
+        (Some(drill), _) if !drill.ok => Some(TestVerdict::Damaged(why())),
+        (_, Verification::Drilled) => Some(TestVerdict::Passed),
+        (_, Verification::Suspicious) => {
             // The backup that it was compared with may be gone by the time somebody needs to know.
             let doubt = backup.checks.iter().find(|c| c.failed())?;
-            Some(Tested::Doubtful(doubt.detail.clone()))
+            Some(TestVerdict::Doubtful(doubt.detail.clone()))
         }
         _ => None,
     }
 }
 
-async fn keep(app: &App, cluster: &Cluster, storage: &StorageId, tests: &Tests) -> Result<()> {
+async fn keep(
+    app: &App,
+    cluster: &Cluster,
+    storage: &StorageId,
+    tests: &TestVerdicts,
+) -> Result<()> {
     let key = format!("{KEY_PREFIX}{}/{storage}", cluster.id);
     let text = serde_json::to_string(tests).map_err(Error::internal)?;
     let known = store::kv::get(&mut *app.store.read().await?, &key).await?;
@@ -92,14 +97,14 @@ async fn keep(app: &App, cluster: &Cluster, storage: &StorageId, tests: &Tests) 
         backup: BackupId::new(),
         cluster: cluster.id.clone(),
         cluster_name: cluster.name.to_string(),
-        kind: TESTS.into(),
+        kind: TEST_RESULTS_KIND.into(),
         description: "Results of restore tests of the backups in this storage".into(),
         created_at: app.now(),
     };
     let id = label.backup.clone();
     let engine = cluster.engine.clone();
     let engine_version = cluster.version.clone();
-    let verb = StoreTests { repository, label, engine, engine_version, tests: tests.clone() };
+    let verb = StoreTestResults { repository, label, engine, engine_version, tests: tests.clone() };
     // The record's own ID takes the place of an operation's.
     app.agent.perform(id.as_str(), app.now().micros(), &verb, |_| {}).await?;
     let mut tx = app.store.begin_write().await?;
@@ -110,20 +115,24 @@ async fn keep(app: &App, cluster: &Cluster, storage: &StorageId, tests: &Tests) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::backups::suspicious::PLAUSIBLE;
-    use mainstay_model::backup::{Check, Facts};
+    use crate::plan::backups::suspicious::SIZE_CHECK;
+    use mainstay_model::backup::{BackupMetadata, Check};
     use mainstay_testkit::backups::backup;
 
     #[test]
     fn a_storage_remembers_why_a_backup_is_suspicious() {
         let checks = vec![
             Check::new("files", true, "all are there"),
-            Check::new(PLAUSIBLE, false, "half is gone"),
+            Check::new(SIZE_CHECK, false, "half is gone"),
         ];
-        let small = Backup { proof: Proof::Suspicious, checks, ..backup(1, Facts::default()) };
+        let small = Backup {
+            verification: Verification::Suspicious,
+            checks,
+            ..backup(1, BackupMetadata::default())
+        };
         assert_eq!(
-            (shown(&small), shown(&backup(1, Facts::default()))),
-            (Some(Tested::Doubtful("half is gone".into())), None)
+            (shown(&small), shown(&backup(1, BackupMetadata::default()))),
+            (Some(TestVerdict::Doubtful("half is gone".into())), None)
         );
     }
 }

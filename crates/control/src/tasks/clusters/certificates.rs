@@ -3,24 +3,24 @@
 
 use crate::{
     App,
-    state::{
-        clusters::{certificates, topology::census},
+    services::{
+        clusters::{certificates, topology::cached_clusters},
         hosts,
     },
 };
 use mainstay_model::{
     NodeId, Result,
-    cluster::{Cluster, Wanted},
+    cluster::{Cluster, DesiredState},
     node::{EngineState, Node},
 };
 use std::collections::HashSet;
 
 pub async fn all(app: &App) -> Result<()> {
-    let census = census(app).await?;
-    let facts = app.description().await?.facts;
+    let census = cached_clusters(app).await?;
+    let facts = app.first_host_description().await?.facts;
     let hosts = hosts::all(app).await?;
     let mut known: HashSet<NodeId> = HashSet::new();
-    for topology in census.staying() {
+    for topology in census.not_deleting() {
         let cluster = &topology.cluster;
         if facts.get(&cluster.engine).is_some_and(|facts| facts.has_node_certificates) {
             known.extend(topology.nodes.iter().map(|node| node.id.clone()));
@@ -29,14 +29,14 @@ pub async fn all(app: &App) -> Result<()> {
             certificates::install_on(app, cluster, &nodes, &hosts).await;
         }
     }
-    app.node_certificates.keep_only(|node| known.contains(node));
+    app.node_certificates.retain(|node| known.contains(node));
     Ok(())
 }
 
 /// A stopped node gets one too, so that it does not start with one that has expired.
 fn can_take_one(app: &App, cluster: &Cluster, node: &Node) -> bool {
     let seen = app.observed(&node.id);
-    let is_settled = cluster.wanted == Wanted::Stopped
+    let is_settled = cluster.desired_state == DesiredState::Stopped
         || matches!(seen.state, EngineState::Ready | EngineState::Stopped);
     node.phase.is_none() && !seen.missing && is_settled
 }

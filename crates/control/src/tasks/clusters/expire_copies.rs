@@ -6,9 +6,9 @@ use crate::{
         clusters::{self, Deletion},
         restores::reconcile::RECOVERED_AT,
     },
-    state::clusters::{change_copy, topology::census},
+    services::clusters::{change_copy, topology::cached_clusters},
 };
-use mainstay_model::{Kind, Result, Time};
+use mainstay_model::{ErrorKind, Result, Time};
 use mainstay_store as store;
 
 /// A restored database of Mainstay may have an expiry that was extended or removed later. Users get
@@ -28,10 +28,13 @@ pub async fn all(app: &App) -> Result<()> {
         return Ok(());
     }
     let mut result = Ok(());
-    for topology in census(app).await?.staying() {
+    for topology in cached_clusters(app).await?.not_deleting() {
         let cluster = &topology.cluster;
         let is_due = cluster.expires_at().is_some_and(|at| at <= app.now());
-        if !is_due || cluster.protected || app.runner.holder(cluster.id.as_str()).await?.is_some() {
+        if !is_due
+            || cluster.protected
+            || app.runner.lock_holder(cluster.id.as_str()).await?.is_some()
+        {
             continue;
         }
         if cluster.expires_at().is_some_and(|at| at.plus_seconds(GRACE_SECONDS) < app.now()) {
@@ -53,7 +56,7 @@ pub async fn all(app: &App) -> Result<()> {
                 tracing::info!(cluster = %cluster.name, "the copy has expired and is being deleted")
             }
             // It was extended, protected or locked just now.
-            Err(e) if e.kind == Kind::Conflict => {}
+            Err(e) if e.kind == ErrorKind::Conflict => {}
             Err(e) => {
                 result =
                     Err(e

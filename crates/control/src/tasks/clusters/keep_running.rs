@@ -9,8 +9,8 @@
 use crate::{
     Actor, App,
     requests::clusters,
-    state::{
-        clusters::topology::{self, Topology, census},
+    services::{
+        clusters::topology::{self, Topology, cached_clusters},
         hosts::polling,
         monitoring::probe,
         nodes::multi_primary,
@@ -21,13 +21,13 @@ use crate::{
     },
 };
 use mainstay_model::{
-    ClusterId, Error, Kind, Result,
-    cluster::{Cluster, Wanted},
-    node::{EngineState, Node, Observed},
+    ClusterId, Error, ErrorKind, Result,
+    cluster::{Cluster, DesiredState},
+    node::{EngineState, Node, NodeObservation},
     route::RouteStatus,
 };
-use mainstay_operations::Status;
-use mainstay_rpc::verbs::{ResumeNode, RouteState, RouteStatuses};
+use mainstay_operations::ExecutionStatus;
+use mainstay_rpc::verbs::{ListRouteStatuses, ResumeNode, RouteState};
 use parking_lot::Mutex;
 use std::{
     collections::HashMap,
@@ -47,16 +47,16 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 
 /// Clusters that are being started again, and when the next attempt of the failed ones is due.
 #[derive(Default)]
-struct Attempts(Mutex<HashMap<ClusterId, Attempt>>);
+struct StartAttempts(Mutex<HashMap<ClusterId, StartAttempt>>);
 
 #[derive(Default)]
-struct Attempt {
+struct StartAttempt {
     busy: bool,
     failures: u32,
     due: Option<Instant>,
 }
 
-impl Attempts {
+impl StartAttempts {
     fn begin(&self, cluster: &ClusterId) -> bool {
         let mut all = self.0.lock();
         let one = all.entry(cluster.clone()).or_default();
@@ -71,7 +71,7 @@ impl Attempts {
             all.remove(cluster);
         } else if let Some(one) = all.get_mut(cluster) {
             let pause = FIRST_PAUSE.saturating_mul(1 << one.failures.min(10)).min(LONGEST_PAUSE);
-            *one = Attempt {
+            *one = StartAttempt {
                 busy: false,
                 failures: one.failures + 1,
                 due: Some(Instant::now() + pause),
@@ -82,7 +82,7 @@ impl Attempts {
 
 pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
     let turns = Arc::new(Semaphore::new(AT_ONCE));
-    let attempts = Arc::new(Attempts::default());
+    let attempts = Arc::new(StartAttempts::default());
     loop {
         activate(&app, NAME, check_clusters(&app, &turns, &attempts)).await;
         tokio::select! {
@@ -96,7 +96,7 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
 async fn check_clusters(
     app: &Arc<App>,
     turns: &Arc<Semaphore>,
-    attempts: &Arc<Attempts>,
+    attempts: &Arc<StartAttempts>,
 ) -> Result<()> {
     let routes = polling::routes(app, None).await?;
     for topology in wanted(app).await? {
@@ -119,7 +119,7 @@ async fn check_clusters(
             let kept = catch_panic(&app, NAME, keep(&app, cluster, route.as_ref())).await;
             if let Err(e) = &kept {
                 tracing::warn!(
-                    inside = e.inside,
+                    inside = e.internal_detail,
                     "cluster {} is not running correctly, retrying: {e}",
                     cluster.name
                 );
@@ -144,7 +144,7 @@ pub async fn once(app: &App) -> Result<()> {
 pub async fn until_let_in(app: &Arc<App>, shutdown: &CancellationToken) -> Result<()> {
     let waits = |(id, route): (String, RouteStatus)| route.held.then_some(id);
     let held: Vec<String> =
-        app.agent.look(&RouteStatuses {}).await?.into_iter().filter_map(waits).collect();
+        app.agent.call(&ListRouteStatuses {}).await?.into_iter().filter_map(waits).collect();
     let done = shutdown.child_token();
     let runner = app.runner.start(done.clone()).await;
     tokio::spawn(run(app.clone(), done.clone()));
@@ -156,9 +156,13 @@ pub async fn until_let_in(app: &Arc<App>, shutdown: &CancellationToken) -> Resul
 }
 
 async fn are_let_in(app: &App, held: &[String]) -> Result<bool> {
-    let routes = app.agent.look(&RouteStatuses {}).await?;
+    let routes = app.agent.call(&ListRouteStatuses {}).await?;
     for cluster in held {
-        let works = app.runner.holder(cluster).await?.is_some_and(|h| h.status != Status::Stuck);
+        let works = app
+            .runner
+            .lock_holder(cluster)
+            .await?
+            .is_some_and(|h| h.status != ExecutionStatus::Stuck);
         if works || routes.get(cluster).is_some_and(|r| r.held) {
             return Ok(false);
         }
@@ -167,10 +171,10 @@ async fn are_let_in(app: &App, held: &[String]) -> Result<bool> {
 }
 
 async fn wanted(app: &App) -> Result<Vec<Arc<Topology>>> {
-    Ok(census(app)
+    Ok(cached_clusters(app)
         .await?
         .all()
-        .filter(|topology| topology.cluster.wanted == Wanted::Running)
+        .filter(|topology| topology.cluster.desired_state == DesiredState::Running)
         .cloned()
         .collect())
 }
@@ -186,8 +190,9 @@ fn is_well(app: &App, topology: &Topology, route: Option<&RouteState>) -> bool {
 }
 
 fn all_run(app: &App, topology: &Topology) -> bool {
-    let runs = |seen: &Observed| {
-        seen.trouble.is_none() && (seen.serves() || seen.state == EngineState::Starting)
+    let runs = |seen: &NodeObservation| {
+        seen.post_start_problem.is_none()
+            && (seen.is_serving() || seen.state == EngineState::Starting)
     };
     topology.nodes.iter().all(|n| n.is_fenced() || app.with_observed(&n.id, runs))
 }
@@ -219,7 +224,7 @@ async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteState>) -> Resul
     // Nothing can be started on a host that does not answer, or without data. The attempt would be
     // in the way of a promotion or a restore.
     let is_gone = |node: &Node| {
-        app.agent.is_silent(node.host.as_ref()) || app.observed(&node.id).lacks_data()
+        app.agent.is_unreachable(node.host.as_ref()) || app.observed(&node.id).needs_data()
     };
     let is_lost = if cluster.is_sharded() {
         topology.nodes.iter().all(is_gone)
@@ -231,13 +236,14 @@ async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteState>) -> Resul
         .primary
         .as_ref()
         .is_some_and(|primary| app.observed(primary).state == EngineState::Ready);
-    let is_led = app.leaders.key(&cluster.id).is_some_and(|value| !value.key.paused)
+    let is_led = app.failover.leader_record(&cluster.id).is_some_and(|value| !value.record.paused)
         && route.is_some_and(|r| r.held || !primary_is_ready);
     let is_due = cluster.setup.is_start_due;
     if cluster.phase.is_none() && !is_lost && (is_due || !is_led) && !cluster.setup.attached {
         // A node that was left stopped needs an operation. One that keeps crashing is started again
         // later; an operation could not do more.
-        let is_left = |seen: &Observed| seen.state == EngineState::Stopped && !seen.lacks_data();
+        let is_left =
+            |seen: &NodeObservation| seen.state == EngineState::Stopped && !seen.needs_data();
         let left = !ended.is_empty()
             && down(app, &topology).await?.iter().any(|n| app.with_observed(&n.id, is_left));
         // Failover opens the endpoint of a primary that is held back.
@@ -254,7 +260,7 @@ async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteState>) -> Resul
 
 /// Whether no node has served for longer than a restart or an election takes.
 fn is_down_for_good(app: &App, topology: &Topology) -> bool {
-    let timeout = app.options.settle.as_secs_f64() / 6.0;
+    let timeout = app.options.node_start_timeout.as_secs_f64() / 6.0;
     topology.primary_first().all(|node| {
         app.probes
             .unhealthy_since(&node.id)
@@ -265,7 +271,7 @@ fn is_down_for_good(app: &App, topology: &Topology) -> bool {
 async fn is_served(app: &App, topology: &Topology) -> Result<bool> {
     let any = || topology.nodes.iter().any(|n| multi_primary::serves(app, n));
     if !any() {
-        probe::look(app, topology).await?;
+        probe::probe_cluster(app, topology).await?;
     }
     Ok(any())
 }
@@ -276,8 +282,8 @@ async fn down(app: &App, topology: &Topology) -> Result<Vec<Node>> {
     if all_run(app, topology) {
         return Ok(vec![]);
     }
-    probe::look(app, topology).await?;
-    let has_trouble = |n: &Node| app.observed(&n.id).trouble.is_some();
+    probe::probe_cluster(app, topology).await?;
+    let has_trouble = |n: &Node| app.observed(&n.id).post_start_problem.is_some();
     let gone = |n: &&Node| {
         !n.is_fenced()
             && (has_trouble(n) || matches!(state(n), EngineState::Stopped | EngineState::Crashed))
@@ -286,11 +292,15 @@ async fn down(app: &App, topology: &Topology) -> Result<Vec<Node>> {
 }
 
 async fn is_worked_on(app: &App, cluster: &Cluster) -> Result<bool> {
-    Ok(app.runner.holder(cluster.id.as_str()).await?.is_some_and(|h| h.status != Status::Stuck))
+    Ok(app
+        .runner
+        .lock_holder(cluster.id.as_str())
+        .await?
+        .is_some_and(|h| h.status != ExecutionStatus::Stuck))
 }
 
 async fn resume(app: &App, node: &Node) -> Result<()> {
-    app.agent.look(&ResumeNode { node: node.id.clone() }).await.map(drop)
+    app.agent.call(&ResumeNode { node: node.id.clone() }).await.map(drop)
 }
 
 /// Whether the endpoint is closed or paused, and no operation will open it.
@@ -314,7 +324,7 @@ async fn start(app: &App, cluster: &Cluster) -> Result<()> {
             tracing::info!("cluster {} is not running correctly: starting it ({id})", cluster.name);
             Ok(())
         }
-        Err(Error { kind: Kind::Conflict, .. }) => Ok(()),
+        Err(Error { kind: ErrorKind::Conflict, .. }) => Ok(()),
         Err(e) => Err(e),
     }
 }

@@ -4,29 +4,29 @@ use crate::{
     Actor, App,
     plan::backups::schedule,
     requests::clusters::{self, resize},
-    state::{clusters::topology::census, monitoring::alerts},
+    services::{clusters::topology::cached_clusters, monitoring::alerts},
 };
 use mainstay_model::{
     ErrorCode, Result,
-    alert::{AlertKind, Condition},
-    cluster::{Cluster, Maintenance},
+    alert::{AlertCondition, AlertKind},
+    cluster::{Cluster, PlannedMaintenance},
 };
 
 /// Nothing begins when less of the window is left.
 const EXPECTED_SECONDS: f64 = 300.0;
 
 pub async fn all(app: &App) -> Result<()> {
-    let census = census(app).await?;
+    let census = cached_clusters(app).await?;
     alerts::settle(
         app,
         &[AlertKind::MaintenanceRefused],
-        &Vec::from_iter(census.staying().filter_map(|topology| refusal(&topology.cluster))),
+        &Vec::from_iter(census.not_deleting().filter_map(|topology| refusal(&topology.cluster))),
     )
     .await?;
-    for cluster in census.serving().map(|topology| &topology.cluster) {
+    for cluster in census.expected_running().map(|topology| &topology.cluster) {
         let Some(planned) = &cluster.setup.maintenance else { continue };
         if !schedule::has_time(&planned.window, app.now(), EXPECTED_SECONDS)?
-            || app.runner.holder(cluster.id.as_str()).await?.is_some()
+            || app.runner.lock_holder(cluster.id.as_str()).await?.is_some()
         {
             continue;
         }
@@ -39,7 +39,7 @@ pub async fn all(app: &App) -> Result<()> {
                 resize::set_maintenance(
                     app,
                     cluster,
-                    Some(Maintenance { problem: Some(e.message), ..planned.clone() }),
+                    Some(PlannedMaintenance { problem: Some(e.message), ..planned.clone() }),
                 )
                 .await?
             }
@@ -49,7 +49,7 @@ pub async fn all(app: &App) -> Result<()> {
 }
 
 /// A size is checked again, as the data may have grown.
-async fn begin(app: &App, cluster: &Cluster, planned: &Maintenance) -> Result<()> {
+async fn begin(app: &App, cluster: &Cluster, planned: &PlannedMaintenance) -> Result<()> {
     let by = Actor { name: planned.requested_by.clone(), ..Actor::mainstay() };
     match planned.size.clone() {
         Some(size) => resize::resize(app, &by, cluster, resize::plan(app, cluster, size).await?)
@@ -59,7 +59,7 @@ async fn begin(app: &App, cluster: &Cluster, planned: &Maintenance) -> Result<()
     }
 }
 
-fn refusal(cluster: &Cluster) -> Option<Condition> {
+fn refusal(cluster: &Cluster) -> Option<AlertCondition> {
     let planned = cluster.setup.maintenance.as_ref()?;
     let verb = if planned.size.is_some() { "resize" } else { "restart" };
     let name = &cluster.name;
@@ -67,5 +67,5 @@ fn refusal(cluster: &Cluster) -> Option<Condition> {
     let sentence = format!(
         "the planned {verb} of cluster {name} could not start: {problem}. To cancel it: `mainstay cluster {verb} {name} --cancel`"
     );
-    Some(Condition::of_cluster(cluster, AlertKind::MaintenanceRefused, sentence))
+    Some(AlertCondition::for_cluster(cluster, AlertKind::MaintenanceRefused, sentence))
 }

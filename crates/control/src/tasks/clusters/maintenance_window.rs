@@ -10,25 +10,25 @@ mod stages;
 
 use crate::{
     App,
-    app::census::Census,
+    app::cluster_cache::ClusterCache,
     plan::clusters::{
         status, updates,
         windows::{self, Span},
     },
-    state::{
+    services::{
         self,
-        clusters::topology::{Topology, census},
+        clusters::topology::{Topology, cached_clusters},
     },
 };
 use mainstay_model::{
     ClusterId, OptionalExtension, Result, Time,
-    cluster::{Cluster, Wanted},
+    cluster::{Cluster, DesiredState},
     maintenance::{MaintenanceRun, MaintenanceStage},
     node::NodeStatus,
 };
-use mainstay_operations::Status;
-use mainstay_rpc::verbs::Description;
-use outcome::Outcome;
+use mainstay_operations::ExecutionStatus;
+use mainstay_rpc::verbs::AgentDescription;
+use outcome::WindowOutcome;
 use std::{
     collections::HashMap,
     ops::Range,
@@ -43,14 +43,14 @@ const NO_TURN: &str =
 #[derive(Default)]
 pub struct Memory {
     /// No window is open in this time, unless a cluster changes.
-    idle: Option<(Weak<Census>, Range<Time>)>,
+    idle: Option<(Weak<ClusterCache>, Range<Time>)>,
     searches: search::Searches,
     /// Why the work on a cluster has not gone on, and when it is tried again.
     obstacles: HashMap<ClusterId, (String, Time)>,
 }
 
 pub async fn all(app: &App, memory: &mut Memory) -> Result<()> {
-    let census = census(app).await?;
+    let census = cached_clusters(app).await?;
     let now = app.now();
     if memory
         .idle
@@ -68,10 +68,11 @@ pub async fn all(app: &App, memory: &mut Memory) -> Result<()> {
     }
     // Packages may have been upgraded since the first host was last asked.
     if memory.idle.take().is_some() {
-        app.forget_description();
+        app.invalidate_description();
     }
     memory.searches.follow(app).await?;
-    let mut round = Round { app, description: app.description().await?, memory, is_busy: false };
+    let mut round =
+        Round { app, description: app.first_host_description().await?, memory, is_busy: false };
     let mut waiting = vec![];
     for (topology, span) in due {
         if round.follow(&topology.cluster).await? {
@@ -81,7 +82,7 @@ pub async fn all(app: &App, memory: &mut Memory) -> Result<()> {
     for (topology, span) in waiting {
         if let Err(e) = round.visit(topology, span).await {
             tracing::warn!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "the maintenance of cluster {} is tried again: {e}",
                 topology.cluster.name
             );
@@ -97,10 +98,10 @@ fn run_of(cluster: &Cluster) -> Option<&MaintenanceRun> {
 
 /// The clusters with work under way or with a window that has begun, and when the next other window
 /// begins. Work under way comes first, then the clusters that have waited longest.
-fn due(census: &Census, now: Time) -> (Vec<(&Topology, Option<Span>)>, Time) {
+fn due(census: &ClusterCache, now: Time) -> (Vec<(&Topology, Option<Span>)>, Time) {
     let mut due = vec![];
     let mut next_window = Time(i64::MAX);
-    for topology in census.staying() {
+    for topology in census.not_deleting() {
         let cluster = &topology.cluster;
         let span = windows::unhandled(cluster).unwrap_or_else(|e| {
             tracing::warn!(
@@ -128,7 +129,7 @@ fn due(census: &Census, now: Time) -> (Vec<(&Topology, Option<Span>)>, Time) {
 
 struct Round<'a> {
     app: &'a App,
-    description: Description,
+    description: AgentDescription,
     memory: &'a mut Memory,
     /// Whether an operation of any cluster's window is under way.
     is_busy: bool,
@@ -140,18 +141,20 @@ impl Round<'_> {
     async fn follow(&mut self, cluster: &Cluster) -> Result<bool> {
         let Some(run) = run_of(cluster) else { return Ok(true) };
         let outcome = match self.app.runner.get(&run.operation).await.optional()? {
-            None => Outcome::lost(run),
+            None => WindowOutcome::lost(run),
             Some(operation) => match operation.status {
-                Status::Queued | Status::Running | Status::Unwinding => {
+                ExecutionStatus::Queued | ExecutionStatus::Running | ExecutionStatus::Unwinding => {
                     self.is_busy = true;
                     return Ok(false);
                 }
-                Status::Succeeded if run.stage != MaintenanceStage::Restart => return Ok(true),
-                Status::Succeeded => {
-                    Outcome::done(run, self.memory.searches.problem(cluster, &run.from))
+                ExecutionStatus::Succeeded if run.stage != MaintenanceStage::Restart => {
+                    return Ok(true);
                 }
-                Status::Failed | Status::Stuck | Status::Cancelled => {
-                    Outcome::failed(cluster, run, &operation)
+                ExecutionStatus::Succeeded => {
+                    WindowOutcome::done(run, self.memory.searches.problem(cluster, &run.from))
+                }
+                ExecutionStatus::Failed | ExecutionStatus::Stuck | ExecutionStatus::Cancelled => {
+                    WindowOutcome::failed(cluster, run, &operation)
                 }
             },
         };
@@ -163,16 +166,16 @@ impl Round<'_> {
         let app = self.app;
         let cluster = &topology.cluster;
         let Some(span) = span else {
-            return self.finish(cluster, Outcome::withdrawn(), app.now()).await;
+            return self.finish(cluster, WindowOutcome::withdrawn(), app.now()).await;
         };
         let pending =
-            state::clusters::updates::pending(app, &self.description, cluster, &topology.nodes);
+            services::clusters::updates::pending(app, &self.description, cluster, &topology.nodes);
         let work = updates::work(cluster, &pending, span.begins);
         let obstacle = self.memory.obstacles.get(&cluster.id).cloned();
         if span.is_too_late(app.now()) {
             let why = obstacle.map_or(NO_TURN.into(), |(why, _)| why);
             return self
-                .finish(cluster, Outcome::skipped(cluster, work.as_ref(), &why), span.ends)
+                .finish(cluster, WindowOutcome::skipped(cluster, work.as_ref(), &why), span.ends)
                 .await;
         }
         if obstacle.is_some_and(|(_, retry_at)| app.now() < retry_at) {
@@ -191,7 +194,7 @@ impl Round<'_> {
         }
         let Some(work) = work else {
             stages::end_old_connections(app, cluster).await;
-            let outcome = Outcome::idle(
+            let outcome = WindowOutcome::idle(
                 cluster,
                 &pending,
                 self.memory.searches.problem(cluster, &cluster.version),
@@ -224,7 +227,7 @@ impl Round<'_> {
     async fn finish(
         &mut self,
         cluster: &Cluster,
-        outcome: Outcome,
+        outcome: WindowOutcome,
         done_until: Time,
     ) -> Result<()> {
         outcome::record(self.app, cluster, outcome, done_until).await?;
@@ -236,7 +239,7 @@ impl Round<'_> {
 /// By the latest probes. What waits for a node that does not run is not known.
 fn unready(app: &App, topology: &Topology) -> Option<String> {
     let cluster = &topology.cluster;
-    if cluster.wanted == Wanted::Stopped {
+    if cluster.desired_state == DesiredState::Stopped {
         return Some("the cluster is stopped".into());
     }
     if cluster.phase.is_some() {
@@ -246,12 +249,12 @@ fn unready(app: &App, topology: &Topology) -> Option<String> {
         ));
     }
     // The engine may have changed the roles in a shard.
-    let as_seen = state::nodes::shards::as_seen(app, cluster.clone());
+    let as_seen = services::nodes::shards::as_seen(app, cluster.clone());
     topology.nodes.iter().find_map(|node| {
         let (found, why) = status::node_status(
             node,
             as_seen.role_of(&node.id),
-            cluster.wanted,
+            cluster.desired_state,
             &app.observed(&node.id),
             app.now(),
         );

@@ -4,10 +4,10 @@ use crate::{
     Actor, App,
     ops::clusters::set_db_user::{Change, SetDbUser},
     requests::{clusters::db_users, submit::submit_with},
-    state::clusters::topology::census,
+    services::clusters::topology::cached_clusters,
 };
 use mainstay_model::{
-    ClusterId, ErrorCode, Result, Time, cluster::Cluster, db_user::DbUser, error::shown,
+    ClusterId, ErrorCode, Result, Time, cluster::Cluster, db_user::DbUser, error::sanitize,
 };
 use mainstay_operations::Operation;
 use std::collections::HashMap;
@@ -20,12 +20,12 @@ const REPEAT_SECONDS: i64 = 600;
 
 /// For a cluster, a user and the end of its overlap: when the next attempt is due.
 #[derive(Default)]
-pub struct Attempts(HashMap<(ClusterId, String, Time), Time>);
+pub struct RemovalRetries(HashMap<(ClusterId, String, Time), Time>);
 
-pub async fn all(app: &App, attempts: &mut Attempts) -> Result<()> {
+pub async fn all(app: &App, attempts: &mut RemovalRetries) -> Result<()> {
     let now = app.now();
     attempts.0.retain(|_, due| *due > now);
-    for topology in census(app).await?.serving() {
+    for topology in cached_clusters(app).await?.expected_running() {
         let cluster = &topology.cluster;
         for account in &topology.accounts.users {
             let user = &account.user;
@@ -42,7 +42,7 @@ pub async fn all(app: &App, attempts: &mut Attempts) -> Result<()> {
                 Err(e) => {
                     tracing::warn!(
                         "the old password of user {} of {} is removed later: {e}",
-                        shown(&user.name),
+                        sanitize(&user.name),
                         cluster.name
                     );
                     RETRY_SECONDS

@@ -1,7 +1,7 @@
 //! Applies the CPU and memory limits of each cluster's plan to its nodes, also after a reboot of
 //! their host.
 
-use crate::{App, ops::clusters::resize::limits, state::clusters::topology::census};
+use crate::{App, ops::clusters::resize::limits, services::clusters::topology::cached_clusters};
 use futures::future::join_all;
 use mainstay_model::Result;
 use mainstay_rpc::verbs::LimitNode;
@@ -9,14 +9,14 @@ use std::collections::HashMap;
 
 pub async fn all(app: &App) -> Result<()> {
     let mut problems = HashMap::new();
-    for topology in census(app).await?.serving() {
+    for topology in cached_clusters(app).await?.expected_running() {
         let cluster = &topology.cluster;
         let nodes = topology
             .nodes
             .iter()
-            .filter(|node| node.phase.is_none() && !app.agent.is_silent(node.host.as_ref()));
+            .filter(|node| node.phase.is_none() && !app.agent.is_unreachable(node.host.as_ref()));
         let sized: Vec<_> = nodes
-            .filter_map(|node| Some((node, cluster.setup.size_of(&node.id)?)))
+            .filter_map(|node| Some((node, cluster.setup.plan_for_node(&node.id)?)))
             .filter(|_| !cluster.setup.is_resizing)
             .collect();
         let verbs: Vec<_> = sized
@@ -27,7 +27,7 @@ pub async fn all(app: &App) -> Result<()> {
             sized
                 .iter()
                 .zip(&verbs)
-                .map(|((node, _), verb)| app.agent.on(node.host.as_ref()).look(verb)),
+                .map(|((node, _), verb)| app.agent.on(node.host.as_ref()).call(verb)),
         )
         .await;
         let refused = sized
@@ -37,8 +37,11 @@ pub async fn all(app: &App) -> Result<()> {
         let problem = refused.map(|(node, plan, why)| {
             format!("node {node} is not limited to the plan {plan}: {why}")
         });
-        let with_plan =
-            topology.nodes.iter().filter(|node| cluster.setup.size_of(&node.id).is_some()).count();
+        let with_plan = topology
+            .nodes
+            .iter()
+            .filter(|node| cluster.setup.plan_for_node(&node.id).is_some())
+            .count();
         if problem.is_some() || (with_plan > 0 && sized.len() == with_plan) {
             problems.insert(cluster.id.clone(), problem);
         }

@@ -2,22 +2,22 @@
 
 use crate::{
     App,
-    state::clusters::{
+    services::clusters::{
         pooling,
-        topology::{self, census},
+        topology::{self, cached_clusters},
     },
 };
 use mainstay_model::Result;
 
 pub async fn all(app: &App) -> Result<()> {
-    let census = census(app).await?;
+    let census = cached_clusters(app).await?;
     let clusters: Vec<_> = census
-        .staying()
+        .not_deleting()
         .map(|topology| &topology.cluster)
         .filter(|cluster| cluster.setup.pooling.is_some())
         .collect();
     app.pooler_problems
-        .keep_only(|id| clusters.binary_search_by_key(&id, |cluster| &cluster.id).is_ok());
+        .retain(|id| clusters.binary_search_by_key(&id, |cluster| &cluster.id).is_ok());
     let keep = async |id| pooling::keep(app, &topology::load(app, id).await?).await;
     // What went wrong is shown with the cluster.
     futures::future::join_all(clusters.iter().map(|cluster| keep(&cluster.id))).await;

@@ -1,11 +1,13 @@
 //! Refreshes copies of clusters when it is time.
 
-use crate::{Actor, App, requests::clusters::test_copies, state::clusters::topology::census};
+use crate::{
+    Actor, App, requests::clusters::test_copies, services::clusters::topology::cached_clusters,
+};
 use mainstay_model::{Result, cluster::Cluster};
-use mainstay_operations::Lock;
+use mainstay_operations::LockMode;
 
 pub async fn all(app: &App) -> Result<()> {
-    for topology in census(app).await?.serving() {
+    for topology in cached_clusters(app).await?.expected_running() {
         let cluster = &topology.cluster;
         let is_due = cluster
             .setup
@@ -18,7 +20,7 @@ pub async fn all(app: &App) -> Result<()> {
         }
         test_copies::pass(app, cluster).await?;
         if let Err(e) = test_copies::refresh(app, &Actor::mainstay(), cluster).await {
-            tracing::warn!(cluster = %cluster.name, inside = e.inside, "the copy was not refreshed: {e}");
+            tracing::warn!(cluster = %cluster.name, inside = e.internal_detail, "the copy was not refreshed: {e}");
             test_copies::tell(app, cluster, Some(e.message)).await?;
         }
     }
@@ -29,9 +31,9 @@ pub async fn all(app: &App) -> Result<()> {
 /// needs.
 async fn must_wait(app: &App, cluster: &Cluster) -> Result<bool> {
     if let Some(copy) = cluster.setup.copy.as_ref().filter(|copy| copy.latest)
-        && app.runner.blocker(copy.source.as_str(), Lock::Shared).await?.is_some()
+        && app.runner.blocker(copy.source.as_str(), LockMode::Shared).await?.is_some()
     {
         return Ok(true);
     }
-    Ok(app.runner.holder(cluster.id.as_str()).await?.is_some())
+    Ok(app.runner.lock_holder(cluster.id.as_str()).await?.is_some())
 }

@@ -3,16 +3,16 @@
 
 use crate::{
     App,
-    state::clusters::topology::{Topology, census},
+    services::clusters::topology::{Topology, cached_clusters},
 };
 use futures::future::join_all;
 use mainstay_model::Result;
 use mainstay_rpc::verbs::UpdateReplicationRights;
 
 pub async fn all(app: &App) -> Result<()> {
-    let census = census(app).await?;
+    let census = cached_clusters(app).await?;
     let clusters: Vec<&Topology> = census
-        .serving()
+        .expected_running()
         .filter(|topology| topology.accounts.has_replication_user())
         .map(|t| &**t)
         .collect();
@@ -22,7 +22,7 @@ pub async fn all(app: &App) -> Result<()> {
 
 async fn update(app: &App, topology: &Topology) {
     let Ok(plan) = topology.primary_plan() else { return };
-    if let Err(e) = app.agent.look(&UpdateReplicationRights { plan }).await {
+    if let Err(e) = app.agent.call(&UpdateReplicationRights { plan }).await {
         tracing::debug!(
             "the rights of the replication users of {} are checked again later: {e}",
             topology.cluster.name

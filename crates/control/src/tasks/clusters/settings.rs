@@ -4,17 +4,17 @@
 use crate::{
     App,
     ops::{clusters::configure, submit},
-    state::clusters::{
+    services::clusters::{
         settings,
-        topology::{self, Topology, census},
+        topology::{self, Topology, cached_clusters},
     },
 };
-use mainstay_model::{Error, Kind, Result, engine::RefusedTuning};
+use mainstay_model::{Error, ErrorKind, Result, engine::RefusedSettings};
 use mainstay_operations::Operation;
 
 /// Uses the latest probes.
 pub async fn all(app: &App) -> Result<()> {
-    for topology in census(app).await?.serving() {
+    for topology in cached_clusters(app).await?.expected_running() {
         let refused = topology
             .nodes
             .iter()
@@ -28,7 +28,11 @@ pub async fn all(app: &App) -> Result<()> {
 }
 
 /// If the settings were changed in the meantime, the nodes get those instead, without an alert.
-async fn return_to_previous(app: &App, topology: &Topology, refused: RefusedTuning) -> Result<()> {
+async fn return_to_previous(
+    app: &App,
+    topology: &Topology,
+    refused: RefusedSettings,
+) -> Result<()> {
     let cluster = &topology.cluster;
     let is_set = cluster.settings == refused.refused.settings
         && cluster.setup.server_defaults == refused.refused.server_defaults;
@@ -51,7 +55,7 @@ async fn return_to_previous(app: &App, topology: &Topology, refused: RefusedTuni
     )?;
     match app.runner.submit(submit).await {
         // Tried again when the other operation has ended.
-        Ok(_) | Err(Error { kind: Kind::Conflict, .. }) => Ok(()),
+        Ok(_) | Err(Error { kind: ErrorKind::Conflict, .. }) => Ok(()),
         Err(e) => Err(e),
     }
 }

@@ -4,10 +4,10 @@
 use crate::{
     App,
     plan::clusters::slots::{SeenSlots, lost, usable},
-    state::{
+    services::{
         clusters::{
             slots,
-            topology::{Topology, census},
+            topology::{Topology, cached_clusters},
         },
         monitoring::alerts,
     },
@@ -15,13 +15,13 @@ use crate::{
 use futures::future::join_all;
 use mainstay_model::{
     Result,
-    alert::{Alert, AlertKind, Condition},
-    amount::about,
+    alert::{Alert, AlertCondition, AlertKind},
+    amount::approximate_size,
     cluster::Cluster,
     db_user::ReplicationSlot,
 };
-use mainstay_operations::Lock;
-use mainstay_rpc::verbs::{KeepSlots, SyncedSlots};
+use mainstay_operations::LockMode;
+use mainstay_rpc::verbs::{EnableSlotFailover, ListSyncedSlots};
 use mainstay_store as store;
 use mainstay_store::{Paging, restores::RestoreFilter};
 use std::collections::HashMap;
@@ -32,7 +32,7 @@ const KINDS: [AlertKind; 2] = [AlertKind::SlotBehind, AlertKind::SlotLost];
 #[derive(Default)]
 struct Findings {
     listed: Vec<ReplicationSlot>,
-    conditions: Vec<Condition>,
+    conditions: Vec<AlertCondition>,
     /// The slots that are new since the last check.
     created: Vec<String>,
     /// What the next check compares with, if that has changed.
@@ -40,9 +40,9 @@ struct Findings {
 }
 
 pub async fn all(app: &App) -> Result<()> {
-    let census = census(app).await?;
+    let census = cached_clusters(app).await?;
     let clusters: Vec<&Topology> = census
-        .staying()
+        .not_deleting()
         .filter(|topology| topology.accounts.has_replication_user())
         .map(|t| &**t)
         .collect();
@@ -80,7 +80,7 @@ fn stays(alert: &Alert, cluster: &Cluster, findings: Option<&Findings>) -> bool 
     let is_about = |slot: &String| object(cluster, slot) == known.object;
     let is_outdated = |findings: &Findings| {
         findings.created.iter().any(is_about)
-            || findings.conditions.iter().any(|c| c.is(known.kind, &known.object))
+            || findings.conditions.iter().any(|c| c.is_about(known.kind, &known.object))
     };
     match known.kind {
         _ if known.cluster.as_ref() != Some(&cluster.id) => false,
@@ -98,17 +98,17 @@ async fn check(app: &App, topology: &Topology) -> Result<Findings> {
         return Ok(Findings::default());
     }
     let cluster = &topology.cluster;
-    let listed = app.agent.look(&KeepSlots { plan: topology.primary_plan()? }).await?;
-    let mut conditions: Vec<Condition> =
+    let listed = app.agent.call(&EnableSlotFailover { plan: topology.primary_plan()? }).await?;
+    let mut conditions: Vec<AlertCondition> =
         listed.iter().filter_map(|slot| behind(cluster, slot)).collect();
-    let is_busy = app.runner.blocker(cluster.id.as_str(), Lock::Shared).await?.is_some();
+    let is_busy = app.runner.blocker(cluster.id.as_str(), LockMode::Shared).await?.is_some();
     let now = with_data(app, cluster, usable(&listed)).await?;
     let Some(before) = slots::last_seen(app, &cluster.id).await? else {
         return Ok(Findings { listed, conditions, created: vec![], seen: Some(now) });
     };
     let has_new_primary = before.primary != now.primary && !now.names.is_empty();
     let copied = if has_new_primary {
-        Some(app.agent.look(&SyncedSlots { plan: topology.primary_plan()? }).await?)
+        Some(app.agent.call(&ListSyncedSlots { plan: topology.primary_plan()? }).await?)
     } else {
         None
     };
@@ -139,7 +139,7 @@ async fn with_data(app: &App, cluster: &Cluster, names: Vec<String>) -> Result<S
     })
 }
 
-fn behind(cluster: &Cluster, slot: &ReplicationSlot) -> Option<Condition> {
+fn behind(cluster: &Cluster, slot: &ReplicationSlot) -> Option<AlertCondition> {
     let name = &slot.name;
     let delete = format!("`mainstay cluster slots {} --delete {}`", cluster.name, slot.name);
     let sentence = match slot.retained_bytes.zip(slot.limit_bytes) {
@@ -152,19 +152,19 @@ fn behind(cluster: &Cluster, slot: &ReplicationSlot) -> Option<Condition> {
             "the replication slot {name} of cluster {} holds back more than {} of WAL, and is lost at {}. Start its consumer, raise the \
              setting max_slot_wal_keep_size, or delete the slot with {delete}",
             cluster.name,
-            about(limit / 2),
-            about(limit)
+            approximate_size(limit / 2),
+            approximate_size(limit)
         ),
         _ => return None,
     };
     Some(condition(cluster, AlertKind::SlotBehind, name, sentence))
 }
 
-fn condition(cluster: &Cluster, kind: AlertKind, slot: &str, sentence: String) -> Condition {
-    Condition {
+fn condition(cluster: &Cluster, kind: AlertKind, slot: &str, sentence: String) -> AlertCondition {
+    AlertCondition {
         object_kind: "slot".into(),
         object: object(cluster, slot),
-        ..Condition::of_cluster(cluster, kind, sentence)
+        ..AlertCondition::for_cluster(cluster, kind, sentence)
     }
 }
 

@@ -2,15 +2,15 @@
 
 use crate::{
     Actor, App, plan::backups::schedule, requests::clusters::upgrades,
-    state::clusters::topology::census,
+    services::clusters::topology::cached_clusters,
 };
 use mainstay_model::{Result, cluster::Cluster};
 
 pub async fn all(app: &App) -> Result<()> {
-    for topology in census(app).await?.serving() {
+    for topology in cached_clusters(app).await?.expected_running() {
         let cluster = &topology.cluster;
         if let Err(e) = begin(app, cluster).await {
-            tracing::warn!(cluster = %cluster.name, inside = e.inside, "the planned upgrade could not start and is tried again: {e}");
+            tracing::warn!(cluster = %cluster.name, inside = e.internal_detail, "the planned upgrade could not start and is tried again: {e}");
         }
     }
     Ok(())
@@ -22,7 +22,7 @@ async fn begin(app: &App, cluster: &Cluster) -> Result<()> {
     let Some(wanted) = &cluster.setup.planned_upgrade else { return Ok(()) };
     let has_time =
         schedule::has_time(&wanted.window, app.now(), wanted.pause_seconds.unwrap_or(0.0))?;
-    if !has_time || app.runner.holder(cluster.id.as_str()).await?.is_some() {
+    if !has_time || app.runner.lock_holder(cluster.id.as_str()).await?.is_some() {
         return Ok(());
     }
     let planned = upgrades::plan(app, cluster, Some(&wanted.version)).await?;

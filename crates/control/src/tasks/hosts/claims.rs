@@ -1,8 +1,8 @@
 //! Notices that this control plane was replaced while it runs.
 
-use crate::{App, requests::hosts::claims::record_replacement, state::hosts::claims};
+use crate::{App, requests::hosts::claims::record_replacement, services::hosts::claims};
 use mainstay_model::Result;
-use mainstay_operations::{Filter, Status};
+use mainstay_operations::{ExecutionStatus, OperationFilter};
 use std::time::Duration;
 
 /// Every use of a storage checks it. These periods are for an idle one, and for one that a long
@@ -11,12 +11,19 @@ const WHEN_IDLE: Duration = Duration::from_secs(600);
 const DURING_OPERATIONS: Duration = Duration::from_secs(60);
 
 pub async fn check_storages(app: &App) -> Result<()> {
-    if app.leadership.storages.get().is_none() {
+    if app.leadership.storage_claims.get().is_none() {
         return Ok(());
     }
     let running = app
         .runner
-        .list(Filter { status: Some(Status::Running), ..Filter::default() }, None, 1)
+        .list(
+            OperationFilter {
+                status: Some(ExecutionStatus::Running),
+                ..OperationFilter::default()
+            },
+            None,
+            1,
+        )
         .await?;
     let max_age = if running.items.is_empty() { WHEN_IDLE } else { DURING_OPERATIONS };
     claims::refresh_storages(app, max_age, Duration::ZERO).await

@@ -6,23 +6,23 @@
 
 use crate::{
     App,
-    app::census::Census,
+    app::cluster_cache::ClusterCache,
     plan::hosts::disk_use::{self, LimitRound},
-    state::{
+    services::{
         self,
-        clusters::topology::{Topology, census},
+        clusters::topology::{Topology, cached_clusters},
         monitoring::alerts,
         restores::replaced_data,
     },
 };
 use futures::future::join_all;
-use mainstay_drivers::disk_limits::LimitGoal;
+use mainstay_drivers::disk_limits::CleanupLevel;
 use mainstay_model::{
     ErrorCode, HostId, NodeId, Result,
-    alert::{AlertKind, Condition},
+    alert::{AlertCondition, AlertKind},
     disk::DiskUseKind,
 };
-use mainstay_rpc::verbs::{LimitDiskUse, Measure, Reclaimed};
+use mainstay_rpc::verbs::{ForcedCleanup, LimitDiskUse, MeasureNodes};
 use mainstay_store as store;
 use std::{collections::HashMap, time::Duration};
 
@@ -35,11 +35,11 @@ const ALERT_DAYS: i64 = 1;
 pub(crate) type LastRounds = HashMap<Option<HostId>, Option<LimitRound>>;
 
 pub(crate) async fn all(app: &App, last: &mut LastRounds) -> Result<()> {
-    let census = census(app).await?;
-    let clusters: Vec<&Topology> = census.serving().map(|topology| &**topology).collect();
+    let census = cached_clusters(app).await?;
+    let clusters: Vec<&Topology> = census.expected_running().map(|topology| &**topology).collect();
     *last = app
         .agent
-        .answering()
+        .reachable_hosts()
         .into_iter()
         .map(|host| (host.clone(), last.get(&host).copied().flatten()))
         .collect();
@@ -56,13 +56,13 @@ pub(crate) async fn all(app: &App, last: &mut LastRounds) -> Result<()> {
 
 async fn limit_if_due(
     app: &App,
-    census: &Census,
+    census: &ClusterCache,
     clusters: &[&Topology],
     host: Option<&HostId>,
     last: &mut Option<LimitRound>,
 ) -> Result<()> {
-    let measure = Measure { nodes: vec![], with_traffic: false };
-    let measured = tokio::time::timeout(MEASURE_TIMEOUT, app.agent.on(host).look(&measure)).await;
+    let measure = MeasureNodes { nodes: vec![], with_traffic: false };
+    let measured = tokio::time::timeout(MEASURE_TIMEOUT, app.agent.on(host).call(&measure)).await;
     // A host that does not answer has an alert of its own.
     let Some(facts) = measured.ok().and_then(Result::ok).and_then(|measured| measured.host) else {
         return Ok(());
@@ -76,17 +76,17 @@ async fn limit_if_due(
         return Ok(());
     }
     *last = Some(round);
-    let short = limit(app, clusters, host, LimitGoal::Routine).await?;
+    let short = limit(app, clusters, host, CleanupLevel::Routine).await?;
     if short.is_empty() {
         return Ok(());
     }
     if let Err(e) = delete_replaced_data(app, clusters, host, short).await {
         tracing::warn!(
-            inside = e.inside,
+            inside = e.internal_detail,
             "replaced data could not be deleted from a disk that is almost full: {e}"
         );
     }
-    limit(app, clusters, host, LimitGoal::Emergency).await.map(drop)
+    limit(app, clusters, host, CleanupLevel::Emergency).await.map(drop)
 }
 
 /// Returns the nodes whose disk is still almost full.
@@ -94,21 +94,22 @@ async fn limit(
     app: &App,
     clusters: &[&Topology],
     host: Option<&HostId>,
-    goal: LimitGoal,
+    goal: CleanupLevel,
 ) -> Result<Vec<NodeId>> {
-    let nodes = state::hosts::disk_use::readers(app, clusters, host).await?;
+    let nodes = services::hosts::disk_use::readers(app, clusters, host).await?;
     if nodes.is_empty() {
         return Ok(vec![]);
     }
-    let limited = app.agent.on(host).look(&LimitDiskUse { nodes, goal }).await?;
+    let limited = app.agent.on(host).call(&LimitDiskUse { nodes, goal }).await?;
     for e in &limited.failures {
         match limited.short_of_space.is_empty() {
             // A node that is starting or down is no news.
-            true => {
-                tracing::debug!(inside = e.inside, "the limits of disk space were not applied: {e}")
-            }
+            true => tracing::debug!(
+                inside = e.internal_detail,
+                "the limits of disk space were not applied: {e}"
+            ),
             false => tracing::warn!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "space could not be freed on a disk that is almost full: {e}"
             ),
         }
@@ -139,10 +140,10 @@ async fn delete_replaced_data(
                 report(
                     app,
                     clusters,
-                    &Reclaimed { node, kind: DiskUseKind::ReplacedData, sentence },
+                    &ForcedCleanup { node, kind: DiskUseKind::ReplacedData, sentence },
                 )
                 .await;
-                short = limit(app, clusters, host, LimitGoal::Routine).await?;
+                short = limit(app, clusters, host, CleanupLevel::Routine).await?;
             }
         }
     }
@@ -150,7 +151,7 @@ async fn delete_replaced_data(
 }
 
 /// An alert that cannot be stored must not keep more space from being freed.
-async fn report(app: &App, clusters: &[&Topology], reclaimed: &Reclaimed) {
+async fn report(app: &App, clusters: &[&Topology], reclaimed: &ForcedCleanup) {
     let Some(topology) = clusters.iter().find(|topology| topology.node(&reclaimed.node).is_ok())
     else {
         return;
@@ -161,11 +162,13 @@ async fn report(app: &App, clusters: &[&Topology], reclaimed: &Reclaimed) {
         cluster.name, reclaimed.sentence
     );
     let object = format!("{}/{}", reclaimed.node, reclaimed.kind.as_str());
-    let condition =
-        Condition { object, ..Condition::of_cluster(cluster, AlertKind::SpaceReclaimed, sentence) };
+    let condition = AlertCondition {
+        object,
+        ..AlertCondition::for_cluster(cluster, AlertKind::SpaceReclaimed, sentence)
+    };
     if let Err(e) = alerts::settle(app, &[], std::slice::from_ref(&condition)).await {
         tracing::warn!(
-            inside = e.inside,
+            inside = e.internal_detail,
             "this alert could not be saved ({e}): {}",
             condition.sentence
         );

@@ -8,14 +8,14 @@
 use crate::{
     App,
     plan::nodes::leader::etcd_members,
-    state::{
+    services::{
         hosts,
-        nodes::leaders::{self, Stored},
+        nodes::leaders::{self, StoredFailover},
     },
 };
 use futures::future::{join_all, try_join_all};
-use mainstay_model::{NodeId, OptionalExtension, Result, fleet::Host, leader::Coordination};
-use mainstay_rpc::verbs::{CheckEtcd, Leaders, SetCoordination};
+use mainstay_model::{NodeId, OptionalExtension, Result, fleet::Host, leader::CoordinationConfig};
+use mainstay_rpc::verbs::{CheckEtcd, ListLeaders, SetCoordination};
 use mainstay_store as store;
 use std::collections::BTreeSet;
 
@@ -24,14 +24,14 @@ const ANSWERS: std::time::Duration = std::time::Duration::from_secs(2);
 
 pub async fn all(app: &App) -> Result<()> {
     let mut stored = leaders::stored(app).await?;
-    if app.agent.is_alone() && !stored.coordination.has_etcd() {
+    if app.agent.is_single_host() && !stored.coordination.has_etcd() {
         return Ok(());
     }
     let all = hosts::all(app).await?;
     join_all(all.iter().map(|host| check(app, host))).await;
     let able: Vec<&Host> = all
         .iter()
-        .filter(|host| app.leaders.etcd.lock().get(&host.id).is_some_and(|etcd| etcd.is_installed))
+        .filter(|host| app.failover.etcd.lock().get(&host.id).is_some_and(|etcd| etcd.is_installed))
         .collect();
     let now = &stored.coordination;
     let is_whole = now.etcd.iter().all(|id| {
@@ -39,14 +39,15 @@ pub async fn all(app: &App) -> Result<()> {
     });
     let can_begin = !now.has_etcd() && !etcd_members(&able, &[]).is_empty();
     let is_due = stored.is_rebuilding || !is_whole || can_begin || now.external != external(app);
-    if is_due && all.iter().all(|host| app.leaders.etcd.lock().contains_key(&host.id)) {
+    if is_due && all.iter().all(|host| app.failover.etcd.lock().contains_key(&host.id)) {
         rebuild(app, &all, &able, &stored).await?;
         stored = leaders::stored(app).await?;
     }
     if stored.is_rebuilding {
         return Ok(());
     }
-    let answering = all.iter().filter(|host| !app.agent.is_silent(host.key().as_ref()));
+    let answering =
+        all.iter().filter(|host| !app.agent.is_unreachable(host.id_unless_first().as_ref()));
     join_all(answering.map(|host| tell(app, host, &all, &stored))).await.into_iter().collect()
 }
 
@@ -55,18 +56,23 @@ fn external(app: &App) -> Vec<String> {
 }
 
 async fn check(app: &App, host: &Host) {
-    let health =
-        tokio::time::timeout(ANSWERS, app.agent.on(host.key().as_ref()).look(&CheckEtcd {})).await;
-    let mut all = app.leaders.etcd.lock();
-    all.retain(|id, _| *id != host.id && (host.member.is_some() || app.agent.known(id).is_some()));
+    let health = tokio::time::timeout(
+        ANSWERS,
+        app.agent.on(host.id_unless_first().as_ref()).call(&CheckEtcd {}),
+    )
+    .await;
+    let mut all = app.failover.etcd.lock();
+    all.retain(|id, _| {
+        *id != host.id && (host.member.is_some() || app.agent.joined_host(id).is_some())
+    });
     all.extend(health.ok().and_then(Result::ok).map(|health| (host.id.clone(), health)));
 }
 
-async fn tell(app: &App, host: &Host, all: &[Host], stored: &Stored) -> Result<()> {
+async fn tell(app: &App, host: &Host, all: &[Host], stored: &StoredFailover) -> Result<()> {
     let hosts = all.iter().filter_map(|host| Some((host.id.clone(), host.address?))).collect();
     let first = all.first().and_then(|first| first.address);
     let removed = stored.removed.keys().cloned().collect();
-    let coordination = Coordination {
+    let coordination = CoordinationConfig {
         hosts,
         listen: host.listen_address,
         first,
@@ -74,8 +80,8 @@ async fn tell(app: &App, host: &Host, all: &[Host], stored: &Stored) -> Result<(
         ..stored.coordination.clone()
     };
     if app
-        .leaders
-        .told
+        .failover
+        .last_sent
         .lock()
         .get(&host.id)
         .is_some_and(|told| told.coordination.as_ref() == Some(&coordination))
@@ -94,8 +100,8 @@ async fn tell(app: &App, host: &Host, all: &[Host], stored: &Stored) -> Result<(
         primaries: stored.primaries.clone(),
         login,
     };
-    app.agent.on(host.key().as_ref()).look(&verb).await?;
-    app.leaders.told.lock().entry(host.id.clone()).or_default().coordination =
+    app.agent.on(host.id_unless_first().as_ref()).call(&verb).await?;
+    app.failover.last_sent.lock().entry(host.id.clone()).or_default().coordination =
         Some(verb.coordination);
     Ok(())
 }
@@ -103,37 +109,38 @@ async fn tell(app: &App, host: &Host, all: &[Host], stored: &Stored) -> Result<(
 /// Takes in the keys of the latest life that any host is in. Returns that life, and the primaries
 /// of clusters without a row, which are newer than Mainstay's own database and must keep serving.
 async fn collect_keys(app: &App, all: &[Host]) -> Result<(i64, Vec<NodeId>)> {
-    let life_of = |host: &Host| app.leaders.etcd.lock().get(&host.id).and_then(|etcd| etcd.life);
+    let life_of =
+        |host: &Host| app.failover.etcd.lock().get(&host.id).and_then(|etcd| etcd.incarnation);
     let last_life = all.iter().filter_map(life_of).max().unwrap_or(0);
     // A first host that takes over again has missed a life. Its keys are older, although their
     // revisions may be higher.
     let current: Vec<&Host> =
         all.iter().filter(|host| life_of(host).is_none_or(|life| life == last_life)).collect();
-    let seen = try_join_all(
-        current
-            .iter()
-            .map(|host| async { app.agent.on(host.key().as_ref()).look(&Leaders {}).await }),
-    )
+    let seen = try_join_all(current.iter().map(|host| async {
+        app.agent.on(host.id_unless_first().as_ref()).call(&ListLeaders {}).await
+    }))
     .await?;
     let mut clusters = BTreeSet::new();
     for (cluster, value) in seen.into_iter().flatten() {
-        app.leaders.note(&cluster, value);
+        app.failover.cache_record(&cluster, value);
         clusters.insert(cluster);
     }
     let mut primaries = vec![];
     for cluster in clusters {
         if store::clusters::get(&mut *app.store.read().await?, &cluster).await.optional()?.is_none()
         {
-            primaries.extend(app.leaders.key(&cluster).map(|value| value.key.by));
+            primaries.extend(
+                app.failover.leader_record(&cluster).map(|value| value.record.last_primary),
+            );
         }
     }
     Ok((last_life, primaries))
 }
 
-async fn rebuild(app: &App, all: &[Host], able: &[&Host], before: &Stored) -> Result<()> {
+async fn rebuild(app: &App, all: &[Host], able: &[&Host], before: &StoredFailover) -> Result<()> {
     leaders::change(app, |stored| stored.is_rebuilding = true).await?;
-    let stopped = Stored {
-        coordination: Coordination {
+    let stopped = StoredFailover {
+        coordination: CoordinationConfig {
             etcd: vec![],
             external: vec![],
             ..before.coordination.clone()
@@ -147,15 +154,17 @@ async fn rebuild(app: &App, all: &[Host], able: &[&Host], before: &Stored) -> Re
     let (last_life, mut unknown) = collect_keys(app, all).await?;
     let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
     for cluster in &clusters {
-        let _turn = app.leaders.locks.acquire(&cluster.id).await;
-        if let Some(value) = app.leaders.key(&cluster.id).filter(|value| !value.key.paused) {
+        let _turn = app.failover.locks.acquire(&cluster.id).await;
+        if let Some(value) =
+            app.failover.leader_record(&cluster.id).filter(|value| !value.record.paused)
+        {
             // Mainstay's own database may be an old copy, which does not have that node.
             unknown.extend(
-                leaders::record(app, &cluster.id, &value.key)
+                leaders::record(app, &cluster.id, &value.record)
                     .await
                     .optional()?
                     .is_none()
-                    .then_some(value.key.by),
+                    .then_some(value.record.last_primary),
             );
         }
     }
@@ -167,12 +176,12 @@ async fn rebuild(app: &App, all: &[Host], able: &[&Host], before: &Stored) -> Re
         .filter(|host| etcd.contains(&host.id))
         .filter_map(|host| Some((host.id.clone(), host.address?)))
         .collect();
-    let lease_ms = if before.coordination.life == 0 {
+    let lease_ms = if before.coordination.incarnation == 0 {
         app.options.lease_ms
     } else {
         before.coordination.lease_ms
     };
-    let life = app.now().micros().max(before.coordination.life.max(last_life) + 1);
+    let incarnation = app.now().micros().max(before.coordination.incarnation.max(last_life) + 1);
     let mut tx = app.store.begin_write().await?;
     let primaries = store::clusters::all_alive(&mut tx)
         .await?
@@ -180,20 +189,26 @@ async fn rebuild(app: &App, all: &[Host], able: &[&Host], before: &Stored) -> Re
         .filter_map(|cluster| cluster.primary)
         .chain(unknown)
         .collect();
-    let begin = |stored: &mut Stored| {
+    let begin = |stored: &mut StoredFailover| {
         let lease_ms = stored.next_lease_ms.take().or(lease_ms);
-        let coordination =
-            Coordination { life, etcd, external, hosts, lease_ms, ..Coordination::default() };
-        *stored = Stored {
+        let coordination = CoordinationConfig {
+            incarnation,
+            etcd,
+            external,
+            hosts,
+            lease_ms,
+            ..CoordinationConfig::default()
+        };
+        *stored = StoredFailover {
             coordination,
             primaries,
             is_rebuilding: false,
-            led: Default::default(),
+            agent_managed: Default::default(),
             ..stored.clone()
         };
     };
     leaders::change_in(&mut tx, begin).await?;
     store::commit(tx).await?;
-    app.leaders.forget_keys();
+    app.failover.clear_records();
     Ok(())
 }

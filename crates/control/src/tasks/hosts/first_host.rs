@@ -3,20 +3,20 @@
 
 use crate::{
     App,
-    app::agents::Known,
-    plan::storages::place::place_of,
+    app::agents::HostEntry,
+    plan::storages::location::place_of,
     requests::monitoring::notifiers,
-    state::{clusters::topology::census, hosts, monitoring::alerts},
+    services::{clusters::topology::cached_clusters, hosts, monitoring::alerts},
 };
 use mainstay_model::{
     ClusterId, ProjectId, Result, StorageId,
-    alert::{AlertKind, Condition},
+    alert::{AlertCondition, AlertKind},
     cluster::Cluster,
-    notice::NoticeKind,
+    notification::NotificationKind,
 };
 use mainstay_rpc::{
     Verb,
-    verbs::{SetWatch, Watch, WatchChannel, since},
+    verbs::{FirstHostWatch, SetFirstHostWatch, WatchChannel, min_protocol},
 };
 use mainstay_store as store;
 use sqlx::AnyConnection;
@@ -29,27 +29,28 @@ const MOST_NAMED: usize = 20;
 /// Gives the hosts that watch the first one the channels for their alert, and takes them from all
 /// others.
 pub async fn appoint_watchers(app: &App) -> Result<()> {
-    let mut able = app.agent.others();
+    let mut able = app.agent.joined_hosts();
     able.retain(|known| {
-        known.seen.silent.is_none() && known.seen.protocol() >= Some(since(SetWatch::NAME))
+        known.last_seen.health_error.is_none()
+            && known.last_seen.protocol() >= Some(min_protocol(SetFirstHostWatch::NAME))
     });
     if able.is_empty() {
         return Ok(());
     }
     let first = hosts::first(app).await?.name;
     let mut channels = vec![];
-    for row in notifiers::wanting(app, NoticeKind::AlertRaised).await? {
+    for row in notifiers::wanting(app, NotificationKind::AlertRaised).await? {
         let spec = notifiers::spec(app, &row.id).await?;
-        let wants_resolved = row.events.wants(NoticeKind::AlertCleared);
+        let wants_resolved = row.events.includes_kind(NotificationKind::AlertCleared);
         channels.push(WatchChannel { project: row.project, spec, wants_resolved });
     }
     let watchers = &able[..able.len().min(if channels.is_empty() { 0 } else { WATCHERS })];
-    let watch = |(rank, known): (usize, &Known)| {
+    let watch = |(rank, known): (usize, &HostEntry)| {
         let partner = watchers
             .iter()
             .find(|other| other.host.id != known.host.id)
             .map(|other| (other.host.id.clone(), rank > 0));
-        (rank < watchers.len()).then(|| Watch {
+        (rank < watchers.len()).then(|| FirstHostWatch {
             first: first.clone(),
             own: known.host.name.clone(),
             partner,
@@ -60,10 +61,13 @@ pub async fn appoint_watchers(app: &App) -> Result<()> {
     futures::future::join_all(told).await.into_iter().collect()
 }
 
-async fn tell(app: &App, known: &Known, watch: Option<Watch>) -> Result<()> {
-    if known.seen.watch.as_ref() != Some(&watch) {
-        app.agent.on(Some(&known.host.id)).look(&SetWatch { watch: watch.clone() }).await?;
-        app.agent.note(&known.host.id, |seen| seen.watch = Some(watch));
+async fn tell(app: &App, known: &HostEntry, watch: Option<FirstHostWatch>) -> Result<()> {
+    if known.last_seen.watch.as_ref() != Some(&watch) {
+        app.agent
+            .on(Some(&known.host.id))
+            .call(&SetFirstHostWatch { watch: watch.clone() })
+            .await?;
+        app.agent.update_observation(&known.host.id, |seen| seen.watch = Some(watch));
     }
     Ok(())
 }
@@ -92,12 +96,12 @@ impl UsedStorages {
 
 /// On one machine everything depends on it, and each cluster's page says so.
 pub(crate) async fn check_backups(app: &App, used: &mut UsedStorages) -> Result<()> {
-    let census = census(app).await?;
+    let census = cached_clusters(app).await?;
     let mut exposed = BTreeMap::<&ProjectId, Vec<&Cluster>>::new();
     used.0.retain(|id, _| census.get(id).is_some());
-    if !app.agent.is_alone() {
-        let has_standby = app.options.for_standbys.is_some()
-            && app.agent.others().iter().any(|known| known.host.standby);
+    if !app.agent.is_single_host() {
+        let has_standby = app.options.standby_secret.is_some()
+            && app.agent.joined_hosts().iter().any(|known| known.host.standby);
         let mut conn = app.store.read().await?;
         let directories = store::storages::all(&mut conn)
             .await?
@@ -113,12 +117,12 @@ pub(crate) async fn check_backups(app: &App, used: &mut UsedStorages) -> Result<
         let scheduled_here: BTreeSet<&ClusterId> =
             schedules.iter().filter_map(|schedule| schedule.owner.cluster()).collect();
         for cluster in census
-            .staying()
+            .not_deleting()
             .map(|topology| &topology.cluster)
             .filter(|cluster| !cluster.setup.attached)
         {
             if are_here(used.get(app, &mut conn, &cluster.id).await?)
-                || cluster.log.as_ref().is_some_and(|log| are_here(&log.storages))
+                || cluster.pitr.as_ref().is_some_and(|log| are_here(&log.storages))
                 || scheduled_here.contains(&cluster.id)
             {
                 exposed.entry(&cluster.project).or_default().push(cluster);
@@ -131,7 +135,7 @@ pub(crate) async fn check_backups(app: &App, used: &mut UsedStorages) -> Result<
     alerts::settle(app, &[AlertKind::BackupsOnFirstHost], &holding).await
 }
 
-fn condition(project: &ProjectId, first: &str, clusters: &[&Cluster]) -> Condition {
+fn condition(project: &ProjectId, first: &str, clusters: &[&Cluster]) -> AlertCondition {
     let names: BTreeSet<&str> = clusters.iter().map(|cluster| cluster.name.as_str()).collect();
     let more = names
         .len()
@@ -145,11 +149,14 @@ fn condition(project: &ProjectId, first: &str, clusters: &[&Cluster]) -> Conditi
          and `mainstay cluster pitr`",
         names.into_iter().take(MOST_NAMED).collect::<Vec<_>>().join(", ")
     );
-    let of_host = Condition::of_object(
+    let of_host = AlertCondition::for_object(
         project,
         AlertKind::BackupsOnFirstHost,
         ("host", project.as_str(), first),
         sentence,
     );
-    Condition { clusters: clusters.iter().map(|cluster| cluster.id.clone()).collect(), ..of_host }
+    AlertCondition {
+        clusters: clusters.iter().map(|cluster| cluster.id.clone()).collect(),
+        ..of_host
+    }
 }

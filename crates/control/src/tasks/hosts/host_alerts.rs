@@ -3,17 +3,17 @@
 
 use crate::{
     App,
-    plan::monitoring::{alert_delays::Pending, health},
+    plan::monitoring::{alert_delays::PendingAlerts, health},
     requests::restores::reconcile::RECOVERED_AT,
-    state::{clusters::topology::census, hosts, monitoring::alerts, people::projects},
+    services::{clusters::topology::cached_clusters, hosts, monitoring::alerts, people::projects},
 };
 use mainstay_model::{
     NodeId, OptionalExtension, Result,
-    alert::{AlertKind, Condition},
+    alert::{AlertCondition, AlertKind},
     fleet::Host,
 };
-use mainstay_operations::Filter;
-use mainstay_rpc::verbs::{LastActs, Measure};
+use mainstay_operations::OperationFilter;
+use mainstay_rpc::verbs::{GetAgentRecords, MeasureNodes};
 use mainstay_store as store;
 use std::{collections::HashSet, time::Duration};
 
@@ -21,31 +21,31 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// A clone reports every 10 s while it runs.
 const CLONE_SECONDS: f64 = 45.0;
 
-pub(crate) async fn unreachable(app: &App, pending: &mut Pending) -> Result<()> {
+pub(crate) async fn check_unreachable(app: &App, pending: &mut PendingAlerts) -> Result<()> {
     pending.forget(app.now());
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
-    let others = app.agent.others();
+    let others = app.agent.joined_hosts();
     let has_alert = open.iter().any(|alert| alert.condition.kind == AlertKind::HostUnreachable);
     if others.is_empty() && !has_alert {
         return Ok(());
     }
-    let census = census(app).await?;
+    let census = cached_clusters(app).await?;
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let mut holding = vec![];
     for known in others {
-        let key = known.host.key();
-        let seen = known.seen;
+        let key = known.host.id_unless_first();
+        let seen = known.last_seen;
         // A host that answers can only end an alert, or the wait for one.
-        if seen.silent.is_none() && pending.is_empty() && !has_alert {
+        if seen.health_error.is_none() && pending.is_empty() && !has_alert {
             continue;
         }
         let there: Vec<_> = census
-            .staying()
+            .not_deleting()
             .filter(|of| of.nodes.iter().any(|node| node.host == key))
             .map(|of| &of.cluster)
             .collect();
-        let is_silent =
-            (seen.silent.is_some() || seen.answered_at.is_some()).then_some(seen.silent.is_some());
+        let is_silent = (seen.health_error.is_some() || seen.answered_at.is_some())
+            .then_some(seen.health_error.is_some());
         let heard = (is_silent, seen.answered_at);
         holding.extend(health::host_unreachable(
             &known.host,
@@ -58,7 +58,7 @@ pub(crate) async fn unreachable(app: &App, pending: &mut Pending) -> Result<()> 
     alerts::settle(app, &[AlertKind::HostUnreachable], &holding).await
 }
 
-pub async fn clones(app: &App) -> Result<()> {
+pub async fn check_clones(app: &App) -> Result<()> {
     app.leadership
         .clones
         .lock()
@@ -73,7 +73,7 @@ pub async fn clones(app: &App) -> Result<()> {
              data and the keys of that host. On that machine, run `mainstay down --engines` and delete the data directory",
             host.name
         );
-        holding.push(Condition::of_object(
+        holding.push(AlertCondition::for_object(
             &project,
             AlertKind::HostCloned,
             ("host", host.id.as_str(), &host.name),
@@ -84,7 +84,7 @@ pub async fn clones(app: &App) -> Result<()> {
 }
 
 /// Such nodes are left when Mainstay's own database was lost, or set back to an older copy.
-pub async fn unknown_nodes(app: &App) -> Result<()> {
+pub async fn check_unknown_nodes(app: &App) -> Result<()> {
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let mut holding = vec![];
@@ -100,7 +100,7 @@ pub async fn unknown_nodes(app: &App) -> Result<()> {
         let before = open
             .iter()
             .map(|alert| &alert.condition)
-            .find(|c| c.is(AlertKind::UnknownNodes, host.id.as_str()));
+            .find(|c| c.is_about(AlertKind::UnknownNodes, host.id.as_str()));
         let Ok(Ok(Some(names))) = tokio::time::timeout(TIMEOUT, strangers(app, &host)).await else {
             holding.extend(before.cloned());
             continue;
@@ -114,19 +114,18 @@ pub async fn unknown_nodes(app: &App) -> Result<()> {
             names.join(", ")
         );
         let object = ("host", host.id.as_str(), host.name.as_str());
-        holding
-            .extend((!names.is_empty()).then(|| {
-                Condition::of_object(&project, AlertKind::UnknownNodes, object, sentence)
-            }));
+        holding.extend((!names.is_empty()).then(|| {
+            AlertCondition::for_object(&project, AlertKind::UnknownNodes, object, sentence)
+        }));
     }
     alerts::settle(app, &[AlertKind::UnknownNodes], &holding).await
 }
 
 /// `None` if they may be those of an operation.
 async fn strangers(app: &App, host: &Host) -> Result<Option<Vec<String>>> {
-    let key = host.key();
-    let there = app.agent.on(key.as_ref()).look(&LastActs {}).await?.nodes;
-    let census = census(app).await?;
+    let key = host.id_unless_first();
+    let there = app.agent.on(key.as_ref()).call(&GetAgentRecords {}).await?.nodes;
+    let census = cached_clusters(app).await?;
     let expected: HashSet<&str> = census
         .all()
         .flat_map(|topology| &topology.nodes)
@@ -149,7 +148,7 @@ async fn strangers(app: &App, host: &Host) -> Result<Option<Vec<String>>> {
     }
     if !app
         .runner
-        .list(Filter { active_only: true, ..Filter::default() }, None, 1)
+        .list(OperationFilter { active_only: true, ..OperationFilter::default() }, None, 1)
         .await?
         .items
         .is_empty()
@@ -157,7 +156,7 @@ async fn strangers(app: &App, host: &Host) -> Result<Option<Vec<String>>> {
         return Ok(None);
     }
     let running =
-        app.agent.on(key.as_ref()).look(&Measure { nodes, with_traffic: false }).await?.nodes;
+        app.agent.on(key.as_ref()).call(&MeasureNodes { nodes, with_traffic: false }).await?.nodes;
     Ok(Some(
         running.keys().filter_map(|id| Some(format!("{} (nodes/{id})", there.get(id)?))).collect(),
     ))

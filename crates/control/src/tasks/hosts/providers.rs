@@ -4,8 +4,8 @@
 
 use crate::{
     App,
-    state::{
-        clusters::topology::census,
+    services::{
+        clusters::topology::cached_clusters,
         hosts::{self, firewalls, providers},
         monitoring::alerts,
         people::projects,
@@ -13,16 +13,16 @@ use crate::{
 };
 use mainstay_model::{
     ProjectId, Result,
-    alert::{AlertKind, Condition},
+    alert::{AlertCondition, AlertKind},
     fleet::Host,
-    provider::Account,
+    provider::ProviderAccount,
 };
 use mainstay_store as store;
 
 /// A new machine may wait so long for its first node.
 const UNUSED_SECONDS: f64 = 3600.0;
 
-pub async fn firewalls(app: &App) -> Result<()> {
+pub async fn sync_firewalls(app: &App) -> Result<()> {
     let results = firewalls::update_all(app, firewalls::Send::IfDue).await?;
     let mut holding = vec![];
     for (provider, e) in
@@ -41,18 +41,20 @@ pub async fn firewalls(app: &App) -> Result<()> {
 }
 
 /// A drained host is meant to have no nodes.
-pub async fn unused_machines(app: &App) -> Result<()> {
+pub async fn check_unused_machines(app: &App) -> Result<()> {
     let machines = providers::machines(app).await?;
     let mut holding = vec![];
     let hosts = hosts::all(app).await?;
-    let census = census(app).await?;
+    let census = cached_clusters(app).await?;
     let project = project(app).await?;
     for machine in machines
         .iter()
         .filter(|machine| app.now().seconds_since(machine.created_at) > UNUSED_SECONDS)
     {
         let has_nodes = |host: &Host| {
-            census.all().any(|cluster| cluster.nodes.iter().any(|node| node.host == host.key()))
+            census
+                .all()
+                .any(|cluster| cluster.nodes.iter().any(|node| node.host == host.id_unless_first()))
         };
         let way_out = match hosts.iter().find(|host| host.id == machine.host) {
             Some(host) if host.drained || host.member.is_none() || has_nodes(host) => continue,
@@ -64,9 +66,9 @@ pub async fn unused_machines(app: &App) -> Result<()> {
         let sentence = format!(
             "machine {} has no nodes, and costs {}; {way_out}",
             machine.name,
-            machine.cost()
+            machine.format_cost()
         );
-        holding.push(Condition::of_object(
+        holding.push(AlertCondition::for_object(
             &project,
             AlertKind::MachineUnused,
             ("provider", machine.id.as_str(), &machine.name),
@@ -76,7 +78,7 @@ pub async fn unused_machines(app: &App) -> Result<()> {
     alerts::settle(app, &[AlertKind::MachineUnused], &holding).await
 }
 
-pub async fn unknown_machines(app: &App) -> Result<()> {
+pub async fn check_unknown_machines(app: &App) -> Result<()> {
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
     let project = project(app).await?;
     let mut holding = vec![];
@@ -96,7 +98,7 @@ pub async fn unknown_machines(app: &App) -> Result<()> {
                 let before = open
                     .iter()
                     .map(|alert| &alert.condition)
-                    .find(|c| c.is(AlertKind::UnknownMachines, account.id.as_str()));
+                    .find(|c| c.is_about(AlertKind::UnknownMachines, account.id.as_str()));
                 let sentence = format!("the machines at {name} could not be checked: {e}");
                 holding.extend(before.cloned().into_iter().chain([condition(
                     &project,
@@ -111,14 +113,16 @@ pub async fn unknown_machines(app: &App) -> Result<()> {
         .await
 }
 
-async fn strangers(app: &App, account: &Account) -> Result<Vec<String>> {
+async fn strangers(app: &App, account: &ProviderAccount) -> Result<Vec<String>> {
     // Before and after the question, as machines come and go meanwhile.
     let mut rows = providers::machines(app).await?;
     let provider = providers::open(app, &account.id).await?;
-    let mut found = provider.find(None).await?;
-    let leftovers = provider.leftovers().await?;
+    let mut found = provider.list_machines(None).await?;
+    let leftovers = provider.orphaned_resources().await?;
     rows.extend(providers::machines(app).await?);
-    found.retain(|found| !rows.iter().any(|row| row.is(found.machine.as_ref(), &found.remote_id)));
+    found.retain(|found| {
+        !rows.iter().any(|row| row.matches(found.machine.as_ref(), &found.remote_id))
+    });
     Ok(found
         .iter()
         .map(|found| format!("machine {} ({})", found.name, found.remote_id))
@@ -133,8 +137,13 @@ async fn project(app: &App) -> Result<ProjectId> {
 fn condition(
     project: &ProjectId,
     kind: AlertKind,
-    account: &Account,
+    account: &ProviderAccount,
     sentence: String,
-) -> Condition {
-    Condition::of_object(project, kind, ("provider", account.id.as_str(), &account.name), sentence)
+) -> AlertCondition {
+    AlertCondition::for_object(
+        project,
+        kind,
+        ("provider", account.id.as_str(), &account.name),
+        sentence,
+    )
 }

@@ -7,18 +7,18 @@
 
 use crate::{
     App,
-    plan::monitoring::delivery::{self, Next},
+    plan::monitoring::delivery::{self, RetryDecision},
     requests::monitoring::notifiers,
-    state::monitoring::alerts,
+    services::monitoring::alerts,
     tasks::supervisor::{activate, catch_panic},
 };
 use mainstay_model::{
-    Error, Kind, NoticeId, NotifierId, Result,
-    alert::{AlertKind, Condition},
+    Error, ErrorKind, NotificationId, NotifierId, Result,
+    alert::{AlertCondition, AlertKind},
 };
 use mainstay_store::{
     self as store,
-    notifiers::{Failing, NotifierRow},
+    notifiers::{FailureStreak, NotifierRow},
     outbox::{Delivery, DeliveryStatus},
 };
 use parking_lot::Mutex;
@@ -38,10 +38,10 @@ const CLEARED_ALERTS_DAYS: i64 = 90;
 
 /// Notifications that were delivered while the store could not be written.
 #[derive(Default, Clone)]
-pub struct Unsaved(Arc<Mutex<Vec<Delivery>>>);
+pub struct UnsavedDeliveries(Arc<Mutex<Vec<Delivery>>>);
 
 pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
-    let unsaved = Unsaved::default();
+    let unsaved = UnsavedDeliveries::default();
     let mut at_work: HashMap<NotifierId, JoinHandle<()>> = HashMap::new();
     let mut tick = tokio::time::interval(PERIOD);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -62,7 +62,7 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
 }
 
 /// Sends everything that is due now.
-pub async fn once(app: &Arc<App>, unsaved: &Unsaved) -> Result<()> {
+pub async fn once(app: &Arc<App>, unsaved: &UnsavedDeliveries) -> Result<()> {
     let tasks: Vec<_> = due(app)
         .await?
         .into_iter()
@@ -75,7 +75,7 @@ pub async fn once(app: &Arc<App>, unsaved: &Unsaved) -> Result<()> {
 }
 
 /// Deletes old notifications.
-pub async fn forget(app: &App) -> Result<()> {
+pub async fn prune_deliveries(app: &App) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     store::outbox::prune(&mut tx, app.now().plus_days(-REMEMBERED_DAYS)).await?;
     store::alerts::prune(&mut tx, app.now().plus_days(-CLEARED_ALERTS_DAYS)).await?;
@@ -91,16 +91,16 @@ fn is_due(app: &App, row: &NotifierRow) -> bool {
     row.enabled && row.failing.as_ref().is_none_or(|f| f.next_at <= app.now())
 }
 
-async fn drain(app: Arc<App>, unsaved: Unsaved, id: NotifierId) {
+async fn drain(app: Arc<App>, unsaved: UnsavedDeliveries, id: NotifierId) {
     loop {
         match catch_panic(&app, NAME, next(&app, &unsaved, &id)).await {
             Ok(true) => {}
             Ok(false) => return,
             // The notifier was deleted in the meantime.
-            Err(e) if e.kind == Kind::NotFound => return,
+            Err(e) if e.kind == ErrorKind::NotFound => return,
             Err(e) => {
                 return tracing::warn!(
-                    inside = e.inside,
+                    inside = e.internal_detail,
                     "the result of a message to notification channel {id} was not saved: {e}"
                 );
             }
@@ -109,7 +109,7 @@ async fn drain(app: Arc<App>, unsaved: Unsaved, id: NotifierId) {
 }
 
 /// Sends the notifier's next notification. `false` if there is none.
-async fn next(app: &App, unsaved: &Unsaved, id: &NotifierId) -> Result<bool> {
+async fn next(app: &App, unsaved: &UnsavedDeliveries, id: &NotifierId) -> Result<bool> {
     let delivered = save_remembered(app, unsaved, id).await;
     let (row, head) = {
         let mut conn = app.store.read().await?;
@@ -126,15 +126,15 @@ async fn next(app: &App, unsaved: &Unsaved, id: &NotifierId) -> Result<bool> {
     });
     let is_delivered = sent.is_ok();
     match note(app, delivery.clone(), sent).await {
-        Err(e) if e.kind != Kind::NotFound && is_delivered => {
+        Err(e) if e.kind != ErrorKind::NotFound && is_delivered => {
             tracing::warn!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "the delivery of message {} is saved later: {e}",
                 delivery.notice.id
             );
             unsaved.0.lock().push(delivery);
         }
-        Err(e) if e.kind == Kind::NoSpace => {
+        Err(e) if e.kind == ErrorKind::NoSpace => {
             tokio::time::sleep(UNRECORDED_RETRY).await;
             return Err(e);
         }
@@ -144,13 +144,17 @@ async fn next(app: &App, unsaved: &Unsaved, id: &NotifierId) -> Result<bool> {
 }
 
 /// Saves the notifier's deliveries that are only in memory. Returns those that still are.
-async fn save_remembered(app: &App, unsaved: &Unsaved, id: &NotifierId) -> Vec<NoticeId> {
+async fn save_remembered(
+    app: &App,
+    unsaved: &UnsavedDeliveries,
+    id: &NotifierId,
+) -> Vec<NotificationId> {
     let remembered: Vec<Delivery> =
         unsaved.0.lock().iter().filter(|d| d.notifier == *id).cloned().collect();
     let mut left = vec![];
     for delivery in remembered {
         match note(app, delivery.clone(), Ok(String::new())).await {
-            Err(e) if e.kind != Kind::NotFound => left.push(delivery.notice.id),
+            Err(e) if e.kind != ErrorKind::NotFound => left.push(delivery.notice.id),
             _ => unsaved.0.lock().retain(|other| *other != delivery),
         }
     }
@@ -179,21 +183,21 @@ async fn note(app: &App, mut delivery: Delivery, sent: Result<String>) -> Result
                 e.is_transient(),
                 now,
             ) {
-                Next::Again(at) => at,
-                Next::GiveUp => {
+                RetryDecision::Again(at) => at,
+                RetryDecision::GiveUp => {
                     (delivery.status, delivery.ended_at) = (DeliveryStatus::Dead, Some(now));
                     now
                 }
             };
             tracing::warn!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "notification channel {} did not accept message {} ({} tries): {e}",
                 row.name,
                 delivery.notice.id,
                 delivery.tries
             );
             delivery.error = Some(e.message.clone());
-            row.failing = Some(Failing { since, failures, error: e.message, next_at });
+            row.failing = Some(FailureStreak { since, failures, error: e.message, next_at });
             if failures >= delivery::TROUBLE || delivery.status == DeliveryStatus::Dead {
                 alerts::hold(&mut tx, now, &unwell(&row)).await?;
             }
@@ -204,13 +208,13 @@ async fn note(app: &App, mut delivery: Delivery, sent: Result<String>) -> Result
     store::commit(tx).await
 }
 
-pub(crate) fn unwell(row: &NotifierRow) -> Condition {
+pub(crate) fn unwell(row: &NotifierRow) -> AlertCondition {
     let failing = row.failing.as_ref();
     let since = failing.map(|f| f.since.to_string()).unwrap_or_default();
     let why = failing.map(|f| f.error.clone()).unwrap_or_default();
     let sentence =
         format!("messages to notification channel {} have failed since {since}: {why}", row.name);
-    Condition::of_object(
+    AlertCondition::for_object(
         &row.project,
         AlertKind::NotifierUnwell,
         ("notifier", row.id.as_str(), row.name.as_str()),

@@ -10,28 +10,29 @@ use crate::{
         clusters::collations,
         monitoring::{
             activity::{KILLED, OUT_OF_MEMORY},
-            alert_delays::Pending,
+            alert_delays::PendingAlerts,
             certificate, damaged_nodes, disk_alerts, health, kernel, node_limits, transactions,
             usage_alerts,
         },
-        nodes::{leader::Outlook, single_copy},
+        nodes::{leader::FailoverForecast, single_copy},
     },
     requests::{
         hosts::{coordination, disks},
         monitoring::{activity, public_certificate, thresholds::AllThresholds},
     },
-    state::{
-        clusters::topology::census, hosts, monitoring::alerts, nodes::leaders, people::projects,
+    services::{
+        clusters::topology::cached_clusters, hosts, monitoring::alerts, nodes::leaders,
+        people::projects,
     },
 };
 use mainstay_model::{
-    Kind, NodeId, Result, Time,
-    alert::{Alert, AlertKind, Condition},
+    ErrorKind, NodeId, Result, Time,
+    alert::{Alert, AlertCondition, AlertKind},
     cluster::Cluster,
     node::{EngineState, Node},
     threshold::Threshold,
 };
-use mainstay_operations::{Filter, Operation, Status, View};
+use mainstay_operations::{ExecutionStatus, Operation, OperationFilter, OperationView};
 use mainstay_store as store;
 use std::{collections::HashMap, slice};
 use tokio::task::coop::consume_budget;
@@ -43,7 +44,7 @@ const SPACE_TO_TELL: u64 = 8 << 20;
 
 #[derive(Default)]
 pub(crate) struct Memory {
-    pending: Pending,
+    pending: PendingAlerts,
     /// The last crash and the last kill of each node that are in the audit log.
     crashes: HashMap<(NodeId, &'static str), Time>,
 }
@@ -51,7 +52,8 @@ pub(crate) struct Memory {
 pub(crate) async fn all(app: &App, memory: &mut Memory) -> Result<()> {
     match check(app, memory).await {
         Err(e)
-            if e.kind == Kind::NoSpace && disks::release(app, Some(SPACE_TO_TELL)).await? > 0 =>
+            if e.kind == ErrorKind::NoSpace
+                && disks::release(app, Some(SPACE_TO_TELL)).await? > 0 =>
         {
             check(app, memory).await
         }
@@ -65,7 +67,7 @@ async fn check(app: &App, memory: &mut Memory) -> Result<()> {
     note_crashes(app, &clusters, memory).await?;
     let found = disks::list(app).await?;
     let mut holding = disk_alerts::conditions(&found, |kind, object| {
-        open.iter().any(|a| a.condition.is(kind, object))
+        open.iter().any(|a| a.condition.is_about(kind, object))
     });
     holding.extend(stuck(app).await?);
     holding.extend(lasting(app, &clusters, &open, &mut memory.pending).await?);
@@ -87,7 +89,7 @@ async fn check(app: &App, memory: &mut Memory) -> Result<()> {
     .concat();
     alerts::settle_where(
         app,
-        |c: &Condition| kinds.contains(&c.kind) || damaged_nodes::decides(c),
+        |c: &AlertCondition| kinds.contains(&c.kind) || damaged_nodes::decides(c),
         &holding,
     )
     .await?;
@@ -127,8 +129,8 @@ async fn lasting(
     app: &App,
     clusters: &[health::ClusterHealth],
     open: &[Alert],
-    pending: &mut Pending,
-) -> Result<Vec<Condition>> {
+    pending: &mut PendingAlerts,
+) -> Result<Vec<AlertCondition>> {
     let (thresholds, project) = {
         let mut conn = app.store.read().await?;
         (AllThresholds::read(&mut conn).await?, projects::resolve(app, projects::DEFAULT).await?.id)
@@ -138,7 +140,7 @@ async fn lasting(
         .iter()
         .map(|c| (c, thresholds.holding(&c.cluster.project, Some(&c.cluster.id))))
         .collect();
-    let etcd = if app.agent.is_alone() { None } else { Some(coordination::show(app).await?) };
+    let etcd = if app.agent.is_single_host() { None } else { Some(coordination::show(app).await?) };
     let stored = leaders::stored(app).await?;
     let mut open_by_cluster = HashMap::<_, Vec<Alert>>::new();
     for alert in open {
@@ -167,11 +169,11 @@ async fn lasting(
         consume_budget().await;
     }
     for host in &hosts {
-        let there = by_host.remove(&host.key()).unwrap_or_default();
+        let there = by_host.remove(&host.id_unless_first()).unwrap_or_default();
         all.extend(usage_alerts::machine(
             &there,
             &host.name,
-            app.machines.now(&host.key(), now),
+            app.host_usage.current(&host.id_unless_first(), now),
             open,
             pending,
             now,
@@ -181,7 +183,7 @@ async fn lasting(
         health::etcd_unwell(etcd.is_unwell, etcd.sentence, &project, (open, &mut *pending, now))
     }));
     pending.forget(now);
-    let days = thresholds.holding(&project, None).value(Threshold::CertificateDays);
+    let days = thresholds.holding(&project, None).get_or_default(Threshold::CertificateDays);
     all.extend(
         app.options
             .certificate
@@ -195,11 +197,11 @@ async fn lasting(
 /// `open` has only the alerts of this cluster, because each check of each node searches it.
 fn cluster_conditions(
     held: &usage_alerts::Held<'_>,
-    outlook: Option<Outlook>,
+    outlook: Option<FailoverForecast>,
     open: &[Alert],
-    pending: &mut Pending,
+    pending: &mut PendingAlerts,
     now: Time,
-) -> Vec<Condition> {
+) -> Vec<AlertCondition> {
     let &(health, ref thresholds) = held;
     let cluster = &health.cluster;
     let mut all = health::nodes_down(slice::from_ref(health), open, pending, now);
@@ -234,7 +236,7 @@ fn cluster_conditions(
 
 async fn clusters(app: &App) -> Result<Vec<health::ClusterHealth>> {
     let mut all = vec![];
-    for topology in census(app).await?.staying() {
+    for topology in cached_clusters(app).await?.not_deleting() {
         all.push(cluster_health(app, topology.cluster.clone(), topology.nodes.clone()).await?);
         consume_budget().await;
     }
@@ -253,23 +255,26 @@ async fn cluster_health(
     };
     let nodes: Vec<_> = nodes.into_iter().map(health).collect();
     let all_serve = nodes.iter().all(|n| {
-        n.seen.state == EngineState::Ready && n.seen.trouble.is_none() && n.seen.blocked.is_none()
+        n.seen.state == EngineState::Ready
+            && n.seen.post_start_problem.is_none()
+            && n.seen.blocked.is_none()
     });
     let is_worked_on = !all_serve
-        && app.runner.holder(cluster.id.as_str()).await?.is_some_and(|h| stops_nodes(&h));
+        && app.runner.lock_holder(cluster.id.as_str()).await?.is_some_and(|h| stops_nodes(&h));
     Ok(health::ClusterHealth { nodes, is_worked_on, cluster })
 }
 
 /// Operations of users may stop nodes for a while. Mainstay's own attempts to start a node do not
 /// delay the alert.
-fn stops_nodes(o: &View) -> bool {
+fn stops_nodes(o: &OperationView) -> bool {
     const NEVER: [&str; 3] = [BackUp::KIND, Extract::KIND, RehearseUpgrade::KIND];
-    o.status != Status::Stuck
+    o.status != ExecutionStatus::Stuck
         && !NEVER.contains(&o.kind.as_str())
         && o.requested_by != Actor::mainstay().name
 }
 
-async fn stuck(app: &App) -> Result<Vec<Condition>> {
-    let stuck = Filter { status: Some(Status::Stuck), ..Filter::default() };
+async fn stuck(app: &App) -> Result<Vec<AlertCondition>> {
+    let stuck =
+        OperationFilter { status: Some(ExecutionStatus::Stuck), ..OperationFilter::default() };
     Ok(health::stuck(&app.runner.list(stuck, None, MOST_STUCK).await?.items))
 }

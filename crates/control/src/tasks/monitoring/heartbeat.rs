@@ -6,16 +6,16 @@ use crate::{
     App,
     plan::monitoring::{delivery, notices::Draft},
     requests::monitoring::notifiers,
-    state::monitoring::{alerts, notices},
+    services::monitoring::{alerts, notices},
 };
-use mainstay_model::{Result, alert::AlertKind, notice::NoticeKind};
+use mainstay_model::{Result, alert::AlertKind, notification::NotificationKind};
 use mainstay_store::{
     self as store,
-    notifiers::{Failing, NotifierRow},
+    notifiers::{FailureStreak, NotifierRow},
 };
 
 pub async fn all(app: &App) -> Result<()> {
-    let channels = notifiers::wanting(app, NoticeKind::Heartbeat).await?;
+    let channels = notifiers::wanting(app, NotificationKind::Heartbeat).await?;
     futures::future::join_all(channels.iter().map(|row| send(app, row))).await.into_iter().collect()
 }
 
@@ -23,7 +23,7 @@ async fn send(app: &App, row: &NotifierRow) -> Result<()> {
     let title = "heartbeat".into();
     let text = "Mainstay is running.".into();
     let draft = Draft {
-        kind: NoticeKind::Heartbeat,
+        kind: NotificationKind::Heartbeat,
         cluster: None,
         object_kind: "notifier",
         object: row.id.to_string(),
@@ -44,7 +44,7 @@ async fn send(app: &App, row: &NotifierRow) -> Result<()> {
         Err(e) => {
             let (since, failures) =
                 row.failing.as_ref().map_or((now, 1), |f| (f.since, f.failures.saturating_add(1)));
-            row.failing = Some(Failing { since, failures, error: e.message, next_at: now });
+            row.failing = Some(FailureStreak { since, failures, error: e.message, next_at: now });
             if failures >= delivery::TROUBLE {
                 alerts::hold(&mut tx, now, &deliver::unwell(&row)).await?;
             }

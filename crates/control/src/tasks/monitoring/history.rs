@@ -3,10 +3,10 @@
 use crate::{
     App,
     ops::backups::child_backup,
-    state::{clusters::topology::census, storages::repositories},
+    services::{clusters::topology::cached_clusters, storages::repositories},
     tasks::backups::store_test_results,
 };
-use mainstay_model::{ClusterId, OperationId, OptionalExtension, Result, cluster::CopyOf};
+use mainstay_model::{ClusterId, OperationId, OptionalExtension, Result, cluster::CopyConfig};
 use mainstay_store as store;
 
 /// How long operations, restores, and group backups without parts are listed.
@@ -25,7 +25,7 @@ pub async fn prune(app: &App) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     store::restores::prune(&mut tx, before).await?;
     store::groups::prune_backups(&mut tx, before).await?;
-    store::drills::prune(&mut tx, before).await?;
+    store::restore_test_results::prune(&mut tx, before).await?;
     store::idempotency::forget_old(&mut tx, now).await?;
     store::commit(tx).await?;
     prune_copies(app).await?;
@@ -40,7 +40,7 @@ async fn prune_copies(app: &App) -> Result<()> {
     let mut deleted =
         store::clusters::deleted_without_data(&mut *app.store.read().await?, before).await?;
     deleted.retain(|cluster| {
-        cluster.bin.is_none() && cluster.setup.copy.as_ref().is_some_and(CopyOf::is_disposable)
+        cluster.bin.is_none() && cluster.setup.copy.as_ref().is_some_and(CopyConfig::is_disposable)
     });
     for cluster in deleted {
         let groups = store::groups::list(&mut *app.store.read().await?, &cluster.project).await?;
@@ -66,7 +66,7 @@ async fn prune_keys(app: &App) -> Result<()> {
             unused.push(key);
         }
     }
-    let census = census(app).await?;
+    let census = cached_clusters(app).await?;
     let bin = store::clusters::in_bin(&mut *app.store.read().await?).await?;
     let is_deleted =
         |id: ClusterId| census.get(&id).is_none() && bin.iter().all(|cluster| cluster.id != id);
@@ -86,7 +86,7 @@ async fn prune_keys(app: &App) -> Result<()> {
 /// Deletes the changes from before the previous run. The event stream has read them long ago, and
 /// the census reads them here.
 async fn prune_changes(app: &App) -> Result<()> {
-    census(app).await?;
+    cached_clusters(app).await?;
     let mut tx = app.store.begin_write().await?;
     if let Some(last) =
         store::kv::get(&mut tx, LAST_CHANGE).await?.and_then(|text| text.parse().ok())

@@ -3,15 +3,15 @@
 
 use crate::{
     App,
-    app::measures::Sample,
+    app::recent_metrics::NodeSample,
     plan::monitoring::metrics::{BUCKET_SECONDS, HOUR, fine_since, hourly, stored_since},
-    state::{
-        clusters::topology::census,
+    services::{
+        clusters::topology::cached_clusters,
         hosts::{self, Counted},
     },
 };
 use mainstay_model::{HostId, Result, Time, node::Node};
-use mainstay_rpc::verbs::Measured;
+use mainstay_rpc::verbs::HostMeasurement;
 use mainstay_store as store;
 use std::collections::HashMap;
 
@@ -19,10 +19,10 @@ use std::collections::HashMap;
 pub(crate) type Meters = HashMap<Option<HostId>, (Time, Counted)>;
 
 pub(crate) async fn all(app: &App, meters: &mut Meters) -> Result<()> {
-    let census = census(app).await?;
-    let nodes: Vec<&Node> = census.staying().flat_map(|topology| &topology.nodes).collect();
-    if app.measures.is_due(nodes.len(), app.now()) {
-        app.measures.keep_only(&nodes.iter().map(|n| n.id.clone()).collect::<Vec<_>>());
+    let census = cached_clusters(app).await?;
+    let nodes: Vec<&Node> = census.not_deleting().flat_map(|topology| &topology.nodes).collect();
+    if app.metrics.try_begin_step(nodes.len(), app.now()) {
+        app.metrics.retain_nodes(&nodes.iter().map(|n| n.id.clone()).collect::<Vec<_>>());
         if !nodes.is_empty() {
             measure(app, nodes, meters).await?;
         }
@@ -31,15 +31,16 @@ pub(crate) async fn all(app: &App, meters: &mut Meters) -> Result<()> {
 }
 
 async fn measure(app: &App, nodes: Vec<&Node>, meters: &mut Meters) -> Result<()> {
-    let (Measured { nodes: measured, host, .. }, traffic) =
+    let (HostMeasurement { nodes: measured, host, .. }, traffic) =
         hosts::measure(app, nodes.clone()).await?;
     let now = app.now();
-    app.machines.note(None, now, host);
+    app.host_usage.record(None, now, host);
     let traffic = traffic_rates(meters, now, traffic);
     for Node { id: node, address, .. } in nodes {
         if let Some(found) = measured.get(node.as_str()) {
-            let sample = app.with_observed(node, |seen| Sample::of(now, found, seen));
-            app.measures.note(node.clone(), sample.with_traffic(traffic.get(&address.to_string())));
+            let sample = app.with_observed(node, |seen| NodeSample::new(now, found, seen));
+            app.metrics
+                .record(node.clone(), sample.with_traffic(traffic.get(&address.to_string())));
         }
     }
     Ok(())
@@ -79,7 +80,7 @@ fn traffic_rates(
 async fn record(app: &App) -> Result<()> {
     let now = app.now().micros().div_euclid(1_000_000);
     let until = now.div_euclid(BUCKET_SECONDS) * BUCKET_SECONDS;
-    let buckets = app.measures.buckets(until);
+    let buckets = app.metrics.unstored_buckets(until);
     if buckets.is_empty() {
         return Ok(());
     }
@@ -94,14 +95,14 @@ async fn record(app: &App) -> Result<()> {
     }
     store::metrics::take_before(&mut tx, HOUR, stored_since(now)).await?;
     store::commit(tx).await?;
-    app.measures.stored(until);
+    app.metrics.mark_stored(until);
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use mainstay_model::route::Traffic;
+    use mainstay_model::route::NodeTraffic;
 
     #[test]
     fn the_rates_of_all_hosts_add_up_and_a_restart_is_no_traffic() {
@@ -109,7 +110,7 @@ mod tests {
         let other = Some(HostId::new());
         let mut rates = |second, counts: [u64; 2]| {
             let counted = |received| {
-                Counted::from([("node".into(), Traffic { received, sent: 2 * received })])
+                Counted::from([("node".into(), NodeTraffic { received, sent: 2 * received })])
             };
             traffic_rates(
                 &mut meters,

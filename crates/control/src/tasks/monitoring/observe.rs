@@ -2,14 +2,14 @@
 
 use crate::{
     App,
-    app::census::Census,
-    state::{
-        clusters::topology::census,
-        monitoring::probe::{self, Subject},
+    app::cluster_cache::ClusterCache,
+    services::{
+        clusters::topology::cached_clusters,
+        monitoring::probe::{self, ProbeTarget},
     },
 };
 use futures::{StreamExt, stream};
-use mainstay_model::{HostId, Result, cluster::Wanted};
+use mainstay_model::{HostId, Result, cluster::DesiredState};
 use std::collections::{HashMap, HashSet};
 
 /// How many nodes a host is asked about in one call, and how many such calls may be under way: a
@@ -18,28 +18,29 @@ const TOGETHER: usize = 12;
 const CALLS: usize = 3;
 
 pub async fn all(app: &App) -> Result<()> {
-    let census = census(app).await?;
+    let census = cached_clusters(app).await?;
     let batches = batches(&census);
     let mut looks = vec![];
     for batch in &batches {
-        looks.push(probe::look_together(app, batch));
+        looks.push(probe::probe_clusters(app, batch));
     }
     stream::iter(looks).buffer_unordered(CALLS).collect::<()>().await;
     // Each of these nodes has a result now, so further results are those of other nodes.
-    let nodes = || census.staying().flat_map(|topology| &topology.nodes);
+    let nodes = || census.not_deleting().flat_map(|topology| &topology.nodes);
     if app.probes.count() > nodes().count() {
         let alive: HashSet<_> = nodes().map(|node| &node.id).collect();
-        app.probes.keep_only(|node| alive.contains(node));
+        app.probes.retain(|node| alive.contains(node));
     }
     Ok(())
 }
 
-fn batches(census: &Census) -> Vec<Vec<Subject<'_>>> {
+fn batches(census: &ClusterCache) -> Vec<Vec<ProbeTarget<'_>>> {
     let mut batches = vec![];
     let mut batch = vec![];
     let mut on_host = HashMap::<Option<&HostId>, usize>::new();
-    for (topology, version) in
-        census.with_versions().filter(|(topology, _)| topology.cluster.wanted != Wanted::Deleted)
+    for (topology, version) in census
+        .with_versions()
+        .filter(|(topology, _)| topology.cluster.desired_state != DesiredState::Deleted)
     {
         if on_host.values().any(|nodes| *nodes >= TOGETHER) {
             on_host.clear();

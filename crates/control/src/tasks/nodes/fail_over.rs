@@ -5,11 +5,11 @@
 use crate::{
     Actor, App,
     ops::{clusters::start_stop::start, nodes::promote::forced, submit},
-    plan::nodes::failover::{Candidate, Decision, Facts, Outage, decide},
-    state::{
+    plan::nodes::failover::{Candidate, FailoverDecision, FailoverFacts, Outage, decide},
+    services::{
         clusters::{
             self,
-            topology::{self, Topology, census},
+            topology::{self, Topology, cached_clusters},
         },
         hosts,
         monitoring::{alerts, probe},
@@ -19,13 +19,13 @@ use crate::{
 };
 use futures::{StreamExt, stream};
 use mainstay_model::{
-    Error, Kind, NodeId, Result, Time,
-    alert::{AlertKind, Condition},
-    cluster::{Cluster, Failover, Wanted},
-    leader::Replication,
-    node::{EngineState, Node, Observed},
+    Error, ErrorKind, NodeId, Result, Time,
+    alert::{AlertCondition, AlertKind},
+    cluster::{Cluster, DesiredState, LastFailover},
+    leader::ReplicationMode,
+    node::{EngineState, Node, NodeObservation},
 };
-use mainstay_operations::{Lock, Operation, Status};
+use mainstay_operations::{ExecutionStatus, LockMode, Operation};
 use mainstay_store as store;
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
@@ -34,7 +34,7 @@ use std::collections::{HashMap, HashSet};
 const AT_ONCE: usize = 64;
 
 /// What the alerts say about a cluster's primary.
-enum Told {
+enum PrimaryAlert {
     Nothing,
     AsBefore,
     Lost(String),
@@ -45,7 +45,7 @@ enum Told {
 pub(crate) struct Outages(Mutex<HashMap<NodeId, Outage>>);
 
 impl Outages {
-    fn note(&self, primary: &NodeId, seen: &Observed, now: Time) -> Outage {
+    fn note(&self, primary: &NodeId, seen: &NodeObservation, now: Time) -> Outage {
         let mut all = self.0.lock();
         let outage = all.entry(primary.clone()).or_insert_with(|| Outage::new(seen));
         outage.note(seen, now);
@@ -58,11 +58,11 @@ fn serving(cluster: &Cluster) -> Option<&NodeId> {
     cluster
         .primary
         .as_ref()
-        .filter(|_| cluster.wanted == Wanted::Running && cluster.phase.is_none())
+        .filter(|_| cluster.desired_state == DesiredState::Running && cluster.phase.is_none())
 }
 
 pub(crate) async fn all(app: &App, outages: &Outages) -> Result<()> {
-    let census = census(app).await?;
+    let census = cached_clusters(app).await?;
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
     let primaries: HashSet<&NodeId> = census.clusters().filter_map(serving).collect();
     outages.0.lock().retain(|node, _| primaries.contains(node));
@@ -79,26 +79,26 @@ pub(crate) async fn all(app: &App, outages: &Outages) -> Result<()> {
     for (cluster, told) in stream::iter(looks).buffer_unordered(AT_ONCE).collect::<Vec<_>>().await {
         let told = told.unwrap_or_else(|e| {
             tracing::warn!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "could not find out whether cluster {} needs a failover: {e}",
                 cluster.name
             );
-            Told::AsBefore
+            PrimaryAlert::AsBefore
         });
         match told {
-            Told::Nothing => {}
-            Told::Lost(sentence) => holding.push(condition(
+            PrimaryAlert::Nothing => {}
+            PrimaryAlert::Lost(sentence) => holding.push(condition(
                 cluster,
                 "cluster",
                 cluster.id.as_str(),
                 cluster.name.as_str(),
                 sentence,
             )),
-            Told::AsBefore => {
+            PrimaryAlert::AsBefore => {
                 let before = open
                     .iter()
                     .map(|a| &a.condition)
-                    .find(|c| c.is(AlertKind::PrimaryLost, cluster.id.as_str()));
+                    .find(|c| c.is_about(AlertKind::PrimaryLost, cluster.id.as_str()));
                 holding.extend(before.cloned());
             }
         }
@@ -110,8 +110,8 @@ pub(crate) async fn all(app: &App, outages: &Outages) -> Result<()> {
 fn in_doubt<'a>(app: &App, outages: &Outages, cluster: &'a Cluster) -> Option<&'a NodeId> {
     let primary = serving(cluster).filter(|_| !cluster.is_sharded())?;
     let now = app.now();
-    let noted =
-        app.with_observed(primary, |seen| seen.serves().then(|| outages.note(primary, seen, now)));
+    let noted = app
+        .with_observed(primary, |seen| seen.is_serving().then(|| outages.note(primary, seen, now)));
     noted.is_none().then_some(primary)
 }
 
@@ -120,46 +120,51 @@ async fn check_cluster(
     outages: &Outages,
     cluster: &Cluster,
     primary: &NodeId,
-) -> Result<Told> {
+) -> Result<PrimaryAlert> {
     let topology = topology::load(app, &cluster.id).await?;
     if topology.nodes.len() == 1 {
-        return Ok(Told::Nothing);
+        return Ok(PrimaryAlert::Nothing);
     }
-    probe::look(app, &topology).await?;
+    probe::probe_cluster(app, &topology).await?;
     if cluster.is_multi_primary() {
-        return send_past(app, &topology, primary).await.map(|()| Told::Nothing);
+        return send_past(app, &topology, primary).await.map(|()| PrimaryAlert::Nothing);
     }
     // The agents replace it.
-    if app.leaders.key(&cluster.id).is_some_and(|value| {
-        !value.key.paused && (value.key.can_be_taken() || value.key.by != *primary)
+    if app.failover.leader_record(&cluster.id).is_some_and(|value| {
+        !value.record.paused
+            && (value.record.allows_takeover() || value.record.last_primary != *primary)
     }) {
-        return Ok(Told::AsBefore);
+        return Ok(PrimaryAlert::AsBefore);
     }
     let seen = app.observed(primary);
     // Where its host does not answer, it may have started again and take writes.
     if seen.state == EngineState::Unknown && topology.primary()?.host.is_some() {
-        return Ok(Told::AsBefore);
+        return Ok(PrimaryAlert::AsBefore);
     }
     let facts = facts(app, &topology, outages.note(primary, &seen, app.now())).await?;
     match decide(&facts) {
-        Decision::Wait if seen.serves() => Ok(Told::Nothing),
-        Decision::Wait => Ok(Told::AsBefore),
-        Decision::Promote(node) => promote(app, &topology, node).await.map(|()| Told::AsBefore),
-        Decision::Tell(_) if is_failing_over(app, cluster).await? => Ok(Told::AsBefore),
-        Decision::Tell(sentence) => Ok(Told::Lost(sentence)),
+        FailoverDecision::Wait if seen.is_serving() => Ok(PrimaryAlert::Nothing),
+        FailoverDecision::Wait => Ok(PrimaryAlert::AsBefore),
+        FailoverDecision::Promote(node) => {
+            promote(app, &topology, node).await.map(|()| PrimaryAlert::AsBefore)
+        }
+        FailoverDecision::Tell(_) if is_failing_over(app, cluster).await? => {
+            Ok(PrimaryAlert::AsBefore)
+        }
+        FailoverDecision::Tell(sentence) => Ok(PrimaryAlert::Lost(sentence)),
     }
 }
 
 /// A running failover is recorded as the last one, which would otherwise be reported as the reason
 /// that there is none.
 async fn is_failing_over(app: &App, cluster: &Cluster) -> Result<bool> {
-    let holder = app.runner.holder(cluster.id.as_str()).await?;
+    let holder = app.runner.lock_holder(cluster.id.as_str()).await?;
     Ok(holder.is_some_and(|operation| is_running_failover(&operation.kind, operation.status)))
 }
 
 /// For an operation that holds the lock of a cluster, and so has not finished.
-fn is_running_failover(kind: &str, status: Status) -> bool {
-    kind == forced::ForcePromote::KIND && status != Status::Stuck
+fn is_running_failover(kind: &str, status: ExecutionStatus) -> bool {
+    kind == forced::ForcePromote::KIND && status != ExecutionStatus::Stuck
 }
 
 /// All nodes are primaries, so clients are sent to another one at once. The operation also starts
@@ -167,20 +172,20 @@ fn is_running_failover(kind: &str, status: Status) -> bool {
 async fn send_past(app: &App, topology: &Topology, failed: &NodeId) -> Result<()> {
     let next = multi_primary::successor(app, topology, failed)
         .filter(|next| multi_primary::serves(app, next));
-    let Some(next) = next.filter(|_| !app.observed(failed).serves()) else { return Ok(()) };
+    let Some(next) = next.filter(|_| !app.observed(failed).is_serving()) else { return Ok(()) };
     let cluster = &topology.cluster;
     let state = start::State { cluster: cluster.id.clone(), wanted_before: None };
     let submit = submit::submission::<start::StartCluster>(
         &state,
         Some(submit::subject(cluster)),
-        Lock::Joining,
+        LockMode::ExclusiveWithShared,
         &Actor::mainstay().name,
     )?;
     let mut tx = app.store.begin_write().await?;
     match app.runner.submit_in(&mut tx, submit).await {
         // Tried again when the other operation has ended. Until then the endpoint passes over the
         // node that failed.
-        Err(Error { kind: Kind::Conflict, .. }) => return Ok(()),
+        Err(Error { kind: ErrorKind::Conflict, .. }) => return Ok(()),
         submitted => _ = submitted?,
     }
     clusters::unchanged(&mut tx, cluster).await?;
@@ -191,15 +196,14 @@ async fn send_past(app: &App, topology: &Topology, failed: &NodeId) -> Result<()
     Ok(())
 }
 
-async fn facts<'a>(app: &App, topology: &'a Topology, outage: Outage) -> Result<Facts<'a>> {
+async fn facts<'a>(app: &App, topology: &'a Topology, outage: Outage) -> Result<FailoverFacts<'a>> {
     let cluster = &topology.cluster;
     let primary = topology.primary()?;
     let measured = hosts::measure(app, topology.replicas().collect()).await?.0.nodes;
     // Only beside the old primary can a replica get what it lacks.
-    let is_sync = app
-        .leaders
-        .key(&cluster.id)
-        .is_some_and(|value| !value.key.paused && value.key.replication != Replication::Async);
+    let is_sync = app.failover.leader_record(&cluster.id).is_some_and(|value| {
+        !value.record.paused && value.record.replication != ReplicationMode::Async
+    });
     let may_take_over = |node: &&Node| {
         (!is_sync || node.host == primary.host) && !hosts::shutdowns::is_under_way(app, &node.host)
     };
@@ -208,7 +212,7 @@ async fn facts<'a>(app: &App, topology: &'a Topology, outage: Outage) -> Result<
         seen: app.observed(&node.id),
         free_bytes: measured.get(node.id.as_str()).map(|m| m.host.disk_free_bytes),
     };
-    Ok(Facts {
+    Ok(FailoverFacts {
         cluster: cluster.name.as_str(),
         is_on: cluster.auto_failover,
         last: cluster.failover.as_ref().map(|f| f.at),
@@ -232,18 +236,18 @@ async fn promote(app: &App, topology: &Topology, node: &Node) -> Result<()> {
     let submit = submit::submission::<forced::ForcePromote>(
         &state,
         Some(submit::subject(cluster)),
-        Lock::Joining,
+        LockMode::ExclusiveWithShared,
         &Actor::mainstay().name,
     )?;
     let mut tx = app.store.begin_write().await?;
     let operation = match app.runner.submit_in(&mut tx, submit).await {
         // Tried again when the other operation has ended.
-        Err(Error { kind: Kind::Conflict, .. }) => return Ok(()),
+        Err(Error { kind: ErrorKind::Conflict, .. }) => return Ok(()),
         submitted => submitted?,
     };
     clusters::unchanged(&mut tx, cluster).await?;
     let row = store::clusters::get(&mut tx, &cluster.id).await?;
-    let failover = Some(Failover { at: app.now(), from: old.id.clone(), outcome: None });
+    let failover = Some(LastFailover { at: app.now(), from: old.id.clone(), outcome: None });
     store::clusters::update(&mut tx, &Cluster { failover, ..row }).await?;
     store::commit(tx).await?;
     tracing::warn!(
@@ -257,8 +261,8 @@ async fn promote(app: &App, topology: &Topology, node: &Node) -> Result<()> {
 
 /// The alert stays open until the old primary is a replica or deleted. That of a shard becomes one
 /// by itself, so it stays for an hour.
-fn taken_over(app: &App, Topology { cluster, nodes, .. }: &Topology) -> Option<Condition> {
-    let Failover { at, from, outcome } = cluster.failover.as_ref()?;
+fn taken_over(app: &App, Topology { cluster, nodes, .. }: &Topology) -> Option<AlertCondition> {
+    let LastFailover { at, from, outcome } = cluster.failover.as_ref()?;
     let is_recent = cluster.is_sharded() && app.now().seconds_since(*at) < 3600.0;
     let old = nodes.iter().find(|n| &n.id == from && (n.is_fenced() || is_recent))?;
     Some(condition(cluster, "node", old.id.as_str(), &old.name, outcome.clone()?))
@@ -270,15 +274,15 @@ fn condition(
     object: &str,
     name: &str,
     sentence: String,
-) -> Condition {
+) -> AlertCondition {
     let object_kind = object_kind.into();
     let object = object.into();
     let object_name = name.into();
-    Condition {
+    AlertCondition {
         object_kind,
         object,
         object_name,
-        ..Condition::of_cluster(cluster, AlertKind::PrimaryLost, sentence)
+        ..AlertCondition::for_cluster(cluster, AlertKind::PrimaryLost, sentence)
     }
 }
 
@@ -288,9 +292,9 @@ mod tests {
 
     #[test]
     fn only_a_failover_that_is_not_stuck_holds_back_the_alert() {
-        assert!(is_running_failover("force_promote", Status::Queued));
-        assert!(is_running_failover("force_promote", Status::Running));
-        assert!(!is_running_failover("force_promote", Status::Stuck));
-        assert!(!is_running_failover("back_up", Status::Running));
+        assert!(is_running_failover("force_promote", ExecutionStatus::Queued));
+        assert!(is_running_failover("force_promote", ExecutionStatus::Running));
+        assert!(!is_running_failover("force_promote", ExecutionStatus::Stuck));
+        assert!(!is_running_failover("back_up", ExecutionStatus::Running));
     }
 }

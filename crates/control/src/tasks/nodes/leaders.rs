@@ -3,33 +3,35 @@
 
 use crate::{
     App,
-    app::{census::Census, leaders::Standing},
+    app::{cluster_cache::ClusterCache, failover_state::SyncedCluster},
     ops::backups::child_backup,
     plan::nodes::{candidate, leader::why_not, stopped_replicas},
-    state::{
+    services::{
         backups::copies,
         clusters::{
-            routes::{self, Lead},
-            topology::{self, Topology, census},
+            routes::{self, RoutingMode},
+            topology::{self, Topology, cached_clusters},
         },
         hosts::{self, polling, shutdowns},
         nodes::{
-            leaders::{self, Stored},
+            leaders::{self, StoredFailover},
             replication,
         },
     },
 };
 use futures::future::join_all;
 use mainstay_model::{
-    ClusterId, ErrorCode, Kind, NodeId, OptionalExtension, Result,
-    cluster::{Cluster, Mode, Wanted},
+    ClusterId, ErrorCode, ErrorKind, NodeId, OptionalExtension, Result,
+    cluster::{Cluster, ClusterMode, DesiredState},
     fleet::Host,
-    leader::{Members, Phase},
+    leader::{ClusterMembers, LeaderPhase},
     node::{EngineState, Node, NodeRole},
     route::ClusterRoute,
 };
-use mainstay_operations::Lock;
-use mainstay_rpc::verbs::{BeginLead, PauseLead, RemoveRoute, RouteState, SetMembers, SetRoute};
+use mainstay_operations::LockMode;
+use mainstay_rpc::verbs::{
+    EnableFailover, PauseFailover, RemoveRoute, RouteState, SetMembers, SetRoute,
+};
 use mainstay_store as store;
 use rand::seq::SliceRandom;
 use std::{
@@ -48,24 +50,26 @@ const HEARD_A_ROUND: usize = 5_000;
 
 pub async fn all(app: &App) -> Result<()> {
     let stored = leaders::stored(app).await?;
-    if app.agent.is_alone() && stored.led.is_empty() || stored.is_rebuilding {
+    if app.agent.is_single_host() && stored.agent_managed.is_empty() || stored.is_rebuilding {
         return Ok(());
     }
     let all = hosts::all(app).await?;
-    app.leaders.told.lock().retain(|id, _| {
-        all.iter().any(|host| host.id == *id && !app.agent.is_silent(host.key().as_ref()))
+    app.failover.last_sent.lock().retain(|id, _| {
+        all.iter().any(|host| {
+            host.id == *id && !app.agent.is_unreachable(host.id_unless_first().as_ref())
+        })
     });
     let is_told = |host: &&Host| {
-        app.leaders
-            .told
+        app.failover
+            .last_sent
             .lock()
             .get(&host.id)
             .and_then(|told| told.coordination.as_ref())
-            .is_some_and(|told| told.life == stored.coordination.life)
+            .is_some_and(|told| told.incarnation == stored.coordination.incarnation)
     };
     let told: Vec<&Host> = all.iter().filter(is_told).collect();
     let routes = polling::routes(app, None).await?;
-    let census = census(app).await?;
+    let census = cached_clusters(app).await?;
     let told = hear_in_turn(app, told, &census).await;
     note_hosts(app, &all, &told);
     forget_deleted(app, &census);
@@ -73,16 +77,16 @@ pub async fn all(app: &App) -> Result<()> {
     for topology in census.all().filter(|topology| !topology.cluster.setup.attached) {
         let id = &topology.cluster.id;
         let route = routes.clusters.get(id);
-        let key = app.leaders.key(id).map(|value| value.key);
-        let standing = Standing {
+        let record = app.failover.leader_record(id).map(|value| value.record);
+        let standing = SyncedCluster {
             topology: topology.clone(),
-            key,
+            record,
             route: route.map(|route| (route.generation, route.held)),
             outdated: without_clients(app, topology),
             leaving: shutdowns::leaving(app, topology),
         };
         if stored.to_back_up.contains(id)
-            || app.leaders.settled.lock().clusters.get(id) != Some(&standing)
+            || app.failover.synced.lock().clusters.get(id) != Some(&standing)
         {
             open.push((id, route, standing));
         }
@@ -90,20 +94,19 @@ pub async fn all(app: &App) -> Result<()> {
     // In any order, or those that are never settled could take up every round.
     open.shuffle(&mut rand::rng());
     open.sort_by_key(|(_, _, standing)| {
-        standing
-            .key
-            .as_ref()
-            .is_none_or(|key| standing.topology.cluster.primary.as_ref() == Some(&key.by))
+        standing.record.as_ref().is_none_or(|record| {
+            standing.topology.cluster.primary.as_ref() == Some(&record.last_primary)
+        })
     });
     let began = Instant::now();
     for (id, route, standing) in open.into_iter().take_while(|_| began.elapsed() < ROUND) {
         match keep(app, id, (&all, &told), route).await {
-            Ok(true) => drop(app.leaders.settled.lock().clusters.insert(id.clone(), standing)),
-            Ok(false) => drop(app.leaders.settled.lock().clusters.remove(id)),
+            Ok(true) => drop(app.failover.synced.lock().clusters.insert(id.clone(), standing)),
+            Ok(false) => drop(app.failover.synced.lock().clusters.remove(id)),
             Err(e) => {
                 let name = &standing.topology.cluster.name;
                 tracing::warn!(
-                    inside = e.inside,
+                    inside = e.internal_detail,
                     "failover and endpoints of {name} are not up to date, retrying: {e}"
                 );
             }
@@ -114,24 +117,24 @@ pub async fn all(app: &App) -> Result<()> {
 
 /// An entry of a deleted cluster only takes memory, so the entries are searched only when there are
 /// too many.
-fn forget_deleted(app: &App, census: &Census) {
-    let mut settled = app.leaders.settled.lock();
+fn forget_deleted(app: &App, census: &ClusterCache) {
+    let mut settled = app.failover.synced.lock();
     if settled.clusters.len() > census.all().len() {
         settled.clusters.retain(|id, _| census.get(id).is_some());
     }
 }
 
 /// Returns the hosts without those that did not answer in time.
-async fn hear_in_turn<'a>(app: &App, told: Vec<&'a Host>, census: &Census) -> Vec<&'a Host> {
+async fn hear_in_turn<'a>(app: &App, told: Vec<&'a Host>, census: &ClusterCache) -> Vec<&'a Host> {
     let round = {
-        let mut settled = app.leaders.settled.lock();
+        let mut settled = app.failover.synced.lock();
         settled.round += 1;
         settled.round
     };
     let rounds = (told.len() * census.all().len()).div_ceil(HEARD_A_ROUND).max(1);
     let mut heard = vec![];
     for (n, host) in told.into_iter().enumerate() {
-        let is_due = host.key().is_none() || (n + round).is_multiple_of(rounds);
+        let is_due = host.id_unless_first().is_none() || (n + round).is_multiple_of(rounds);
         heard.push(async move {
             (!is_due || tokio::time::timeout(HEARD_WITHIN, hear(app, host, census)).await.is_ok())
                 .then_some(host)
@@ -142,22 +145,22 @@ async fn hear_in_turn<'a>(app: &App, told: Vec<&'a Host>, census: &Census) -> Ve
 
 /// All clusters are gone through again for a host that has changed, or is new or back.
 fn note_hosts(app: &App, all: &[Host], told: &[&Host]) {
-    let mut settled = app.leaders.settled.lock();
-    if settled.hosts != all || told.iter().any(|host| !settled.told.contains(&host.id)) {
+    let mut settled = app.failover.synced.lock();
+    if settled.hosts != all || told.iter().any(|host| !settled.synced_hosts.contains(&host.id)) {
         settled.clusters.clear();
         settled.hosts = all.to_vec();
     }
-    settled.told = told.iter().map(|host| host.id.clone()).collect();
+    settled.synced_hosts = told.iter().map(|host| host.id.clone()).collect();
 }
 
 /// Takes in the keys that a host has seen, and closes its endpoints of clusters that were deleted.
-async fn hear(app: &App, host: &Host, census: &Census) -> Result<()> {
+async fn hear(app: &App, host: &Host, census: &ClusterCache) -> Result<()> {
     polling::update_keys(app, host).await?;
-    if host.key().is_none() {
+    if host.id_unless_first().is_none() {
         return Ok(());
     }
     let mut problem = None;
-    for (id, status) in &polling::routes(app, host.key()).await?.clusters {
+    for (id, status) in &polling::routes(app, host.id_unless_first()).await?.clusters {
         if let Some(Topology { cluster, .. }) = census.get(id) {
             problem = problem
                 .or(status.problem.as_ref().map(|why| {
@@ -175,10 +178,10 @@ async fn hear(app: &App, host: &Host, census: &Census) -> Result<()> {
         // One that is unknown may be missing because Mainstay's own database is an old copy.
         let cluster = store::clusters::get(&mut *app.store.read().await?, id).await.optional()?;
         if cluster.is_some_and(|cluster| cluster.deleted_at.is_some()) {
-            app.agent.on(Some(&host.id)).look(&RemoveRoute { cluster: id.clone() }).await?;
+            app.agent.on(Some(&host.id)).call(&RemoveRoute { cluster: id.clone() }).await?;
         }
     }
-    app.agent.note(&host.id, |seen| seen.endpoint_trouble = problem);
+    app.agent.update_observation(&host.id, |seen| seen.endpoint_error = problem);
     Ok(())
 }
 
@@ -189,24 +192,25 @@ async fn keep(
     (all, told): (&[Host], &[&Host]),
     route: Option<&RouteState>,
 ) -> Result<bool> {
-    let turn = app.leaders.locks.acquire(id).await;
-    let key = app.leaders.key(id).map(|value| value.key).filter(|key| !key.paused);
+    let turn = app.failover.locks.acquire(id).await;
+    let key = app.failover.leader_record(id).map(|value| value.record).filter(|key| !key.paused);
     let stored = leaders::stored(app).await?;
     if let Some(key) = &key {
         leaders::record(app, id, key).await?;
-        if !stored.led.contains(id) {
-            leaders::change(app, |stored| _ = stored.led.insert(id.clone())).await?;
+        if !stored.agent_managed.contains(id) {
+            leaders::change(app, |stored| _ = stored.agent_managed.insert(id.clone())).await?;
         }
     }
-    let is_idle = app.runner.blocker(id.as_str(), Lock::Joining).await?.is_none();
+    let is_idle = app.runner.blocker(id.as_str(), LockMode::ExclusiveWithShared).await?.is_none();
     let topology = topology::load(app, id).await?;
     let cluster = &topology.cluster;
     let nodes = topology.nodes.iter().collect::<Vec<&Node>>();
     if is_idle {
         let_in_again(app, &topology).await?;
     }
-    let route =
-        route.filter(|_| is_idle && cluster.phase.is_none() && cluster.wanted != Wanted::Deleted);
+    let route = route.filter(|_| {
+        is_idle && cluster.phase.is_none() && cluster.desired_state != DesiredState::Deleted
+    });
     // A route that an operation left paused is mended by starting the cluster; one that the key
     // pauses is not meant here.
     let Some(generation) =
@@ -214,13 +218,14 @@ async fn keep(
     else {
         return Ok(false);
     };
-    let lead = if cluster.wanted == Wanted::Running {
-        Lead::Roles { without: without_clients(app, &topology) }
+    let lead = if cluster.desired_state == DesiredState::Running {
+        RoutingMode::ByRole { without: without_clients(app, &topology) }
     } else {
-        Lead::Closed
+        RoutingMode::Closed
     };
     let members = Arc::new(
-        replication::members(app, &topology, all, cluster.wanted == Wanted::Running).await?,
+        replication::members(app, &topology, all, cluster.desired_state == DesiredState::Running)
+            .await?,
     );
     let route = Arc::new(routes::route(&topology, &lead, generation, app.options.hold_ms));
     let are_told =
@@ -235,25 +240,28 @@ async fn keep(
     }
     let replication = leaders::replication(app, cluster).await?;
     let is_wanted = why_not(cluster, &nodes, stored.coordination.has_etcd()).is_none();
-    let is_told = |node: &&Node| told.iter().any(|host| host.key() == node.host);
+    let is_told = |node: &&Node| told.iter().any(|host| host.id_unless_first() == node.host);
     match key {
         Some(key) if key.replication != replication || !is_wanted => {
             drop(turn);
             leaders::pause(app, &topology, false).await.map(|()| false)
         }
         None if is_wanted && serves(app, &topology) && is_told(&topology.primary()?) => {
-            leaders::change(app, |stored| _ = stored.led.insert(id.clone())).await?;
+            leaders::change(app, |stored| _ = stored.agent_managed.insert(id.clone())).await?;
             let value = app
                 .agent
-                .look(&BeginLead { node: topology.primary()?.id.clone(), replication })
+                .call(&EnableFailover { node: topology.primary()?.id.clone(), replication })
                 .await?;
-            value.into_iter().for_each(|value| app.leaders.note(id, value));
+            value.into_iter().for_each(|value| app.failover.cache_record(id, value));
             Ok(false)
         }
         Some(_) => Ok(are_told),
         None => Ok(are_told
             && !is_wanted
-            && app.leaders.key(id).is_none_or(|value| value.key.phase != Phase::Vacant)),
+            && app
+                .failover
+                .leader_record(id)
+                .is_none_or(|value| value.record.phase != LeaderPhase::Vacant)),
     }
 }
 
@@ -261,16 +269,21 @@ async fn keep(
 async fn let_in_again(app: &App, topology: &Topology) -> Result<()> {
     let cluster = &topology.cluster.id;
     let primary = topology.primary()?;
-    let is_shut_out = app
-        .leaders
-        .key(cluster)
-        .is_some_and(|v| v.key.paused && v.key.phase == Phase::Vacant && v.key.by == primary.id);
-    if is_shut_out && !app.agent.is_silent(primary.host.as_ref()) {
+    let is_shut_out = app.failover.leader_record(cluster).is_some_and(|v| {
+        v.record.paused
+            && v.record.phase == LeaderPhase::Vacant
+            && v.record.last_primary == primary.id
+    });
+    if is_shut_out && !app.agent.is_unreachable(primary.host.as_ref()) {
         let value = app
             .agent
-            .look(&PauseLead { cluster: cluster.clone(), node: primary.id.clone(), is_lost: false })
+            .call(&PauseFailover {
+                cluster: cluster.clone(),
+                node: primary.id.clone(),
+                is_lost: false,
+            })
             .await?;
-        value.into_iter().for_each(|value| app.leaders.note(cluster, value));
+        value.into_iter().for_each(|value| app.failover.cache_record(cluster, value));
     }
     Ok(())
 }
@@ -291,7 +304,7 @@ fn without_clients(app: &App, topology: &Topology) -> Vec<NodeId> {
     if topology
         .nodes
         .iter()
-        .any(|node| has_same_role(node) && stays(node) && app.observed(&node.id).serves())
+        .any(|node| has_same_role(node) && stays(node) && app.observed(&node.id).is_serving())
     {
         nodes.extend(leaving);
     }
@@ -300,10 +313,10 @@ fn without_clients(app: &App, topology: &Topology) -> Vec<NodeId> {
 
 fn outdated(app: &App, topology: &Topology) -> Vec<NodeId> {
     match topology.cluster.mode {
-        Mode::MultiPrimary => crate::plan::nodes::multi_primary::absent(
-            &crate::state::nodes::shards::looks(app, &topology.nodes),
+        ClusterMode::MultiPrimary => crate::plan::nodes::multi_primary::absent(
+            &crate::services::nodes::shards::latest_probes(app, &topology.nodes),
         ),
-        Mode::Sharded => vec![],
+        ClusterMode::Sharded => vec![],
         _ if !topology
             .nodes
             .iter()
@@ -314,8 +327,10 @@ fn outdated(app: &App, topology: &Topology) -> Vec<NodeId> {
         _ => {
             let replicas: Vec<_> =
                 topology.replicas().map(|node| (node, app.observed(&node.id))).collect();
-            let stopped =
-                stopped_replicas::all(&crate::state::nodes::shards::looks(app, &topology.nodes));
+            let stopped = stopped_replicas::all(&crate::services::nodes::shards::latest_probes(
+                app,
+                &topology.nodes,
+            ));
             [candidate::outdated(&replicas, app.now()), stopped].concat()
         }
     }
@@ -334,32 +349,32 @@ async fn tell(
     app: &App,
     host: &Host,
     cluster: &Cluster,
-    members: &Arc<Members>,
+    members: &Arc<ClusterMembers>,
     route: &Arc<ClusterRoute>,
 ) -> Result<bool> {
     let id = &cluster.id;
-    let key = host.key();
+    let key = host.id_unless_first();
     let route = (route.clone(), host.address);
     let agent = app.agent.on(key.as_ref());
     let is_new = app
-        .leaders
-        .told
+        .failover
+        .last_sent
         .lock()
         .get(&host.id)
         .is_none_or(|told| told.members.get(id) != Some(members));
     if is_new {
-        agent.look(&SetMembers { members: Members::clone(members), primary: None }).await?;
+        agent.call(&SetMembers { members: ClusterMembers::clone(members), primary: None }).await?;
     }
     if is_new
         || app
-            .leaders
-            .told
+            .failover
+            .last_sent
             .lock()
             .get(&host.id)
             .is_none_or(|told| told.routes.get(id) != Some(&route))
     {
         match agent
-            .look(&SetRoute {
+            .call(&SetRoute {
                 route: routes::on_host(ClusterRoute::clone(&route.0), host),
                 engine: cluster.engine.clone(),
             })
@@ -370,7 +385,7 @@ async fn tell(
             set => drop(set?),
         }
     }
-    if let Some(told) = app.leaders.told.lock().get_mut(&host.id) {
+    if let Some(told) = app.failover.last_sent.lock().get_mut(&host.id) {
         told.members.insert(id.clone(), members.clone());
         told.routes.insert(id.clone(), route);
     }
@@ -387,10 +402,10 @@ async fn back_up(app: &App, cluster: &Cluster, was_planned: bool) -> Result<()> 
         .collect::<Vec<_>>();
     let mut tx = app.store.begin_write().await?;
     match child_backup::begin_for_new_primary(app, &mut tx, cluster, &storage, description).await {
-        Err(e) if e.kind == Kind::Conflict => return Ok(()),
+        Err(e) if e.kind == ErrorKind::Conflict => return Ok(()),
         begun => begun?,
     }
-    let forget = |stored: &mut Stored| {
+    let forget = |stored: &mut StoredFailover| {
         stored.to_back_up.remove(&cluster.id);
         stored.handed_over.remove(&cluster.id);
     };

@@ -4,30 +4,30 @@
 use crate::{
     App,
     plan::nodes::stopped_replicas,
-    state::{
+    services::{
         clusters::{
-            routes::{self, Lead},
-            topology::{self, Topology, census},
+            routes::{self, RoutingMode},
+            topology::{self, Topology, cached_clusters},
         },
-        nodes::{leaders, shards::looks},
+        nodes::{leaders, shards::latest_probes},
     },
 };
 use mainstay_model::{
     ErrorCode, NodeId, Result,
-    cluster::{Mode, Wanted},
+    cluster::{ClusterMode, DesiredState},
     node::Node,
     route::RouteStatus,
 };
-use mainstay_operations::Lock;
-use mainstay_rpc::verbs::{RouteStatuses, SetRoute};
+use mainstay_operations::LockMode;
+use mainstay_rpc::verbs::{ListRouteStatuses, SetRoute};
 
 pub async fn all(app: &App) -> Result<()> {
-    if !app.agent.is_alone() || !leaders::stored(app).await?.led.is_empty() {
+    if !app.agent.is_single_host() || !leaders::stored(app).await?.agent_managed.is_empty() {
         return Ok(());
     }
-    let statuses = app.agent.look(&RouteStatuses {}).await?;
-    let census = census(app).await?;
-    for topology in census.staying() {
+    let statuses = app.agent.call(&ListRouteStatuses {}).await?;
+    let census = cached_clusters(app).await?;
+    for topology in census.not_deleting() {
         let Some(status) = statuses.get(topology.cluster.id.as_str()) else { continue };
         if without_reads(app, topology, status).is_some()
             && let Err(e) = update_route(app, topology, status).await
@@ -46,13 +46,13 @@ fn without_reads(app: &App, topology: &Topology, status: &RouteStatus) -> Option
     let cluster = &topology.cluster;
     // The gateway reports traffic for exactly those nodes that it sends clients to.
     let gets_clients = |node: &Node| status.traffic.contains_key(&node.address.to_string());
-    let is_open = cluster.wanted == Wanted::Running
+    let is_open = cluster.desired_state == DesiredState::Running
         && cluster.phase.is_none()
         && topology.primary().is_ok_and(gets_clients);
-    if !is_open || cluster.mode != Mode::PrimaryReplica || cluster.read_only.is_none() {
+    if !is_open || cluster.mode != ClusterMode::PrimaryReplica || cluster.read_only.is_none() {
         return None;
     }
-    let stopped = stopped_replicas::all(&looks(app, &topology.nodes));
+    let stopped = stopped_replicas::all(&latest_probes(app, &topology.nodes));
     let replicas: Vec<_> = topology
         .replicas()
         .filter(|node| node.phase.is_none())
@@ -64,14 +64,19 @@ fn without_reads(app: &App, topology: &Topology, status: &RouteStatus) -> Option
 /// An operation that works on the cluster owns its route, and one that began since `status` was
 /// read has a newer generation.
 async fn update_route(app: &App, known: &Topology, status: &RouteStatus) -> Result<()> {
-    if app.runner.blocker(known.cluster.id.as_str(), Lock::Joining).await?.is_some() {
+    if app.runner.blocker(known.cluster.id.as_str(), LockMode::ExclusiveWithShared).await?.is_some()
+    {
         return Ok(());
     }
     let topology = topology::load(app, &known.cluster.id).await?;
     let Some(without) = without_reads(app, &topology, status) else { return Ok(()) };
-    let route =
-        routes::route(&topology, &Lead::Roles { without }, status.generation, app.options.hold_ms);
-    match app.agent.look(&SetRoute { route, engine: topology.cluster.engine.clone() }).await {
+    let route = routes::route(
+        &topology,
+        &RoutingMode::ByRole { without },
+        status.generation,
+        app.options.hold_ms,
+    );
+    match app.agent.call(&SetRoute { route, engine: topology.cluster.engine.clone() }).await {
         Err(e) if e.code == ErrorCode::StaleGeneration => Ok(()),
         set => set.map(drop),
     }

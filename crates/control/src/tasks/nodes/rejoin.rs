@@ -4,15 +4,15 @@ use crate::{
     Actor, App,
     ops::nodes::resync_node::{self, ResyncNode},
     requests::submit::submit_with,
-    state::{clusters::topology, nodes::leaders},
+    services::{clusters::topology, nodes::leaders},
 };
 use mainstay_model::{
-    Kind, NodeId, OptionalExtension, Result,
-    cluster::Wanted,
+    ErrorKind, NodeId, OptionalExtension, Result,
+    cluster::DesiredState,
     node::{EngineState, Node},
 };
-use mainstay_operations::Lock;
-use mainstay_rpc::verbs::NodeUsage;
+use mainstay_operations::LockMode;
+use mainstay_rpc::verbs::GetNodeUsage;
 use mainstay_store as store;
 
 /// After an attempt that may have failed, or found no room.
@@ -20,10 +20,12 @@ const AGAIN_SECONDS: i64 = 600;
 
 pub async fn all(app: &App) -> Result<()> {
     let stored = leaders::stored(app).await?;
-    for (id, _) in stored.to_bring_back.iter().filter(|(_, due)| **due <= app.now()) {
+    for (id, _) in stored.to_rejoin.iter().filter(|(_, due)| **due <= app.now()) {
         match find(app, id).await?.filter(Node::is_fenced) {
-            None => leaders::change(app, |stored| _ = stored.to_bring_back.remove(id)).await?,
-            Some(node) if !app.agent.is_silent(node.host.as_ref()) => attempt(app, &node).await?,
+            None => leaders::change(app, |stored| _ = stored.to_rejoin.remove(id)).await?,
+            Some(node) if !app.agent.is_unreachable(node.host.as_ref()) => {
+                attempt(app, &node).await?
+            }
             Some(_) => {}
         }
     }
@@ -41,31 +43,37 @@ async fn attempt(app: &App, node: &Node) -> Result<()> {
     let is_there = |node: &Node| {
         !app.observed(&node.id).missing && app.observed(&node.id).state != EngineState::Unknown
     };
-    let serves = cluster.wanted == Wanted::Running
+    let serves = cluster.desired_state == DesiredState::Running
         && cluster.phase.is_none()
         && app.observed(&primary.id).state == EngineState::Ready;
     if !serves
         || !is_there(node)
-        || app.runner.blocker(cluster.id.as_str(), Lock::Exclusive).await?.is_some()
+        || app.runner.blocker(cluster.id.as_str(), LockMode::Exclusive).await?.is_some()
     {
         return Ok(());
     }
     // A rewind that fails is followed by a copy, which must not fill the disk while nobody watches.
-    let needed = app.agent.look(&NodeUsage { node: primary.id.clone() }).await?.data_bytes;
-    if app.agent.look(&NodeUsage { node: node.id.clone() }).await?.disk_free_bytes
+    let needed = app.agent.call(&GetNodeUsage { node: primary.id.clone() }).await?.data_bytes;
+    if app.agent.call(&GetNodeUsage { node: node.id.clone() }).await?.disk_free_bytes
         > needed + needed / 4
     {
         let state =
             resync_node::State { rewinds: true, ..resync_node::State::new(&cluster.id, &node.id) };
-        match submit_with::<ResyncNode>(app, &Actor::mainstay(), cluster, &state, Lock::Exclusive)
-            .await
+        match submit_with::<ResyncNode>(
+            app,
+            &Actor::mainstay(),
+            cluster,
+            &state,
+            LockMode::Exclusive,
+        )
+        .await
         {
-            Err(e) if e.kind == Kind::Conflict => return Ok(()),
+            Err(e) if e.kind == ErrorKind::Conflict => return Ok(()),
             submitted => _ = submitted?,
         }
     }
     leaders::change(app, |stored| {
-        _ = stored.to_bring_back.insert(node.id.clone(), app.now().plus_seconds(AGAIN_SECONDS))
+        _ = stored.to_rejoin.insert(node.id.clone(), app.now().plus_seconds(AGAIN_SECONDS))
     })
     .await
 }

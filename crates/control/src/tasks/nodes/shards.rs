@@ -10,20 +10,20 @@ use crate::{
         submit,
     },
     plan,
-    state::{
-        clusters::topology::{Topology, census},
+    services::{
+        clusters::topology::{Topology, cached_clusters},
         hosts,
         monitoring::alerts,
         nodes::shards,
     },
 };
 use mainstay_model::{
-    ClusterId, Error, Kind, Result, Time,
-    alert::{AlertKind, Condition},
-    cluster::{Cluster, Wanted},
+    ClusterId, Error, ErrorKind, Result, Time,
+    alert::{AlertCondition, AlertKind},
+    cluster::{Cluster, DesiredState},
     node::Node,
 };
-use mainstay_operations::{Lock, Operation, Status, View};
+use mainstay_operations::{ExecutionStatus, LockMode, Operation, OperationView};
 use mainstay_rpc::verbs::{EndMove, ForgetNodes};
 use mainstay_store as store;
 use std::collections::HashMap;
@@ -37,18 +37,20 @@ const MOVES: [&str; 2] = [Reshard::KIND, ConvertToShards::KIND];
 pub(crate) type Unspread = HashMap<ClusterId, Time>;
 
 pub(crate) async fn all(app: &App, unspread: &mut Unspread) -> Result<()> {
-    let census = census(app).await?;
+    let census = cached_clusters(app).await?;
     let mut holding = vec![];
     unspread.retain(|cluster, _| census.get(cluster).is_some());
     for topology in census.all().filter(|t| {
-        t.cluster.is_sharded() && t.cluster.wanted == Wanted::Running && t.cluster.phase.is_none()
+        t.cluster.is_sharded()
+            && t.cluster.desired_state == DesiredState::Running
+            && t.cluster.phase.is_none()
     }) {
         let cluster = shards::as_seen(app, topology.cluster.clone());
-        let holder = app.runner.holder(cluster.id.as_str()).await?;
+        let holder = app.runner.lock_holder(cluster.id.as_str()).await?;
         let is_idle = holder.is_none();
         if let Err(e) = keep(app, topology, &cluster, holder.as_ref(), unspread).await {
             tracing::warn!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "the shards of {} are not looked after, retrying: {e}",
                 cluster.name
             );
@@ -73,30 +75,31 @@ async fn keep(
     app: &App,
     topology: &Topology,
     seen: &Cluster,
-    holder: Option<&View>,
+    holder: Option<&OperationView>,
     unspread: &mut Unspread,
 ) -> Result<()> {
     let is_idle = holder.is_none();
-    let working =
-        holder.filter(|holder| holder.status != Status::Stuck).map(|holder| holder.kind.as_str());
+    let working = holder
+        .filter(|holder| holder.status != ExecutionStatus::Stuck)
+        .map(|holder| holder.kind.as_str());
     let is_moving = working.is_some_and(|kind| MOVES.contains(&kind));
     if *seen != topology.cluster {
         let may_promote = !is_moving && working.is_some_and(|kind| kind != BackUp::KIND);
         shards::record(app, &seen.id, may_promote).await?;
     }
-    let looks = shards::looks(app, &topology.nodes);
+    let looks = shards::latest_probes(app, &topology.nodes);
     let unreset = looks.iter().find(|(_, seen)| {
         !is_moving && seen.shard.as_ref().is_some_and(|state| state.has_move_settings)
     });
     if let Some((node, _)) = unreset {
-        app.agent.look(&EndMove { plan: topology.plan(node)? }).await?;
+        app.agent.call(&EndMove { plan: topology.plan(node)? }).await?;
     }
     for (node, _) in looks.iter().filter(|(_, seen)| {
         is_idle && seen.shard.as_ref().is_some_and(|state| state.knows_former_nodes)
     }) {
-        app.agent.look(&ForgetNodes { plan: topology.plan(node)?, leaving: vec![] }).await?;
+        app.agent.call(&ForgetNodes { plan: topology.plan(node)?, leaving: vec![] }).await?;
     }
-    let may_move = is_idle && crate::state::hosts::shutdowns::leaving(app, topology).is_empty();
+    let may_move = is_idle && crate::services::hosts::shutdowns::leaving(app, topology).is_empty();
     let Some(node) = plan::nodes::shards::to_spread(seen, &looks).filter(|_| may_move) else {
         unspread.remove(&seen.id);
         return Ok(());
@@ -109,11 +112,11 @@ async fn keep(
     let submit = submit::submission::<promote::PromoteInShard>(
         &state,
         Some(submit::subject(seen)),
-        Lock::Exclusive,
+        LockMode::Exclusive,
         &Actor::mainstay().name,
     )?;
     match app.runner.submit(submit).await {
-        Ok(_) | Err(Error { kind: Kind::Conflict, .. }) => Ok(()),
+        Ok(_) | Err(Error { kind: ErrorKind::Conflict, .. }) => Ok(()),
         Err(e) => Err(e),
     }
 }
@@ -124,8 +127,8 @@ async fn crowded(
     cluster: &Cluster,
     nodes: &[Node],
     is_idle: bool,
-) -> Result<Option<Condition>> {
-    let looks = shards::looks(app, nodes);
+) -> Result<Option<AlertCondition>> {
+    let looks = shards::latest_probes(app, nodes);
     let count = cluster.setup.shards.len();
     let name = &cluster.name;
     let Some((key, most)) =
@@ -135,21 +138,21 @@ async fn crowded(
     };
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
     if !is_idle
-        && !open
-            .iter()
-            .any(|alert| alert.condition.is(AlertKind::PrimariesOnOneHost, cluster.id.as_str()))
+        && !open.iter().any(|alert| {
+            alert.condition.is_about(AlertKind::PrimariesOnOneHost, cluster.id.as_str())
+        })
     {
         return Ok(None);
     }
     let host = hosts::all(app)
         .await?
         .into_iter()
-        .find(|host| host.key() == *key)
+        .find(|host| host.id_unless_first() == *key)
         .map_or("unknown".into(), |host| host.name);
     let sentence = format!(
         "host {host} has {most} of the {count} primaries of cluster {name}. If it is lost, no replica takes over and the cluster is down. \
          Mainstay promotes a replica as soon as one runs on a host with fewer primaries; if there is none, bring the other hosts back, \
          or add one with `mainstay node add {name} --shard NUMBER --host HOST`"
     );
-    Ok(Some(Condition::of_cluster(cluster, AlertKind::PrimariesOnOneHost, sentence)))
+    Ok(Some(AlertCondition::for_cluster(cluster, AlertKind::PrimariesOnOneHost, sentence)))
 }

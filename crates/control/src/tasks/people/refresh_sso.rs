@@ -1,7 +1,7 @@
 //! Asks the identity provider about each linked account, so that a changed group or a disabled
 //! person counts without a new sign-in.
 
-use crate::{App, state::people::sso};
+use crate::{App, services::people::sso};
 use futures::StreamExt;
 use mainstay_identity::oidc::IdentityProvider;
 use mainstay_model::{Error, Result, Secret, UserId, sso::LinkedAccount};

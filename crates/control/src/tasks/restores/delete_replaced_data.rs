@@ -1,11 +1,11 @@
 //! Deletes the previous data of restores and upgrades after its retention.
 
-use crate::{App, state::restores::replaced_data::ReplacedData};
+use crate::{App, services::restores::replaced_data::ReplacedData};
 use mainstay_model::Result;
 use mainstay_store as store;
 
 /// Clusters that are in use are skipped until the next run.
-pub async fn all(app: &App) -> Result<()> {
+pub async fn after_restores(app: &App) -> Result<()> {
     let due = {
         let mut conn = app.store.read().await?;
         store::restores::previous_due(&mut conn, app.now()).await?
@@ -17,8 +17,8 @@ pub async fn all(app: &App) -> Result<()> {
 }
 
 /// Also lets the next look at the host find packages that were upgraded.
-pub async fn upgrades(app: &App) -> Result<()> {
-    app.forget_description();
+pub async fn after_upgrades(app: &App) -> Result<()> {
+    app.invalidate_description();
     let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
     for cluster in clusters {
         let Some(old) = cluster.setup.previous_version.filter(|old| old.until <= app.now()) else {

@@ -3,13 +3,13 @@
 
 use crate::{
     App,
-    requests::{self, people::projects, restores::recovery_keys::Checked},
-    state::{self, backups},
+    requests::{self, people::projects, restores::recovery_keys::KeyCheckResult},
+    services::{self, backups},
 };
-use mainstay_drivers::storage::{Depth, RepositoryKeys, SNAPSHOT};
+use mainstay_drivers::storage::{REFLINK_KIND, RepositoryKeys, ScrubDepth};
 use mainstay_model::{
-    Error, Kind, Result, StorageId,
-    backup::{Backup, Copy},
+    Error, ErrorKind, Result, StorageId,
+    backup::{Backup, StoredCopy},
     project::Project,
 };
 use mainstay_rpc::verbs::{CheckKey, VerifySnapshot};
@@ -25,7 +25,7 @@ pub async fn all(app: &App) -> Result<()> {
             bring(app, &project).await?;
         }
         let checked = requests::restores::recovery_keys::view(app, &project.id).await?.checked;
-        let due = |c: &Checked| {
+        let due = |c: &KeyCheckResult| {
             app.now().seconds_since(c.at) >= if c.ok { MONTH_SECONDS } else { DAY_SECONDS }
         };
         if checked.as_ref().is_none_or(due) {
@@ -42,7 +42,7 @@ async fn bring(app: &App, project: &Project) -> Result<()> {
         .submit(requests::restores::recovery_keys::submission(project, "mainstay")?)
         .await
     {
-        Err(Error { kind: Kind::Conflict, .. }) => Ok(()),
+        Err(Error { kind: ErrorKind::Conflict, .. }) => Ok(()),
         other => other.map(drop),
     }
 }
@@ -53,7 +53,7 @@ pub async fn check(app: &App, project: &Project) -> Result<()> {
     let filter = BackupFilter { project: Some(project.id.clone()), ..BackupFilter::default() };
     let page =
         store::backups::list(&mut *app.store.read().await?, &filter, &Paging::default()).await?;
-    let sealed = |c: &&Copy| c.is_good() && c.kind != SNAPSHOT;
+    let sealed = |c: &&StoredCopy| c.is_good() && c.kind != REFLINK_KIND;
     let newest = page
         .items
         .iter()
@@ -83,7 +83,7 @@ pub async fn check(app: &App, project: &Project) -> Result<()> {
     requests::restores::recovery_keys::note_checked(
         app,
         &project.id,
-        &Checked { at: app.now(), ok, detail },
+        &KeyCheckResult { at: app.now(), ok, detail },
     )
     .await
 }
@@ -95,12 +95,16 @@ async fn opens(
     storage: &StorageId,
 ) -> Result<String> {
     let (mut repository, snapshot) = backups::good_copy(app, backup, Some(storage)).await?;
-    for recovery in state::restores::recovery_keys::all(app, &project.id).await? {
+    for recovery in services::restores::recovery_keys::all(app, &project.id).await? {
         repository.keys = RepositoryKeys { own: recovery.clone(), recovery: vec![] };
-        app.agent.look(&CheckKey { repository: repository.clone() }).await?;
+        app.agent.call(&CheckKey { repository: repository.clone() }).await?;
     }
     app.agent
-        .look(&VerifySnapshot { repository: repository.clone(), snapshot, depth: Depth::Structure })
+        .call(&VerifySnapshot {
+            repository: repository.clone(),
+            snapshot,
+            depth: ScrubDepth::Structure,
+        })
         .await?;
     Ok(repository.storage.name)
 }

@@ -4,7 +4,7 @@ use crate::{
     App,
     plan::storages::health::{is_check_due, is_unreachable},
     requests::storages,
-    state,
+    services,
 };
 use mainstay_model::{Result, StorageId, Time};
 use mainstay_rpc::verbs::CheckStorage;
@@ -44,7 +44,7 @@ async fn has_become_unreachable(app: &App, row: &StorageRow) -> Result<bool> {
     }
     let report = app
         .agent
-        .look(&CheckStorage { storage: state::storages::spec(&app.store, row).await? })
+        .call(&CheckStorage { storage: services::storages::spec(&app.store, row).await? })
         .await;
     Ok(report.map_or(true, |report| is_unreachable(&report.rows)))
 }

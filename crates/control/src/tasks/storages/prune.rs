@@ -3,7 +3,7 @@
 
 use crate::{
     App,
-    state::{backups, storages::repositories},
+    services::{backups, storages::repositories},
 };
 use mainstay_model::{Result, Time, cluster::Cluster};
 use mainstay_rpc::verbs::PruneRepository;
@@ -18,7 +18,7 @@ pub async fn all(app: &App) -> Result<()> {
     for cluster in &clusters {
         if let Err(e) = prune_if_due(app, cluster).await {
             tracing::info!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "the repositories of {} will be pruned later: {e}",
                 cluster.name
             );
@@ -41,13 +41,15 @@ async fn prune_if_due(app: &App, cluster: &Cluster) -> Result<()> {
             continue;
         };
         let name = repository.storage.name.clone();
-        match app.agent.look(&PruneRepository { repository }).await {
+        match app.agent.call(&PruneRepository { repository }).await {
             Err(e) if e.is_transient() => postponed = Err(e),
-            Err(e) => tracing::warn!(
-                inside = e.inside,
-                "the repository of {} in storage {name} was not pruned: {e}",
-                cluster.name
-            ),
+            Err(e) => {
+                tracing::warn!(
+                    inside = e.internal_detail,
+                    "the repository of {} in storage {name} was not pruned: {e}",
+                    cluster.name
+                )
+            }
             Ok(_) => {}
         }
     }

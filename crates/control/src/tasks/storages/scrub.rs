@@ -5,17 +5,17 @@ use crate::{
     App,
     plan::storages::{read_budget::Reader, scrub},
     requests,
-    state::{
+    services::{
         self,
-        backups::damage::{Scrub, Which},
+        backups::damage::{Scrub, SnapshotFilter},
         monitoring::alerts,
         storages::read_budget,
     },
 };
-use mainstay_drivers::storage::Depth;
+use mainstay_drivers::storage::ScrubDepth;
 use mainstay_model::{
-    ClusterId, Error, Kind, Result, StorageId, alert::AlertKind, backup::Backup, cluster::Cluster,
-    log::Part, reading::Reading,
+    ClusterId, Error, ErrorKind, Result, StorageId, alert::AlertKind, backup::Backup,
+    cluster::Cluster, scrub::ScrubRecord, wal::WalPart,
 };
 use mainstay_store::{self as store, storages::StorageRow};
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -24,10 +24,10 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 const MEASURE_SECONDS: f64 = 86_400.0;
 
 /// The newest data of a cluster in a storage. The scrub's result is recorded for it.
-enum Newest {
+enum NewestData {
     Backup(Box<Backup>),
     /// The storage has the cluster's archive and none of its good backups.
-    Wal(Box<Part>),
+    Wal(Box<WalPart>),
 }
 
 /// Reads everything that is due, one after the other. If Mainstay stops, it continues later.
@@ -40,9 +40,9 @@ pub async fn all(app: &App) -> Result<()> {
             store::clusters::in_bin(&mut conn).await?,
         ]
         .concat();
-        (clusters, store::readings::all(&mut conn).await?)
+        (clusters, store::scrubs::all(&mut conn).await?)
     };
-    let mut known: HashMap<ClusterId, Vec<Reading>> = HashMap::new();
+    let mut known: HashMap<ClusterId, Vec<ScrubRecord>> = HashMap::new();
     for reading in last {
         known.entry(reading.cluster.clone()).or_default().push(reading);
     }
@@ -50,11 +50,13 @@ pub async fn all(app: &App) -> Result<()> {
         let last = known.remove(&cluster.id).unwrap_or_default();
         match of_cluster(app, cluster, &last, &rows).await {
             Ok(()) => {}
-            Err(e) => tracing::warn!(
-                inside = e.inside,
-                "the stored backups of cluster {} could not be verified yet: {e}",
-                cluster.name
-            ),
+            Err(e) => {
+                tracing::warn!(
+                    inside = e.internal_detail,
+                    "the stored backups of cluster {} could not be verified yet: {e}",
+                    cluster.name
+                )
+            }
         }
     }
     forget(app, known.into_values().flatten().collect()).await?;
@@ -65,14 +67,14 @@ pub async fn all(app: &App) -> Result<()> {
 async fn of_cluster(
     app: &App,
     cluster: &Cluster,
-    last: &[Reading],
+    last: &[ScrubRecord],
     rows: &[StorageRow],
 ) -> Result<()> {
     for (storage, newest) in newest_in_each(app, &cluster.id).await? {
         let reading = last.iter().find(|r| r.storage == storage);
         let row = rows.iter().find(|row| row.id == storage);
         let since = row.map_or(cluster.created_at, |row| scrub::known_since(cluster, row));
-        let is_due = scrub::is_due(app.now(), since, reading, app.options.reread_interval_days);
+        let is_due = scrub::is_due(app.now(), since, reading, app.options.scrub_interval_days);
         match row.filter(|row| read_budget::is_counted(row)) {
             Some(row) if is_due => read_within_budget(app, cluster, row, &newest, reading).await?,
             Some(row) => measure_daily(app, cluster, row).await?,
@@ -82,19 +84,19 @@ async fn of_cluster(
     }
     // If a storage has no good copy left, its alert stays open as long as it has any.
     let used: HashSet<StorageId> =
-        state::backups::storages_used(app, &cluster.id).await?.into_iter().collect();
+        services::backups::storages_used(app, &cluster.id).await?.into_iter().collect();
     forget(app, last.iter().filter(|r| !used.contains(&r.storage)).cloned().collect()).await
 }
 
-async fn newest_in_each(app: &App, cluster: &ClusterId) -> Result<BTreeMap<StorageId, Newest>> {
+async fn newest_in_each(app: &App, cluster: &ClusterId) -> Result<BTreeMap<StorageId, NewestData>> {
     let mut conn = app.store.read().await?;
     let mut all = BTreeMap::new();
-    for part in store::log::parts(&mut conn, cluster).await? {
-        all.insert(part.storage.clone(), Newest::Wal(Box::new(part)));
+    for part in store::wal::parts(&mut conn, cluster).await? {
+        all.insert(part.storage.clone(), NewestData::Wal(Box::new(part)));
     }
     for storage in store::backups::storages_with_good(&mut conn, cluster).await? {
         if let Some(backup) = store::backups::last_good_in(&mut conn, cluster, &storage).await? {
-            all.insert(storage, Newest::Backup(Box::new(backup)));
+            all.insert(storage, NewestData::Backup(Box::new(backup)));
         }
     }
     Ok(all)
@@ -107,7 +109,7 @@ async fn measure_daily(app: &App, cluster: &Cluster, row: &StorageRow) -> Result
         .is_some_and(|at| (0.0..MEASURE_SECONDS).contains(&app.now().seconds_since(at)));
     if !is_recent && let Err(e) = read_budget::measure(app, &row.id, cluster).await {
         tracing::info!(
-            inside = e.inside,
+            inside = e.internal_detail,
             "the size of the backups of {} in storage {} is not known: {e}",
             cluster.name,
             row.name
@@ -121,8 +123,8 @@ async fn read_within_budget(
     app: &App,
     cluster: &Cluster,
     row: &StorageRow,
-    newest: &Newest,
-    last: Option<&Reading>,
+    newest: &NewestData,
+    last: Option<&ScrubRecord>,
 ) -> Result<()> {
     let history = read_budget::history(&mut *app.store.read().await?, &row.id, &cluster.id).await?;
     if !history.allows(Reader::Scrub, row.limits.read_budget, app.now()) {
@@ -134,7 +136,7 @@ async fn read_within_budget(
         return Ok(());
     }
     let has_run = read(app, cluster, &row.id, newest, last).await;
-    let reading = store::readings::get(&mut *app.store.read().await?, &cluster.id, &row.id).await?;
+    let reading = store::scrubs::get(&mut *app.store.read().await?, &cluster.id, &row.id).await?;
     if !matches!(has_run, Ok(true)) || (is_down && reading.is_some_and(|r| r.error.is_some())) {
         read_budget::release(app, &row.id, &cluster.id, Reader::Scrub).await?;
     }
@@ -143,10 +145,10 @@ async fn read_within_budget(
 
 /// Damage stays in the storage's health until it is repaired, so the alert about the scrub that
 /// found it need not wait for the budget.
-async fn postpone(app: &App, last: Option<&Reading>) -> Result<()> {
+async fn postpone(app: &App, last: Option<&ScrubRecord>) -> Result<()> {
     match last.filter(|reading| reading.found_damage) {
         Some(reading) => {
-            put(app, &Reading { error: None, found_damage: false, ..reading.clone() }).await
+            put(app, &ScrubRecord { error: None, found_damage: false, ..reading.clone() }).await
         }
         None => Ok(()),
     }
@@ -157,12 +159,12 @@ async fn read(
     app: &App,
     cluster: &Cluster,
     storage: &StorageId,
-    newest: &Newest,
-    last: Option<&Reading>,
+    newest: &NewestData,
+    last: Option<&ScrubRecord>,
 ) -> Result<bool> {
     match newest {
-        Newest::Wal(part) => read_archive(app, cluster, part, last).await?,
-        Newest::Backup(backup) => {
+        NewestData::Wal(part) => read_archive(app, cluster, part, last).await?,
+        NewestData::Backup(backup) => {
             match requests::backups::reread(app, backup, vec![storage.clone()]).await {
                 Ok(id) => {
                     tracing::info!(
@@ -172,7 +174,7 @@ async fn read(
                     );
                     app.runner.wait(&id).await?;
                 }
-                Err(Error { kind: Kind::Conflict, .. }) => return Ok(false),
+                Err(Error { kind: ErrorKind::Conflict, .. }) => return Ok(false),
                 Err(e) => return Err(e),
             }
         }
@@ -183,12 +185,14 @@ async fn read(
 async fn read_archive(
     app: &App,
     cluster: &Cluster,
-    newest: &Part,
-    last: Option<&Reading>,
+    newest: &WalPart,
+    last: Option<&ScrubRecord>,
 ) -> Result<()> {
-    let scrub = Scrub::new(app, &cluster.id, &newest.storage, Which::All, Depth::Data).await?;
-    let read = async { scrub.record(app, &app.agent.look(&scrub.verb).await?).await }.await;
-    let reading = Reading {
+    let scrub =
+        Scrub::new(app, &cluster.id, &newest.storage, SnapshotFilter::All, ScrubDepth::Data)
+            .await?;
+    let read = async { scrub.record(app, &app.agent.call(&scrub.verb).await?).await }.await;
+    let reading = ScrubRecord {
         project: cluster.project.clone(),
         cluster: cluster.id.clone(),
         cluster_name: cluster.name.to_string(),
@@ -203,25 +207,25 @@ async fn read_archive(
     put(app, &reading).await
 }
 
-async fn put(app: &App, reading: &Reading) -> Result<()> {
+async fn put(app: &App, reading: &ScrubRecord) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
-    store::readings::put(&mut tx, reading).await?;
+    store::scrubs::put(&mut tx, reading).await?;
     store::commit(tx).await
 }
 
 /// Removes the records of deleted clusters and storages.
-async fn forget(app: &App, gone: Vec<Reading>) -> Result<()> {
+async fn forget(app: &App, gone: Vec<ScrubRecord>) -> Result<()> {
     if gone.is_empty() {
         return Ok(());
     }
     let mut tx = app.store.begin_write().await?;
     for reading in &gone {
-        store::readings::remove(&mut tx, reading).await?;
+        store::scrubs::remove(&mut tx, reading).await?;
     }
     store::commit(tx).await
 }
 
 async fn settle(app: &App) -> Result<()> {
-    let all = store::readings::all(&mut *app.store.read().await?).await?;
+    let all = store::scrubs::all(&mut *app.store.read().await?).await?;
     alerts::settle(app, &[AlertKind::CopyUnreadable], &scrub::conditions(&all)).await
 }

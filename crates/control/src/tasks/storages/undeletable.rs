@@ -1,31 +1,31 @@
 //! Retries the deletion of objects that could not be deleted.
 
-use crate::{App, state::storages::repositories};
+use crate::{App, services::storages::repositories};
 use mainstay_drivers::storage::RepositoryRef;
 use mainstay_model::{
-    ClusterId, Error, Kind, OptionalExtension, Result, StorageId, backup::Copy,
-    left_behind::LeftBehind,
+    ClusterId, Error, ErrorKind, OptionalExtension, Result, StorageId, backup::StoredCopy,
+    undeletable::UndeletableObject,
 };
-use mainstay_rpc::verbs::{DeleteSnapshots, Deleted, ListSnapshots, RemoveRepository};
+use mainstay_rpc::verbs::{DeleteOutcome, DeleteSnapshots, ListSnapshots, RemoveRepository};
 use mainstay_store as store;
 use std::collections::{BTreeMap, BTreeSet};
 
 const AGAIN_SECONDS: i64 = 24 * 3600;
 
 pub async fn all(app: &App) -> Result<()> {
-    let due = store::left_behind::tried_before(
+    let due = store::undeletable_objects::tried_before(
         &mut *app.store.read().await?,
         app.now().plus_seconds(-AGAIN_SECONDS),
     )
     .await?;
-    let mut places: BTreeMap<(StorageId, ClusterId), Vec<LeftBehind>> = BTreeMap::new();
+    let mut places: BTreeMap<(StorageId, ClusterId), Vec<UndeletableObject>> = BTreeMap::new();
     for left in due {
         places.entry((left.storage.clone(), left.cluster.clone())).or_default().push(left);
     }
     for ((storage, cluster), left) in places {
         if let Err(e) = again(app, &storage, &cluster, left).await {
             tracing::warn!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "deleted data in storage {storage} could not be removed, retrying later: {e}"
             );
         }
@@ -37,26 +37,26 @@ async fn again(
     app: &App,
     storage: &StorageId,
     cluster: &ClusterId,
-    left: Vec<LeftBehind>,
+    left: Vec<UndeletableObject>,
 ) -> Result<()> {
     let row = store::clusters::get(&mut *app.store.read().await?, cluster).await?;
     let repository = repositories::repository(app, &row, storage).await?;
-    let (whole, snapshots): (Vec<LeftBehind>, Vec<LeftBehind>) =
+    let (whole, snapshots): (Vec<UndeletableObject>, Vec<UndeletableObject>) =
         left.into_iter().partition(|l| l.snapshot.is_none());
     let (alive, snapshots) = lives_again(app, snapshots).await?;
     let mut gone = alive;
     let mut staying = vec![];
     if !whole.is_empty() {
-        let tried = app.agent.look(&RemoveRepository { repository: repository.clone() }).await;
+        let tried = app.agent.call(&RemoveRepository { repository: repository.clone() }).await;
         sort(tried, whole, &mut gone, &mut staying);
     }
     if !snapshots.is_empty() {
         let ids = snapshots.iter().filter_map(|l| l.snapshot.clone()).collect();
         let tried = app
             .agent
-            .look(&DeleteSnapshots { repository: repository.clone(), snapshots: ids, prune: true })
+            .call(&DeleteSnapshots { repository: repository.clone(), snapshots: ids, prune: true })
             .await;
-        let refused = matches!(&tried, Ok(Deleted { stays: Some(_) }));
+        let refused = matches!(&tried, Ok(DeleteOutcome { refusal: Some(_) }));
         let there = if refused { listed(app, repository).await? } else { BTreeSet::new() };
         let (there, vanished): (Vec<_>, Vec<_>) = snapshots
             .into_iter()
@@ -66,10 +66,14 @@ async fn again(
     }
     let mut tx = app.store.begin_write().await?;
     for left in &gone {
-        store::left_behind::remove(&mut tx, left).await?;
+        store::undeletable_objects::remove(&mut tx, left).await?;
     }
     for (left, why) in staying {
-        store::left_behind::put(&mut tx, &LeftBehind { tried_at: app.now(), why, ..left }).await?;
+        store::undeletable_objects::put(
+            &mut tx,
+            &UndeletableObject { tried_at: app.now(), why, ..left },
+        )
+        .await?;
     }
     store::commit(tx).await
 }
@@ -78,8 +82,8 @@ async fn again(
 /// not be deleted.
 async fn lives_again(
     app: &App,
-    left: Vec<LeftBehind>,
-) -> Result<(Vec<LeftBehind>, Vec<LeftBehind>)> {
+    left: Vec<UndeletableObject>,
+) -> Result<(Vec<UndeletableObject>, Vec<UndeletableObject>)> {
     let mut conn = app.store.read().await?;
     let mut alive = vec![];
     let mut rest = vec![];
@@ -88,7 +92,7 @@ async fn lives_again(
             Some(id) => store::backups::get(&mut conn, id).await.optional()?,
             None => None,
         };
-        let is_copy = |c: &Copy| c.storage == one.storage && c.snapshot == one.snapshot;
+        let is_copy = |c: &StoredCopy| c.storage == one.storage && c.snapshot == one.snapshot;
         if backup.is_some_and(|b| b.copies.iter().any(is_copy)) {
             alive.push(one)
         } else {
@@ -100,19 +104,19 @@ async fn lives_again(
 
 /// The storage's administrator may have deleted what Mainstay cannot.
 async fn listed(app: &App, repository: RepositoryRef) -> Result<BTreeSet<String>> {
-    Ok(app.agent.look(&ListSnapshots { repository }).await?.into_iter().map(|s| s.id).collect())
+    Ok(app.agent.call(&ListSnapshots { repository }).await?.into_iter().map(|s| s.id).collect())
 }
 
 fn sort(
-    tried: Result<Deleted, Error>,
-    all: Vec<LeftBehind>,
-    gone: &mut Vec<LeftBehind>,
-    staying: &mut Vec<(LeftBehind, String)>,
+    tried: Result<DeleteOutcome, Error>,
+    all: Vec<UndeletableObject>,
+    gone: &mut Vec<UndeletableObject>,
+    staying: &mut Vec<(UndeletableObject, String)>,
 ) {
     match tried {
-        Ok(Deleted { stays: None }) => gone.extend(all),
-        Err(e) if e.kind == Kind::NotFound => gone.extend(all),
-        Ok(Deleted { stays: Some(why) }) => {
+        Ok(DeleteOutcome { refusal: None }) => gone.extend(all),
+        Err(e) if e.kind == ErrorKind::NotFound => gone.extend(all),
+        Ok(DeleteOutcome { refusal: Some(why) }) => {
             staying.extend(all.into_iter().map(|l| (l, why.clone())))
         }
         Err(e) => staying.extend(all.into_iter().map(|l| (l, e.message.clone()))),

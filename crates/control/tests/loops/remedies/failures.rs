@@ -1,10 +1,10 @@
 //! The failures that a seed injects, and their moment.
 
-use crate::dice::Dice;
+use crate::seeded_random::Dice;
 use async_trait::async_trait;
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::{HostId, NodeId, OperationId, Time, backup::Backup, node::Node};
-use mainstay_operations::{Faults, Point, Verdict, When};
+use mainstay_operations::{FaultAction, FaultInjector, FaultPoint, FaultTiming};
 use mainstay_testkit::fake_engine::failures::{BROKEN, HANGS, LOOPS};
 use mainstay_world::World;
 use std::{
@@ -172,7 +172,7 @@ impl Failures {
             && state.silenced_before.get(operation) == Some(&state.silenced)
     }
 
-    fn note_step(&self, point: &Point) {
+    fn note_step(&self, point: &FaultPoint) {
         let state = &mut *self.state.lock().unwrap();
         state.steps += 1;
         if self.world.disrupts(point) {
@@ -205,10 +205,10 @@ fn instance(node: &NodeId) -> InstanceId {
 }
 
 #[async_trait]
-impl Faults for Failures {
-    async fn at(&self, point: Point) -> Verdict {
-        if point.when != When::BeforeStep {
-            return Verdict::Go;
+impl FaultInjector for Failures {
+    async fn fault_at(&self, point: FaultPoint) -> FaultAction {
+        if point.when != FaultTiming::BeforeStep {
+            return FaultAction::Proceed;
         }
         self.note_step(&point);
         let place = format!(
@@ -218,8 +218,8 @@ impl Faults for Failures {
             point.kind
         );
         match self.take(false) {
-            Some(failure) if self.inject(&failure, &place) => Verdict::Crash,
-            _ => Verdict::Go,
+            Some(failure) if self.inject(&failure, &place) => FaultAction::Crash,
+            _ => FaultAction::Proceed,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! A user who knows nothing but the remedies, and the checks at the end.
 
 use super::failures::Failures;
-use crate::dice::Dice;
+use crate::seeded_random::Dice;
 use mainstay_control::{
     App,
     requests::{
@@ -16,7 +16,7 @@ use mainstay_model::{
     node::Node,
     remedy::{Remedy, RemedyAction, RemedyLoss},
 };
-use mainstay_operations::{Filter, RunnerOptions, Status, View};
+use mainstay_operations::{ExecutionStatus, OperationFilter, OperationView, RunnerOptions};
 use mainstay_rpc::verbs::RemoveNode;
 use mainstay_testkit::fake_engine::read_log;
 use mainstay_world::{Ack, Desk, World, cluster, hasty, somebody, topology};
@@ -54,8 +54,8 @@ async fn start(world: &World, failures: &Arc<Failures>) -> Result<Desk> {
     world
         .desk_with(RunnerOptions {
             faults: failures.clone(),
-            stall: Duration::from_secs(5),
-            poll: Duration::from_millis(200),
+            stall_timeout: Duration::from_secs(5),
+            poll_interval: Duration::from_millis(200),
             ..hasty()
         })
         .await
@@ -133,7 +133,7 @@ impl Operator {
         {
             return fail("clients were paused for an operation that could not finish".into());
         }
-        if view.status == Status::Stuck && self.dice.one_in(2) {
+        if view.status == ExecutionStatus::Stuck && self.dice.one_in(2) {
             let skips = self.dice.one_in(2);
             let runner = &self.app().runner;
             let answer = if skips {
@@ -151,7 +151,7 @@ impl Operator {
         // A restore gives up the writes since its backup. After it was abandoned or stuck, either
         // data may be the right one.
         if kind.contains("restore")
-            && (view.status != Status::Cancelled && view.status != Status::Failed
+            && (view.status != ExecutionStatus::Cancelled && view.status != ExecutionStatus::Failed
                 || view.sentence.starts_with("abandoned"))
         {
             self.announced.push((Time(0), mainstay_testkit::now()));
@@ -196,18 +196,20 @@ impl Operator {
     }
 
     /// Until the operation has ended or is stuck.
-    async fn wait_for(&mut self, id: &OperationId) -> Result<View> {
+    async fn wait_for(&mut self, id: &OperationId) -> Result<OperationView> {
         let begun = Instant::now();
         while begun.elapsed() < OPERATION_TIMEOUT {
             let app = self.desk.app.clone();
             let waited = tokio::select! {
                 biased;
-                _ = app.runner.died() => None,
+                _ = app.runner.fatal_error() => None,
                 view = tokio::time::timeout(OBSERVE_EVERY, app.runner.wait(id)) => Some(view),
             };
             match waited {
                 None => self.restart_control_plane().await?,
-                Some(Ok(Ok(view))) if view.status.is_final() || view.status == Status::Stuck => {
+                Some(Ok(Ok(view)))
+                    if view.status.is_final() || view.status == ExecutionStatus::Stuck =>
+                {
                     self.failures.tell(format!(
                         "  {} {:?}: {}",
                         view.kind,
@@ -233,12 +235,12 @@ impl Operator {
             let active = self
                 .app()
                 .runner
-                .list(Filter { active_only: true, ..Filter::default() }, None, 50)
+                .list(OperationFilter { active_only: true, ..OperationFilter::default() }, None, 50)
                 .await?
                 .items;
             let Some(running) = active
                 .into_iter()
-                .find(|view| view.status != Status::Stuck && view.parent.is_none())
+                .find(|view| view.status != ExecutionStatus::Stuck && view.parent.is_none())
             else {
                 break;
             };
@@ -268,8 +270,9 @@ impl Operator {
                 };
             }
             let mut possible = vec![];
-            for remedy in
-                offered.iter().filter(|remedy| !tried.iter().any(|earlier| earlier.repeats(remedy)))
+            for remedy in offered
+                .iter()
+                .filter(|remedy| !tried.iter().any(|earlier| earlier.is_same_as(remedy)))
             {
                 possible.extend(self.can_follow(remedy).await.then_some(remedy));
             }
@@ -280,7 +283,7 @@ impl Operator {
             self.failures.tell(format!(
                 "{} ({}) as {}, of {:?}",
                 remedy.title,
-                remedy.loss_in_words(),
+                remedy.describe_loss(),
                 remedy.reason,
                 titles(&offered)
             ));
@@ -343,9 +346,12 @@ impl Operator {
     async fn remove_host(&self, name: &str) -> Result<()> {
         let app = self.app();
         let host = hosts::resolve(self.app(), name).await?;
-        let agent = mainstay_rpc::Agent::on_socket(self.world.socket())?;
-        for node in
-            topology(app, "shop").await?.nodes.into_iter().filter(|node| node.host == host.key())
+        let agent = mainstay_rpc::AgentClient::local(self.world.socket())?;
+        for node in topology(app, "shop")
+            .await?
+            .nodes
+            .into_iter()
+            .filter(|node| node.host == host.id_unless_first())
         {
             agent
                 .perform(
@@ -431,7 +437,7 @@ impl Operator {
             (!engine.log_in(&primary.id, &user.user, user.password.reveal())?)
                 .then(|| "the password does not work".into()),
             app.runner
-                .holder(shop.id.as_str())
+                .lock_holder(shop.id.as_str())
                 .await?
                 .map(|holder| format!("{} still has the lock", holder.kind)),
             (!differing.is_empty()).then(|| format!("{differing:?} differ from the primary")),

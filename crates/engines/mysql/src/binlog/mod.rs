@@ -24,14 +24,14 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{Exposure, Node, NodePlan},
-    wal_archive::{Archived, Keeper, Piece, Reach, ReplayGoal, WalArchive},
+    wal_archive::{ReplayTarget, SpoolEnd, WalArchiveEnd, WalArchiver, WalReceiver, WalSegment},
 };
 use mainstay_model::{
     Error, ErrorCode, Time,
     backup::Check,
-    node::{Position, TRANSACTION_BYTES},
+    node::{TRANSACTION_BYTES, WalPosition},
 };
-use spool::{Format, Source, Span, Taken};
+use spool::{Format, Source, Span, SpoolProgress};
 use std::path::Path;
 
 /// A part of the archive is stored anew as it grows, so its files are to be small.
@@ -42,10 +42,15 @@ const OTHER_HISTORY: &str =
     "the primary lacks transactions that were archived already, so its history is another one";
 
 #[async_trait]
-impl WalArchive for MariaDb {
+impl WalArchiver for MariaDb {
     /// An archive begins with a new file, as the last one may be large. The server knows the size
     /// until its next start.
-    async fn keep(&self, node: &Node, _spool: &Path, fresh: bool) -> Result<Option<Keeper>> {
+    async fn ensure_archiving(
+        &self,
+        node: &Node,
+        _spool: &Path,
+        fresh: bool,
+    ) -> Result<Option<WalReceiver>> {
         const DOING: &str = "preparing its binary log";
         let mut session = admin(node).await?;
         session.run(DOING, &format!("SET GLOBAL max_binlog_size = {FILE_BYTES}")).await?;
@@ -55,7 +60,7 @@ impl WalArchive for MariaDb {
         Ok(None)
     }
 
-    async fn reach(&self, node: &Node, spool: &Path) -> Result<Reach> {
+    async fn spool_end(&self, node: &Node, spool: &Path) -> Result<SpoolEnd> {
         let mut session = admin(node).await?;
         if let Some(position) = reached(spool)?
             && gtid::missing(&session.one("reading its position", gtid::HELD).await?, &position)
@@ -67,35 +72,40 @@ impl WalArchive for MariaDb {
         take_over(node, spool, logs, MariaDb).await
     }
 
-    fn pieces(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<Piece>> {
-        let piece = |log: spool::Log| Piece {
+    fn list_segments(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<WalSegment>> {
+        let piece = |log: spool::Log| WalSegment {
             name: log.name(),
             path: spool.join(log.name()),
             completed: None,
             range: Some((log.from * TRANSACTION_BYTES, log.last.bytes)),
-            valid: log.bytes,
+            valid_bytes: log.bytes,
             size: log.bytes,
         };
-        let mut pieces: Vec<Piece> = spool::list(spool)?.into_iter().map(piece).collect();
+        let mut pieces: Vec<WalSegment> = spool::list(spool)?.into_iter().map(piece).collect();
         // The first log of an archive may have no transaction yet: it begins and ends at `to`.
         pieces.retain(|p| p.range.is_some_and(|(begin, end)| end > from && begin <= to));
         Ok(pieces)
     }
 
-    async fn resume(&self, node: &Node, spool: &Path, after: &Archived) -> Result<Option<String>> {
+    async fn resume_archiving(
+        &self,
+        node: &Node,
+        spool: &Path,
+        after: &WalArchiveEnd,
+    ) -> Result<Option<String>> {
         spool::resume(spool, &node.plan.id, after).map(|()| None)
     }
 
     /// The server deletes its logs by itself.
-    async fn release(&self, _node: &Node) -> Result<()> {
+    async fn release_wal(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
 
-    async fn replay(&self, node: &Node, fetched: &Path, _until: Time) -> Result<()> {
+    async fn prepare_replay(&self, node: &Node, fetched: &Path, _until: Time) -> Result<()> {
         replay::lay(node, fetched).await
     }
 
-    async fn replayed(&self, node: &Node, goal: ReplayGoal) -> Result<Check> {
+    async fn finish_replay(&self, node: &Node, goal: ReplayTarget) -> Result<Check> {
         replay::run(node, goal).await
     }
 }
@@ -109,12 +119,12 @@ impl Format for MariaDb {
 }
 
 /// How far the spool has the log of the cluster's primaries.
-pub(super) fn reached(spool: &Path) -> Result<Option<Position>> {
+pub(super) fn reached(spool: &Path) -> Result<Option<WalPosition>> {
     Ok(spool::list(spool)?.pop().or(spool::archived(spool)?).map(|log| log.last))
 }
 
-pub(super) fn other_history(position: Position) -> Reach {
-    Reach { position, at: None, broken: Some(OTHER_HISTORY.into()) }
+pub(super) fn other_history(position: WalPosition) -> SpoolEnd {
+    SpoolEnd { position, at: None, broken: Some(OTHER_HISTORY.into()) }
 }
 
 /// The logs of a running server.
@@ -142,7 +152,7 @@ pub(super) async fn take_over(
     spool: &Path,
     logs: Logs,
     format: impl Format + Send + 'static,
-) -> Result<Reach> {
+) -> Result<SpoolEnd> {
     let last = reached(spool)?;
     let to = spool.to_owned();
     let id = node.plan.id.clone();
@@ -152,13 +162,13 @@ pub(super) async fn take_over(
     })
     .await;
     match (taken.map_err(Error::internal)??, last) {
-        (Taken::Up { to, is_all }, _) => {
-            Ok(Reach { position: to, at: is_all.then_some(logs.at), broken: None })
+        (SpoolProgress::Up { to, is_all }, _) => {
+            Ok(SpoolEnd { position: to, at: is_all.then_some(logs.at), broken: None })
         }
-        (Taken::Gone, Some(position)) => {
-            Ok(Reach { position, at: None, broken: Some(GONE.into()) })
+        (SpoolProgress::Gone, Some(position)) => {
+            Ok(SpoolEnd { position, at: None, broken: Some(GONE.into()) })
         }
-        (Taken::Cut, Some(position)) => Ok(other_history(position)),
+        (SpoolProgress::Cut, Some(position)) => Ok(other_history(position)),
         (_, None) => {
             Err(Error::unavailable(ErrorCode::PositionUnknown, "the server has no binary log yet"))
         }
@@ -167,11 +177,11 @@ pub(super) async fn take_over(
 
 /// A replay leaves the transactions their ids, and for that the isolated server has to have a log.
 pub(super) fn startable(node: &Node) -> Node {
-    let keeps_log = match node.exposure {
-        Exposure::Served => node.plan.keeps_log,
+    let archives_wal = match node.exposure {
+        Exposure::Served => node.plan.archives_wal,
         Exposure::Isolated => replay::is_laid(node),
     };
-    Node { plan: NodePlan { keeps_log, ..node.plan.clone() }, ..node.clone() }
+    Node { plan: NodePlan { archives_wal, ..node.plan.clone() }, ..node.clone() }
 }
 
 #[cfg(test)]
@@ -197,7 +207,7 @@ mod tests {
         let names = |sources: &[Source], from: u64, to: u64| {
             spool::take_over(spool.path(), &id, data.path(), sources, &MariaDb).unwrap();
             let pieces = MariaDb
-                .pieces(spool.path(), from * TRANSACTION_BYTES, to * TRANSACTION_BYTES)
+                .list_segments(spool.path(), from * TRANSACTION_BYTES, to * TRANSACTION_BYTES)
                 .unwrap();
             pieces.into_iter().map(|p| p.name).collect::<Vec<_>>()
         };

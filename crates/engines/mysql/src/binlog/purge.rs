@@ -7,7 +7,7 @@ use crate::{
 };
 use mainstay_drivers::{
     Result,
-    disk_limits::{LimitGoal, LimitRequest, LogReader},
+    disk_limits::{CleanupLevel, LimitRequest, WalConsumer},
     engine::Node,
     files,
 };
@@ -29,16 +29,16 @@ struct BinaryLog {
 
 /// Returns a sentence if logs were deleted that a reader needs.
 pub(crate) async fn purge(node: &Node, request: &LimitRequest<'_>) -> Result<Option<String>> {
-    if request.goal == LimitGoal::DeleteSpare {
+    if request.goal == CleanupLevel::DeleteSpare {
         admin(node).await?.run(DOING, "FLUSH NO_WRITE_TO_BINLOG BINARY LOGS").await?;
         sleep(FLUSH_DELAY).await;
     }
     let logs = list(&node.paths.data)?;
     let used: u64 = logs.iter().map(|log| log.bytes).sum();
     let limit = match request.goal {
-        LimitGoal::Routine => request.space.for_spare_log(used),
-        LimitGoal::DeleteSpare => 0,
-        LimitGoal::Emergency => request.space.room(used),
+        CleanupLevel::Routine => request.space.spare_wal_limit(used),
+        CleanupLevel::DeleteSpare => 0,
+        CleanupLevel::Emergency => request.space.max_size(used),
     };
     let mut count = beyond(&logs, limit);
     if count == 0 {
@@ -46,7 +46,7 @@ pub(crate) async fn purge(node: &Node, request: &LimitRequest<'_>) -> Result<Opt
     }
     let readers = readers(request)?;
     let slowest = readers.iter().map(|reader| reader.reached).min();
-    if let Some(reached) = slowest.filter(|_| request.goal != LimitGoal::Emergency) {
+    if let Some(reached) = slowest.filter(|_| request.goal != CleanupLevel::Emergency) {
         count = read_by_all(node, &logs[..=count], reached).await?;
     }
     if count == 0 {
@@ -59,7 +59,7 @@ pub(crate) async fn purge(node: &Node, request: &LimitRequest<'_>) -> Result<Opt
     // The server keeps a log that it is sending or has not flushed.
     let oldest =
         list(&node.paths.data)?.into_iter().next().filter(|oldest| oldest.name != logs[0].name);
-    match oldest.filter(|_| request.goal == LimitGoal::Emergency && !readers.is_empty()) {
+    match oldest.filter(|_| request.goal == CleanupLevel::Emergency && !readers.is_empty()) {
         Some(oldest) => Ok(loss(node, &oldest, &readers).await),
         None => Ok(None),
     }
@@ -87,10 +87,10 @@ fn beyond(logs: &[BinaryLog], limit: u64) -> usize {
     count
 }
 
-fn readers(request: &LimitRequest<'_>) -> Result<Vec<LogReader>> {
+fn readers(request: &LimitRequest<'_>) -> Result<Vec<WalConsumer>> {
     let spooled =
         request.spool.map(super::reached).transpose()?.flatten().map(|position| position.bytes);
-    let with_spool = |reader: &LogReader| LogReader {
+    let with_spool = |reader: &WalConsumer| WalConsumer {
         reached: spooled.filter(|_| reader.is_archive).unwrap_or(reader.reached),
         ..reader.clone()
     };
@@ -136,7 +136,7 @@ async fn start_of(node: &Node, session: &mut Session, log: &BinaryLog) -> Result
 
 /// Names the readers that have not reached the oldest log, or all if the server does not tell where
 /// that begins.
-async fn loss(node: &Node, oldest: &BinaryLog, readers: &[LogReader]) -> Option<String> {
+async fn loss(node: &Node, oldest: &BinaryLog, readers: &[WalConsumer]) -> Option<String> {
     let start = match admin(node).await {
         Ok(mut session) => start_of(node, &mut session, oldest).await.unwrap_or(u64::MAX),
         Err(_) => u64::MAX,

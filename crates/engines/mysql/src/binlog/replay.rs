@@ -18,8 +18,8 @@ use mainstay_drivers::{
     Result,
     engine::Node,
     files,
-    runtime::{Exec, Streams},
-    wal_archive::{PIECES, ReplayGoal},
+    runtime::{ToolCommand, ToolStreams},
+    wal_archive::{ReplayTarget, SEGMENTS_DIR},
 };
 use mainstay_engine_support::{arg, migrating::said, remove_dir};
 use mainstay_model::{Error, ErrorCode, Time, backup::Check};
@@ -64,7 +64,7 @@ pub(super) async fn lay(node: &Node, fetched: &Path) -> Result<()> {
 
 fn move_all(fetched: &Path, laid: &Path) -> Result<()> {
     for part in (0..)
-        .map(|n: u32| fetched.join(n.to_string()).join(PIECES))
+        .map(|n: u32| fetched.join(n.to_string()).join(SEGMENTS_DIR))
         .take_while(|part| files::is_dir(part))
     {
         for entry in files::read_dir(part)? {
@@ -86,14 +86,14 @@ struct Step {
 }
 
 #[derive(Debug, PartialEq)]
-struct Plan {
+struct BinlogReplayPlan {
     steps: Vec<Step>,
     /// The last transaction that is in the data then, and when it was written, if it was replayed.
     last: Gtid,
     written: Option<Time>,
 }
 
-pub(super) async fn run(node: &Node, goal: ReplayGoal) -> Result<Check> {
+pub(super) async fn run(node: &Node, goal: ReplayTarget) -> Result<Check> {
     let mut session = admin(node).await?.patient();
     let base = base(node, &mut session).await?;
     let laid = laid(node);
@@ -174,7 +174,7 @@ async fn prepared(session: &mut Session) -> Result<Vec<String>> {
 /// All went well, up to this transaction of that time.
 pub(crate) async fn replayed(
     session: &mut Session,
-    goal: ReplayGoal,
+    goal: ReplayTarget,
     last: Option<(String, Time)>,
 ) -> Result<Check> {
     let mut detail = match last {
@@ -205,14 +205,14 @@ async fn base(node: &Node, session: &mut Session) -> Result<Gtid> {
 ///
 /// A log is replayed up to where the next one begins. A crash may leave a piece of a transaction at
 /// its end, and after a promotion the new primary's log begins with what the old one's ended with.
-fn plan(laid: &Path, base: Gtid, until: Time) -> Result<Plan> {
+fn plan(laid: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPlan> {
     let end = until.plus_seconds(1).micros().saturating_sub(1).div_euclid(1_000_000);
     let logs = logs(laid)?;
     if logs.is_empty() {
         return Err(missing(&base.position().text));
     }
     let is_later = |t: &Transaction| t.second >= end;
-    let mut plan = Plan { steps: vec![], last: base, written: None };
+    let mut plan = BinlogReplayPlan { steps: vec![], last: base, written: None };
     let mut without_rows = BTreeSet::new();
     let mut logs = logs.into_iter().map(with_events).peekable();
     while let Some((log, events)) = logs.next().transpose()? {
@@ -305,11 +305,11 @@ async fn feed(node: &Node, steps: &[Step]) -> Result<()> {
     let harmless = steps.first().map_or(&[][..], |step| &step.harmless);
     let mut args = vec![login.argument(), "--binary-mode".into(), "--max-allowed-packet=1G".into()];
     args.extend((!harmless.is_empty()).then(|| "--force".into()));
-    let client = Exec { timeout: LONG, ..tool(node, "mariadb", args)? };
+    let client = ToolCommand { timeout: LONG, ..tool(node, "mariadb", args)? };
     let (input, output) = io::pipe()?;
-    let input = Streams { input: Some(File::from(OwnedFd::from(input))), output: None };
+    let input = ToolStreams { input: Some(File::from(OwnedFd::from(input))), output: None };
     let (applied, read) =
-        tokio::join!(node.runtime.exec_on(client, input), print(node, steps, output));
+        tokio::join!(node.runtime.exec_with_streams(client, input), print(node, steps, output));
     let applied = applied?;
     let is_harmless =
         |line: &&str| harmless.iter().any(|number| line.starts_with(&format!("ERROR {number} ")));
@@ -336,12 +336,12 @@ async fn print(node: &Node, steps: &[Step], mut output: PipeWriter) -> Result<()
         ];
         args.extend(step.to.map(|to| format!("--stop-position={to}")));
         args.push(arg(&step.log));
-        let exec = Exec { timeout: LONG, ..tool(node, "mariadb-binlog", args)? };
+        let exec = ToolCommand { timeout: LONG, ..tool(node, "mariadb-binlog", args)? };
         let output = Some(File::from(OwnedFd::from(output.try_clone()?)));
         succeeded(
             "mariadb-binlog",
             node,
-            node.runtime.exec_on(exec, Streams { input: None, output }).await?,
+            node.runtime.exec_with_streams(exec, ToolStreams { input: None, output }).await?,
         )?;
     }
     Ok(tokio::task::spawn_blocking(move || output.write_all(USE_LAST_NUMBER.as_bytes()))

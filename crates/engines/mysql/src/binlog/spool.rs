@@ -3,10 +3,10 @@
 //! each.
 
 use super::walk::START;
-use mainstay_drivers::{Result, files, wal_archive::Archived};
+use mainstay_drivers::{Result, files, wal_archive::WalArchiveEnd};
 use mainstay_model::{
     Error, ErrorCode, NodeId,
-    node::{Position, TRANSACTION_BYTES},
+    node::{TRANSACTION_BYTES, WalPosition},
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -28,7 +28,7 @@ pub(super) struct Log {
     file: String,
     /// How many transactions come before it, and the last one in it.
     pub from: u64,
-    pub last: Position,
+    pub last: WalPosition,
     pub bytes: u64,
 }
 
@@ -65,7 +65,7 @@ pub(crate) struct Span {
     /// How many transactions come before it; `None` where the log does not tell.
     pub from: Option<u64>,
     /// The last one up to its end.
-    pub last: Option<Position>,
+    pub last: Option<WalPosition>,
 }
 
 /// How a server writes its logs.
@@ -76,9 +76,9 @@ pub(crate) trait Format {
 }
 
 #[derive(Debug, PartialEq)]
-pub(super) enum Taken {
+pub(super) enum SpoolProgress {
     /// Up to that transaction, which is the node's last one, or not yet.
-    Up { to: Position, is_all: bool },
+    Up { to: WalPosition, is_all: bool },
     /// What comes after the spool's last transaction is not in these logs.
     Gone,
     /// The node has less of a log than was copied: a crash of its host took the end.
@@ -101,7 +101,7 @@ pub(super) fn archived(spool: &Path) -> Result<Option<Log>> {
 pub(super) fn resume(
     spool: &Path,
     node: &NodeId,
-    Archived { position, last }: &Archived,
+    WalArchiveEnd { position, last }: &WalArchiveEnd,
 ) -> Result<()> {
     let number = last.rsplit('.').next().and_then(|number| number.parse().ok());
     let number = number.ok_or_else(|| {
@@ -135,7 +135,7 @@ pub(super) fn take_over(
     data: &Path,
     sources: &[Source],
     format: &impl Format,
-) -> Result<Taken> {
+) -> Result<SpoolProgress> {
     let mut logs = list(spool)?;
     let archived = archived(spool)?;
     let is_cut = |log: &Log| {
@@ -144,10 +144,10 @@ pub(super) fn take_over(
             .any(|source| log.node == *node && log.file == source.file && log.bytes > source.bytes)
     };
     if logs.last().is_some_and(is_cut) {
-        return Ok(Taken::Cut);
+        return Ok(SpoolProgress::Cut);
     }
     let Some(first) = go_on(logs.last().or(archived.as_ref()), node, data, sources, format)? else {
-        return Ok(Taken::Gone);
+        return Ok(SpoolProgress::Gone);
     };
     let mut taken = 0;
     let mut is_all = true;
@@ -182,7 +182,7 @@ pub(super) fn take_over(
     }
     write(spool, LIST, &logs)?;
     let last = logs.last().ok_or_else(|| Error::internal("a server without a binary log"))?;
-    Ok(Taken::Up { to: last.last.clone(), is_all })
+    Ok(SpoolProgress::Up { to: last.last.clone(), is_all })
 }
 
 /// The first of the node's logs that holds anything new. A spool begins with the newest one. After
@@ -214,7 +214,7 @@ fn span(
     source: &Source,
     known: Option<Log>,
     format: &impl Format,
-) -> Result<(u64, Position)> {
+) -> Result<(u64, WalPosition)> {
     let Some(known) = known else {
         let found = format.read(copy, START, source.bytes, None)?;
         let unknown = || {
@@ -233,7 +233,7 @@ fn span(
 fn append(source: &Path, copy: &Path, from: u64, to: u64) -> Result<()> {
     let mut source = files::open(source)
         .map_err(|e| Error::from(e).context(format!("opening {}", source.display())))?;
-    let mut copy = files::edit_or_create(copy)?;
+    let mut copy = files::open_or_create(copy)?;
     copy.set_len(from)?;
     source.seek(SeekFrom::Start(from))?;
     copy.seek(SeekFrom::Start(from))?;
@@ -275,13 +275,13 @@ mod tests {
             Source { file: file.into(), bytes: bytes.len() as u64 }
         }
 
-        fn spooled(&self, spool: &Path, sources: &[Source]) -> Taken {
+        fn spooled(&self, spool: &Path, sources: &[Source]) -> SpoolProgress {
             take_over(spool, &self.0, self.1.path(), sources, &MariaDb).unwrap()
         }
     }
 
-    fn up(server: u64, number: u64) -> Taken {
-        Taken::Up { to: Gtid { server, number }.position(), is_all: true }
+    fn up(server: u64, number: u64) -> SpoolProgress {
+        SpoolProgress::Up { to: Gtid { server, number }.position(), is_all: true }
     }
 
     fn spans(spool: &Path) -> Vec<(String, u64, u64)> {
@@ -319,7 +319,7 @@ mod tests {
         std::fs::remove_file(spool.join("binlog.00000001")).unwrap();
         assert_eq!(spans(spool).len(), 1);
         let shorter = Source { bytes: 100, ..sources[2].clone() };
-        assert_eq!(server.spooled(spool, &[shorter]), Taken::Cut);
+        assert_eq!(server.spooled(spool, &[shorter]), SpoolProgress::Cut);
     }
 
     #[test]
@@ -341,6 +341,6 @@ mod tests {
         assert_eq!(spans(spool), [span(1, 0, 5), span(2, 4, 8), span(3, 8, 9)]);
         // It was away for so long that the server has deleted what comes next.
         let much_later = new.write("binlog.000009", &log(&gtids(9, 30..=30), &gtids(9, 31..=31)));
-        assert_eq!(new.spooled(spool, &[much_later]), Taken::Gone);
+        assert_eq!(new.spooled(spool, &[much_later]), SpoolProgress::Gone);
     }
 }

@@ -3,11 +3,11 @@
 //! handles the console's built-in commands, such as `help`.
 
 use crate::{connect::ident, split};
-use mainstay_drivers::{Result, console::Listener};
+use mainstay_drivers::{Result, console::ConsoleSink};
 use mainstay_model::{
     Error, ErrorCode,
-    console::{ConsoleDone, ConsoleSaid},
-    error::shown,
+    console::{ConsoleDone, ConsoleOutput},
+    error::sanitize,
 };
 
 const HELP: &str = "\
@@ -75,17 +75,17 @@ fn word(line: &str) -> String {
     line.trim().trim_end_matches(';').trim_end().to_ascii_lowercase()
 }
 
-pub(super) async fn command(line: &str, to: &mut dyn Listener) -> Result<()> {
+pub(super) async fn command(line: &str, to: &mut dyn ConsoleSink) -> Result<()> {
     match word(line).as_str() {
         "exit" | "quit" | "\\q" => Err(Error::conflict(ErrorCode::ConsoleQuit, "ended")),
         "help" | "\\?" | "\\h" => {
-            to.say(ConsoleSaid::Text { text: HELP.into() }).await?;
-            to.say(ConsoleSaid::Done(ConsoleDone::default())).await
+            to.send(ConsoleOutput::Text { text: HELP.into() }).await?;
+            to.send(ConsoleOutput::Done(ConsoleDone::default())).await
         }
         other if matches!(other.split_whitespace().next(), Some("\\dt" | "\\dv" | "\\l")) => {
-            to.say(ConsoleSaid::refused("this command takes no pattern here; use SHOW TABLES or SHOW DATABASES with LIKE 'ord%'")).await
+            to.send(ConsoleOutput::refused("this command takes no pattern here; use SHOW TABLES or SHOW DATABASES with LIKE 'ord%'")).await
         }
-        _ => to.say(ConsoleSaid::refused(format!("this terminal has no command {}; `help` lists its commands", shown(line)))).await,
+        _ => to.send(ConsoleOutput::refused(format!("this terminal has no command {}; `help` lists its commands", sanitize(line)))).await,
     }
 }
 

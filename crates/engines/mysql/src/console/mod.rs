@@ -13,14 +13,14 @@ use async_trait::async_trait;
 use futures::TryStreamExt;
 use mainstay_drivers::{
     Result,
-    console::{Console, Conversation, Interrupter, Listener},
+    console::{Console, ConsoleSession, ConsoleSink, Interrupter},
     engine::Node,
 };
 use mainstay_model::{
-    Error, ErrorCode, Kind,
+    Error, ErrorCode, ErrorKind,
     console::{
-        ConsoleColumn, ConsoleDone, ConsoleError, ConsoleOpened, ConsolePrompt, ConsoleSaid,
-        Language, SHOWN_VALUE, STATEMENT_BYTES,
+        ConsoleColumn, ConsoleDone, ConsoleError, ConsoleLanguage, ConsoleOpened, ConsoleOutput,
+        ConsolePrompt, MAX_STATEMENT_BYTES, MAX_VALUE_CHARS,
     },
 };
 use sqlx::{
@@ -42,11 +42,11 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 #[async_trait]
 impl Console for MariaDb {
-    fn language(&self) -> Language {
-        Language::Sql
+    fn language(&self) -> ConsoleLanguage {
+        ConsoleLanguage::Sql
     }
 
-    async fn open(&self, node: &Node) -> Result<Box<dyn Conversation>> {
+    async fn open(&self, node: &Node) -> Result<Box<dyn ConsoleSession>> {
         let user = &node.plan.accounts.user;
         let database = user.database.as_deref().unwrap_or_default();
         let login = connect::login_at(node, &user.user, &user.password)
@@ -72,12 +72,12 @@ impl Console for MariaDb {
             version: version.split('-').next().unwrap_or_default().into(),
             user: user.user.clone(),
             database: user.database.clone(),
-            language: Language::Sql,
+            language: ConsoleLanguage::Sql,
             writable: read_only == "0",
         };
         let handle = Arc::new(Handle { node: node.clone(), id });
         let cluster = node.plan.cluster_name.to_string();
-        Ok(Box::new(Talk {
+        Ok(Box::new(MySqlConsole {
             conn,
             opened,
             cluster,
@@ -95,7 +95,7 @@ fn lost(e: sqlx::Error) -> Error {
     )
 }
 
-struct Talk {
+struct MySqlConsole {
     conn: Connection,
     opened: ConsoleOpened,
     cluster: String,
@@ -105,8 +105,8 @@ struct Talk {
 }
 
 #[async_trait]
-impl Conversation for Talk {
-    fn opened(&self) -> ConsoleOpened {
+impl ConsoleSession for MySqlConsole {
+    fn greeting(&self) -> ConsoleOpened {
         self.opened.clone()
     }
 
@@ -124,50 +124,50 @@ impl Conversation for Talk {
         }
     }
 
-    fn take(&mut self, line: &str) -> Result<Vec<String>> {
+    fn push_line(&mut self, line: &str) -> Result<Vec<String>> {
         if !self.splitter.is_unfinished() && guard::is_command(line) {
             return Ok(vec![line.trim().to_string()]);
         }
-        if self.splitter.len() + line.len() > STATEMENT_BYTES {
+        if self.splitter.len() + line.len() > MAX_STATEMENT_BYTES {
             let why = format!(
                 "a statement can have at most {} KiB; load data from your own client",
-                STATEMENT_BYTES >> 10
+                MAX_STATEMENT_BYTES >> 10
             );
-            return Err(Error::new(Kind::TooLarge, ErrorCode::TooLarge, why));
+            return Err(Error::new(ErrorKind::TooLarge, ErrorCode::TooLarge, why));
         }
         Ok(self.splitter.line(line))
     }
 
-    fn clear(&mut self) {
+    fn clear_input(&mut self) {
         self.splitter.clear();
     }
 
     /// What can still be rolled back is not asked about.
-    fn deletes(&self, statement: &str) -> bool {
+    fn is_destructive(&self, statement: &str) -> bool {
         guard::deletes(statement, self.in_transaction)
     }
 
-    async fn run(&mut self, statement: &str, to: &mut dyn Listener) -> Result<()> {
+    async fn run(&mut self, statement: &str, to: &mut dyn ConsoleSink) -> Result<()> {
         let expanded = guard::expand_shortcut(statement);
         let statement = expanded.as_deref().unwrap_or(statement);
         if guard::is_command(statement) {
             return guard::command(statement, to).await;
         }
         if let Some(why) = guard::refuses(&self.cluster, statement) {
-            return to.say(ConsoleSaid::refused(why)).await;
+            return to.send(ConsoleOutput::refused(why)).await;
         }
         let begun = Instant::now();
         let conn = self.conn.get().map_err(lost)?;
         let end = match answer(conn, statement, to).await {
             Ok(done) => {
-                ConsoleSaid::Done(ConsoleDone { seconds: begun.elapsed().as_secs_f64(), ..done })
+                ConsoleOutput::Done(ConsoleDone { seconds: begun.elapsed().as_secs_f64(), ..done })
             }
-            Err(Ended::Listener(e)) => return Err(e),
-            Err(Ended::Server(e)) => match server_error(&e) {
+            Err(StatementFailure::Listener(e)) => return Err(e),
+            Err(StatementFailure::Server(e)) => match server_error(&e) {
                 Some((code, message)) => {
                     let message = message.to_string();
                     let code = Some(code.to_string());
-                    ConsoleSaid::Error(ConsoleError { message, code, ..ConsoleError::default() })
+                    ConsoleOutput::Error(ConsoleError { message, code, ..ConsoleError::default() })
                 }
                 None => return Err(lost(e)),
             },
@@ -179,11 +179,11 @@ impl Conversation for Talk {
                     .pop()
                     .flatten();
         }
-        to.say(end).await
+        to.send(end).await
     }
 
     /// The server says nothing between statements, not even that it goes; so it is looked at.
-    async fn idle(&mut self) -> Result<ConsoleSaid> {
+    async fn wait_for_message(&mut self) -> Result<ConsoleOutput> {
         loop {
             sleep(LOOK_EVERY).await;
             let there = format!(
@@ -222,20 +222,20 @@ async fn says_transaction(conn: &mut MySqlConnection) -> Result<bool> {
     }
 }
 
-enum Ended {
+enum StatementFailure {
     Server(sqlx::Error),
     Listener(Error),
 }
 
-impl From<sqlx::Error> for Ended {
+impl From<sqlx::Error> for StatementFailure {
     fn from(e: sqlx::Error) -> Self {
-        Ended::Server(e)
+        StatementFailure::Server(e)
     }
 }
 
-impl From<Error> for Ended {
+impl From<Error> for StatementFailure {
     fn from(e: Error) -> Self {
-        Ended::Listener(e)
+        StatementFailure::Listener(e)
     }
 }
 
@@ -243,8 +243,8 @@ impl From<Error> for Ended {
 async fn answer(
     conn: &mut MySqlConnection,
     statement: &str,
-    to: &mut dyn Listener,
-) -> std::result::Result<ConsoleDone, Ended> {
+    to: &mut dyn ConsoleSink,
+) -> std::result::Result<ConsoleDone, StatementFailure> {
     let statement = AssertSqlSafe(statement.to_string()).into_sql_str();
     let mut counted = None;
     let mut affected = 0;
@@ -257,13 +257,13 @@ async fn answer(
         match part {
             Either::Right(row) => {
                 if std::mem::take(&mut is_new) {
-                    to.say(ConsoleSaid::Columns {
+                    to.send(ConsoleOutput::Columns {
                         columns: row.columns().iter().map(column).collect(),
                     })
                     .await?;
                 }
                 *counted.get_or_insert(0) += 1;
-                let row = values(&row, to.is_full());
+                let row = values(&row, to.wants_full_output());
                 let size = row.iter().flatten().map(String::len).sum::<usize>();
                 if size > ROW_BYTES {
                     passed_over = size.max(passed_over);
@@ -279,7 +279,7 @@ async fn answer(
         }
         if !rows.is_empty() && (is_new || rows.len() >= BATCH_ROWS || bytes >= BATCH_BYTES) {
             bytes = 0;
-            to.say(ConsoleSaid::Rows { rows: std::mem::take(&mut rows) }).await?;
+            to.send(ConsoleOutput::Rows { rows: std::mem::take(&mut rows) }).await?;
         }
     }
     drop(parts);
@@ -288,7 +288,7 @@ async fn answer(
         // prepared.
         let prepared = conn.prepare(statement).await.ok().filter(|s| !s.columns().is_empty());
         if let Some(prepared) = prepared {
-            to.say(ConsoleSaid::Columns {
+            to.send(ConsoleOutput::Columns {
                 columns: prepared.columns().iter().map(column).collect(),
             })
             .await?;
@@ -316,7 +316,7 @@ fn column(of: &MySqlColumn) -> ConsoleColumn {
 
 /// Shortened for a screen, where a value that is longer says so, or in full.
 fn values(row: &MySqlRow, is_full: bool) -> Vec<Option<String>> {
-    let short = |value: String| match value.char_indices().nth(SHOWN_VALUE) {
+    let short = |value: String| match value.char_indices().nth(MAX_VALUE_CHARS) {
         Some((end, _)) if !is_full => {
             format!("{}… ({} bytes in total)", &value[..end], value.len())
         }

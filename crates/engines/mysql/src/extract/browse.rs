@@ -16,7 +16,7 @@ use crate::{
 use futures::TryStreamExt;
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::tables::Table;
-use mainstay_model::contents::{BackupContents, BackupItem, ExportFormat};
+use mainstay_model::backup_contents::{BackupContents, BackupItem, ExportFormat};
 use std::{borrow::Cow, fs::File};
 use tokio::io::{AsyncWriteExt, BufWriter};
 

@@ -7,7 +7,7 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::migrating::said;
-use mainstay_model::error::shown;
+use mainstay_model::error::sanitize;
 use std::collections::{BTreeMap, BTreeSet};
 
 const DOING: &str = "reading the definitions";
@@ -70,7 +70,7 @@ pub(super) fn within(schema: &str, database: &str, table: &str, only: Option<&st
 }
 
 /// Where the objects of a kind are listed.
-struct Kind {
+struct CatalogQuery {
     name: &'static str,
     from: &'static str,
     /// The columns with their database, their table and their own name.
@@ -85,8 +85,8 @@ const fn of_table(
     from: &'static str,
     key: &'static str,
     definition: &'static str,
-) -> Kind {
-    Kind { name, from, keys: ["TABLE_SCHEMA", "TABLE_NAME", key], definition }
+) -> CatalogQuery {
+    CatalogQuery { name, from, keys: ["TABLE_SCHEMA", "TABLE_NAME", key], definition }
 }
 
 const fn of_database(
@@ -94,13 +94,13 @@ const fn of_database(
     from: &'static str,
     [schema, key]: [&'static str; 2],
     definition: &'static str,
-) -> Kind {
-    Kind { name, from, keys: [schema, NONE, key], definition }
+) -> CatalogQuery {
+    CatalogQuery { name, from, keys: [schema, NONE, key], definition }
 }
 
 /// Definers are not compared, as everything belongs to the cluster's user. Nor are the names of
 /// checks, which follow their table's.
-const KINDS: [Kind; 12] = [
+const KINDS: [CatalogQuery; 12] = [
     of_table("table", "TABLES WHERE TABLE_TYPE <> 'VIEW' AND", NONE, "TABLE_TYPE, ENGINE, TABLE_COLLATION, TABLE_COMMENT"),
     of_table(
         "column",
@@ -127,13 +127,13 @@ const KINDS: [Kind; 12] = [
         "CONSTRAINT_NAME",
         "ORDINAL_POSITION, COLUMN_NAME, REFERENCED_TABLE_NAME, REFERENCED_COLUMN_NAME",
     ),
-    Kind {
+    CatalogQuery {
         name: "foreign key",
         from: "REFERENTIAL_CONSTRAINTS WHERE",
         keys: ["CONSTRAINT_SCHEMA", "TABLE_NAME", "CONSTRAINT_NAME"],
         definition: "'ON UPDATE', REPLACE(UPDATE_RULE, 'NO ACTION', 'RESTRICT'), 'ON DELETE', REPLACE(DELETE_RULE, 'NO ACTION', 'RESTRICT')",
     },
-    Kind {
+    CatalogQuery {
         name: "trigger",
         from: "TRIGGERS WHERE",
         keys: ["EVENT_OBJECT_SCHEMA", "EVENT_OBJECT_TABLE", "TRIGGER_NAME"],
@@ -161,13 +161,13 @@ const KINDS: [Kind; 12] = [
     of_database("default collation of the database", "SCHEMATA WHERE", ["SCHEMA_NAME", NONE], "DEFAULT_COLLATION_NAME"),
 ];
 
-const CHECKS_OF_MARIADB: Kind = Kind {
+const CHECKS_OF_MARIADB: CatalogQuery = CatalogQuery {
     name: "check",
     from: "CHECK_CONSTRAINTS WHERE",
     keys: ["CONSTRAINT_SCHEMA", "TABLE_NAME", "CHECK_CLAUSE"],
     definition: NONE,
 };
-const CHECKS_OF_MYSQL: Kind = of_table(
+const CHECKS_OF_MYSQL: CatalogQuery = of_table(
     "check",
     "CHECK_CONSTRAINTS JOIN information_schema.TABLE_CONSTRAINTS USING (CONSTRAINT_SCHEMA, CONSTRAINT_NAME) WHERE CONSTRAINT_TYPE = 'CHECK' AND",
     "CHECK_CLAUSE",
@@ -186,8 +186,10 @@ impl std::fmt::Display for Object {
     fn fmt(&self, f: &mut std::fmt::Formatter) -> std::fmt::Result {
         match (self.table.as_str(), self.name.as_str()) {
             ("", "") => write!(f, "the {}", self.kind),
-            ("", name) | (name, "") => write!(f, "the {} {}", self.kind, shown(name)),
-            (table, name) => write!(f, "the {} {} of {}", self.kind, shown(name), shown(table)),
+            ("", name) | (name, "") => write!(f, "the {} {}", self.kind, sanitize(name)),
+            (table, name) => {
+                write!(f, "the {} {} of {}", self.kind, sanitize(name), sanitize(table))
+            }
         }
     }
 }
@@ -215,7 +217,7 @@ impl Catalog {
             KINDS.iter().chain([checks]).filter(|kind| only.is_none() || kind.keys[1] != NONE)
         {
             let [schema, table, name] = kind.keys;
-            let Kind { from, definition, .. } = kind;
+            let CatalogQuery { from, definition, .. } = kind;
             let within = within(schema, database, table, only.map(|[name, _]| name));
             for row in session.rows(DOING, &format!("SELECT {table}, {name}, {definition} FROM information_schema.{from} {within}")).await?
             {

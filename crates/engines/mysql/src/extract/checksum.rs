@@ -10,7 +10,7 @@ use super::{
 };
 use crate::connect::{Session, ident};
 use mainstay_drivers::Result;
-use mainstay_model::{Error, ErrorCode, error::shown, text::count};
+use mainstay_model::{Error, ErrorCode, error::sanitize, text::pluralize};
 
 const DOING: &str = "comparing the rows";
 
@@ -35,7 +35,7 @@ impl Checksum {
         let rows = rows.ok_or_else(|| {
             Error::failed(
                 ErrorCode::TableUnreadable,
-                format!("the rows of {} could not be counted", shown(&table)),
+                format!("the rows of {} could not be counted", sanitize(&table)),
             )
         })?;
         Ok(Checksum { rows, sum: answer.next().unwrap_or_default(), table, columns })
@@ -48,10 +48,14 @@ impl Checksum {
         if let Some(name) =
             theirs.iter().chain(&ours).find(|name| !theirs.contains(name) || !ours.contains(name))
         {
-            return Some(format!("has the column {} on one side only", shown(name)));
+            return Some(format!("has the column {} on one side only", sanitize(name)));
         }
         if self.rows != copy.rows {
-            return Some(format!("has {}, and its copy {}", count(self.rows, "row"), copy.rows));
+            return Some(format!(
+                "has {}, and its copy {}",
+                pluralize(self.rows, "row"),
+                copy.rows
+            ));
         }
         (self.sum != copy.sum).then(|| "has other values than its copy".into())
     }
@@ -72,7 +76,7 @@ impl Checksum {
             tokio::try_join!(self.sums_by_column(there), copy.sums_by_column(here))?;
         let differing = (0..self.columns.len()).filter(|at| theirs.get(*at) != ours.get(*at));
         let names: Vec<String> =
-            differing.map(|at| shown(&self.columns[at].name)).take(5).collect();
+            differing.map(|at| sanitize(&self.columns[at].name)).take(5).collect();
         Ok(Some(if names.is_empty() {
             how
         } else {

@@ -7,7 +7,7 @@ use super::{
     checksum::Checksum,
     counters, database,
     definition::{create_table, exact, names_database, other_name, refuse_inexact, triggers},
-    find, full, here, listed, place, refused,
+    final_names, find, full, here, listed, refused,
     rows::{Writer, unread},
     there, unquoted,
 };
@@ -15,11 +15,11 @@ use crate::connect::{LOCK_WAIT_TIMEOUT, Session, ident, literal, server_error, w
 use mainstay_drivers::{
     Result,
     engine::Node,
-    extract::{Copied, Part},
+    extract::{CopiedItem, ExtractSpec},
     progress::Progress,
 };
 use mainstay_engine_support::tables::database_exists;
-use mainstay_model::{Error, ErrorCode, error::shown};
+use mainstay_model::{Error, ErrorCode, error::sanitize};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -43,48 +43,48 @@ const OTHERS: [(&str, &str); 4] = [
 ];
 
 /// A table of the backup, the name that it is copied under, and the one that it gets.
-struct Named {
+struct TableNames {
     table: String,
     copy: String,
     place: String,
 }
 
-struct Copying<'a> {
+struct TableCopier<'a> {
     there: Session,
     here: Session,
     target: &'a Node,
     /// The database in the backup, and the one that the copies are in.
     from: String,
     into: String,
-    part: &'a Part,
+    part: &'a ExtractSpec,
     progress: &'a Progress,
 }
 
 pub(super) async fn copy(
     source: &Node,
     target: &Node,
-    part: &Part,
+    part: &ExtractSpec,
     progress: &Progress,
-) -> Result<Copied> {
+) -> Result<CopiedItem> {
     // What an interrupted call has left.
-    place::withdraw(target, part).await?;
+    final_names::withdraw(target, part).await?;
     let mut there = there(source).await?;
     let (name, from, tables) = wanted(&mut there, database(target, part), part).await?;
     let into = part.rename.clone().filter(|_| part.name.is_none()).unwrap_or_else(|| from.clone());
     let mut copying =
-        Copying { there, here: here(target).await?, target, from, into, part, progress };
+        TableCopier { there, here: here(target).await?, target, from, into, part, progress };
     copying.begin().await?;
     let mut rows = 0;
     let mut left_out = vec![];
     for table in &tables {
-        progress.say(&format!("copying the rows of {}", shown(&table.table)));
+        progress.start_phase(&format!("copying the rows of {}", sanitize(&table.table)));
         rows += copying
             .table(table, &mut left_out)
             .await
-            .map_err(|e| e.context(format!("table {}", shown(&table.table))))?;
+            .map_err(|e| e.context(format!("table {}", sanitize(&table.table))))?;
         left_out.extend(copying.definitions(table).await?);
     }
-    progress.say("creating foreign keys and triggers");
+    progress.start_phase("creating foreign keys and triggers");
     for table in &tables {
         left_out.extend(copying.foreign_keys(table, &tables).await?);
         left_out.extend(copying.triggers(table).await?);
@@ -94,24 +94,24 @@ pub(super) async fn copy(
     }
     let names: Vec<[&str; 2]> =
         tables.iter().map(|table| [table.copy.as_str(), table.place.as_str()]).collect();
-    place::complete(&mut copying.here, &copying.into, part, &names).await?;
-    Ok(Copied { name, rows, left_out })
+    final_names::complete(&mut copying.here, &copying.into, part, &names).await?;
+    Ok(CopiedItem { name, rows, left_out })
 }
 
 /// What is copied, by its full name, the database that it is in, and its tables.
 async fn wanted(
     there: &mut Session,
     own: &str,
-    part: &Part,
-) -> Result<(String, String, Vec<Named>)> {
+    part: &ExtractSpec,
+) -> Result<(String, String, Vec<TableNames>)> {
     let all = listed(there, part.database.as_deref()).await?;
-    let named = |number: usize, table: &str, place: &str| Named {
+    let named = |number: usize, table: &str, place: &str| TableNames {
         table: table.into(),
         copy: format!("{}_{number}", part.stage),
         place: place.into(),
     };
     let Some(typed) = &part.name else {
-        let tables: Vec<Named> = all
+        let tables: Vec<TableNames> = all
             .iter()
             .filter(|t| t.schema == own)
             .enumerate()
@@ -139,13 +139,14 @@ async fn view(there: &mut Session, typed: &str) -> Result<Option<Error>> {
     let views = format!(
         "SELECT COUNT(*) FROM information_schema.VIEWS WHERE {name} IN (TABLE_NAME, CONCAT(TABLE_SCHEMA, '.', TABLE_NAME))"
     );
-    let why =
-        || format!("{} is a view, which has no rows; copy the tables that it reads", shown(typed));
+    let why = || {
+        format!("{} is a view, which has no rows; copy the tables that it reads", sanitize(typed))
+    };
     Ok((there.one(DOING, &views).await? != "0")
         .then(|| Error::conflict(ErrorCode::NoRows, why()).with_field("table")))
 }
 
-impl Copying<'_> {
+impl TableCopier<'_> {
     async fn begin(&mut self) -> Result<()> {
         let database = ident(&self.into);
         let is_there = format!(
@@ -155,7 +156,7 @@ impl Copying<'_> {
         let is_there = self.here.one(DOING, &is_there).await? != "0";
         if is_there
             && self.part.name.is_none()
-            && !place::names(&mut self.here, &self.into).await?.is_empty()
+            && !final_names::names(&mut self.here, &self.into).await?.is_empty()
         {
             return Err(database_exists(&self.into));
         }
@@ -168,12 +169,12 @@ impl Copying<'_> {
             let texts = self.there.one(DOING, &texts).await?;
             self.here.run(DOING, &format!("CREATE DATABASE {database} {texts}")).await?;
         }
-        place::begin(&mut self.here, &self.into, self.part, !is_there).await?;
+        final_names::begin(&mut self.here, &self.into, self.part, !is_there).await?;
         self.here.run(DOING, &format!("USE {database}")).await
     }
 
     /// Returns the number of rows, which are the same on both sides.
-    async fn table(&mut self, table: &Named, left_out: &mut Vec<String>) -> Result<u64> {
+    async fn table(&mut self, table: &TableNames, left_out: &mut Vec<String>) -> Result<u64> {
         let name = table.table.as_str();
         let to = full(&self.into, &table.copy);
         let gone = || {
@@ -186,8 +187,8 @@ impl Copying<'_> {
         if self.into != self.from && names_database(&create, &self.from) {
             left_out.push(format!(
                 "a sequence of its own for {}: new rows take their numbers from the one in {}",
-                shown(name),
-                shown(&self.from)
+                sanitize(name),
+                sanitize(&self.from)
             ));
         }
         if let Some(columns) =
@@ -204,16 +205,14 @@ impl Copying<'_> {
         if !original.has_rows() {
             left_out.push(format!(
                 "the rows of {}: its engine {} shows those of other tables",
-                shown(name),
+                sanitize(name),
                 original.engine
             ));
             return Ok(0);
         }
-        left_out.extend(
-            original.is_versioned.then(|| {
-                format!("the history of {}: only its current rows are copied", shown(name))
-            }),
-        );
+        left_out.extend(original.is_versioned.then(|| {
+            format!("the history of {}: only its current rows are copied", sanitize(name))
+        }));
         let mut writer = Writer { unread, session: &mut self.here, target: self.target, table: to };
         writer.copy(&mut self.there, &self.from, name, self.progress).await?;
         // MySQL reports a counter that is too low until the table has been opened.
@@ -233,7 +232,7 @@ impl Copying<'_> {
 
     /// What the copy lacks of the table in the backup, and of the one that it replaces. Foreign
     /// keys and triggers come later.
-    async fn definitions(&mut self, table: &Named) -> Result<Vec<String>> {
+    async fn definitions(&mut self, table: &TableNames) -> Result<Vec<String>> {
         let name = table.table.as_str();
         let mut original =
             Catalog::read(&mut self.there, self.target, &self.from, Some([name, name])).await?;
@@ -263,7 +262,7 @@ impl Copying<'_> {
 
     /// The statement that creates the copy. A table that is made like another one has all but its
     /// foreign keys, and names of its own for constraints, which have to differ within a database.
-    async fn definition(&mut self, table: &Named, from: &str) -> Result<String> {
+    async fn definition(&mut self, table: &TableNames, from: &str) -> Result<String> {
         let like = full(&self.from, &table.copy);
         let drop = format!("DROP TABLE IF EXISTS {like}");
         self.there
@@ -275,7 +274,11 @@ impl Copying<'_> {
     }
 
     /// Those that refer to a copied table refer to its copy. The reply is what does not fit.
-    async fn foreign_keys(&mut self, table: &Named, tables: &[Named]) -> Result<Vec<String>> {
+    async fn foreign_keys(
+        &mut self,
+        table: &TableNames,
+        tables: &[TableNames],
+    ) -> Result<Vec<String>> {
         let taken = format!(
             "SELECT CONSTRAINT_NAME FROM information_schema.REFERENTIAL_CONSTRAINTS WHERE CONSTRAINT_SCHEMA = {}",
             literal(&self.into)
@@ -324,7 +327,7 @@ impl Copying<'_> {
     }
 
     /// They belong to the cluster's user, whoever defined them.
-    async fn triggers(&mut self, table: &Named) -> Result<Vec<String>> {
+    async fn triggers(&mut self, table: &TableNames) -> Result<Vec<String>> {
         let taken = format!(
             "SELECT TRIGGER_NAME FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = {}",
             literal(&self.into)
@@ -337,7 +340,7 @@ impl Copying<'_> {
             if self.into != self.from && names_database(&trigger.body, &self.from) {
                 left_out.push(format!(
                     "trigger {name}: it names the database {}, so writes to the copy would reach that one",
-                    shown(&self.from)
+                    sanitize(&self.from)
                 ));
                 continue;
             }

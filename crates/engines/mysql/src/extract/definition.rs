@@ -8,20 +8,20 @@ use crate::{
     dialect::dialect,
 };
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_model::{Error, ErrorCode, error::shown};
+use mainstay_model::{Error, ErrorCode, error::sanitize};
 use std::collections::BTreeMap;
 
 const DOING: &str = "reading the definitions";
 
 /// What may be printed wrongly of a column, in hexadecimal literals.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Exact {
+pub(crate) struct ExactColumn {
     members: Option<String>,
     default: Option<String>,
 }
 
 /// Those columns of a table, by name.
-pub(crate) type Columns = BTreeMap<String, Exact>;
+pub(crate) type Columns = BTreeMap<String, ExactColumn>;
 
 /// By the names of the tables of a database, or of `only` one. `node` tells the engine.
 pub(crate) async fn exact(
@@ -47,7 +47,7 @@ pub(crate) async fn exact(
     let mut tables: BTreeMap<String, Columns> = BTreeMap::new();
     for row in session.rows(DOING, &doubtful).await? {
         let [Some(table), Some(column), Some(kind), in_default] = row.as_slice() else { continue };
-        let mut exact = Exact::default();
+        let mut exact = ExactColumn::default();
         let from = full(database, table);
         let name = ident(column);
         if kind.contains('?') {
@@ -68,8 +68,8 @@ pub(crate) async fn exact(
 }
 
 fn not_exact(table: &str, column: &str) -> Error {
-    let table = shown(table);
-    let column = shown(column);
+    let table = sanitize(table);
+    let column = sanitize(column);
     let sentence = format!(
         "the members or the default of the column {column} of {table} cannot be copied exactly"
     );
@@ -181,7 +181,7 @@ pub(super) async fn create_table(
     let missing = || {
         Error::failed(
             ErrorCode::BackupUnreadable,
-            format!("the definition of {} could not be read", shown(table)),
+            format!("the definition of {} could not be read", sanitize(table)),
         )
     };
     let printed = shown_as.into_iter().flatten().nth(1).flatten().ok_or_else(missing)?;
@@ -305,7 +305,7 @@ pub(super) async fn triggers(
         let unreadable = || {
             Error::failed(
                 ErrorCode::BackupUnreadable,
-                format!("the definition of the trigger {} could not be read", shown(&name)),
+                format!("the definition of the trigger {} could not be read", sanitize(&name)),
             )
         };
         let [_, Some(mode), Some(statement), _, Some(collation), ..] = row.as_slice() else {
@@ -356,7 +356,7 @@ mod tests {
     fn columns() -> Columns {
         Columns::from([(
             "a(`".into(),
-            Exact { members: Some("x'01',x'02'".into()), default: Some("x'02'".into()) },
+            ExactColumn { members: Some("x'01',x'02'".into()), default: Some("x'02'".into()) },
         )])
     }
 

@@ -1,45 +1,55 @@
-//! Implements `Extract` with the modules beside this one.
+//! Implements `Extractor` with the modules beside this one.
 
-use super::{browse, copy, place};
+use super::{browse, copy, final_names};
 use crate::MariaDb;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    extract::{Copied, Extract, Part, Placing},
+    extract::{CopiedItem, ExtractAction, ExtractSpec, Extractor},
     progress::Progress,
 };
 use mainstay_model::{
-    backup::Facts,
-    contents::{BackupContents, ExportFormat},
+    backup::BackupMetadata,
+    backup_contents::{BackupContents, ExportFormat},
 };
 use std::fs::File;
 
 #[async_trait]
-impl Extract for MariaDb {
-    async fn check(&self, target: &Node, facts: &Facts, part: &Part) -> Result<Option<u64>> {
-        place::check(target, facts, part).await
+impl Extractor for MariaDb {
+    async fn check(
+        &self,
+        target: &Node,
+        facts: &BackupMetadata,
+        part: &ExtractSpec,
+    ) -> Result<Option<u64>> {
+        final_names::check(target, facts, part).await
     }
 
     async fn copy(
         &self,
         source: &Node,
         target: &Node,
-        part: &Part,
+        part: &ExtractSpec,
         progress: &Progress,
-    ) -> Result<Copied> {
+    ) -> Result<CopiedItem> {
         copy::copy(source, target, part, progress).await
     }
 
-    async fn place(&self, target: &Node, part: &Part, placing: Placing) -> Result<()> {
+    async fn apply_action(
+        &self,
+        target: &Node,
+        part: &ExtractSpec,
+        placing: ExtractAction,
+    ) -> Result<()> {
         match placing {
-            Placing::Publish => place::publish(target, part).await,
-            Placing::Withdraw => place::withdraw(target, part).await,
-            Placing::Finish => place::finish(target, part).await,
+            ExtractAction::Publish => final_names::publish(target, part).await,
+            ExtractAction::Withdraw => final_names::withdraw(target, part).await,
+            ExtractAction::Finish => final_names::finish(target, part).await,
         }
     }
 
-    async fn contents(&self, source: &Node) -> Result<BackupContents> {
+    async fn list_contents(&self, source: &Node) -> Result<BackupContents> {
         browse::contents(source).await
     }
 

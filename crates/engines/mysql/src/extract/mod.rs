@@ -14,8 +14,8 @@ mod copy;
 pub(super) mod counters;
 pub(super) mod definition;
 mod driver;
+mod final_names;
 mod json;
-mod place;
 pub(super) mod rows;
 
 use crate::{
@@ -23,9 +23,9 @@ use crate::{
     connect::{self, Session, admin, ident, reading, server_error},
     names::USER,
 };
-use mainstay_drivers::{Result, engine::Node, extract::Part};
+use mainstay_drivers::{Result, engine::Node, extract::ExtractSpec};
 use mainstay_engine_support::tables::{self, Table};
-use mainstay_model::{Error, ErrorCode, Kind};
+use mainstay_model::{Error, ErrorCode, ErrorKind};
 
 const DOING: &str = "copying tables";
 
@@ -67,7 +67,7 @@ async fn there(source: &Node) -> Result<Session> {
 }
 
 /// The database that is meant where none is named.
-fn database<'a>(node: &'a Node, part: &'a Part) -> &'a str {
+fn database<'a>(node: &'a Node, part: &'a ExtractSpec) -> &'a str {
     part.database.as_deref().or(node.plan.accounts.user.database.as_deref()).unwrap_or(USER)
 }
 
@@ -118,7 +118,7 @@ fn refused(target: &Node, e: &sqlx::Error) -> Error {
     let name = &target.plan.name;
     match server_error(e) {
         Some((code, said)) if FULL.contains(&code) => Error::new(
-            Kind::NoSpace,
+            ErrorKind::NoSpace,
             ErrorCode::NoSpace,
             format!("the disk of {name} is full, so nothing was copied: {said}"),
         ),

@@ -2,16 +2,16 @@
 //! applied to the cluster.
 
 use super::{
+    binlog_position::BinlogPosition,
     pipe::{Filter, LONGEST, find},
-    place::Place,
 };
 use std::io::{self, Write};
 
 /// What the tool prints of a log. Statements are passed on whole or not at all: a part of one may
 /// be another statement.
-pub(super) struct Changes {
+pub(super) struct BinlogFilter {
     /// Where the event that is being read ends.
-    place: Place,
+    place: BinlogPosition,
     /// Nothing after this is passed on. The tool's own `--stop-position` is not exact for the log
     /// of another server.
     end: u64,
@@ -24,9 +24,9 @@ pub(super) struct Changes {
     is_in_transaction: bool,
 }
 
-impl Changes {
-    pub fn new(place: Place, end: u64, after_head: &'static str) -> Changes {
-        Changes {
+impl BinlogFilter {
+    pub fn new(place: BinlogPosition, end: u64, after_head: &'static str) -> BinlogFilter {
+        BinlogFilter {
             place,
             end,
             after_head,
@@ -39,7 +39,7 @@ impl Changes {
 
 const END: &[u8] = b"/*!*/;\n";
 
-impl Filter for Changes {
+impl Filter for BinlogFilter {
     fn line(&mut self, line: &[u8], to: &mut impl Write) -> io::Result<()> {
         let is_first = !self.is_in_rows && self.statement.is_empty();
         if is_first && (line.starts_with(b"#") || line == b"\n") {
@@ -114,14 +114,14 @@ pub(super) fn is_of_the_server(statement: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn at(file: &str, at: u64) -> Place {
-        Place::new(file, at).unwrap()
+    fn at(file: &str, at: u64) -> BinlogPosition {
+        BinlogPosition::new(file, at).unwrap()
     }
 
     #[test]
     fn a_table_that_is_created_with_rows_gets_them_in_one_transaction() {
         for create in ["CREATE TABLE t (a int)", "CREATE TABLE t (a int) START TRANSACTION"] {
-            let mut changes = Changes::new(at("l.1", 4), 900, "");
+            let mut changes = BinlogFilter::new(at("l.1", 4), 900, "");
             let mut out = vec![];
             format!("BEGIN\n/*!*/;\n{create}\n/*!*/;\n")
                 .split_inclusive('\n')
@@ -140,7 +140,7 @@ mod tests {
                    create user a\n/*!*/;\nALTER DATABASE `a` READ ONLY = 1\n/*!*/;\nALTER TABLE t\n# why\nADD a int\n/*!*/;\nDROP TABLE t\n";
         let later =
             "#261225 22:00:01 server id 1  end_log_pos 901 CRC32 0x1\nDROP TABLE t\n/*!*/;\n";
-        let mut changes = Changes::new(at("l.1", 4), 900, "");
+        let mut changes = BinlogFilter::new(at("l.1", 4), 900, "");
         let mut out = vec![];
         log.split_inclusive('\n').for_each(|line| changes.line(line.as_bytes(), &mut out).unwrap());
         let noted = at("l.1", 812).noted();

@@ -8,18 +8,21 @@ use crate::{
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{Source, Survey},
+    migration::{MigrationPreflight, SourceDatabase},
 };
 use mainstay_engine_support::{
     migrating::{WITHIN, no_login, only, room, said, silent},
     version_key,
 };
-use mainstay_model::{error::shown, migration::MigrationCheck, text::count};
+use mainstay_model::{error::sanitize, migration::MigrationCheck, text::pluralize};
 
 const DOING: &str = "checking the database";
 const LIVE: &str = "live replication";
 
-pub(super) async fn check(node: &Node, source: Option<&Source>) -> Result<Survey> {
+pub(super) async fn check(
+    node: &Node,
+    source: Option<&SourceDatabase>,
+) -> Result<MigrationPreflight> {
     let objects =
         [("TABLES", "TABLE"), ("ROUTINES", "ROUTINE"), ("EVENTS", "EVENT")].map(|(all, of)| {
             format!("(SELECT COUNT(*) FROM information_schema.{all} WHERE {of}_SCHEMA {USERS})")
@@ -34,7 +37,7 @@ pub(super) async fn check(node: &Node, source: Option<&Source>) -> Result<Survey
         0 => MigrationCheck::ok("target", "the cluster is empty"),
         n => MigrationCheck::stop(
             "target",
-            format!("the cluster has {}", count(n, "object")),
+            format!("the cluster has {}", pluralize(n, "object")),
             "create a new cluster for the migration",
         ),
     }]);
@@ -47,10 +50,12 @@ pub(super) async fn check(node: &Node, source: Option<&Source>) -> Result<Survey
     Ok(survey)
 }
 
-async fn ask(node: &Node, source: &Source, survey: &mut Survey) -> Result<()> {
+async fn ask(node: &Node, source: &SourceDatabase, survey: &mut MigrationPreflight) -> Result<()> {
     let mut from = login::session(node, source).await?;
     from.run("opening the database", &format!("USE {}", ident(&source.database))).await?;
-    survey.checks.push(MigrationCheck::ok("login", format!("{} can log in", shown(&source.user))));
+    survey
+        .checks
+        .push(MigrationCheck::ok("login", format!("{} can log in", sanitize(&source.user))));
     let version = versions(
         &from.one(DOING, "SELECT VERSION()").await?,
         dialect(node).vendor,
@@ -78,7 +83,7 @@ async fn ask(node: &Node, source: &Source, survey: &mut Survey) -> Result<()> {
     // The binary log has all of it once more.
     survey.checks.push(room(
         survey.bytes.saturating_mul(2),
-        node.runtime.host(&node.paths.root).await?.disk_free_bytes,
+        node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes,
     ));
     let grants =
         Grants { lines: names(&mut from, "SHOW GRANTS").await?, database: source.database.clone() };
@@ -135,7 +140,7 @@ fn versions(source: &str, vendor: Vendor, target: &str) -> MigrationCheck {
     let found = format!(
         "{} {} to {target}",
         if source.contains("MariaDB") { "MariaDB" } else { "MySQL" },
-        shown(number)
+        sanitize(number)
     );
     let series = |version: &str| version_key(version).into_iter().take(2).collect::<Vec<_>>();
     if source.contains("MariaDB") == (vendor == Vendor::MySql) {
@@ -251,7 +256,7 @@ async fn live(
     let log = from.one(DOING, "SELECT IF(@@log_bin, CONCAT(@@GLOBAL.binlog_format, ' ', @@GLOBAL.binlog_row_image), 'off')").await?;
     if log != "ROW FULL" {
         obstacles.push((
-            format!("the binary log is {}", shown(&log)),
+            format!("the binary log is {}", sanitize(&log)),
             "set log_bin, binlog_format = ROW and binlog_row_image = FULL".into(),
         ));
     }

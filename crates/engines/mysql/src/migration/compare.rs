@@ -19,9 +19,9 @@ use crate::{
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{Arrived, Source},
+    migration::{MigratedData, SourceDatabase},
 };
-use mainstay_model::{Error, ErrorCode, error::shown, text::count};
+use mainstay_model::{Error, ErrorCode, error::sanitize, text::pluralize};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::timeout;
 
@@ -41,7 +41,7 @@ pub(super) async fn reader(node: &Node) -> Result<Session> {
 }
 
 /// One side.
-pub(super) struct Content {
+pub(super) struct DatabaseContent {
     session: Session,
     pub tables: Tables,
     catalog: Catalog,
@@ -49,9 +49,13 @@ pub(super) struct Content {
     checksums: BTreeMap<String, Checksum>,
 }
 
-impl Content {
+impl DatabaseContent {
     /// `session` has begun a [`snapshot`].
-    pub async fn read(mut session: Session, node: &Node, database: &str) -> Result<Content> {
+    pub async fn read(
+        mut session: Session,
+        node: &Node,
+        database: &str,
+    ) -> Result<DatabaseContent> {
         let tables = tables(&mut session, database, None).await?;
         let mut checksums = BTreeMap::new();
         let catalog = Catalog::read(&mut session, node, database, None).await?;
@@ -59,20 +63,20 @@ impl Content {
         for (name, _) in tables.iter().filter(|(_, table)| is_compared(table)) {
             let checksum = Checksum::read(&mut session, database, name)
                 .await
-                .map_err(|e| e.context(format!("table {}", shown(name))))?;
+                .map_err(|e| e.context(format!("table {}", sanitize(name))))?;
             checksums.insert(name.clone(), checksum);
             snapshot::release_tables(&mut session).await?;
         }
-        Ok(Content { session, tables, catalog, exact, checksums })
+        Ok(DatabaseContent { session, tables, catalog, exact, checksums })
     }
 
-    pub async fn of_cluster(node: &Node, database: &str) -> Result<Content> {
+    pub async fn of_cluster(node: &Node, database: &str) -> Result<DatabaseContent> {
         let mut session = reader(node).await?;
         snapshot::begin(node, &mut session, false).await?;
-        Content::read(session, node, database).await
+        DatabaseContent::read(session, node, database).await
     }
 
-    pub fn is_defined_like(&self, other: &Content) -> bool {
+    pub fn is_defined_like(&self, other: &DatabaseContent) -> bool {
         self.catalog == other.catalog
     }
 }
@@ -85,10 +89,10 @@ fn is_compared(table: &Table) -> bool {
 /// An error unless all rows are the same. The cluster's counters are then at least those of the
 /// source.
 pub(super) async fn fully(
-    source: &Source,
-    mut theirs: Content,
-    mut ours: Content,
-) -> Result<Arrived> {
+    source: &SourceDatabase,
+    mut theirs: DatabaseContent,
+    mut ours: DatabaseContent,
+) -> Result<MigratedData> {
     let mut differences = missing_tables(&theirs.tables, &ours.tables);
     for (name, original) in &theirs.checksums {
         if differences.len() < 5
@@ -96,7 +100,7 @@ pub(super) async fn fully(
             && let Some(how) =
                 original.difference(copy, &mut theirs.session, &mut ours.session).await?
         {
-            differences.push(format!("the table {} {how}", shown(name)));
+            differences.push(format!("the table {} {how}", sanitize(name)));
         }
     }
     refuse(&differences)?;
@@ -119,13 +123,13 @@ pub(super) async fn fully(
     let mut notes = definitions(&theirs.catalog, &ours.catalog);
     for (name, table) in &theirs.tables {
         notes.extend(table.is_versioned.then(|| {
-            format!("the history of {} was not copied, only its current rows", shown(name))
+            format!("the history of {} was not copied, only its current rows", sanitize(name))
         }));
     }
     notes.extend(server::accounts(there, source).await?);
     notes.extend(server::settings(there, here).await?);
     let rows = theirs.checksums.values().map(|checksum| checksum.rows).sum();
-    Ok(Arrived { tables: theirs.checksums.len() as u64, rows: Some(rows), notes })
+    Ok(MigratedData { tables: theirs.checksums.len() as u64, rows: Some(rows), notes })
 }
 
 fn missing_tables(theirs: &Tables, ours: &Tables) -> Vec<String> {
@@ -133,7 +137,7 @@ fn missing_tables(theirs: &Tables, ours: &Tables) -> Vec<String> {
         these
             .keys()
             .filter(|name| !others.contains_key(*name))
-            .map(|name| format!("only {side} has the table {}", shown(name)))
+            .map(|name| format!("only {side} has the table {}", sanitize(name)))
             .collect()
     };
     [only(theirs, ours, "the source"), only(ours, theirs, "the cluster")].concat()
@@ -163,24 +167,24 @@ fn definitions(theirs: &Catalog, ours: &Catalog) -> Vec<String> {
 /// When the last full comparison began, in seconds by the clock of the source and by that of the
 /// cluster.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Since([u64; 2]);
+pub(super) struct ComparisonStart([u64; 2]);
 
-impl Since {
+impl ComparisonStart {
     /// The cluster's time is a little earlier: the seconds of two clocks do not begin together.
-    pub async fn now(there: &mut Session, here: &mut Session) -> Result<Since> {
+    pub async fn now(there: &mut Session, here: &mut Session) -> Result<ComparisonStart> {
         let theirs = there.one(DOING, "SELECT UNIX_TIMESTAMP()").await?;
-        Ok(Since::read(&format!(
+        Ok(ComparisonStart::read(&format!(
             "{theirs} {}",
             here.one(DOING, "SELECT UNIX_TIMESTAMP() - 2").await?
         )))
     }
 
     /// Without a mark every table counts as changed.
-    pub fn read(mark: &str) -> Since {
+    pub fn read(mark: &str) -> ComparisonStart {
         let times = mark
             .split_once(' ')
             .and_then(|(theirs, ours)| Some([theirs.parse().ok()?, ours.parse().ok()?]));
-        Since(times.unwrap_or_default())
+        ComparisonStart(times.unwrap_or_default())
     }
 
     pub fn mark(&self) -> String {
@@ -189,7 +193,11 @@ impl Since {
 }
 
 /// For a source that takes no writes, and a cluster that has all of its log.
-pub(super) async fn quickly(node: &Node, source: &Source, since: &Since) -> Result<Arrived> {
+pub(super) async fn quickly(
+    node: &Node,
+    source: &SourceDatabase,
+    since: &ComparisonStart,
+) -> Result<MigratedData> {
     let database = &source.database;
     let (mut there, mut here) = tokio::try_join!(snapshot::reader(node, source), reader(node))?;
     let (theirs, ours) =
@@ -219,7 +227,7 @@ pub(super) async fn quickly(node: &Node, source: &Source, since: &Since) -> Resu
                 Checksum::read(&mut here, database, name)
             )?;
             if let Some(how) = original.brief_difference(&copy) {
-                return refuse(&[format!("the table {} {how}", shown(name))]);
+                return refuse(&[format!("the table {} {how}", sanitize(name))]);
             }
             unread.retain(|other| *other != name);
         }
@@ -234,17 +242,17 @@ pub(super) async fn quickly(node: &Node, source: &Source, since: &Since) -> Resu
     if let Some(name) = unread.iter().find(|name| is_unlogged(name)) {
         let sentence = format!(
             "the table {} was written to at the source, but its binary log has no such change",
-            shown(name)
+            sanitize(name)
         );
         return Err(Error::conflict(ErrorCode::SourceUnlogged, sentence)
             .with_hint("repeat the cutover, which compares all rows again"));
     }
     let changed: Vec<String> =
-        unread.iter().filter(|name| is_changed(name)).map(|name| shown(name)).collect();
+        unread.iter().filter(|name| is_changed(name)).map(|name| sanitize(name)).collect();
     if !changed.is_empty() {
-        let tables = count(changed.len(), "table");
+        let tables = pluralize(changed.len(), "table");
         let names = changed[..changed.len().min(5)].join(", ");
         notes.push(format!("the last writes to {tables} ({names}) came from the binary log after the comparison, and were not compared"));
     }
-    Ok(Arrived { tables: all as u64, rows: None, notes })
+    Ok(MigratedData { tables: all as u64, rows: None, notes })
 }

@@ -2,10 +2,10 @@
 //! triggers. The tool does not copy the rows, because it rounds numbers of the type `FLOAT`.
 
 use super::{
+    binlog_position::BinlogPosition,
     dump::Dump,
     login,
     pipe::{self, Filter},
-    place::Place,
     prepare, snapshot,
 };
 use crate::{
@@ -19,9 +19,9 @@ use crate::{
     },
     tools::tool,
 };
-use mainstay_drivers::{Result, engine::Node, migration::Source, progress::Progress};
+use mainstay_drivers::{Result, engine::Node, migration::SourceDatabase, progress::Progress};
 use mainstay_engine_support::migrating::{SOURCE, cancellable};
-use mainstay_model::{Error, ErrorCode, error::shown};
+use mainstay_model::{Error, ErrorCode, error::sanitize};
 use std::{
     collections::BTreeMap,
     io::{self, Write},
@@ -34,10 +34,10 @@ const TRIES: usize = 3;
 /// moment of the rows.
 pub(super) async fn copy(
     node: &Node,
-    source: &Source,
+    source: &SourceDatabase,
     with_place: bool,
     progress: &Progress,
-) -> Result<(Vec<String>, Option<Place>)> {
+) -> Result<(Vec<String>, Option<BinlogPosition>)> {
     let copying = async {
         for _ in 0..TRIES {
             let before = catalog(node, source).await?;
@@ -49,8 +49,9 @@ pub(super) async fn copy(
                 {
                     return Err(e);
                 }
-                _ => progress
-                    .say("definitions at the source have changed; copying the database again"),
+                _ => progress.start_phase(
+                    "definitions at the source have changed; copying the database again",
+                ),
             }
         }
         let sentence = "definitions at the source changed during each copy; start again when they no longer change, or use --method once";
@@ -58,10 +59,13 @@ pub(super) async fn copy(
     };
     let (mut notes, place) = cancellable(progress, "copying the database", copying).await?;
     if node.plan.accounts.user.database.as_ref() != Some(&source.database) {
-        notes.push(format!("the database keeps its name: connect to {}", shown(&source.database)));
+        notes.push(format!(
+            "the database keeps its name: connect to {}",
+            sanitize(&source.database)
+        ));
     }
     if !dialect(node).has_read_only_databases {
-        let user = shown(&source.user);
+        let user = sanitize(&source.user);
         notes.push(format!(
             "root, {user} and other accounts with READ_ONLY ADMIN can still write to the old database; such writes are lost"
         ));
@@ -69,7 +73,7 @@ pub(super) async fn copy(
     Ok((notes, place))
 }
 
-async fn catalog(node: &Node, source: &Source) -> Result<Catalog> {
+async fn catalog(node: &Node, source: &SourceDatabase) -> Result<Catalog> {
     Catalog::read(
         &mut snapshot::reader(node, source).await?.patient(),
         node,
@@ -83,10 +87,10 @@ async fn catalog(node: &Node, source: &Source) -> Result<Catalog> {
 /// rows were others: the log from then on would not have the change.
 async fn attempt(
     node: &Node,
-    source: &Source,
+    source: &SourceDatabase,
     before: Option<&Catalog>,
     progress: &Progress,
-) -> Result<Option<(Vec<String>, Option<Place>)>> {
+) -> Result<Option<(Vec<String>, Option<BinlogPosition>)>> {
     prepare(node).await?;
     let database = &source.database;
     let mut from = snapshot::reader(node, source).await?.patient();
@@ -141,7 +145,7 @@ async fn attempt(
 
 async fn definitions(
     node: &Node,
-    source: &Source,
+    source: &SourceDatabase,
     which: &[&str],
     exact: BTreeMap<String, Columns>,
     progress: &Progress,
@@ -217,7 +221,7 @@ async fn rows(
         writer
             .copy(from, database, name, progress)
             .await
-            .map_err(|e| e.context(format!("table {}", shown(name))))?;
+            .map_err(|e| e.context(format!("table {}", sanitize(name))))?;
         snapshot::release_tables(from).await?;
     }
     Ok(())

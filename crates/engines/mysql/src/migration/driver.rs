@@ -1,8 +1,8 @@
-//! Implements `Migration` with the modules beside this one.
+//! Implements `Migrator` with the modules beside this one.
 
 use super::{
     USERS, WAS_READ_ONLY, check,
-    compare::{self, Content, Since},
+    compare::{self, ComparisonStart, DatabaseContent},
     copy, import, is_read_only, login, release, snapshot,
 };
 use crate::{
@@ -15,21 +15,25 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{Arrived, Live, Migration, Source, Survey},
+    migration::{LiveMigration, MigratedData, MigrationPreflight, Migrator, SourceDatabase},
     progress::Progress,
 };
 use mainstay_engine_support::migrating::source_changed;
-use mainstay_model::{Error, ErrorCode, error::shown};
+use mainstay_model::{Error, ErrorCode, error::sanitize};
 use std::{path::Path, time::Duration};
 
 #[async_trait]
-impl Migration for MariaDb {
-    async fn check(&self, node: &Node, source: Option<&Source>) -> Result<Survey> {
+impl Migrator for MariaDb {
+    async fn check(
+        &self,
+        node: &Node,
+        source: Option<&SourceDatabase>,
+    ) -> Result<MigrationPreflight> {
         check::check(node, source).await
     }
 
     /// Sessions stay, and their writes are refused.
-    async fn stop_writes(&self, node: &Node, source: &Source) -> Result<String> {
+    async fn stop_writes(&self, node: &Node, source: &SourceDatabase) -> Result<String> {
         let mut from = login::session(node, source).await?;
         if !dialect(node).has_read_only_databases {
             refuse_own_sessions(source, &mut from).await?;
@@ -38,7 +42,12 @@ impl Migration for MariaDb {
         mark(node, source, &mut from).await
     }
 
-    async fn allow_writes(&self, node: &Node, source: &Source, before: Option<&str>) -> Result<()> {
+    async fn allow_writes(
+        &self,
+        node: &Node,
+        source: &SourceDatabase,
+        before: Option<&str>,
+    ) -> Result<()> {
         if before == Some(WAS_READ_ONLY) {
             return Ok(());
         }
@@ -52,23 +61,38 @@ impl Migration for MariaDb {
         })
     }
 
-    fn to_allow_writes(&self, node: &Node, source: &Source, _before: Option<&str>) -> String {
+    fn allow_writes_command(
+        &self,
+        node: &Node,
+        source: &SourceDatabase,
+        _before: Option<&str>,
+    ) -> String {
         read_only(node, source, false) + ";"
     }
 
-    async fn copy(&self, node: &Node, source: &Source, progress: &Progress) -> Result<Vec<String>> {
+    async fn copy(
+        &self,
+        node: &Node,
+        source: &SourceDatabase,
+        progress: &Progress,
+    ) -> Result<Vec<String>> {
         Ok(copy::copy(node, source, false, progress).await?.0)
     }
 
-    async fn load(&self, node: &Node, dump: &Path, progress: &Progress) -> Result<Vec<String>> {
+    async fn load_dump(
+        &self,
+        node: &Node,
+        dump: &Path,
+        progress: &Progress,
+    ) -> Result<Vec<String>> {
         import::load(node, dump, progress).await
     }
 
-    async fn count(&self, node: &Node) -> Result<Arrived> {
+    async fn count_target(&self, node: &Node) -> Result<MigratedData> {
         import::count(node).await
     }
 
-    async fn empty(&self, node: &Node) -> Result<()> {
+    async fn clear_target(&self, node: &Node) -> Result<()> {
         let mut session = admin(node).await?.patient();
         // A tool that was killed may still have a statement running.
         session.end_clients().await?;
@@ -90,14 +114,14 @@ impl Migration for MariaDb {
     async fn compare(
         &self,
         node: &Node,
-        source: &Source,
+        source: &SourceDatabase,
         mark_then: &str,
         quickly: bool,
-    ) -> Result<Arrived> {
+    ) -> Result<MigratedData> {
         // A cutover adds the mark of its comparison.
         let (mark_then, verified) = mark_then.split_once('\n').unwrap_or((mark_then, ""));
         let compared = match quickly {
-            true => compare::quickly(node, source, &Since::read(verified)).await,
+            true => compare::quickly(node, source, &ComparisonStart::read(verified)).await,
             false => compare_all(node, source).await,
         };
         let mut from = login::session(node, source).await?;
@@ -111,25 +135,25 @@ impl Migration for MariaDb {
         Ok(arrived)
     }
 
-    fn live(&self) -> Option<&dyn Live> {
+    fn live(&self) -> Option<&dyn LiveMigration> {
         Some(self)
     }
 }
 
 /// For a source that takes no writes.
-async fn compare_all(node: &Node, source: &Source) -> Result<Arrived> {
+async fn compare_all(node: &Node, source: &SourceDatabase) -> Result<MigratedData> {
     let mut from = snapshot::reader(node, source).await?.patient();
     snapshot::begin(node, &mut from, false).await?;
     let (theirs, ours) = tokio::try_join!(
-        Content::read(from, node, &source.database),
-        Content::of_cluster(node, &source.database)
+        DatabaseContent::read(from, node, &source.database),
+        DatabaseContent::of_cluster(node, &source.database)
     )?;
     compare::fully(source, theirs, ours).await
 }
 
 /// MySQL can make one database read-only, for everybody and for good. MariaDB can do that only with
 /// the whole server, until it restarts, and not for administrators.
-pub(super) fn read_only(node: &Node, source: &Source, on: bool) -> String {
+pub(super) fn read_only(node: &Node, source: &SourceDatabase, on: bool) -> String {
     match dialect(node).has_read_only_databases {
         true => format!("ALTER DATABASE {} READ ONLY = {}", ident(&source.database), u8::from(on)),
         false => format!("SET GLOBAL read_only = {}", if on { "ON" } else { "OFF" }),
@@ -138,7 +162,7 @@ pub(super) fn read_only(node: &Node, source: &Source, on: bool) -> String {
 
 /// Whoever may make MariaDB read-only can still write to it. The migration's own sessions select no
 /// database.
-async fn refuse_own_sessions(source: &Source, from: &mut Session) -> Result<()> {
+async fn refuse_own_sessions(source: &SourceDatabase, from: &mut Session) -> Result<()> {
     let user = literal(&source.user);
     let database = literal(&source.database);
     let open = format!(
@@ -153,13 +177,13 @@ async fn refuse_own_sessions(source: &Source, from: &mut Session) -> Result<()> 
     }
     let sentence = format!(
         "other sessions use the account {}, which can write to a read-only server; close them, or migrate with an account of its own",
-        shown(&source.user)
+        sanitize(&source.user)
     );
     Err(Error::conflict(ErrorCode::SourceSharedAccount, sentence))
 }
 
 /// Changes if an administrator writes to a read-only MariaDB.
-async fn mark(node: &Node, source: &Source, from: &mut Session) -> Result<String> {
+async fn mark(node: &Node, source: &SourceDatabase, from: &mut Session) -> Result<String> {
     if dialect(node).has_read_only_databases {
         return Ok(String::new());
     }

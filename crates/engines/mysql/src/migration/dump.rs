@@ -7,17 +7,16 @@
 
 mod databases;
 mod definition;
-mod ending;
 mod pieces;
 mod statement;
 #[cfg(test)]
 mod tests;
+mod truncation;
 
 use super::pipe::{Filter, find};
 use crate::{dialect::Vendor, split::Splitter};
-use databases::{Databases, Fate};
-use ending::Ending;
-use pieces::Piece;
+use databases::{Databases, StatementAction};
+use pieces::DumpFragment;
 use statement::{Statement, line_ends, tokens};
 use std::{
     collections::BTreeSet,
@@ -25,6 +24,7 @@ use std::{
     io::{self, Write},
     ops::Range,
 };
+use truncation::TruncationCheck;
 
 const OF_THE_SERVER: &str =
     "statements about the old server, such as its settings and its replication, are left out";
@@ -51,7 +51,7 @@ pub(super) struct Dump {
     vendor: Vendor,
     upload: Option<(Upload, Databases)>,
     splitter: Splitter,
-    ending: Ending,
+    ending: TruncationCheck,
     noted: Notes,
     /// The number of the last line, and whether it had its line end.
     line: u64,
@@ -87,7 +87,7 @@ impl Dump {
             vendor,
             upload: None,
             splitter: Splitter::default(),
-            ending: Ending::default(),
+            ending: TruncationCheck::default(),
             noted: Notes::default(),
             line: 0,
             is_line_whole: true,
@@ -154,9 +154,9 @@ impl Dump {
         let mut statement = Statement::new(text, self.splitter.backslash_escapes);
         self.ending.statement(&statement);
         let (before, after) = match self.fit(&mut statement) {
-            Fate::LeftOut => return to.write_all(&line_ends(text)),
-            Fate::Stays => (None, None),
-            Fate::Between(before, after) => (before, after),
+            StatementAction::LeftOut => return to.write_all(&line_ends(text)),
+            StatementAction::Stays => (None, None),
+            StatementAction::Between(before, after) => (before, after),
         };
         let whole = |added: Option<String>| {
             added
@@ -169,19 +169,19 @@ impl Dump {
         to.write_all(&whole(after))
     }
 
-    fn fit(&mut self, statement: &mut Statement<'_>) -> Fate {
+    fn fit(&mut self, statement: &mut Statement<'_>) -> StatementAction {
         let kind = definition::kind(statement);
         if let Some(note) = of_the_server(statement, kind) {
             self.noted.add(note);
-            return Fate::LeftOut;
+            return StatementAction::LeftOut;
         }
         if statement.has(0, &["SET"]) && !statement.has(1, &["STATEMENT"]) {
             return self.set(statement);
         }
-        let fate = self.upload.as_mut().map_or(Fate::Stays, |(_, databases)| {
+        let fate = self.upload.as_mut().map_or(StatementAction::Stays, |(_, databases)| {
             databases.statement(statement, kind, &mut self.noted)
         });
-        if let Some(kind) = kind.filter(|_| !matches!(fate, Fate::LeftOut)) {
+        if let Some(kind) = kind.filter(|_| !matches!(fate, StatementAction::LeftOut)) {
             self.definition(statement, kind);
         }
         fate
@@ -210,7 +210,7 @@ impl Dump {
 
     /// Leaves the assignments out that are for the whole server or its binary log. A scope counts
     /// until the next one.
-    fn set(&mut self, statement: &mut Statement<'_>) -> Fate {
+    fn set(&mut self, statement: &mut Statement<'_>) -> StatementAction {
         if statement.token(1).is_any(&["NAMES", "CHARSET", "CHARACTER"]) {
             self.has_other_names = !statement
                 .tokens
@@ -244,7 +244,7 @@ impl Dump {
             }
             start = end + 1;
         }
-        if is_any_kept { Fate::Stays } else { Fate::LeftOut }
+        if is_any_kept { StatementAction::Stays } else { StatementAction::LeftOut }
     }
 
     fn setting(&mut self, statement: &mut Statement<'_>, name: &str, value: Range<usize>) {
@@ -333,8 +333,8 @@ impl Filter for Dump {
                 self.noted.line = self.line;
             }
             match pieces::next(&mut self.splitter, &mut rest).map_err(|why| self.refused(why))? {
-                Some(Piece::Statement(text)) => self.statements(&text, to)?,
-                Some(Piece::Between(text)) => {
+                Some(DumpFragment::Statement(text)) => self.statements(&text, to)?,
+                Some(DumpFragment::Between(text)) => {
                     text.strip_prefix(b"-- ").map_or(Ok(()), |comment| self.comment(comment))?;
                     to.write_all(text)?;
                 }
@@ -361,7 +361,7 @@ impl Filter for Dump {
         if !last.is_empty() {
             if !self.is_line_whole {
                 let delimiter = String::from_utf8_lossy(&self.splitter.delimiter);
-                return Err(io::Error::other(ending::incomplete(
+                return Err(io::Error::other(truncation::incomplete(
                     "it ends in the middle of a statement",
                     &delimiter,
                 )));

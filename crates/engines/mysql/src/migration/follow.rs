@@ -1,18 +1,17 @@
-//! Implements `Live` with the modules beside this one.
+//! Implements `LiveMigration` with the modules beside this one.
 
 use super::{
+    binlog_position::{DOING, NAME, no_place},
     copy,
     live::{Follower, alone},
-    login,
-    place::{DOING, NAME, no_place},
-    unlogged, verify,
+    login, unlogged, verify,
 };
 use crate::{MariaDb, connect::admin};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{Live, Migration, Source, Verified},
+    migration::{LiveMigration, LiveVerification, Migrator, SourceDatabase},
     progress::Progress,
 };
 use mainstay_model::{Error, ErrorCode};
@@ -21,11 +20,11 @@ use mainstay_model::{Error, ErrorCode};
 const ROUND_BYTES: u64 = 64 << 20;
 
 #[async_trait]
-impl Live for MariaDb {
+impl LiveMigration for MariaDb {
     async fn follow(
         &self,
         node: &Node,
-        source: &Source,
+        source: &SourceDatabase,
         _name: &str,
         _before: Option<&str>,
         progress: &Progress,
@@ -50,7 +49,7 @@ impl Live for MariaDb {
         Ok(notes)
     }
 
-    async fn lag(&self, node: &Node, source: &Source, _name: &str) -> Result<u64> {
+    async fn lag(&self, node: &Node, source: &SourceDatabase, _name: &str) -> Result<u64> {
         let mut follower = Follower::open(node, source).await?;
         follower.apply(None, ROUND_BYTES).await?;
         Ok(follower.missing(None).await?.iter().map(|(from, to)| to - from.at).sum())
@@ -59,17 +58,17 @@ impl Live for MariaDb {
     async fn verify(
         &self,
         node: &Node,
-        source: &Source,
+        source: &SourceDatabase,
         _name: &str,
         _progress: &Progress,
-    ) -> Result<Verified> {
+    ) -> Result<LiveVerification> {
         verify::verify(node, source).await
     }
 
-    async fn hand_over(
+    async fn cut_over(
         &self,
         node: &Node,
-        source: &Source,
+        source: &SourceDatabase,
         _name: &str,
         verified: &str,
     ) -> Result<String> {
@@ -84,10 +83,10 @@ impl Live for MariaDb {
     }
 
     /// The source keeps its logs by its own settings.
-    async fn clean(
+    async fn clean_up_source(
         &self,
         _node: &Node,
-        _source: &Source,
+        _source: &SourceDatabase,
         _name: &str,
         _before: Option<&str>,
     ) -> Result<()> {

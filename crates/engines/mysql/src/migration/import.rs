@@ -10,12 +10,12 @@ use crate::{
     dialect::dialect,
     extract::here,
 };
-use mainstay_drivers::{Result, engine::Node, migration::Arrived, progress::Progress};
+use mainstay_drivers::{Result, engine::Node, migration::MigratedData, progress::Progress};
 use mainstay_engine_support::{
     dump_file::{DumpFile, Encoding},
     migrating::{cancellable, said},
 };
-use mainstay_model::{Error, error::shown};
+use mainstay_model::{Error, error::sanitize};
 use std::{
     fs::File,
     io::{self, BufRead, BufReader, Read},
@@ -167,7 +167,7 @@ async fn other_databases(session: &mut Session, home: &str) -> Result<Option<Str
         ));
     }
     let others: Vec<String> =
-        used.iter().filter(|name| *name != home).map(|name| shown(name)).collect();
+        used.iter().filter(|name| *name != home).map(|name| sanitize(name)).collect();
     Ok((!others.is_empty()).then(|| {
         format!(
             "databases keep the names that the dump gives them: connect to {}",
@@ -187,14 +187,14 @@ async fn refuse_other_engines(session: &mut Session) -> Result<()> {
     }
     let sentence = format!(
         "this cluster backs up or replicates InnoDB tables only, and would lack {}",
-        shown(&table)
+        sanitize(&table)
     );
     Err(Error::invalid("file", sentence)
         .with_hint("give that table ENGINE=InnoDB in the dump, or make a view of a MERGE table"))
 }
 
 /// As the cluster's user, who could put a view in place of a listed table.
-pub(super) async fn count(node: &Node) -> Result<Arrived> {
+pub(super) async fn count(node: &Node) -> Result<MigratedData> {
     let mut session = here(node).await?;
     let all = format!(
         "SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE IN ('MRG_MyISAM', 'FEDERATED') FROM information_schema.TABLES \
@@ -215,5 +215,5 @@ pub(super) async fn count(node: &Node) -> Result<Arrived> {
             rows += counted.parse::<u64>().map_err(Error::internal)?;
         }
     }
-    Ok(Arrived { tables: tables.len() as u64, rows: Some(rows), ..Arrived::default() })
+    Ok(MigratedData { tables: tables.len() as u64, rows: Some(rows), ..MigratedData::default() })
 }

@@ -10,11 +10,10 @@
 
 use super::{
     allow_large_statements,
-    changes::{Changes, is_of_the_server},
+    binlog_position::{BinlogPosition, DOING, NAME, REACHED, end_of_log},
+    changes::{BinlogFilter, is_of_the_server},
     listing::{Event, each_event},
-    login, pipe,
-    place::{DOING, NAME, Place, REACHED, end_of_log},
-    unfollowed,
+    login, pipe, unsupported_statements,
 };
 use crate::{
     connect::{Session, admin, ident, literal},
@@ -22,7 +21,7 @@ use crate::{
     login_file::LoginFile,
     tools::tool,
 };
-use mainstay_drivers::{Result, engine::Node, migration::Source, progress::Progress};
+use mainstay_drivers::{Result, engine::Node, migration::SourceDatabase, progress::Progress};
 use mainstay_model::{Error, ErrorCode, Secret};
 use std::time::Duration;
 
@@ -62,13 +61,13 @@ pub(super) async fn unlogged(session: &mut Session, statements: &[String]) -> Re
 
 pub(super) struct Follower<'a> {
     node: &'a Node,
-    source: &'a Source,
+    source: &'a SourceDatabase,
     from: Session,
     to: Session,
 }
 
 impl<'a> Follower<'a> {
-    pub async fn open(node: &'a Node, source: &'a Source) -> Result<Self> {
+    pub async fn open(node: &'a Node, source: &'a SourceDatabase) -> Result<Self> {
         Ok(Follower {
             node,
             source,
@@ -83,12 +82,12 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    pub async fn is_past(&mut self, place: &Place) -> Result<bool> {
+    pub async fn is_past(&mut self, place: &BinlogPosition) -> Result<bool> {
         self.note_definitions().await?;
         Ok(self.note(REACHED).await?.is_some_and(|reached| reached.order() > place.order()))
     }
 
-    pub async fn has_definitions_after(&mut self, place: &Place) -> Result<bool> {
+    pub async fn has_definitions_after(&mut self, place: &BinlogPosition) -> Result<bool> {
         for (begin, end) in
             parts(&mut self.from, Some(place.clone()), None).await?.unwrap_or_default()
         {
@@ -99,16 +98,19 @@ impl<'a> Follower<'a> {
         Ok(false)
     }
 
-    async fn note(&mut self, row: u8) -> Result<Option<Place>> {
+    async fn note(&mut self, row: u8) -> Result<Option<BinlogPosition>> {
         let rows = self
             .to
             .rows(DOING, &format!("SELECT file, at FROM {NAME}.place WHERE id = {row}"))
             .await?;
-        Ok(rows.first().and_then(|row| Place::read(row)))
+        Ok(rows.first().and_then(|row| BinlogPosition::read(row)))
     }
 
     /// The parts of the source's logs that the cluster lacks: where each begins and ends.
-    pub async fn missing(&mut self, until: Option<&Place>) -> Result<Vec<(Place, u64)>> {
+    pub async fn missing(
+        &mut self,
+        until: Option<&BinlogPosition>,
+    ) -> Result<Vec<(BinlogPosition, u64)>> {
         let reached = self.note(REACHED).await?;
         let gone = || {
             Error::failed(
@@ -157,22 +159,26 @@ impl<'a> Follower<'a> {
 
     /// Where changes of definitions end in this part of the source's log. An error if one of them
     /// cannot be followed.
-    async fn definitions(&mut self, begin: &Place, end: u64) -> Result<Vec<Place>> {
+    async fn definitions(
+        &mut self,
+        begin: &BinlogPosition,
+        end: u64,
+    ) -> Result<Vec<BinlogPosition>> {
         let database = &self.source.database;
         let mut ends = vec![];
         let collect = |event: Event| {
             ends.extend(
                 changes_definition(&event, database)
-                    .then(|| Place { at: event.end, ..begin.clone() }),
+                    .then(|| BinlogPosition { at: event.end, ..begin.clone() }),
             );
-            unfollowed::refuse(&event, database)
+            unsupported_statements::refuse(&event, database)
         };
         each_event(&mut self.from, &begin.file, begin.at..end, collect).await?;
         Ok(ends)
     }
 
     /// What the source has now or `until` a place, or whole logs of about so many bytes.
-    pub async fn apply(&mut self, until: Option<&Place>, mut bytes: u64) -> Result<()> {
+    pub async fn apply(&mut self, until: Option<&BinlogPosition>, mut bytes: u64) -> Result<()> {
         self.note_definitions().await?;
         let parts = self.missing(until).await?;
         if parts.is_empty() {
@@ -194,7 +200,7 @@ impl<'a> Follower<'a> {
             ];
             args.extend(own.iter().map(ToString::to_string));
             args.extend([format!("--start-position={}", begin.at), begin.file.clone()]);
-            let changes = Changes::new(begin.clone(), end, dialect(self.node).after_log_head);
+            let changes = BinlogFilter::new(begin.clone(), end, dialect(self.node).after_log_head);
             let applied = pipe::from_tool(
                 self.node,
                 tool(self.node, program, args)?,
@@ -212,7 +218,7 @@ impl<'a> Follower<'a> {
             })?;
             // A source that shuts down may end its log early, as if that were all.
             self.from.run(DOING, "DO 1").await?;
-            self.to.run(DOING, &Place { at: end, ..begin.clone() }.noted()).await?;
+            self.to.run(DOING, &BinlogPosition { at: end, ..begin.clone() }.noted()).await?;
             bytes = bytes.saturating_sub(end - begin.at);
             if bytes == 0 {
                 break;
@@ -251,25 +257,32 @@ fn changes_definition(event: &Event, database: &str) -> bool {
 /// longer has all of them.
 async fn parts(
     server: &mut Session,
-    place: Option<Place>,
-    until: Option<&Place>,
-) -> Result<Option<Vec<(Place, u64)>>> {
+    place: Option<BinlogPosition>,
+    until: Option<&BinlogPosition>,
+) -> Result<Option<Vec<(BinlogPosition, u64)>>> {
     let end = if until.is_some() { until.cloned() } else { end_of_log(server).await? };
     let logs: Vec<_> = server
         .rows(DOING, "SHOW BINARY LOGS")
         .await?
         .iter()
-        .filter_map(|row| Place::read(row))
+        .filter_map(|row| BinlogPosition::read(row))
         .collect();
     Ok(place.zip(end).and_then(|(place, end)| between(&logs, &place, &end)))
 }
 
 /// `logs` have their sizes as places. `None` if one that is needed is not among them.
-fn between(logs: &[Place], reached: &Place, end: &Place) -> Option<Vec<(Place, u64)>> {
-    let index = |place: &Place| logs.iter().position(|log| log.file == place.file);
-    let part = |log: &Place| {
+fn between(
+    logs: &[BinlogPosition],
+    reached: &BinlogPosition,
+    end: &BinlogPosition,
+) -> Option<Vec<(BinlogPosition, u64)>> {
+    let index = |place: &BinlogPosition| logs.iter().position(|log| log.file == place.file);
+    let part = |log: &BinlogPosition| {
         let from = if log.file == reached.file { reached.at } else { START };
-        (Place { at: from, ..log.clone() }, if log.file == end.file { end.at } else { log.at })
+        (
+            BinlogPosition { at: from, ..log.clone() },
+            if log.file == end.file { end.at } else { log.at },
+        )
     };
     let parts: Vec<_> = logs.get(index(reached)?..=index(end)?)?.iter().map(part).collect();
     // A log that is shorter than it was is another one.
@@ -281,8 +294,8 @@ fn between(logs: &[Place], reached: &Place, end: &Place) -> Option<Vec<(Place, u
 mod tests {
     use super::*;
 
-    fn at(file: &str, at: u64) -> Place {
-        Place::new(file, at).unwrap()
+    fn at(file: &str, at: u64) -> BinlogPosition {
+        BinlogPosition::new(file, at).unwrap()
     }
 
     #[test]
@@ -303,7 +316,11 @@ mod tests {
             assert_eq!(missing(reached, end), None);
         }
         assert_eq!(
-            [Place::new("a'b", 1), Place::new("--x", 1), Place::new("", 1)],
+            [
+                BinlogPosition::new("a'b", 1),
+                BinlogPosition::new("--x", 1),
+                BinlogPosition::new("", 1)
+            ],
             [None, None, None]
         );
     }

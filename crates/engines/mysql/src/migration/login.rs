@@ -7,7 +7,7 @@ use crate::{
     login_file::LoginFile,
     replicate::quoted,
 };
-use mainstay_drivers::{Result, engine::Node, migration::Source};
+use mainstay_drivers::{Result, engine::Node, migration::SourceDatabase};
 use mainstay_engine_support::{arg, host_files, migrating::trusted_certificates};
 use mainstay_model::migration::SourceTls;
 use sqlx_mysql::MySqlSslMode;
@@ -15,11 +15,11 @@ use sqlx_mysql::MySqlSslMode;
 /// The tools verify the name that they connect to, so that has to be the name. Wherever it leads by
 /// now, nothing is sent before a server of this protocol has greeted, and no login before it has
 /// shown a certificate for the name.
-fn host(source: &Source) -> String {
+fn host(source: &SourceDatabase) -> String {
     if source.tls == SourceTls::Verify { source.host.clone() } else { source.address.to_string() }
 }
 
-pub(super) async fn session(node: &Node, source: &Source) -> Result<Session> {
+pub(super) async fn session(node: &Node, source: &SourceDatabase) -> Result<Session> {
     let login =
         connect::login(&source.user, &source.password).host(&host(source)).port(source.port);
     let login = match source.tls {
@@ -49,7 +49,7 @@ impl SourceFile {
     }
 }
 
-pub(super) async fn source_file(node: &Node, source: &Source) -> Result<SourceFile> {
+pub(super) async fn source_file(node: &Node, source: &SourceDatabase) -> Result<SourceFile> {
     let ca = match source.ca.clone() {
         Some(pem) => Some(LoginFile::with(node, pem).await?),
         None => None,

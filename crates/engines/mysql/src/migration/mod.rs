@@ -4,6 +4,7 @@
 //! It is copied as of one moment: see [`copy`]. Later changes come from the source's binary log:
 //! see [`live`].
 
+mod binlog_position;
 mod changes;
 mod check;
 mod compare;
@@ -16,11 +17,10 @@ mod listing;
 mod live;
 mod login;
 mod pipe;
-mod place;
 mod server;
 mod snapshot;
-mod unfollowed;
 mod unlogged;
+mod unsupported_statements;
 mod verify;
 
 use crate::{
@@ -33,12 +33,12 @@ use crate::{
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{Migration, Source},
+    migration::{Migrator, SourceDatabase},
 };
 
 /// The cluster is empty, and takes statements of any size until [`release`].
 async fn prepare(node: &Node) -> Result<()> {
-    MariaDb.empty(node).await?;
+    MariaDb.clear_target(node).await?;
     allow_large_statements(&mut admin(node).await?).await
 }
 
@@ -51,7 +51,7 @@ const USERS: &str = "NOT IN ('mysql', 'sys', 'information_schema', 'performance_
 /// [`Survey::before`] of a source that was read-only already.
 const WAS_READ_ONLY: &str = "read-only";
 
-async fn is_read_only(node: &Node, source: &Source, from: &mut Session) -> Result<bool> {
+async fn is_read_only(node: &Node, source: &SourceDatabase, from: &mut Session) -> Result<bool> {
     let of_database = "SELECT OPTIONS LIKE '%READ ONLY=1%' FROM information_schema.SCHEMATA_EXTENSIONS WHERE SCHEMA_NAME =";
     let question = if dialect(node).has_read_only_databases {
         format!("{of_database} {}", literal(&source.database))

@@ -5,7 +5,7 @@ use mainstay_drivers::{
     Result,
     engine::Node,
     progress::Progress,
-    runtime::{Exec, ExecOutput, Streams},
+    runtime::{ToolCommand, ToolOutput, ToolStreams},
 };
 use mainstay_engine_support::migrating::{said, unreadable};
 use mainstay_model::{Error, ErrorCode};
@@ -68,7 +68,7 @@ pub(super) async fn feed<F: Filter>(
         .chain(warnings)
         .chain(comments)
         .collect();
-    let client = Exec { timeout: LONG, ..tool(node, dialect(node).client, args)? };
+    let client = ToolCommand { timeout: LONG, ..tool(node, dialect(node).client, args)? };
     let (input, output) = io::pipe()?;
     let progress = progress.clone();
     let passing = tokio::task::spawn_blocking(move || {
@@ -77,8 +77,8 @@ pub(super) async fn feed<F: Filter>(
     // What a dump selects is of no interest, and may be endless.
     #[allow(clippy::disallowed_methods, reason = "a device")]
     let output = Some(answers.map_or_else(|| File::create("/dev/null"), Ok)?);
-    let streams = Streams { input: Some(File::from(OwnedFd::from(input))), output };
-    let loaded = node.runtime.exec_on(client, streams).await?;
+    let streams = ToolStreams { input: Some(File::from(OwnedFd::from(input))), output };
+    let loaded = node.runtime.exec_with_streams(client, streams).await?;
     match passing.await.map_err(Error::internal)? {
         Err(e) if e.kind() != io::ErrorKind::BrokenPipe => Err(unreadable(e)),
         Ok(filter) if loaded.status == 0 => Ok(filter),
@@ -92,15 +92,16 @@ pub(super) async fn feed<F: Filter>(
 /// The same with what a tool reads from the source.
 pub(super) async fn from_tool<F: Filter>(
     node: &Node,
-    tool: Exec,
+    tool: ToolCommand,
     login: &LoginFile,
     filter: F,
     progress: &Progress,
 ) -> Result<F> {
     let (input, output) = io::pipe()?;
-    let reading = node
-        .runtime
-        .exec_on(tool, Streams { input: None, output: Some(File::from(OwnedFd::from(output))) });
+    let reading = node.runtime.exec_with_streams(
+        tool,
+        ToolStreams { input: None, output: Some(File::from(OwnedFd::from(output))) },
+    );
     let (read, fed) = tokio::join!(reading, feed(node, login, input, filter, progress));
     let read = read?;
     // Where the client gives up, the tool fails at its next write and has nothing more to say.
@@ -134,7 +135,7 @@ fn pass(
 }
 
 /// Some clients print the statement, with its data, before the error.
-fn complaint(out: &ExecOutput) -> String {
+fn complaint(out: &ToolOutput) -> String {
     let mut lines = out.stderr.lines().rev().filter(|line| !line.trim().is_empty());
     said(
         lines

@@ -5,7 +5,7 @@ use crate::{
     config::pair,
     connect::{Session, literal},
 };
-use mainstay_drivers::{Result, migration::Source};
+use mainstay_drivers::{Result, migration::SourceDatabase};
 use mainstay_engine_support::migrating::said;
 use std::collections::BTreeMap;
 
@@ -50,7 +50,10 @@ async fn values(session: &mut Session) -> Result<BTreeMap<String, String>> {
 }
 
 /// A sentence about other accounts that have privileges on the database.
-pub(super) async fn accounts(there: &mut Session, source: &Source) -> Result<Option<String>> {
+pub(super) async fn accounts(
+    there: &mut Session,
+    source: &SourceDatabase,
+) -> Result<Option<String>> {
     let database = literal(&source.database);
     let all = format!(
         "SELECT CONCAT(User, '@', Host) FROM (

@@ -1,11 +1,11 @@
 //! Opens a consistent snapshot at the source, while applications keep writing.
 
 use super::{
+    binlog_position::{BinlogPosition, end_of_log},
     login,
-    place::{Place, end_of_log},
 };
 use crate::{connect::Session, dialect::dialect, extract::prepare_reading};
-use mainstay_drivers::{Result, engine::Node, migration::Source};
+use mainstay_drivers::{Result, engine::Node, migration::SourceDatabase};
 use mainstay_engine_support::migrating::said;
 use mainstay_model::{Error, ErrorCode};
 use std::time::Duration;
@@ -18,7 +18,7 @@ const QUIET_WITHIN: Duration = Duration::from_secs(30);
 const LOCK_TRIES: u32 = 10;
 
 /// Reads values as they are, and for as long as that takes.
-pub(super) async fn reader(node: &Node, source: &Source) -> Result<Session> {
+pub(super) async fn reader(node: &Node, source: &SourceDatabase) -> Result<Session> {
     let mut from = login::session(node, source).await?;
     prepare_reading(&mut from).await?;
     Ok(from)
@@ -30,14 +30,16 @@ pub(super) async fn begin(
     node: &Node,
     from: &mut Session,
     with_place: bool,
-) -> Result<Option<Place>> {
+) -> Result<Option<BinlogPosition>> {
     from.run(DOING, "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ").await?;
     let place = if with_place && !dialect(node).has_snapshot_position {
         begin_under_lock(from).await?
     } else {
         from.run(DOING, BEGIN).await?;
         let said = from.rows(DOING, "SHOW STATUS WHERE Variable_name IN ('Binlog_snapshot_file', 'Binlog_snapshot_position')").await?;
-        Place::read(&said.into_iter().filter_map(|row| row.into_iter().nth(1)).collect::<Vec<_>>())
+        BinlogPosition::read(
+            &said.into_iter().filter_map(|row| row.into_iter().nth(1)).collect::<Vec<_>>(),
+        )
     };
     from.run(DOING, "SAVEPOINT unlocked").await?;
     Ok(place)
@@ -51,7 +53,7 @@ pub(super) async fn release_tables(from: &mut Session) -> Result<()> {
 
 /// MySQL tells the place only while nobody can write, which is for three statements. Writers also
 /// wait while the lock is waited for, so that is kept short.
-async fn begin_under_lock(from: &mut Session) -> Result<Option<Place>> {
+async fn begin_under_lock(from: &mut Session) -> Result<Option<BinlogPosition>> {
     from.run(DOING, "SET SESSION lock_wait_timeout = 1").await?;
     for tries in 1.. {
         wait_for_statements(from).await?;

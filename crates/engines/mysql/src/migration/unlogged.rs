@@ -1,10 +1,10 @@
 //! Detects source settings that keep changes to the database out of the binary log.
 
-use crate::migration::place::log_status;
+use crate::migration::binlog_position::log_status;
 use crate::{config::pair, connect::Session};
 use mainstay_drivers::Result;
 use mainstay_engine_support::migrating::said;
-use mainstay_model::error::shown;
+use mainstay_model::error::sanitize;
 use std::collections::BTreeMap;
 
 const DOING: &str = "checking the binary log";
@@ -52,7 +52,7 @@ fn filter(only: &str, ignored: &str, database: &str) -> Option<Obstacle> {
         _ => ("binlog_do_db", only, !only.split(',').any(|name| name == database)),
     };
     let found =
-        format!("the binary log leaves {} out: {setting} is {}", shown(database), said(list));
+        format!("the binary log leaves {} out: {setting} is {}", sanitize(database), said(list));
     is_left_out.then(|| (found, format!("restart the source without {setting}")))
 }
 

@@ -2,22 +2,22 @@
 //! and the cluster with the source's log applied exactly up to that snapshot.
 
 use super::{
-    compare::{self, Content, Since},
+    binlog_position::{BinlogPosition, no_place},
+    compare::{self, ComparisonStart, DatabaseContent},
     live::Follower,
-    place::{Place, no_place},
     snapshot,
 };
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{Source, Verified},
+    migration::{LiveVerification, SourceDatabase},
 };
-use mainstay_model::{Error, ErrorCode, error::shown};
+use mainstay_model::{Error, ErrorCode, error::sanitize};
 use std::time::Duration;
 
 const TRIES: usize = 5;
 
-pub(super) async fn verify(node: &Node, source: &Source) -> Result<Verified> {
+pub(super) async fn verify(node: &Node, source: &SourceDatabase) -> Result<LiveVerification> {
     let mut follower = Follower::open(node, source).await?;
     for _ in 0..TRIES {
         if let Some(verified) = attempt(node, source, &mut follower).await? {
@@ -32,11 +32,11 @@ pub(super) async fn verify(node: &Node, source: &Source) -> Result<Verified> {
 /// `None` if the two sides were not at the same place.
 async fn attempt(
     node: &Node,
-    source: &Source,
+    source: &SourceDatabase,
     follower: &mut Follower<'_>,
-) -> Result<Option<Verified>> {
+) -> Result<Option<LiveVerification>> {
     let mut from = snapshot::reader(node, source).await?;
-    let since = Since::now(&mut from, &mut compare::reader(node).await?).await?;
+    let since = ComparisonStart::now(&mut from, &mut compare::reader(node).await?).await?;
     let place = snapshot::begin(node, &mut from, true).await?.ok_or_else(no_place)?;
     // A transaction is in the log before snapshots see it.
     if follower.is_past(&place).await? {
@@ -44,9 +44,10 @@ async fn attempt(
     }
     let ours = async {
         follower.apply(Some(&place), u64::MAX).await?;
-        Content::of_cluster(node, &source.database).await
+        DatabaseContent::of_cluster(node, &source.database).await
     };
-    let (theirs, ours) = tokio::join!(Content::read(from.patient(), node, &source.database), ours);
+    let (theirs, ours) =
+        tokio::join!(DatabaseContent::read(from.patient(), node, &source.database), ours);
     let ours = ours?;
     let is_defined_alike = theirs.as_ref().is_ok_and(|theirs| theirs.is_defined_like(&ours));
     let compared = async { compare::fully(source, in_snapshot(theirs?)?, ours).await }.await;
@@ -54,16 +55,16 @@ async fn attempt(
     if (compared.is_err() || !is_defined_alike) && is_redefined(follower, &place).await? {
         return Ok(None);
     }
-    Ok(Some(Verified { arrived: compared?, mark: since.mark() }))
+    Ok(Some(LiveVerification { arrived: compared?, mark: since.mark() }))
 }
 
-async fn is_redefined(follower: &mut Follower<'_>, place: &Place) -> Result<bool> {
+async fn is_redefined(follower: &mut Follower<'_>, place: &BinlogPosition) -> Result<bool> {
     follower.reconnect().await?;
     follower.has_definitions_after(place).await
 }
 
 /// The checks refuse such tables, but one may have been created since.
-fn in_snapshot(content: Content) -> Result<Content> {
+fn in_snapshot(content: DatabaseContent) -> Result<DatabaseContent> {
     let Some((name, _)) =
         content.tables.iter().find(|(_, table)| table.engine != "InnoDB" || table.is_versioned)
     else {
@@ -71,7 +72,7 @@ fn in_snapshot(content: Content) -> Result<Content> {
     };
     let sentence = format!(
         "{} is not a plain InnoDB table, so it cannot be compared while the source takes writes",
-        shown(name)
+        sanitize(name)
     );
     Err(Error::conflict(ErrorCode::SourceNotInnodb, sentence)
         .with_hint("convert it with ALTER TABLE, or start again with --method once"))

@@ -8,7 +8,7 @@ use crate::{
     names::{ADMIN, REPLICATION},
 };
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_model::{Secret, db_user::Account};
+use mainstay_model::{Secret, db_user::DbAccount};
 
 /// `BACKUP_ADMIN` clones, `REFERENCES` sees the names of all tables and `PROCESS` their sizes.
 const REPLICATION_RIGHTS: &str = "REPLICATION SLAVE, PROCESS, REFERENCES, BACKUP_ADMIN";
@@ -26,7 +26,7 @@ pub(crate) async fn ensure_all(node: &Node, session: &mut Session) -> Result<()>
 /// and is among them never fails in between.
 pub(crate) fn user_login(
     node: &Node,
-    Account { user, password, old_password, .. }: &Account,
+    DbAccount { user, password, old_password, .. }: &DbAccount,
 ) -> Login {
     let who = format!("{}@'%'", literal(&user.name));
     let of = format!("{}/{}", node.plan.cluster, user.name);

@@ -12,7 +12,7 @@ use mainstay_drivers::{
     Result,
     engine::Node,
     files,
-    runtime::{Exec, ExecOutput, Streams},
+    runtime::{ToolCommand, ToolOutput, ToolStreams},
 };
 use mainstay_engine_support::arg as text;
 use mainstay_model::{Error, ErrorCode};
@@ -94,8 +94,8 @@ pub(super) async fn apply(node: &Node, logs: &[PathBuf], stop: Option<u64>) -> R
     let (filtered, into) = io::pipe()?;
     let filtering = tokio::task::spawn_blocking(move || create_select::split(from, into));
     let (from, to) = (File::from(OwnedFd::from(filtered)), File::from(OwnedFd::from(to)));
-    let reading = run(node, "mysqlbinlog", read, Streams { input: None, output: Some(to) });
-    let writing = run(node, "mysql", write, Streams { input: Some(from), output: None });
+    let reading = run(node, "mysqlbinlog", read, ToolStreams { input: None, output: Some(to) });
+    let writing = run(node, "mysql", write, ToolStreams { input: Some(from), output: None });
     let (read, written) = tokio::join!(reading, writing);
     // Where the second gives up, the first can write no more: what it says then says little.
     succeeded("mysql", node, written?)?;
@@ -104,8 +104,10 @@ pub(super) async fn apply(node: &Node, logs: &[PathBuf], stop: Option<u64>) -> R
 }
 
 /// Both wait for the server, which may take long for one statement.
-async fn run(node: &Node, name: &str, args: Vec<String>, files: Streams) -> Result<ExecOutput> {
-    node.runtime.exec_on(Exec { timeout: LONG, ..tool(node, name, args)? }, files).await
+async fn run(node: &Node, name: &str, args: Vec<String>, files: ToolStreams) -> Result<ToolOutput> {
+    node.runtime
+        .exec_with_streams(ToolCommand { timeout: LONG, ..tool(node, name, args)? }, files)
+        .await
 }
 
 fn files(dir: &Path) -> Result<Vec<PathBuf>> {

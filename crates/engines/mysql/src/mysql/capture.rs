@@ -8,10 +8,10 @@
 
 use super::{
     binary_log::{self, DIRECTORY},
-    clone::{Of, clone_to, remove_left_behind, scratch},
+    clone::{CloneSource, clone_to, remove_left_behind, scratch},
     group::position,
     status::status,
-    sums::{LIST, Summed, Sums},
+    sums::{Crc32Reader, LIST, Sums},
 };
 use crate::{
     connect::{Session, admin},
@@ -21,11 +21,11 @@ use mainstay_drivers::{
     Result,
     engine::Node,
     files,
-    gate::Gate,
+    gate::CaptureGate,
     progress::Progress,
-    storage::{Entry, EntryKind, Keep, Keeper, Source},
+    storage::{BaseReuse, Reflinker, SnapshotSource, SourceEntry, SourceEntryKind},
 };
-use mainstay_model::{Error, ErrorCode, Time, backup::Facts, node::NodeRole};
+use mainstay_model::{Error, ErrorCode, Time, backup::BackupMetadata, node::NodeRole};
 use std::{
     fs::Metadata,
     io::{self, Cursor, Read},
@@ -48,9 +48,9 @@ pub(super) fn restored(captured: &Path) -> Option<&Path> {
 
 pub(super) async fn capture(
     node: &Node,
-    gate: Option<Arc<dyn Gate>>,
+    gate: Option<Arc<dyn CaptureGate>>,
     progress: &Progress,
-) -> Result<Box<dyn Source>> {
+) -> Result<Box<dyn SnapshotSource>> {
     remove_left_behind(node).await?;
     let mut session = admin(node).await?;
     let is_replica = node.plan.peers.is_none() && status(&mut session).await?.is_some();
@@ -61,11 +61,11 @@ pub(super) async fn capture(
     let log = if gate.is_some() { Some(binary_log::current(&mut session).await?) } else { None };
     let before = counts::tables(&mut session).await?;
     let scratch = Scratch(scratch(&node.paths.root));
-    progress.say("copying the data on its host");
-    clone_to(node, &Of::Itself, &scratch.0, progress).await?;
+    progress.start_phase("copying the data on its host");
+    clone_to(node, &CloneSource::Itself, &scratch.0, progress).await?;
     let stopped_at = Some(now());
     let items = files_below(&scratch.0)?;
-    let facts = Facts {
+    let facts = BackupMetadata {
         engine: node.plan.engine.clone(),
         engine_version: node.installed.version.clone(),
         node: node.plan.name.clone(),
@@ -75,11 +75,11 @@ pub(super) async fn capture(
         start: Some(start),
         as_of: Some(as_of),
         stopped_at,
-        ..Facts::default()
+        ..BackupMetadata::default()
     };
     let bytes: u64 = items.iter().map(|item| item.size).sum();
-    progress.say("storing the copy");
-    progress.total(bytes);
+    progress.start_phase("storing the copy");
+    progress.set_total(bytes);
     Ok(Box::new(Capture {
         handle: Handle::current(),
         node: node.clone(),
@@ -119,7 +119,7 @@ fn now() -> Time {
 }
 
 /// A file or a directory on this host, and what it is called in the backup.
-pub(super) struct Item {
+pub(super) struct CloneEntry {
     pub from: PathBuf,
     pub path: PathBuf,
     pub metadata: Metadata,
@@ -129,18 +129,18 @@ pub(super) struct Item {
     pub is_scratch: bool,
 }
 
-impl Item {
-    pub fn of(from: PathBuf, path: PathBuf) -> Result<Item> {
+impl CloneEntry {
+    pub fn of(from: PathBuf, path: PathBuf) -> Result<CloneEntry> {
         let metadata =
             files::metadata(&from).map_err(|e| Error::from(e).context(from.display()))?;
         let size = if metadata.is_file() { metadata.len() } else { 0 };
-        Ok(Item { from, path, metadata, size, is_scratch: false })
+        Ok(CloneEntry { from, path, metadata, size, is_scratch: false })
     }
 }
 
 /// Directories before what they hold.
-fn files_below(root: &Path) -> Result<Vec<Item>> {
-    let mut items = vec![Item::of(root.to_owned(), DATA.into())?];
+fn files_below(root: &Path) -> Result<Vec<CloneEntry>> {
+    let mut items = vec![CloneEntry::of(root.to_owned(), DATA.into())?];
     let mut next = 0;
     while next < items.len() {
         if items[next].metadata.is_dir() {
@@ -148,9 +148,9 @@ fn files_below(root: &Path) -> Result<Vec<Item>> {
             let path = items[next].path.clone();
             for entry in files::read_dir(&from)? {
                 let name = entry?.file_name();
-                items.push(Item {
+                items.push(CloneEntry {
                     is_scratch: true,
-                    ..Item::of(from.join(&name), path.join(&name))?
+                    ..CloneEntry::of(from.join(&name), path.join(&name))?
                 });
             }
         }
@@ -171,27 +171,27 @@ enum Phase {
 struct Capture {
     handle: Handle,
     node: Node,
-    gate: Option<Arc<dyn Gate>>,
+    gate: Option<Arc<dyn CaptureGate>>,
     progress: Progress,
     session: Session,
-    facts: Facts,
+    facts: BackupMetadata,
     before: Counts,
     /// The binary log that was written when the clone began.
     log: Option<String>,
     bytes: u64,
-    items: IntoIter<Item>,
+    items: IntoIter<CloneEntry>,
     phase: Phase,
     sums: Arc<Sums>,
-    keeper: Option<Arc<dyn Keeper>>,
+    keeper: Option<Arc<dyn Reflinker>>,
     _scratch: Scratch,
 }
 
-impl Source for Capture {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for Capture {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         self.advance().transpose()
     }
 
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         if self.phase != Phase::End || !self.sums.is_complete()? {
             return Err(Error::internal("a backup was finished before its files were read"));
         }
@@ -214,13 +214,13 @@ impl Source for Capture {
         Some(self.bytes)
     }
 
-    fn offer(&mut self, keeper: Arc<dyn Keeper>) {
+    fn offer_reflinker(&mut self, keeper: Arc<dyn Reflinker>) {
         self.keeper = Some(keeper);
     }
 }
 
 impl Capture {
-    fn advance(&mut self) -> Result<Option<Entry>> {
+    fn advance(&mut self) -> Result<Option<SourceEntry>> {
         loop {
             self.refuse_cancelled()?;
             if let Some(item) = self.items.next() {
@@ -251,12 +251,12 @@ impl Capture {
         Ok(())
     }
 
-    fn entry(&self, item: Item) -> Result<Entry> {
-        let Item { from, path, metadata, size, is_scratch } = item;
+    fn entry(&self, item: CloneEntry) -> Result<SourceEntry> {
+        let CloneEntry { from, path, metadata, size, is_scratch } = item;
         let mode = metadata.mode() & 0o7777;
         let mtime = modified(&metadata);
         if metadata.is_dir() {
-            return Ok(Entry { path, mode, mtime, kind: EntryKind::Dir });
+            return Ok(SourceEntry { path, mode, mtime, kind: SourceEntryKind::Dir });
         }
         if !metadata.is_file() {
             return Err(Error::failed(
@@ -274,26 +274,26 @@ impl Capture {
                 files::remove_file(&from)?;
             }
             let file = match keeper {
-                Some(keeper) => keeper.keep(&entry, file, size),
+                Some(keeper) => keeper.reflink(&entry, file, size),
                 None => file,
             };
-            Ok(Box::new(Summed::new(file, size, ticket)))
+            Ok(Box::new(Crc32Reader::new(file, size, ticket)))
         };
-        let kind = EntryKind::File {
+        let kind = SourceEntryKind::File {
             size: Some(size),
             may_vanish: false,
             open: Box::new(open),
-            keep: Keep::Nothing,
+            reuse: BaseReuse::Nothing,
         };
-        Ok(Entry { path, mode, mtime, kind })
+        Ok(SourceEntry { path, mode, mtime, kind })
     }
 
     /// The clone was read. Where others wait, the point is decided now, and the log has what leads
     /// to it.
-    fn conclude(&mut self) -> Result<Vec<Item>> {
-        let mut items = vec![Item::of(self.node.paths.root.clone(), LATE.into())?];
+    fn conclude(&mut self) -> Result<Vec<CloneEntry>> {
+        let mut items = vec![CloneEntry::of(self.node.paths.root.clone(), LATE.into())?];
         let (Some(gate), Some(first)) = (&self.gate, &self.log) else { return Ok(items) };
-        gate.pass()?;
+        gate.wait_until_open()?;
         let as_of = now();
         let node = &self.node;
         let session = &mut self.session;
@@ -304,25 +304,26 @@ impl Capture {
             ))
         };
         let (logs, stop) = self.handle.block_on(point)?;
-        gate.passed();
+        gate.report_point_fixed();
         (self.facts.as_of, self.facts.stopped_at) = (Some(as_of), Some(now()));
         (self.facts.history, self.facts.stop) = (stop.history.clone(), Some(stop));
         let place = Path::new(LATE).join(DIRECTORY);
-        items.push(Item::of(self.node.paths.root.clone(), place.clone())?);
+        items.push(CloneEntry::of(self.node.paths.root.clone(), place.clone())?);
         for (name, size) in logs {
-            let item = Item::of(self.node.paths.data.join(&name), place.join(&name))?;
+            let item = CloneEntry::of(self.node.paths.data.join(&name), place.join(&name))?;
             let size = size.unwrap_or(item.size);
-            items.push(Item { size, ..item });
+            items.push(CloneEntry { size, ..item });
         }
         Ok(items)
     }
 
-    fn list(&self) -> Entry {
+    fn list(&self) -> SourceEntry {
         let list = self.sums.list().into_bytes();
         let size = Some(list.len() as u64);
         let open = Box::new(move || Ok(Box::new(Cursor::new(list)) as Box<dyn Read + Send>));
-        let kind = EntryKind::File { size, may_vanish: false, open, keep: Keep::Nothing };
-        Entry { path: Path::new(LATE).join(LIST), mode: 0o600, mtime: now(), kind }
+        let kind =
+            SourceEntryKind::File { size, may_vanish: false, open, reuse: BaseReuse::Nothing };
+        SourceEntry { path: Path::new(LATE).join(LIST), mode: 0o600, mtime: now(), kind }
     }
 }
 

@@ -8,12 +8,12 @@
 use crate::connect::{Session, admin, ident, literal, peer, reading, server_error};
 use mainstay_drivers::{
     Result,
-    engine::{Node, Upstream},
+    engine::{ClusterPeer, Node},
     files,
     progress::Progress,
 };
 use mainstay_engine_support::{remove_dir, watch};
-use mainstay_model::{Error, ErrorCode, Kind};
+use mainstay_model::{Error, ErrorCode, ErrorKind};
 use std::{
     path::{Path, PathBuf},
     sync::LazyLock,
@@ -58,34 +58,39 @@ pub(super) async fn remove_left_behind(node: &Node) -> Result<()> {
 
 /// Whose data is copied: that of the node, or of another one on this host.
 #[derive(Clone)]
-pub(super) enum Of {
+pub(super) enum CloneSource {
     Itself,
-    Upstream(Upstream),
+    Upstream(ClusterPeer),
 }
 
-impl Of {
+impl CloneSource {
     async fn session(&self, node: &Node) -> Result<Session> {
         match self {
-            Of::Itself => admin(node).await,
-            Of::Upstream(upstream) => peer(node, upstream).await,
+            CloneSource::Itself => admin(node).await,
+            CloneSource::Upstream(upstream) => peer(node, upstream).await,
         }
     }
 
     fn name<'a>(&'a self, node: &'a Node) -> &'a str {
         match self {
-            Of::Itself => &node.plan.name,
-            Of::Upstream(upstream) => &upstream.name,
+            CloneSource::Itself => &node.plan.name,
+            CloneSource::Upstream(upstream) => &upstream.name,
         }
     }
 }
 
 /// Whatever was at `to` is replaced. Its parent must belong to the OS user of the servers.
-pub(super) async fn clone_to(node: &Node, of: &Of, to: &Path, progress: &Progress) -> Result<()> {
+pub(super) async fn clone_to(
+    node: &Node,
+    of: &CloneSource,
+    to: &Path,
+    progress: &Progress,
+) -> Result<()> {
     let mut session = of.session(node).await?.patient();
     refuse_others(&mut session).await?;
     let size = session.one("reading the size of its data", SIZE).await?.parse().unwrap_or(0);
     refuse_without_room(node, of.name(node), size).await?;
-    progress.total(size);
+    progress.set_total(size);
     tokio::select! {
         copied = run(node, of, &mut session, to) => copied?,
         () = watch(to, progress) => {
@@ -96,10 +101,10 @@ pub(super) async fn clone_to(node: &Node, of: &Of, to: &Path, progress: &Progres
     refuse_others(&mut session).await
 }
 
-async fn run(node: &Node, of: &Of, session: &mut Session, to: &Path) -> Result<()> {
+async fn run(node: &Node, of: &CloneSource, session: &mut Session, to: &Path) -> Result<()> {
     const DOING: &str = "copying its data";
     let id = session.one(DOING, "SELECT CONNECTION_ID()").await?;
-    let mut running = Running {
+    let mut running = RunningClone {
         node: node.clone(),
         of: of.clone(),
         id,
@@ -122,15 +127,15 @@ async fn run(node: &Node, of: &Of, session: &mut Session, to: &Path) -> Result<(
 }
 
 /// A clone that nobody waits for any more is ended.
-struct Running {
+struct RunningClone {
     node: Node,
-    of: Of,
+    of: CloneSource,
     id: String,
     handle: Handle,
     has_ended: bool,
 }
 
-impl Drop for Running {
+impl Drop for RunningClone {
     fn drop(&mut self) {
         if self.has_ended {
             return;
@@ -186,7 +191,7 @@ fn not_copied(tables: &[[String; 3]]) -> Error {
 
 async fn refuse_without_room(node: &Node, name: &str, size: u64) -> Result<()> {
     let needed = size.saturating_add(size / 10).saturating_add(LOGS);
-    let free = node.runtime.host(&node.paths.root).await?.disk_free_bytes;
+    let free = node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes;
     if free >= needed {
         return Ok(());
     }
@@ -198,7 +203,7 @@ async fn refuse_without_room(node: &Node, name: &str, size: u64) -> Result<()> {
         free >> 20,
         mib(needed - free)
     );
-    Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, sentence))
+    Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, sentence))
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use crate::{
     tools::{base_dir, environment},
 };
 use mainstay_drivers::{
-    engine::{Exposure, Node, Service},
+    engine::{Exposure, Node, ServiceSpec},
     runtime::{FileSpec, InstanceSpec},
 };
 use mainstay_engine_support::{arg as text, private_file, stem};
@@ -22,9 +22,9 @@ use std::time::Duration;
 
 const BUFFER_POOL: &str = "innodb_buffer_pool_size";
 
-pub(super) fn service(node: &Node) -> Service {
+pub(super) fn service(node: &Node) -> ServiceSpec {
     let served = node.exposure == Exposure::Served;
-    Service {
+    ServiceSpec {
         files: files(node),
         spec: InstanceSpec {
             env: environment(node),
@@ -33,7 +33,7 @@ pub(super) fn service(node: &Node) -> Service {
             // One of several primaries has to ask first where its group is: see [`group`].
             restarts: if served && node.plan.peers.is_none() { 5 } else { 0 },
             lock_files: vec![socket(node).with_added_extension("lock")],
-            ..node.instance(
+            ..node.instance_spec(
                 "mysqld",
                 vec![format!("--defaults-file={}", text(&main_file(node)))],
                 if served { "mysql.log" } else { "isolated.log" },

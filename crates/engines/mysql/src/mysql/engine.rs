@@ -20,27 +20,28 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{
-        Abilities, AccountKeeper, Chunking, Configured, Consistency, Engine, Exposure, Held, Info,
-        Installed, Need, Node, Replicas, Server, Service, Settings, Share, Upstream,
+        AccountManager, Capabilities, Chunking, ClusterPeer, ConfigureOutcome, Engine, EngineInfo,
+        Exposure, InstalledEngine, ManagedServer, Node, Replicas, ResourceNeed, ResourceShare,
+        ServiceSpec, SettingsManager, WriteBarrier, WriteHold,
     },
-    gate::Gate,
+    gate::CaptureGate,
     progress::Progress,
     runtime::Runtime,
-    storage::Source,
+    storage::SnapshotSource,
 };
 use mainstay_model::{
     ClusterName, Secret, Time,
-    cluster::Mode,
+    cluster::ClusterMode,
     credentials::Credentials,
     engine::{EngineCategory, Parameter, RecommendedSetting},
-    node::{Observed, PositionUnit},
+    node::{NodeObservation, PositionUnit},
 };
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 #[async_trait]
 impl Engine for MySql {
-    fn info(&self) -> Info {
-        Info {
+    fn info(&self) -> EngineInfo {
+        EngineInfo {
             name: NAME,
             title: "MySQL",
             category: EngineCategory::Databases,
@@ -49,7 +50,7 @@ impl Engine for MySql {
             // Files of pages that are written in place.
             chunking: Chunking::Fixed(64 * 1024),
             default_port: 3306,
-            modes: &Mode::ALL,
+            modes: &ClusterMode::ALL,
             peer_ports: Some(group::PEER_PORTS),
             url_scheme: "mysql",
             tls_url: TLS_URL,
@@ -73,19 +74,19 @@ impl Engine for MySql {
             position_unit: PositionUnit::Transactions,
             oldest_version: Some("8.4"),
             volatile_tables: Some("MEMORY tables"),
-            ..Info::DEFAULT
+            ..EngineInfo::DEFAULT
         }
     }
 
-    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
         crate::discover::discover(&discover::MYSQL, runtime, extra).await
     }
 
-    async fn probe(&self, node: &Node, now: Time) -> Observed {
+    async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
         crate::probe::probe(node, now).await
     }
 
-    async fn started(&self, node: &Node) -> Result<()> {
+    async fn after_start(&self, node: &Node) -> Result<()> {
         shutdown::call_off(node).await?;
         role::started(node).await?;
         group::started(node).await?;
@@ -93,8 +94,8 @@ impl Engine for MySql {
         Ok(())
     }
 
-    fn abilities(&self) -> Abilities<'_> {
-        Abilities {
+    fn capabilities(&self) -> Capabilities<'_> {
+        Capabilities {
             server: Some(self),
             replicas: Some(self),
             failover: Some(self),
@@ -102,14 +103,14 @@ impl Engine for MySql {
             backups: Some(self),
             accounts: Some(self),
             certificates: Some(&MariaDb),
-            consistency: Some(self),
+            write_barrier: Some(self),
             assertion_queries: Some(&MariaDb),
             wal_archive: Some(self),
             disk_limits: Some(&MariaDb),
             console: Some(&MariaDb),
             extract: Some(&MariaDb),
             upgrades: Some(self),
-            upkeep: Some(&MariaDb),
+            maintenance: Some(&MariaDb),
             scripts: Some(&MariaDb),
             migration: Some(&MariaDb),
             multi_primary: Some(self),
@@ -119,22 +120,26 @@ impl Engine for MySql {
             health: Some(&MariaDb),
             browse: Some(&MariaDb),
             log_format: Some(&MariaDb),
-            ..Abilities::default()
+            ..Capabilities::default()
         }
     }
 }
 
 #[async_trait]
-impl Settings for MySql {
+impl SettingsManager for MySql {
     fn parameters(&self, _version: &str) -> Vec<Parameter> {
         all(parameters::rows())
     }
 
-    fn needs(&self, _version: &str, settings: &BTreeMap<String, String>) -> Vec<Need> {
+    fn resource_needs(
+        &self,
+        _version: &str,
+        settings: &BTreeMap<String, String>,
+    ) -> Vec<ResourceNeed> {
         sizing::needs(&parameters::LOG, &all(parameters::rows()), settings)
     }
 
-    fn recommended(&self, _version: &str, share: &Share) -> Vec<RecommendedSetting> {
+    fn recommended(&self, _version: &str, share: &ResourceShare) -> Vec<RecommendedSetting> {
         sizing::recommended(&parameters::LOG, &all(parameters::rows()), share)
     }
 
@@ -142,25 +147,25 @@ impl Settings for MySql {
         text_settings::validate(text_settings::MYSQL_MODES, settings)
     }
 
-    async fn configure(&self, node: &Node) -> Result<Configured> {
+    async fn configure(&self, node: &Node) -> Result<ConfigureOutcome> {
         shared::configure(node, config::files(node)).await
     }
 
-    async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+    async fn current_settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
         shared::settings(node).await
     }
 }
 
 #[async_trait]
-impl Server for MySql {
+impl ManagedServer for MySql {
     /// Without a certificate nobody could log in, in a throw-away instance neither.
-    async fn startable(&self, node: &Node) -> Result<Node> {
+    async fn prepare_start(&self, node: &Node) -> Result<Node> {
         shared::ensure_certificate(&Node { exposure: Exposure::Served, ..node.clone() }).await?;
         group::prepare_start(node).await?;
         Ok(node.clone())
     }
 
-    fn service(&self, node: &Node) -> Service {
+    fn service(&self, node: &Node) -> ServiceSpec {
         config::service(node)
     }
 
@@ -168,40 +173,40 @@ impl Server for MySql {
         replicate::bootstrap(node).await
     }
 
-    async fn stopping(&self, node: &Node) -> Result<()> {
+    async fn before_stop(&self, node: &Node) -> Result<()> {
         shutdown::prepare(node).await
     }
 }
 
 #[async_trait]
 impl Replicas for MySql {
-    async fn join(&self, node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()> {
+    async fn join(&self, node: &Node, upstream: &ClusterPeer, progress: &Progress) -> Result<()> {
         replicate::join(node, upstream, progress).await
     }
 }
 
 #[async_trait]
-impl Consistency for MySql {
+impl WriteBarrier for MySql {
     fn waits_for_transactions(&self) -> bool {
         MariaDb.waits_for_transactions()
     }
 
-    async fn hold(&self, node: &Node, at_most: Duration) -> Result<Box<dyn Held>> {
-        MariaDb.hold(node, at_most).await
+    async fn hold_writes(&self, node: &Node, at_most: Duration) -> Result<Box<dyn WriteHold>> {
+        MariaDb.hold_writes(node, at_most).await
     }
 
-    async fn capture_at(
+    async fn capture_at_gate(
         &self,
         node: &Node,
-        gate: Arc<dyn Gate>,
+        gate: Arc<dyn CaptureGate>,
         progress: &Progress,
-    ) -> Result<Box<dyn Source>> {
+    ) -> Result<Box<dyn SnapshotSource>> {
         capture::capture(node, Some(gate), progress).await
     }
 }
 
 #[async_trait]
-impl AccountKeeper for MySql {
+impl AccountManager for MySql {
     fn credentials_for(&self, cluster: &ClusterName, password: Secret) -> Credentials {
         MariaDb.credentials_for(cluster, password)
     }

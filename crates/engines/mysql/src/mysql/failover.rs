@@ -1,10 +1,9 @@
 //! Planned switchover for MySQL, with the same steps as for MariaDB.
 
 use super::{
-    MySql, gtid,
+    MySql, disk_state, gtid,
     role::{follow_later, refuse_other_history, replica_of, take},
     status::status,
-    stored,
 };
 use crate::{
     MariaDb,
@@ -16,10 +15,10 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Failover, Node, Upstream, WritesStopped},
-    stored::{LogEnd, Stored},
+    disk_state::{NodeDiskState, WalEnd},
+    engine::{ClusterPeer, FailoverControl, Node, WritesStopped},
 };
-use mainstay_model::{Error, ErrorCode, node::Position};
+use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -32,17 +31,17 @@ pub(crate) const ASLEEP: &str =
 pub(super) const HELD: &str = "SELECT @@server_uuid AS server, @@GLOBAL.gtid_executed AS held";
 
 #[async_trait]
-impl Failover for MySql {
-    async fn position(&self, node: &Node) -> Result<Position> {
+impl FailoverControl for MySql {
+    async fn position(&self, node: &Node) -> Result<WalPosition> {
         position(&mut admin(node).await?).await
     }
 
-    async fn stored(&self, node: &Node) -> Result<Option<Stored>> {
-        crate::stored::read(node, stored::log_end).await
+    async fn read_disk_state(&self, node: &Node) -> Result<Option<NodeDiskState>> {
+        crate::disk_state::read(node, disk_state::log_end).await
     }
 
-    fn lacks(&self, end: &LogEnd, replica: &Position) -> u64 {
-        stored::lacks(end, replica)
+    fn missing_bytes(&self, end: &WalEnd, replica: &WalPosition) -> u64 {
+        disk_state::lacks(end, replica)
     }
 
     async fn stop_writes(&self, node: &Node) -> Result<WritesStopped> {
@@ -63,7 +62,12 @@ impl Failover for MySql {
         MariaDb.resume_writes(node).await
     }
 
-    async fn wait_for(&self, node: &Node, wanted: &Position, timeout: Duration) -> Result<()> {
+    async fn wait_for_position(
+        &self,
+        node: &Node,
+        wanted: &WalPosition,
+        timeout: Duration,
+    ) -> Result<()> {
         let deadline = Instant::now() + timeout;
         let mut session = admin(node).await?;
         let lacking = format!(
@@ -99,7 +103,7 @@ impl Failover for MySql {
         }
     }
 
-    async fn promote(&self, node: &Node, _replicas: &[Upstream]) -> Result<()> {
+    async fn promote(&self, node: &Node, _replicas: &[ClusterPeer]) -> Result<()> {
         let mut session = admin(node).await?;
         let is_primary =
             status(&mut session).await?.is_none() && is_replica(&node.paths.data) == Some(false);
@@ -114,7 +118,7 @@ impl Failover for MySql {
         events::wake_all(&mut session, ASLEEP).await
     }
 
-    async fn follow(&self, node: &Node, upstream: &Upstream) -> Result<()> {
+    async fn follow(&self, node: &Node, upstream: &ClusterPeer) -> Result<()> {
         let role = replica_of(node, upstream.address, upstream.port);
         let Some(mut session) = admin_if_running(node).await? else {
             return follow_later(node, &node.paths.data, &role).await;
@@ -128,7 +132,7 @@ impl Failover for MySql {
     }
 }
 
-pub(super) async fn position(session: &mut Session) -> Result<Position> {
+pub(super) async fn position(session: &mut Session) -> Result<WalPosition> {
     let following = status(session).await?;
     let held = session.named("reading its position", HELD).await?.unwrap_or_default();
     Ok(position_of(&held, following.as_ref()))
@@ -136,7 +140,7 @@ pub(super) async fn position(session: &mut Session) -> Result<Position> {
 
 /// A replica that has not reached its primary yet does not know the UUID of that, so its position
 /// compares with no other.
-pub(super) fn position_of(held: &Named, following: Option<&Named>) -> Position {
+pub(super) fn position_of(held: &Named, following: Option<&Named>) -> WalPosition {
     let text = |from: &Named, key: &str| from.get(key).cloned().unwrap_or_default();
     let primary =
         following.map_or_else(|| text(held, "server"), |status| text(status, "Master_UUID"));

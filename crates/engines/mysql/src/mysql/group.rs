@@ -26,14 +26,14 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Node, Service, Upstream},
-    multi_primary::{Bootstrap, Membership, MultiPrimary},
+    engine::{ClusterPeer, Node, ServiceSpec},
+    multi_primary::{ClusterBootstrap, MultiPrimary, QuorumStatus},
     peers::PeerPorts,
     progress::Progress,
     runtime::InstanceState,
 };
 use mainstay_engine_support::{host_files, private_file, served_instance};
-use mainstay_model::{Error, ErrorCode, NodeId, node::Position};
+use mainstay_model::{Error, ErrorCode, NodeId, node::WalPosition};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 
 /// The usual port, where a node has an address of an interface.
@@ -41,8 +41,10 @@ const PORT: u16 = 33061;
 /// Where nodes that share an address begin to look for a port.
 const SHARED_PORTS: (u16, u16) = (20_000, 10_000);
 
-pub(super) const PEER_PORTS: PeerPorts =
-    PeerPorts { of: |id, at| candidates(id, at.ip()).take(1).collect(), have_login: false };
+pub(super) const PEER_PORTS: PeerPorts = PeerPorts {
+    addresses: |id, at| candidates(id, at.ip()).take(1).collect(),
+    require_auth: false,
+};
 
 const MEMBERS: &str = "SELECT MEMBER_ID = @@server_uuid AS own, MEMBER_HOST AS host, MEMBER_PORT AS port, MEMBER_STATE AS state
  FROM performance_schema.replication_group_members";
@@ -61,15 +63,15 @@ impl MultiPrimary for MySql {
         ]
     }
 
-    fn bootstrap(&self) -> Option<&dyn Bootstrap> {
+    fn bootstrap(&self) -> Option<&dyn ClusterBootstrap> {
         Some(self)
     }
 
-    async fn join(&self, node: &Node, member: &Upstream, progress: &Progress) -> Result<()> {
+    async fn join(&self, node: &Node, member: &ClusterPeer, progress: &Progress) -> Result<()> {
         join_group(node, member, progress).await
     }
 
-    async fn membership(&self, node: &Node) -> Result<Membership> {
+    async fn membership(&self, node: &Node) -> Result<QuorumStatus> {
         const DOING: &str = "looking for the other nodes";
         let mut session = admin(node).await?;
         let held = session.named(DOING, HELD).await?.unwrap_or_default();
@@ -84,7 +86,7 @@ impl MultiPrimary for MySql {
         let detail = (!serves).then(|| {
             "it is not connected to a majority of the nodes, or is still catching up".into()
         });
-        Ok(Membership {
+        Ok(QuorumStatus {
             serves,
             others,
             position: held.get("held").map(|set| position_of(node, transactions(set))),
@@ -94,14 +96,14 @@ impl MultiPrimary for MySql {
 }
 
 #[async_trait]
-impl Bootstrap for MySql {
-    fn first_service(&self, node: &Node) -> Service {
+impl ClusterBootstrap for MySql {
+    fn bootstrap_service(&self, node: &Node) -> ServiceSpec {
         let mut service = config::service(node);
         service.spec.args.push("--group-replication-bootstrap-group=ON".into());
         service
     }
 
-    async fn last_position(&self, node: &Node) -> Result<Position> {
+    async fn last_position(&self, node: &Node) -> Result<WalPosition> {
         let data = node.paths.data.clone();
         let count = tokio::task::spawn_blocking(move || group_log::transactions(&data))
             .await
@@ -138,17 +140,17 @@ fn connected(node: &Node, members: &[Named]) -> Vec<String> {
         .collect()
 }
 
-fn position_of(node: &Node, count: u64) -> Position {
+fn position_of(node: &Node, count: u64) -> WalPosition {
     let history = format!("group/{}", group_name(&node.plan.cluster));
-    Position::in_transactions(history, format!("{count} transactions"), count)
+    WalPosition::from_transactions(history, format!("{count} transactions"), count)
 }
 
 /// Where the running node is, for its backups.
-pub(super) async fn position(node: &Node, session: &mut Session) -> Result<Position> {
+pub(super) async fn position(node: &Node, session: &mut Session) -> Result<WalPosition> {
     match node.plan.peers {
         Some(_) => {
             let set = session.one("reading its position", "SELECT @@GLOBAL.gtid_executed").await?;
-            Ok(Position { text: gtid::written(&set), ..position_of(node, transactions(&set)) })
+            Ok(WalPosition { text: gtid::written(&set), ..position_of(node, transactions(&set)) })
         }
         None => super::failover::position(session).await,
     }
@@ -178,7 +180,7 @@ pub(super) async fn prepare_start(node: &Node) -> Result<()> {
         else {
             continue;
         };
-        if node.plan.far.contains_key(&other.node)
+        if node.plan.remote_nodes.contains_key(&other.node)
             && candidates(&other.node, other.address).next() != theirs.parse().ok()
         {
             let sentence = format!(
@@ -215,7 +217,7 @@ fn own_address(node: &Node) -> Result<SocketAddr> {
         !at.ip().is_loopback() || TcpListener::bind((Ipv4Addr::UNSPECIFIED, at.port())).is_ok()
     };
     let tried: Vec<_> = candidates(&node.plan.id, node.plan.address)
-        .take(if node.plan.far.is_empty() { usize::MAX } else { 1 })
+        .take(if node.plan.remote_nodes.is_empty() { usize::MAX } else { 1 })
         .collect();
     let taken = format!(
         "{} needs the port {} for its group, but another program has it",

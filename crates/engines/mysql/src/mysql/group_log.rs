@@ -35,14 +35,14 @@ pub(super) fn transactions(data: &Path) -> io::Result<u64> {
         invalid("it is not noted how many transactions the server was copied with")
     })?;
     let last = log(data, index(data)?.lines().next_back())?;
-    Ok(copied + count(&last, Part::All)?)
+    Ok(copied + count(&last, CountScope::All)?)
 }
 
 /// How many transactions came before the first log that is still there, as far as they were in a
 /// log.
 pub(super) fn deleted(data: &Path) -> io::Result<u64> {
     let first = log(data, index(data)?.lines().next())?;
-    count(&first, Part::Before)
+    count(&first, CountScope::Before)
 }
 
 fn index(data: &Path) -> io::Result<String> {
@@ -60,13 +60,13 @@ fn invalid(what: &str) -> io::Error {
 
 /// What of a log is counted.
 #[derive(Clone, Copy, PartialEq)]
-enum Part {
+enum CountScope {
     Before,
     All,
 }
 
 /// A crash of the server leaves a piece of a transaction, which it takes back.
-fn count(log: &Path, part: Part) -> io::Result<u64> {
+fn count(log: &Path, part: CountScope) -> io::Result<u64> {
     let mut all = 0;
     let mut is_open = false;
     walk(log, (START, files::metadata(log)?.len()), &[QUERY, PREVIOUS], |event| {
@@ -77,7 +77,7 @@ fn count(log: &Path, part: Part) -> io::Result<u64> {
         };
         if event.kind == PREVIOUS {
             all += gtid::transactions(&set(body)?);
-            return Ok(part == Part::All);
+            return Ok(part == CountScope::All);
         }
         if is_open && has_ended {
             (all, is_open) = (all + 1, false);
@@ -106,7 +106,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("binlog.000001");
         std::fs::write(&path, log(events)).unwrap();
-        count(&path, Part::All).unwrap()
+        count(&path, CountScope::All).unwrap()
     }
 
     /// Else a node that was copied late would count as older than one that is down since long.

@@ -5,7 +5,7 @@
 //! servers, which is constant during the term. So a successor has a different history, and so do
 //! two primaries that both accepted writes.
 
-use mainstay_model::node::{Position, TRANSACTION_BYTES};
+use mainstay_model::node::{TRANSACTION_BYTES, WalPosition};
 
 /// How many transactions are in a set, and how many of them are of one server.
 fn count(set: &str, server: &str) -> (u64, u64) {
@@ -57,20 +57,20 @@ fn numbers(text: &str) -> Option<u64> {
 const SYSTEM: &str = "gtid";
 
 /// Where a server is that has this set, while `primary` takes the writes.
-pub(super) fn position(set: &str, primary: &str) -> Position {
+pub(super) fn position(set: &str, primary: &str) -> WalPosition {
     let (all, own) = count(set, primary);
-    Position::in_transactions(format!("{SYSTEM}/{primary}:{}", all - own), written(set), all)
+    WalPosition::from_transactions(format!("{SYSTEM}/{primary}:{}", all - own), written(set), all)
 }
 
 /// Where a log is after its last transaction, which is the `number`th of all.
-pub(super) fn place(last: String, number: u64) -> Position {
+pub(super) fn place(last: String, number: u64) -> WalPosition {
     let server = last.split(':').next().unwrap_or_default();
-    Position::in_transactions(format!("{SYSTEM}/{server}"), last, number)
+    WalPosition::from_transactions(format!("{SYSTEM}/{server}"), last, number)
 }
 
 /// Bytes that a server lacks of a position, by the set of what is missing and by the set that it
 /// has.
-pub(super) fn missing(lacking: &str, held: &str, wanted: &Position) -> u64 {
+pub(super) fn missing(lacking: &str, held: &str, wanted: &WalPosition) -> u64 {
     let lacking = count(lacking, "").0;
     let held = count(held, "").0;
     (lacking * TRANSACTION_BYTES).max(wanted.bytes.saturating_sub(held * TRANSACTION_BYTES))
@@ -103,15 +103,15 @@ mod tests {
         let first = position(&format!("{A}:1-5"), A);
         let later = position(&format!("{A}:1-7"), A);
         assert_eq!(
-            (first.text.as_str(), first.behind(&later)),
+            (first.text.as_str(), first.bytes_behind(&later)),
             (&*format!("{A}:1-5"), Some(2 * TRANSACTION_BYTES))
         );
         // B took over after the seventh, and A wrote on.
         let promoted = position(&format!("{A}:1-7,\n{B}:1"), B);
         let old = position(&format!("{A}:1-9"), A);
-        assert_eq!((promoted.behind(&old), old.behind(&promoted)), (None, None));
+        assert_eq!((promoted.bytes_behind(&old), old.bytes_behind(&promoted)), (None, None));
         assert_eq!(
-            position(&format!("{A}:1-7"), B).behind(&promoted),
+            position(&format!("{A}:1-7"), B).bytes_behind(&promoted),
             Some(TRANSACTION_BYTES),
             "its replica is one behind"
         );
@@ -131,7 +131,7 @@ mod tests {
             missing(
                 "",
                 &format!("{A}:1-7"),
-                &Position { bytes: wanted.bytes + 5, ..wanted.clone() }
+                &WalPosition { bytes: wanted.bytes + 5, ..wanted.clone() }
             ),
             5
         );

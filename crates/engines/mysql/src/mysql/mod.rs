@@ -17,6 +17,7 @@ mod clone;
 mod config;
 mod create_select;
 pub(super) mod discover;
+mod disk_state;
 mod engine;
 mod events;
 pub(super) mod failover;
@@ -34,7 +35,6 @@ mod restore;
 mod role;
 mod shutdown;
 mod status;
-mod stored;
 mod sums;
 
 use crate::discover::discover;

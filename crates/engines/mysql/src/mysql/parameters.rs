@@ -7,7 +7,7 @@ use crate::{
     sizing::Log,
 };
 use mainstay_engine_support::Row;
-use mainstay_model::engine::{ParameterKind, Unit};
+use mainstay_model::engine::{ParameterKind, ParameterUnit};
 
 pub(super) const LOG: Log =
     Log { name: "innodb_redo_log_capacity", why: "for many changes at a time" };
@@ -81,8 +81,11 @@ fn memory() -> Vec<Row> {
 }
 
 fn sessions() -> Vec<Row> {
-    let milliseconds =
-        ParameterKind::Integer { min: 0, max: 4_294_967_295, unit: Some(Unit::Milliseconds) };
+    let milliseconds = ParameterKind::Integer {
+        min: 0,
+        max: 4_294_967_295,
+        unit: Some(ParameterUnit::Milliseconds),
+    };
     vec![
         Row(
             "max_connections",

@@ -30,7 +30,7 @@ use mainstay_drivers::{
     Result,
     engine::Node,
     files,
-    wal_archive::{Archived, Keeper, Piece, Reach, ReplayGoal, WalArchive},
+    wal_archive::{ReplayTarget, SpoolEnd, WalArchiveEnd, WalArchiver, WalReceiver, WalSegment},
 };
 use mainstay_engine_support::remove_dir;
 use mainstay_model::{Error, ErrorCode, Time, backup::Check};
@@ -41,12 +41,17 @@ use std::path::{Path, PathBuf};
 const UNLOGGED: &str = "unlogged";
 
 #[async_trait]
-impl WalArchive for MySql {
-    async fn keep(&self, node: &Node, spool: &Path, fresh: bool) -> Result<Option<Keeper>> {
-        MariaDb.keep(node, spool, fresh).await
+impl WalArchiver for MySql {
+    async fn ensure_archiving(
+        &self,
+        node: &Node,
+        spool: &Path,
+        fresh: bool,
+    ) -> Result<Option<WalReceiver>> {
+        MariaDb.ensure_archiving(node, spool, fresh).await
     }
 
-    async fn reach(&self, node: &Node, spool: &Path) -> Result<Reach> {
+    async fn spool_end(&self, node: &Node, spool: &Path) -> Result<SpoolEnd> {
         let mut session = admin(node).await?;
         if let Some(position) = binlog::reached(spool)? {
             // Asked first, as a transaction may end in between.
@@ -73,32 +78,44 @@ impl WalArchive for MySql {
         binlog::take_over(node, spool, logs, Unlogged(transactions(&unlogged))).await
     }
 
-    fn pieces(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<Piece>> {
-        let mut pieces = MariaDb.pieces(spool, from, to)?;
+    fn list_segments(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<WalSegment>> {
+        let mut pieces = MariaDb.list_segments(spool, from, to)?;
         for name in unlogged_files(spool) {
             let path = spool.join(&name);
             let size = files::metadata(&path)?.len();
-            pieces.push(Piece { name, path, completed: None, range: None, valid: size, size });
+            pieces.push(WalSegment {
+                name,
+                path,
+                completed: None,
+                range: None,
+                valid_bytes: size,
+                size,
+            });
         }
         Ok(pieces)
     }
 
-    async fn resume(&self, node: &Node, spool: &Path, after: &Archived) -> Result<Option<String>> {
+    async fn resume_archiving(
+        &self,
+        node: &Node,
+        spool: &Path,
+        after: &WalArchiveEnd,
+    ) -> Result<Option<String>> {
         match after.position.text.is_empty() {
             true => Ok(Some("the last transaction of the archive is unknown".into())),
-            false => MariaDb.resume(node, spool, after).await,
+            false => MariaDb.resume_archiving(node, spool, after).await,
         }
     }
 
-    async fn release(&self, node: &Node) -> Result<()> {
-        MariaDb.release(node).await
+    async fn release_wal(&self, node: &Node) -> Result<()> {
+        MariaDb.release_wal(node).await
     }
 
-    async fn replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()> {
-        MariaDb.replay(node, fetched, until).await
+    async fn prepare_replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()> {
+        MariaDb.prepare_replay(node, fetched, until).await
     }
 
-    async fn replayed(&self, node: &Node, goal: ReplayGoal) -> Result<Check> {
+    async fn finish_replay(&self, node: &Node, goal: ReplayTarget) -> Result<Check> {
         replay(node, goal).await
     }
 }
@@ -176,7 +193,7 @@ impl Format for Unlogged {
 
 /// What is replayed of the logs that lie beside restored data.
 #[derive(Debug, Default, PartialEq)]
-struct Plan {
+struct GtidReplayPlan {
     logs: Vec<PathBuf>,
     /// Where the last one of them ends; `None` where all of it counts.
     stop: Option<u64>,
@@ -187,7 +204,7 @@ struct Plan {
     replayed: String,
 }
 
-async fn replay(node: &Node, goal: ReplayGoal) -> Result<Check> {
+async fn replay(node: &Node, goal: ReplayTarget) -> Result<Check> {
     let mut session = admin(node).await?.patient();
     defaults::try_to_ensure(node).await;
     // A backup of a group ends with a log of its own. What does not come to a good end is thrown
@@ -240,8 +257,8 @@ fn union(sets: &[&str]) -> String {
     literal(&all.join(","))
 }
 
-fn plan(logs: Vec<PathBuf>, until: Time) -> Result<Plan> {
-    let mut plan = Plan::default();
+fn plan(logs: Vec<PathBuf>, until: Time) -> Result<GtidReplayPlan> {
+    let mut plan = GtidReplayPlan::default();
     let mut before = vec![];
     let mut ranges = Ranges::default();
     for log in logs {

@@ -10,12 +10,16 @@ use crate::{
     role::is_replica,
 };
 use mainstay_drivers::engine::{Exposure, Node};
-use mainstay_model::{Time, node::Observed};
+use mainstay_model::{Time, node::NodeObservation};
 
 const CLIENTS: &str = "SELECT COUNT(*) AS clients FROM information_schema.PROCESSLIST
  WHERE USER NOT IN ('mainstay', 'mainstay_replication', 'system user', 'event_scheduler')";
 
-pub(crate) async fn seen(node: &Node, session: &mut Session, now: Time) -> sqlx::Result<Observed> {
+pub(crate) async fn seen(
+    node: &Node,
+    session: &mut Session,
+    now: Time,
+) -> sqlx::Result<NodeObservation> {
     let held = session.try_rows(HELD).await?.first().map(by_name).unwrap_or_default();
     let clients = session.try_rows(CLIENTS).await?.first().map(by_name).unwrap_or_default();
     let following =
@@ -27,13 +31,13 @@ pub(crate) async fn seen(node: &Node, session: &mut Session, now: Time) -> sqlx:
     let is_told = is_served && is_replica(&node.paths.data) == Some(true);
     let is_idle =
         is_told && following.as_ref().is_none_or(|status| stopped(status) && !has_trouble(status));
-    let mut observed = Observed {
+    let mut observed = NodeObservation {
         replicas: followers.iter().filter_map(|row| by_name(row).remove("Host")).collect(),
         position: Some(position_of(&held, following.as_ref())),
         ..observe(&clients, following.as_ref().filter(|_| !is_idle), is_idle, now)
     };
     if is_served {
-        observed.waiting = waiting(node, session).await?;
+        observed.pending_settings = waiting(node, session).await?;
     }
     Ok(observed)
 }

@@ -9,9 +9,9 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Failover, Node, Upstream},
+    engine::{ClusterPeer, FailoverControl, Node},
     progress::Progress,
-    rewind::{Rewind, RewindPlan, log_of_primary},
+    rewind::{RewindPlan, Rewinder, primary_wal_end},
 };
 use mainstay_engine_support::publish;
 use mainstay_model::{Error, ErrorCode, output::RebuildMethod};
@@ -20,11 +20,11 @@ use std::path::Path;
 const FLUSH: &str = "innodb_flush_log_at_trx_commit";
 
 #[async_trait]
-impl Rewind for MySql {
-    async fn examine(
+impl Rewinder for MySql {
+    async fn plan(
         &self,
         old: &Node,
-        upstream: &Upstream,
+        upstream: &ClusterPeer,
         _: &Progress,
     ) -> Result<Box<dyn RewindPlan>> {
         if old.plan.settings.get(FLUSH).is_some_and(|value| value != "1") {
@@ -32,7 +32,7 @@ impl Rewind for MySql {
                 format!("{FLUSH} is not 1, so its tables may lack transactions of its binary log");
             return Err(Error::conflict(ErrorCode::NotClean, sentence));
         }
-        let end = log_of_primary(self.stored(old).await?)?.position;
+        let end = primary_wal_end(self.read_disk_state(old).await?)?.position;
         let held = peer(old, upstream)
             .await?
             .one("comparing histories", "SELECT @@GLOBAL.gtid_executed")
@@ -61,7 +61,7 @@ impl RewindPlan for MySql {
         &self,
         old: &Node,
         into: &Path,
-        upstream: &Upstream,
+        upstream: &ClusterPeer,
         _: &Progress,
     ) -> Result<RebuildMethod> {
         role::follow_later(

@@ -2,7 +2,7 @@
 
 use super::{
     MySql,
-    clone::{Of, clone_to, scratch},
+    clone::{CloneSource, clone_to, scratch},
     config::places,
     role,
     sums::LIST,
@@ -16,7 +16,7 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Node, Seeds, Upstream},
+    engine::{ClusterPeer, Node, ReplicaSeeding},
     files,
     progress::Progress,
 };
@@ -55,7 +55,7 @@ pub(super) async fn bootstrap(node: &Node) -> Result<()> {
     publish(&fresh, data).await
 }
 
-pub(super) async fn join(node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()> {
+pub(super) async fn join(node: &Node, upstream: &ClusterPeer, progress: &Progress) -> Result<()> {
     let data = &node.paths.data;
     let role = role::replica_of(node, upstream.address, upstream.port);
     match is_replica(data) {
@@ -76,8 +76,8 @@ pub(super) async fn join(node: &Node, upstream: &Upstream, progress: &Progress) 
 }
 
 #[async_trait]
-impl Seeds for MySql {
-    async fn make_replica(&self, node: &Node, upstream: &Upstream) -> Result<()> {
+impl ReplicaSeeding for MySql {
+    async fn make_replica(&self, node: &Node, upstream: &ClusterPeer) -> Result<()> {
         let data = &node.paths.data;
         remove_file(&data.join(LIST)).await?;
         match node.plan.peers {
@@ -92,18 +92,22 @@ impl Seeds for MySql {
 }
 
 /// For a node that accepts writes like the others: it gets what came after the copy from them.
-pub(super) async fn join_group(node: &Node, member: &Upstream, progress: &Progress) -> Result<()> {
+pub(super) async fn join_group(
+    node: &Node,
+    member: &ClusterPeer,
+    progress: &Progress,
+) -> Result<()> {
     let fresh = copy(node, member, progress).await?;
     role::copied(node, &fresh).await?;
     publish(&fresh, &node.paths.data).await
 }
 
 /// A clone beside the data.
-async fn copy(node: &Node, upstream: &Upstream, progress: &Progress) -> Result<PathBuf> {
+async fn copy(node: &Node, upstream: &ClusterPeer, progress: &Progress) -> Result<PathBuf> {
     refuse_other_host(node, upstream).await?;
-    progress.say(&format!("copying the data of {}", upstream.name));
+    progress.start_phase(&format!("copying the data of {}", upstream.name));
     let fresh = sibling(&node.paths.data, ".new");
-    let of = Of::Upstream(upstream.clone());
+    let of = CloneSource::Upstream(upstream.clone());
     if node.isolation.sandbox.is_none() {
         clone_to(node, &of, &fresh, progress).await?;
     } else {
@@ -115,7 +119,7 @@ async fn copy(node: &Node, upstream: &Upstream, progress: &Progress) -> Result<P
                 "mv",
                 node,
                 node.runtime
-                    .exec(node.tool("/bin/mv", ["-T", "--", &text(&theirs), &text(&fresh)]))
+                    .exec(node.tool_command("/bin/mv", ["-T", "--", &text(&theirs), &text(&fresh)]))
                     .await?,
             )
         };
@@ -125,7 +129,7 @@ async fn copy(node: &Node, upstream: &Upstream, progress: &Progress) -> Result<P
 }
 
 /// The primary writes the clone, so both are on one host.
-async fn refuse_other_host(node: &Node, upstream: &Upstream) -> Result<()> {
+async fn refuse_other_host(node: &Node, upstream: &ClusterPeer) -> Result<()> {
     let source =
         peer(node, upstream).await?.one("looking for its data", "SELECT @@datadir").await?;
     if files::is_file(file(Path::new(&source))) {

@@ -15,20 +15,20 @@ use crate::{
     connect::admin,
     defaults, events,
     names::{ADMIN, USER},
-    prove::{is_alarm, read_all},
     restore::{same_series, series, table_counts},
+    restore_checks::{is_alarm, read_all},
     role::Role,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     delta::DeltaMethod,
-    engine::{AccountKeeper, Backups, Node, NodePlan, Restore, Seeds},
+    engine::{AccountManager, Backups, Node, NodePlan, ReplicaSeeding, RestoreHooks},
     progress::Progress,
-    storage::{FileSink, Source},
+    storage::{FileSink, SnapshotSource},
 };
-use mainstay_engine_support::{give_to, remove_dir, remove_file, written::WrittenFiles};
-use mainstay_model::backup::{Check, Facts};
+use mainstay_engine_support::{give_to, remove_dir, remove_file, restore_checksums::WrittenFiles};
+use mainstay_model::backup::{BackupMetadata, Check};
 use std::{
     io,
     path::{Path, PathBuf},
@@ -37,11 +37,11 @@ use std::{
 
 #[async_trait]
 impl Backups for MySql {
-    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         capture(node, None, progress).await
     }
 
-    async fn check_compatible(&self, node: &Node, facts: &Facts) -> Result<()> {
+    async fn check_compatible(&self, node: &Node, facts: &BackupMetadata) -> Result<()> {
         same_series(node, facts)
     }
 
@@ -49,15 +49,15 @@ impl Backups for MySql {
         Some(DeltaMethod::Compare)
     }
 
-    fn begin_restore(&self, node: &Node) -> Option<Arc<dyn Restore>> {
+    fn begin_restore(&self, node: &Node) -> Option<Arc<dyn RestoreHooks>> {
         Some(Arc::new(SummedRestore::new(node)))
     }
 
-    async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
-        SummedRestore::new(node).prepare(facts).await
+    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
+        SummedRestore::new(node).prepare_restore(facts).await
     }
 
-    async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+    async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         let mut session = admin(node).await?;
         defaults::try_to_ensure(node).await;
         replay(node).await?;
@@ -76,19 +76,19 @@ impl Backups for MySql {
         Ok(vec![started, table_counts(&mut session, facts).await?])
     }
 
-    async fn prove(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
+    async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
         read_all(node).await
     }
 
-    fn seeds(&self, _plan: &NodePlan) -> Option<&dyn Seeds> {
+    fn replica_seeding(&self, _plan: &NodePlan) -> Option<&dyn ReplicaSeeding> {
         Some(self)
     }
 
-    fn is_alarm(&self, line: &str) -> bool {
+    fn is_damage_report(&self, line: &str) -> bool {
         is_alarm(line)
     }
 
-    async fn settle(&self, node: &Node) -> Result<()> {
+    async fn finish_restore(&self, node: &Node) -> Result<()> {
         let data = &node.paths.data;
         remove_dir(&data.join(DIRECTORY)).await?;
         for file in std::iter::once(data.join(LIST)).chain(isolated_files(node)) {
@@ -131,12 +131,12 @@ impl SummedRestore {
 }
 
 #[async_trait]
-impl Restore for SummedRestore {
-    fn file(&self, path: &Path, out: Box<dyn FileSink>) -> io::Result<Box<dyn FileSink>> {
+impl RestoreHooks for SummedRestore {
+    fn wrap_file(&self, path: &Path, out: Box<dyn FileSink>) -> io::Result<Box<dyn FileSink>> {
         Ok(self.files.watch(path, out))
     }
 
-    async fn prepare(&self, facts: &Facts) -> Result<Vec<Check>> {
+    async fn prepare_restore(&self, facts: &BackupMetadata) -> Result<Vec<Check>> {
         same_series(&self.node, facts)?;
         let data = self.node.paths.data.clone();
         let files = self.files.clone();
@@ -145,8 +145,8 @@ impl Restore for SummedRestore {
         Ok(vec![compared.map_err(mainstay_model::Error::internal)??])
     }
 
-    async fn settle(&self) -> Result<()> {
-        MySql.settle(&self.node).await
+    async fn finish_restore(&self) -> Result<()> {
+        MySql.finish_restore(&self.node).await
     }
 }
 

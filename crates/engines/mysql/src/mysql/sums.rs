@@ -2,7 +2,7 @@
 //! as the last file, and used to verify them after a restore.
 
 use mainstay_drivers::{Result, files};
-use mainstay_engine_support::written::WrittenFiles;
+use mainstay_engine_support::restore_checksums::WrittenFiles;
 use mainstay_model::{Error, ErrorCode, backup::Check};
 use parking_lot::{Condvar, Mutex};
 use std::{
@@ -32,9 +32,13 @@ struct State {
 
 impl Sums {
     /// Has to be read to its end, whoever gets it.
-    pub fn file(self: &Arc<Self>, path: &Path) -> Ticket {
+    pub fn file(self: &Arc<Self>, path: &Path) -> ChecksumTicket {
         self.state.lock().open += 1;
-        Ticket { sums: self.clone(), path: path.to_string_lossy().into_owned(), is_done: false }
+        ChecksumTicket {
+            sums: self.clone(),
+            path: path.to_string_lossy().into_owned(),
+            is_done: false,
+        }
     }
 
     /// Whether all files were read; waits a moment for it.
@@ -57,13 +61,13 @@ impl Sums {
 }
 
 /// One file that is to be read.
-pub(super) struct Ticket {
+pub(super) struct ChecksumTicket {
     sums: Arc<Sums>,
     path: String,
     is_done: bool,
 }
 
-impl Ticket {
+impl ChecksumTicket {
     fn done(&mut self, size: u64, sum: u32) {
         let mut state = self.sums.state.lock();
         state.lines.push(line(sum, size, &self.path));
@@ -73,7 +77,7 @@ impl Ticket {
     }
 }
 
-impl Drop for Ticket {
+impl Drop for ChecksumTicket {
     fn drop(&mut self) {
         if !self.is_done {
             let mut state = self.sums.state.lock();
@@ -88,16 +92,16 @@ fn line(sum: u32, size: u64, path: &str) -> String {
 }
 
 /// The first `size` bytes of a file, summed up on their way.
-pub(super) struct Summed {
+pub(super) struct Crc32Reader {
     file: io::Take<File>,
     size: u64,
     sum: u32,
-    ticket: Ticket,
+    ticket: ChecksumTicket,
 }
 
-impl Summed {
-    pub fn new(file: File, size: u64, ticket: Ticket) -> Summed {
-        let mut reader = Summed { file: file.take(size), size, sum: 0, ticket };
+impl Crc32Reader {
+    pub fn new(file: File, size: u64, ticket: ChecksumTicket) -> Crc32Reader {
+        let mut reader = Crc32Reader { file: file.take(size), size, sum: 0, ticket };
         reader.end_if_read();
         reader
     }
@@ -109,7 +113,7 @@ impl Summed {
     }
 }
 
-impl Read for Summed {
+impl Read for Crc32Reader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let read = self.file.read(buf)?;
         if read == 0 && !buf.is_empty() && self.file.limit() > 0 {
@@ -186,9 +190,13 @@ mod tests {
             std::fs::write(data.join(name), content).unwrap();
             let size = content.len().min(6) as u64;
             let mut read = vec![];
-            Summed::new(File::open(data.join(name)).unwrap(), size, sums.file(Path::new(name)))
-                .read_to_end(&mut read)
-                .unwrap();
+            Crc32Reader::new(
+                File::open(data.join(name)).unwrap(),
+                size,
+                sums.file(Path::new(name)),
+            )
+            .read_to_end(&mut read)
+            .unwrap();
             std::fs::write(data.join(name), &read).unwrap();
         }
         assert_eq!(sums.is_complete(), Ok(true));

@@ -1,6 +1,6 @@
 //! Maps damaged pages to the names of their tables or indexes, with block numbers.
 
-use super::{changed::Relation, ledger::Damaged};
+use super::{changed_blocks::Relation, ledger::Damaged};
 use crate::{
     cells::Cells,
     connect::{Session, admin_in, databases, sql},

@@ -1,9 +1,9 @@
 //! Tracks which files of a backup are still being read, and the results. Each file that is handed
-//! out holds a [`Ticket`], and the final phase of the backup starts when all tickets are dropped. A
-//! ticket that is dropped before its file was fully read fails the backup, even if the caller
-//! ignores the error.
+//! out holds a [`LedgerTicket`], and the final phase of the backup starts when all tickets are
+//! dropped. A ticket that is dropped before its file was fully read fails the backup, even if the
+//! caller ignores the error.
 
-use super::pieces::Line;
+use super::pieces::ManifestEntry;
 use parking_lot::{Condvar, Mutex};
 use std::{sync::Arc, time::Duration};
 
@@ -16,7 +16,7 @@ pub(super) struct Ledger {
 #[derive(Default)]
 struct State {
     outstanding: usize,
-    lines: Vec<Line>,
+    lines: Vec<ManifestEntry>,
     failure: Option<String>,
     /// The earlier backup is to blame for the failure.
     differs: bool,
@@ -26,9 +26,9 @@ struct State {
 }
 
 impl Ledger {
-    pub fn ticket(self: &Arc<Self>, what: &str) -> Ticket {
+    pub fn ticket(self: &Arc<Self>, what: &str) -> LedgerTicket {
         self.state.lock().outstanding += 1;
-        Ticket { ledger: self.clone(), what: what.into(), done: false }
+        LedgerTicket { ledger: self.clone(), what: what.into(), done: false }
     }
 
     /// The first failure is the one that tells.
@@ -52,7 +52,7 @@ impl Ledger {
     }
 
     /// A file that is taken over as it was.
-    pub fn kept(&self, line: Line) {
+    pub fn kept(&self, line: ManifestEntry) {
         let mut state = self.state.lock();
         state.kept += line.size;
         state.lines.push(line);
@@ -86,30 +86,30 @@ impl Ledger {
         state.outstanding == 0
     }
 
-    pub fn take_lines(&self) -> Vec<Line> {
+    pub fn take_lines(&self) -> Vec<ManifestEntry> {
         std::mem::take(&mut self.state.lock().lines)
     }
 }
 
-pub(super) struct Ticket {
+pub(super) struct LedgerTicket {
     pub ledger: Arc<Ledger>,
     pub what: String,
     pub done: bool,
 }
 
-impl Ticket {
+impl LedgerTicket {
     /// The file was removed by the server, which the log will do again.
     pub fn vanished(mut self) {
         self.done = true;
     }
 
-    pub(crate) fn complete(&mut self, line: Option<Line>) {
+    pub(crate) fn complete(&mut self, line: Option<ManifestEntry>) {
         self.done = true;
         self.ledger.state.lock().lines.extend(line);
     }
 }
 
-impl Drop for Ticket {
+impl Drop for LedgerTicket {
     fn drop(&mut self) {
         let mut state = self.ledger.state.lock();
         state.outstanding -= 1;

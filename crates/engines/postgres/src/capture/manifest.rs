@@ -2,7 +2,7 @@
 //! PostgreSQL's own format, so that `pg_verifybackup` can verify a restored directory without
 //! Mainstay.
 
-use super::pieces::{Line, Sum};
+use super::pieces::{ManifestEntry, Sum};
 use crate::tools::{lsn, parse_lsn};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
@@ -16,7 +16,7 @@ pub(super) struct Range {
 }
 
 /// Every version reads format 1; format 2 adds only what incremental backups need.
-pub(super) fn render(files: &[Line], range: &Range) -> String {
+pub(super) fn render(files: &[ManifestEntry], range: &Range) -> String {
     let mut out = String::from("{ \"PostgreSQL-Backup-Manifest-Version\": 1,\n\"Files\": [\n");
     for (i, file) in files.iter().enumerate() {
         let comma = if i + 1 == files.len() { "" } else { "," };
@@ -47,12 +47,12 @@ const SUM: &str = "\"Manifest-Checksum\"";
 #[derive(Deserialize)]
 struct List {
     #[serde(rename = "Files")]
-    files: Vec<Listed>,
+    files: Vec<ManifestJsonEntry>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Listed {
+struct ManifestJsonEntry {
     path: String,
     size: u64,
     #[serde(rename = "Last-Modified")]
@@ -63,13 +63,13 @@ struct Listed {
 }
 
 /// The files of a list that [`render`] wrote; `None` for one that is not as it was written.
-pub(crate) fn parse(list: &[u8]) -> Option<Vec<Line>> {
+pub(crate) fn parse(list: &[u8]) -> Option<Vec<ManifestEntry>> {
     let text = std::str::from_utf8(list).ok()?;
     let body = &text[..text.rfind(SUM)?];
     if !text.contains(&hex::encode(Sha256::digest(body.as_bytes()))) {
         return None;
     }
-    let line = |f: Listed| {
+    let line = |f: ManifestJsonEntry| {
         let modified =
             jiff::fmt::strtime::parse("%Y-%m-%d %H:%M:%S", f.last_modified.strip_suffix(" GMT")?)
                 .ok()?;
@@ -80,7 +80,7 @@ pub(crate) fn parse(list: &[u8]) -> Option<Vec<Line>> {
             .ok()?
             .timestamp()
             .as_second();
-        Some(Line {
+        Some(ManifestEntry {
             path: f.path,
             size: f.size,
             modified,
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn it_is_json_and_sums_itself() {
-        let line = Line {
+        let line = ManifestEntry {
             path: "a\"b".into(),
             size: 3,
             modified: 86_400,
@@ -130,7 +130,7 @@ mod tests {
         };
         let lines = [
             line.clone(),
-            Line {
+            ManifestEntry {
                 path: "b".into(),
                 sum: Sum { algorithm: "CRC32C".into(), hex: "01".into() },
                 ..line

@@ -12,29 +12,29 @@
 //! server from recycling the WAL. When the session ends for any reason, the server ends the backup
 //! and drops the slot.
 
-mod changed;
+mod changed_blocks;
 mod damage;
-mod earlier;
-mod late;
+mod directory_identity;
+mod incremental;
 mod ledger;
 pub(crate) mod manifest;
 pub(crate) mod pages;
 pub(crate) mod pieces;
-mod place;
 mod readers;
 pub(crate) mod source;
+mod trailer;
 mod walk;
 
 use crate::{
     cells::Cells,
     connect::{Session, sql},
-    probe::Standing,
+    probe::ServerStatus,
     tools::{parse_lsn, position},
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{
     Error, ErrorCode, Time,
-    node::{NodeRole, Position},
+    node::{NodeRole, WalPosition},
 };
 
 /// The list of files, in the snapshot.
@@ -52,7 +52,7 @@ pub(crate) async fn bytes(session: &Session) -> Result<u64> {
 }
 
 /// The moment the server was told.
-struct Begun {
+struct BackupStart {
     at: Time,
     role: NodeRole,
     system: String,
@@ -70,11 +70,11 @@ struct Begun {
     slot: String,
 }
 
-impl Begun {
-    async fn now(node: &Node, session: &Session) -> Result<Begun> {
+impl BackupStart {
+    async fn now(node: &Node, session: &Session) -> Result<BackupStart> {
         let doing = "starting a backup";
         let at = now();
-        let standing = Standing::look(session).await.map_err(sql(doing))?;
+        let standing = ServerStatus::look(session).await.map_err(sql(doing))?;
         let slot = format!("mainstay_backup_{:016x}", rand::random::<u64>());
         const HOLD: &str = "SELECT FROM pg_create_physical_replication_slot($1, true, true)";
         session.execute(HOLD, &[&slot]).await.map_err(sql(doing))?;
@@ -90,7 +90,7 @@ impl Begun {
             .map_err(sql(doing))?;
         let start = parse_lsn(row.cell(0)?)
             .ok_or_else(|| Error::internal("pg_backup_start returned no log position"))?;
-        Ok(Begun {
+        Ok(BackupStart {
             at,
             role: if standing.recovering { NodeRole::Replica } else { NodeRole::Primary },
             timeline: standing.timeline.ok_or_else(|| {
@@ -111,7 +111,7 @@ impl Begun {
         })
     }
 
-    fn position(&self, bytes: u64) -> Position {
+    fn position(&self, bytes: u64) -> WalPosition {
         position(&self.system, self.timeline, bytes)
     }
 }

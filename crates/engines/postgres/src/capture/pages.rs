@@ -31,7 +31,7 @@ pub(super) struct Pages {
 }
 
 /// A file whose pages are judged as they are read, where it has any.
-pub(super) struct Judged {
+pub(super) struct PageCheckedFile {
     file: File,
     pages: Option<Pages>,
     /// What was read last, from `at` on.
@@ -39,13 +39,13 @@ pub(super) struct Judged {
     at: u64,
 }
 
-impl Judged {
-    pub fn new(file: File) -> Judged {
-        Judged { file, pages: None, room: vec![], at: 0 }
+impl PageCheckedFile {
+    pub fn new(file: File) -> PageCheckedFile {
+        PageCheckedFile { file, pages: None, room: vec![], at: 0 }
     }
 
-    pub fn judging(self, pages: Option<Pages>) -> Judged {
-        Judged { pages, ..self }
+    pub fn judging(self, pages: Option<Pages>) -> PageCheckedFile {
+        PageCheckedFile { pages, ..self }
     }
 
     pub fn read_at(&mut self, buf: &mut [u8], at: u64) -> io::Result<usize> {
@@ -189,7 +189,7 @@ mod tests {
             first,
             start: 1000,
         };
-        let mut judged = Judged::new(file).judging(Some(pages));
+        let mut judged = PageCheckedFile::new(file).judging(Some(pages));
         let mut out = vec![];
         let mut buf = vec![0; 10_007];
         while let n @ 1.. = judged.read_at(&mut buf, out.len() as u64).unwrap() {

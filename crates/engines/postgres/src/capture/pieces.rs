@@ -14,12 +14,12 @@ const MAGIC: &[u8] = b"mainstay pieces 1\n";
 
 /// The pieces of one file, in order.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Pieces {
+pub(crate) struct PieceChecksums {
     pub size: u64,
     pub sums: Vec<u32>,
 }
 
-impl Pieces {
+impl PieceChecksums {
     /// The checksum of the whole file.
     pub fn sum(&self, piece: u64) -> Sum {
         let length = |number: usize| piece.min(self.size - number as u64 * piece) as usize;
@@ -34,18 +34,18 @@ impl Pieces {
 
 /// All files' pieces, as they are stored.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct AllPieces {
+pub(super) struct PieceIndex {
     pub piece: u64,
-    pub files: BTreeMap<String, Pieces>,
+    pub files: BTreeMap<String, PieceChecksums>,
 }
 
-impl AllPieces {
-    pub fn of(piece: u64, lines: &[Line]) -> AllPieces {
+impl PieceIndex {
+    pub fn of(piece: u64, lines: &[ManifestEntry]) -> PieceIndex {
         let files = lines
             .iter()
             .filter_map(|line| Some((line.path.clone(), line.pieces.clone()?)))
             .collect();
-        AllPieces { piece, files }
+        PieceIndex { piece, files }
     }
 
     pub fn render(&self) -> Vec<u8> {
@@ -63,8 +63,8 @@ impl AllPieces {
         out
     }
 
-    /// `None` for anything but what [`AllPieces::render`] wrote.
-    pub fn parse(bytes: &[u8]) -> Option<AllPieces> {
+    /// `None` for anything but what [`PieceIndex::render`] wrote.
+    pub fn parse(bytes: &[u8]) -> Option<PieceIndex> {
         let (body, hash) = bytes.split_at_checked(bytes.len().checked_sub(32)?)?;
         if Sha256::digest(body).as_slice() != hash {
             return None;
@@ -85,9 +85,9 @@ impl AllPieces {
                 .chunks_exact(4)
                 .map(|b| u32::from_le_bytes([b[0], b[1], b[2], b[3]]))
                 .collect();
-            files.insert(path, Pieces { size, sums });
+            files.insert(path, PieceChecksums { size, sums });
         }
-        (piece > 0 && left.is_empty()).then_some(AllPieces { piece, files })
+        (piece > 0 && left.is_empty()).then_some(PieceIndex { piece, files })
     }
 }
 
@@ -102,16 +102,16 @@ fn take_u64(left: &mut &[u8]) -> Option<u64> {
 }
 
 /// Sums up pieces while bytes go by.
-pub(super) struct Summing {
+pub(super) struct PieceHasher {
     piece: u64,
     at: u64,
     sum: u32,
     pub sums: Vec<u32>,
 }
 
-impl Summing {
-    pub fn new(piece: u64) -> Summing {
-        Summing { piece, at: 0, sum: 0, sums: vec![] }
+impl PieceHasher {
+    pub fn new(piece: u64) -> PieceHasher {
+        PieceHasher { piece, at: 0, sum: 0, sums: vec![] }
     }
 
     pub fn update(&mut self, mut bytes: &[u8]) {
@@ -142,7 +142,7 @@ impl Summing {
 
 /// One file of the manifest.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Line {
+pub(crate) struct ManifestEntry {
     /// Relative to the data directory.
     pub path: String,
     pub size: u64,
@@ -150,7 +150,7 @@ pub(crate) struct Line {
     pub modified: i64,
     pub sum: Sum,
     /// The checksums of its pieces, where a later backup may read it in part.
-    pub pieces: Option<Pieces>,
+    pub pieces: Option<PieceChecksums>,
 }
 
 /// A checksum as the list of files has it.
@@ -174,29 +174,32 @@ impl Sum {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::capture::readers::{Stretches, stretches};
+    use crate::capture::readers::{RangeReader, stretches};
     use std::io::Read;
     use std::io::Write;
 
     #[test]
     fn the_whole_is_told_from_its_pieces() {
         let bytes: Vec<u8> = (0..200_003u32).map(|n| (n * 7 % 253) as u8).collect();
-        let mut summing = Summing::new(65_536);
+        let mut summing = PieceHasher::new(65_536);
         bytes.chunks(1000).for_each(|chunk| summing.update(chunk));
-        let pieces = Pieces { size: bytes.len() as u64, sums: summing.finish() };
+        let pieces = PieceChecksums { size: bytes.len() as u64, sums: summing.finish() };
         assert_eq!(pieces.sums.len(), 4);
         assert_eq!(pieces.sum(65_536).hex, hex::encode(crc32c::crc32c(&bytes).to_le_bytes()));
-        let all = AllPieces {
+        let all = PieceIndex {
             piece: 65_536,
-            files: [("base/1/2".to_string(), pieces), ("global/1".to_string(), Pieces::default())]
-                .into(),
+            files: [
+                ("base/1/2".to_string(), pieces),
+                ("global/1".to_string(), PieceChecksums::default()),
+            ]
+            .into(),
         };
         let stored = all.render();
-        assert_eq!(AllPieces::parse(&stored), Some(all));
+        assert_eq!(PieceIndex::parse(&stored), Some(all));
         let mut bad = stored.clone();
         bad[40] ^= 1;
         for bad in [&bad[..], &stored[..stored.len() - 1], b"", &[0; 31]] {
-            assert_eq!(AllPieces::parse(bad), None);
+            assert_eq!(PieceIndex::parse(bad), None);
         }
     }
 
@@ -206,7 +209,7 @@ mod tests {
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(b"0123456789abcdef").unwrap();
         let mut out = vec![];
-        Stretches::new(file, vec![2..4, 10..12, 14..18]).read_to_end(&mut out).unwrap();
+        RangeReader::new(file, vec![2..4, 10..12, 14..18]).read_to_end(&mut out).unwrap();
         assert_eq!(out, b"23abef\0\0");
     }
 }

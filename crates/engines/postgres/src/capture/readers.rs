@@ -1,9 +1,9 @@
 //! Readers of files that note in the ledger what they have read.
 
 use super::{
-    ledger::Ticket,
-    pages::{Judged, Pages, Pages as Judge},
-    pieces::{Line, Pieces, SHA256, Sum, Summing},
+    ledger::LedgerTicket,
+    pages::{PageCheckedFile, Pages, Pages as Judge},
+    pieces::{ManifestEntry, PieceChecksums, PieceHasher, SHA256, Sum},
 };
 use sha2::{Digest, Sha256};
 use std::{
@@ -15,21 +15,21 @@ use std::{
 
 /// Reads exactly `size` bytes of a file that others write. What it gained since it was measured is
 /// not needed, what it lost is filled with zeros: the log has both.
-pub(super) struct Measured {
-    file: Judged,
+pub(super) struct FullFileReader {
+    file: PageCheckedFile,
     left: u64,
     crc32c: u32,
-    line: Line,
+    line: ManifestEntry,
     fill: bool,
-    ticket: Ticket,
+    ticket: LedgerTicket,
     /// What its checksum must be.
     wanted: Option<Sum>,
     /// Only if that is one of these.
     sha256: Option<Sha256>,
-    pieces: Option<Summing>,
+    pieces: Option<PieceHasher>,
 }
 
-impl Measured {
+impl FullFileReader {
     /// `fill` says whether the file may have become shorter.
     pub fn new(
         file: File,
@@ -37,17 +37,17 @@ impl Measured {
         size: u64,
         modified: i64,
         fill: bool,
-        ticket: Ticket,
-    ) -> Measured {
-        let line = Line {
+        ticket: LedgerTicket,
+    ) -> FullFileReader {
+        let line = ManifestEntry {
             path: path.to_string_lossy().into_owned(),
             size,
             modified,
             sum: Sum::default(),
             pieces: None,
         };
-        let mut reader = Measured {
-            file: Judged::new(file),
+        let mut reader = FullFileReader {
+            file: PageCheckedFile::new(file),
             left: size,
             crc32c: 0,
             line,
@@ -61,8 +61,8 @@ impl Measured {
         reader
     }
 
-    pub fn wanting(self, sum: Option<Sum>) -> Measured {
-        Measured {
+    pub fn wanting(self, sum: Option<Sum>) -> FullFileReader {
+        FullFileReader {
             sha256: sum.as_ref().filter(|sum| sum.algorithm == SHA256).map(|_| Sha256::new()),
             wanted: sum,
             ..self
@@ -70,13 +70,13 @@ impl Measured {
     }
 
     /// Looks at the checksums of its pages too.
-    pub fn judging(self, pages: Option<Pages>) -> Measured {
-        Measured { file: self.file.judging(pages), ..self }
+    pub fn judging(self, pages: Option<Pages>) -> FullFileReader {
+        FullFileReader { file: self.file.judging(pages), ..self }
     }
 
     /// Sums up its pieces too.
-    pub fn in_pieces(self, piece: Option<u64>) -> Measured {
-        Measured { pieces: piece.map(Summing::new), ..self }
+    pub fn in_pieces(self, piece: Option<u64>) -> FullFileReader {
+        FullFileReader { pieces: piece.map(PieceHasher::new), ..self }
     }
 
     pub(super) fn finish_if_read(&mut self) {
@@ -89,13 +89,13 @@ impl Measured {
             self.line.pieces = self
                 .pieces
                 .take()
-                .map(|summing| Pieces { size: self.line.size, sums: summing.finish() });
+                .map(|summing| PieceChecksums { size: self.line.size, sums: summing.finish() });
             self.ticket.complete(Some(self.line.clone()));
         }
     }
 }
 
-impl Read for Measured {
+impl Read for FullFileReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let room = usize::try_from(self.left).unwrap_or(usize::MAX).min(buf.len());
         if room == 0 {
@@ -123,39 +123,39 @@ impl Read for Measured {
 
 /// Reads the pieces of a file that changed. Its checksum is that of the new pieces and of the old
 /// ones together.
-pub(super) struct Patched {
-    changed: Stretches,
+pub(super) struct ChangedFileReader {
+    changed: RangeReader,
     numbers: std::vec::IntoIter<u64>,
     piece: u64,
-    summing: Summing,
+    summing: PieceHasher,
     left: u64,
-    line: Line,
-    pieces: Pieces,
-    ticket: Ticket,
+    line: ManifestEntry,
+    pieces: PieceChecksums,
+    ticket: LedgerTicket,
 }
 
-impl Patched {
+impl ChangedFileReader {
     /// `line` has the file's old pieces, as many as it has pieces now; those named by `numbers` are
     /// read.
     pub fn new(
         file: File,
-        line: Line,
-        mut pieces: Pieces,
+        line: ManifestEntry,
+        mut pieces: PieceChecksums,
         piece: u64,
         numbers: Vec<u64>,
-        ticket: Ticket,
-    ) -> Patched {
+        ticket: LedgerTicket,
+    ) -> ChangedFileReader {
         let stretches = stretches(numbers.iter().copied(), piece, line.size);
         let left = stretches.iter().map(|r| r.end - r.start).sum();
         pieces.size = line.size;
         pieces.sums.resize(usize::try_from(line.size.div_ceil(piece)).unwrap_or_default(), 0);
-        let changed = Stretches::new(file, stretches);
+        let changed = RangeReader::new(file, stretches);
         let numbers = numbers.into_iter();
-        let mut reader = Patched {
+        let mut reader = ChangedFileReader {
             changed,
             numbers,
             piece,
-            summing: Summing::new(piece),
+            summing: PieceHasher::new(piece),
             left,
             line,
             pieces,
@@ -166,15 +166,15 @@ impl Patched {
     }
 
     /// Looks at the checksums of the pages that are read.
-    pub fn judging(self, pages: Option<Pages>) -> Patched {
-        Patched { changed: self.changed.judging(pages), ..self }
+    pub fn judging(self, pages: Option<Pages>) -> ChangedFileReader {
+        ChangedFileReader { changed: self.changed.judging(pages), ..self }
     }
 
     pub(super) fn finish_if_read(&mut self) {
         if self.left > 0 || self.ticket.done {
             return;
         }
-        let summing = std::mem::replace(&mut self.summing, Summing::new(self.piece));
+        let summing = std::mem::replace(&mut self.summing, PieceHasher::new(self.piece));
         for (number, sum) in self.numbers.by_ref().zip(summing.finish()) {
             if let Some(place) = self.pieces.sums.get_mut(number as usize) {
                 *place = sum;
@@ -186,7 +186,7 @@ impl Patched {
     }
 }
 
-impl Read for Patched {
+impl Read for ChangedFileReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let n = self.changed.read(buf)?;
         self.summing.update(&buf[..n]);
@@ -203,11 +203,11 @@ impl Read for Patched {
 pub(super) struct Segment {
     log: io::Take<File>,
     zeros: u64,
-    ticket: Ticket,
+    ticket: LedgerTicket,
 }
 
 impl Segment {
-    pub fn new(file: File, valid: u64, size: u64, ticket: Ticket) -> Segment {
+    pub fn new(file: File, valid: u64, size: u64, ticket: LedgerTicket) -> Segment {
         Segment { log: file.take(valid), zeros: size - valid, ticket }
     }
 }
@@ -235,23 +235,23 @@ impl Read for Segment {
 }
 
 /// Reads stretches of a file, one after the other; what the file has lost since is zeros.
-pub(super) struct Stretches {
-    file: Judged,
+pub(super) struct RangeReader {
+    file: PageCheckedFile,
     left: std::vec::IntoIter<Range<u64>>,
     now: Range<u64>,
 }
 
-impl Stretches {
-    pub fn new(file: File, stretches: Vec<Range<u64>>) -> Stretches {
-        Stretches { file: Judged::new(file), left: stretches.into_iter(), now: 0..0 }
+impl RangeReader {
+    pub fn new(file: File, stretches: Vec<Range<u64>>) -> RangeReader {
+        RangeReader { file: PageCheckedFile::new(file), left: stretches.into_iter(), now: 0..0 }
     }
 
-    pub fn judging(self, judge: Option<Judge>) -> Stretches {
-        Stretches { file: self.file.judging(judge), ..self }
+    pub fn judging(self, judge: Option<Judge>) -> RangeReader {
+        RangeReader { file: self.file.judging(judge), ..self }
     }
 }
 
-impl Read for Stretches {
+impl Read for RangeReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         while self.now.is_empty() {
             match self.left.next() {
@@ -308,7 +308,7 @@ mod tests {
             [(&b"abcdef"[..], true, &b"abcd"[..]), (b"ab", true, b"ab\0\0")]
         {
             let mut out = vec![];
-            Measured::new(file(content), Path::new("f"), 4, 0, fill, ledger.ticket("f"))
+            FullFileReader::new(file(content), Path::new("f"), 4, 0, fill, ledger.ticket("f"))
                 .read_to_end(&mut out)
                 .unwrap();
             assert_eq!(out, wanted);
@@ -317,7 +317,7 @@ mod tests {
         assert!(ledger.failure().is_none());
         assert_eq!(ledger.take_lines()[0].sum, Sum::crc32c(crc32c::crc32c(b"abcd")));
         assert!(
-            Measured::new(file(b"ab"), Path::new("f"), 4, 0, false, ledger.ticket("f"))
+            FullFileReader::new(file(b"ab"), Path::new("f"), 4, 0, false, ledger.ticket("f"))
                 .read_to_end(&mut vec![])
                 .is_err()
         );
@@ -327,7 +327,7 @@ mod tests {
     #[test]
     fn a_file_given_up_half_way_fails_the_backup() {
         let ledger = Arc::new(Ledger::default());
-        let mut reader = Measured::new(
+        let mut reader = FullFileReader::new(
             file(b"abcd"),
             Path::new("base/1/2"),
             4,
@@ -347,7 +347,7 @@ mod tests {
         let ledger = Arc::new(Ledger::default());
         let read = |wanted: &[u8]| {
             let sum = Sum { algorithm: "SHA256".into(), hex: hex::encode(Sha256::digest(wanted)) };
-            let reader = Measured::new(
+            let reader = FullFileReader::new(
                 file(b"abcd"),
                 Path::new("base/1/2"),
                 4,
@@ -370,12 +370,12 @@ mod tests {
         let old = b"aaaabbbbccccdd".as_slice();
         let new = b"aaaaBBBBccccDDDDE".as_slice();
         let mut whole = vec![];
-        Measured::new(file(old), Path::new("f"), 14, 0, true, ledger.ticket("f"))
+        FullFileReader::new(file(old), Path::new("f"), 14, 0, true, ledger.ticket("f"))
             .in_pieces(Some(4))
             .read_to_end(&mut whole)
             .unwrap();
         let earlier = ledger.take_lines().remove(0);
-        let line = Line {
+        let line = ManifestEntry {
             path: "f".into(),
             size: new.len() as u64,
             modified: 1,
@@ -384,16 +384,23 @@ mod tests {
         };
         let pieces = earlier.pieces.clone().unwrap();
         let mut fresh = vec![];
-        Patched::new(file(new), line.clone(), pieces.clone(), 4, vec![1, 3, 4], ledger.ticket("f"))
-            .read_to_end(&mut fresh)
-            .unwrap();
+        ChangedFileReader::new(
+            file(new),
+            line.clone(),
+            pieces.clone(),
+            4,
+            vec![1, 3, 4],
+            ledger.ticket("f"),
+        )
+        .read_to_end(&mut fresh)
+        .unwrap();
         assert_eq!(fresh, b"BBBBDDDDE");
         let now = ledger.take_lines().remove(0);
         assert_eq!(now.sum.hex, hex::encode(crc32c::crc32c(new).to_le_bytes()));
         // Nothing of it changed, and it is not even looked at.
-        drop(Patched::new(
+        drop(ChangedFileReader::new(
             file(b""),
-            Line { size: 14, ..line },
+            ManifestEntry { size: 14, ..line },
             pieces,
             4,
             vec![],

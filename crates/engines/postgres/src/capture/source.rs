@@ -1,33 +1,35 @@
 //! Begins a backup, and yields its entries in order.
 
 use super::{
-    Begun, bytes,
-    changed::Relation,
-    earlier::{Earlier, Part},
-    late::{self, Late, Read},
+    BackupStart, bytes,
+    changed_blocks::Relation,
+    directory_identity,
+    incremental::{PartialFile, PreviousBackup},
     ledger::Ledger,
     now,
     pages::{self, Pages},
-    pieces::{Line, Sum},
-    place,
-    readers::{Measured, Patched, stretches},
-    walk::{Found, Walk, dir_entry, modified},
+    pieces::{ManifestEntry, Sum},
+    readers::{ChangedFileReader, FullFileReader, stretches},
+    trailer::{self, BackupTrailer, ScanResult},
+    walk::{Walk, WalkEntry, dir_entry, modified},
 };
 use crate::{
     connect::{Session, admin, sql},
-    survey::Survey,
+    survey::DatabaseSurvey,
 };
 use mainstay_drivers::{
     Result,
     engine::Node,
     files,
-    gate::Gate,
+    gate::CaptureGate,
     progress::Progress,
-    storage::{Entry, EntryKind, Keep, Keeper, Known, Opener, Source},
+    storage::{
+        BaseBackup, BaseReuse, FileOpener, Reflinker, SnapshotSource, SourceEntry, SourceEntryKind,
+    },
 };
 use mainstay_model::{
     Error, ErrorCode, Time,
-    backup::{Captured, Facts},
+    backup::{BackupMetadata, IncrementalState},
 };
 use std::{io, os::unix::fs::MetadataExt, path::Path, sync::Arc, time::Duration};
 use tokio::runtime::Handle;
@@ -35,23 +37,23 @@ use tokio::runtime::Handle;
 /// With a `gate` the backup is ended in the server, which is what decides its point, only there.
 pub(crate) async fn capture(
     node: &Node,
-    known: Option<Arc<Known>>,
-    gate: Option<Arc<dyn Gate>>,
+    known: Option<Arc<BaseBackup>>,
+    gate: Option<Arc<dyn CaptureGate>>,
     progress: &Progress,
-) -> Result<Box<dyn Source>> {
+) -> Result<Box<dyn SnapshotSource>> {
     let began_at = now();
     let session = admin(node).await?;
     refuse_tablespaces(&session).await?;
-    let before = Survey::take(node, &session).await?;
+    let before = DatabaseSurvey::take(node, &session).await?;
     let expected = bytes(&session).await?;
-    progress.total(expected);
-    let begun = Begun::now(node, &session).await?;
-    let identity = place::identity(&node.paths.data, &begun);
+    progress.set_total(expected);
+    let begun = BackupStart::now(node, &session).await?;
+    let identity = directory_identity::identity(&node.paths.data, &begun);
     let mut earlier = known.and_then(|known| fitting(node, known, &begun, identity.as_deref()?));
     if let Some(earlier) = &mut earlier {
         earlier.ask(&session, &begun).await;
     }
-    let captured = identity.map(|identity| Captured {
+    let captured = identity.map(|identity| IncrementalState {
         began_at,
         identity,
         token: format!("{:032x}", rand::random::<u128>()),
@@ -78,9 +80,14 @@ pub(crate) async fn capture(
 }
 
 /// Whatever does not fit costs a full read, and the log says why.
-fn fitting(node: &Node, known: Arc<Known>, begun: &Begun, identity: &str) -> Option<Earlier> {
+fn fitting(
+    node: &Node,
+    known: Arc<BaseBackup>,
+    begun: &BackupStart,
+    identity: &str,
+) -> Option<PreviousBackup> {
     let backup = known.backup.clone();
-    match Earlier::fitting(node, known, begun, identity, now()) {
+    match PreviousBackup::fitting(node, known, begun, identity, now()) {
         Ok(earlier) => Some(earlier),
         Err(why) => {
             tracing::info!(node = node.plan.name, backup = %backup, "a full backup is made instead of an incremental one: {why}");
@@ -110,27 +117,27 @@ enum State {
     /// Before the entry `data` itself.
     Top(Walk),
     Data(Walk),
-    Late(Late),
+    Late(BackupTrailer),
 }
 
 struct Capture {
     handle: Handle,
     node: Node,
-    gate: Option<Arc<dyn Gate>>,
+    gate: Option<Arc<dyn CaptureGate>>,
     progress: Progress,
     session: Session,
-    begun: Begun,
-    before: Survey,
+    begun: BackupStart,
+    before: DatabaseSurvey,
     expected: u64,
-    earlier: Option<Earlier>,
-    captured: Option<Captured>,
+    earlier: Option<PreviousBackup>,
+    captured: Option<IncrementalState>,
     state: State,
     ledger: Arc<Ledger>,
-    keeper: Option<Arc<dyn Keeper>>,
+    keeper: Option<Arc<dyn Reflinker>>,
 }
 
-impl Source for Capture {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl SnapshotSource for Capture {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         let entry = self.advance();
         if let Err(e) = &entry {
             // Whoever goes on after an error must not get a good end.
@@ -139,7 +146,7 @@ impl Source for Capture {
         entry.transpose()
     }
 
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         self.healthy()?;
         let State::Late(late) = &self.state else {
             return Err(Error::internal("a backup was finished before its entries were taken"));
@@ -147,12 +154,14 @@ impl Source for Capture {
         if late.remaining() > 0 || !self.ledger.idle_within(Duration::ZERO) {
             return Err(Error::internal("a backup was finished before its entries were read"));
         }
-        self.handle.block_on(late::still_held(&self.session, &self.begun.slot))?;
+        self.handle.block_on(trailer::still_held(&self.session, &self.begun.slot))?;
         let mut facts = late.facts(&self.node, &self.begun, &self.before);
-        facts.captured =
-            self.captured.clone().map(|c| Captured { kept_bytes: self.ledger.kept_bytes(), ..c });
-        if let Some(captured) = &facts.captured
-            && let Err(e) = self.handle.block_on(place::remember(
+        facts.incremental = self
+            .captured
+            .clone()
+            .map(|c| IncrementalState { kept_bytes: self.ledger.kept_bytes(), ..c });
+        if let Some(captured) = &facts.incremental
+            && let Err(e) = self.handle.block_on(directory_identity::remember(
                 &self.node,
                 &captured.identity,
                 &captured.token,
@@ -170,16 +179,16 @@ impl Source for Capture {
         Some(self.expected)
     }
 
-    fn offer(&mut self, keeper: Arc<dyn Keeper>) {
+    fn offer_reflinker(&mut self, keeper: Arc<dyn Reflinker>) {
         self.keeper = Some(keeper);
     }
 }
 
 impl Capture {
-    fn advance(&mut self) -> Result<Option<Entry>> {
+    fn advance(&mut self) -> Result<Option<SourceEntry>> {
         self.healthy()?;
         loop {
-            match std::mem::replace(&mut self.state, State::Late(Late::default())) {
+            match std::mem::replace(&mut self.state, State::Late(BackupTrailer::default())) {
                 State::Top(walk) => {
                     self.state = State::Data(walk);
                     return Ok(Some(dir_entry("data".into(), 0o700, now())));
@@ -226,7 +235,7 @@ impl Capture {
         Ok(())
     }
 
-    fn entry(&self, found: Found) -> Result<Entry> {
+    fn entry(&self, found: WalkEntry) -> Result<SourceEntry> {
         let mode = found.metadata.mode() & 0o7777;
         let mtime = modified(&found.metadata);
         let path = Path::new("data").join(&found.path);
@@ -234,44 +243,46 @@ impl Capture {
             return Ok(dir_entry(path, mode, mtime));
         }
         let may_vanish = found.may_vanish();
-        let same =
-            self.earlier.as_ref().and_then(|e| Some((e.same(&found)?.clone(), e.known.everywhere)));
+        let same = self
+            .earlier
+            .as_ref()
+            .and_then(|e| Some((e.same(&found)?.clone(), e.known.is_in_all_storages)));
         if let Some((line, true)) = same {
             let size = Some(line.size);
             self.ledger.kept(line);
-            let open: Opener = Box::new(|| Ok(Box::new(io::empty())));
-            return Ok(Entry {
+            let open: FileOpener = Box::new(|| Ok(Box::new(io::empty())));
+            return Ok(SourceEntry {
                 path,
                 mode,
                 mtime,
-                kind: EntryKind::File { size, may_vanish, open, keep: Keep::Whole },
+                kind: SourceEntryKind::File { size, may_vanish, open, reuse: BaseReuse::Whole },
             });
         }
         if let Some(part) = self.earlier.as_ref().and_then(|e| e.part(&found)) {
             return Ok(self.in_part(found, part, mode, mtime));
         }
         // Read for those that lack it. That the others have the same is seen then, too.
-        let keep = if same.is_some() { Keep::Whole } else { Keep::Nothing };
+        let reuse = if same.is_some() { BaseReuse::Whole } else { BaseReuse::Nothing };
         let (size, open) = self.opener(&path, found, same.map(|(line, _)| line))?;
-        Ok(Entry {
+        Ok(SourceEntry {
             path,
             mode,
             mtime,
-            kind: EntryKind::File { size: Some(size), may_vanish, open, keep },
+            kind: SourceEntryKind::File { size: Some(size), may_vanish, open, reuse },
         })
     }
 
     /// A relation of which only the changed pieces are read.
-    fn in_part(&self, found: Found, part: Part, mode: u32, mtime: Time) -> Entry {
+    fn in_part(&self, found: WalkEntry, part: PartialFile, mode: u32, mtime: Time) -> SourceEntry {
         let size = found.metadata.len();
         let changed = stretches(part.numbers.iter().copied(), part.piece, found.metadata.len());
-        let keep = Keep::Except(changed);
-        self.ledger.spared(keep.bytes(size));
+        let reuse = BaseReuse::Except(changed);
+        self.ledger.spared(reuse.reused_bytes(size));
         let full = self.node.paths.data.join(&found.path);
         let path = found.path.to_string_lossy().into_owned();
         let ticket = self.ledger.ticket(&path);
         let pages = self.pages(&found.path);
-        let line = Line {
+        let line = ManifestEntry {
             path,
             size,
             modified: found.metadata.mtime(),
@@ -280,7 +291,8 @@ impl Capture {
         };
         let open = move || match files::open(&full) {
             Ok(file) => Ok(Box::new(
-                Patched::new(file, line, part.old, part.piece, part.numbers, ticket).judging(pages),
+                ChangedFileReader::new(file, line, part.old, part.piece, part.numbers, ticket)
+                    .judging(pages),
             ) as Box<dyn io::Read + Send>),
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
                 ticket.vanished();
@@ -288,18 +300,27 @@ impl Capture {
             }
             Err(e) => Err(e),
         };
-        let kind =
-            EntryKind::File { size: Some(size), may_vanish: true, open: Box::new(open), keep };
-        Entry { path: Path::new("data").join(&found.path), mode, mtime, kind }
+        let kind = SourceEntryKind::File {
+            size: Some(size),
+            may_vanish: true,
+            open: Box::new(open),
+            reuse,
+        };
+        SourceEntry { path: Path::new("data").join(&found.path), mode, mtime, kind }
     }
 
     /// Relations are opened when their turn comes. The few files that are replaced as a whole are
     /// opened now, so that size and content are of the same file.
-    fn opener(&self, entry: &Path, found: Found, same: Option<Line>) -> Result<(u64, Opener)> {
+    fn opener(
+        &self,
+        entry: &Path,
+        found: WalkEntry,
+        same: Option<ManifestEntry>,
+    ) -> Result<(u64, FileOpener)> {
         let keeper = self.keeper.clone();
         let entry = entry.to_owned();
         let kept = move |file, size| match keeper {
-            Some(keeper) => keeper.keep(&entry, file, size),
+            Some(keeper) => keeper.reflink(&entry, file, size),
             None => file,
         };
         let full = self.node.paths.data.join(&found.path);
@@ -313,9 +334,15 @@ impl Capture {
             let file = files::open(&full).map_err(|e| Error::from(e).context(full.display()))?;
             let metadata = file.metadata()?;
             let file = kept(file, metadata.len());
-            let reader =
-                Measured::new(file, &found.path, metadata.len(), metadata.mtime(), false, ticket)
-                    .wanting(wanted);
+            let reader = FullFileReader::new(
+                file,
+                &found.path,
+                metadata.len(),
+                metadata.mtime(),
+                false,
+                ticket,
+            )
+            .wanting(wanted);
             return Ok((metadata.len(), Box::new(move || Ok(Box::new(reader)))));
         }
         let size = found.metadata.len();
@@ -324,7 +351,7 @@ impl Capture {
         let open = move || match files::open(&full) {
             Ok(file) => {
                 let reader =
-                    Measured::new(kept(file, size), &found.path, size, mtime, true, ticket)
+                    FullFileReader::new(kept(file, size), &found.path, size, mtime, true, ticket)
                         .wanting(wanted)
                         .in_pieces(piece);
                 Ok(Box::new(reader.judging(pages)) as Box<dyn io::Read + Send>)
@@ -354,16 +381,17 @@ impl Capture {
     }
 
     /// All of `data` was handed out: wait until it was read, then end the backup in the server.
-    fn conclude(&self) -> Result<Late> {
+    fn conclude(&self) -> Result<BackupTrailer> {
         while !self.ledger.idle_within(Duration::from_millis(200)) {
             self.healthy()?;
         }
         self.healthy()?;
         if let Some(gate) = &self.gate {
-            gate.pass()?;
+            gate.wait_until_open()?;
         }
-        let read = Read { lines: self.ledger.take_lines(), damaged: self.ledger.take_damaged() };
-        self.handle.block_on(Late::gather(
+        let read =
+            ScanResult { lines: self.ledger.take_lines(), damaged: self.ledger.take_damaged() };
+        self.handle.block_on(BackupTrailer::gather(
             &self.node,
             &self.session,
             &self.begun,

@@ -6,7 +6,7 @@
 
 use mainstay_drivers::{
     Result, files,
-    storage::{Entry, EntryKind},
+    storage::{SourceEntry, SourceEntryKind},
 };
 use mainstay_model::{Error, ErrorCode, Time};
 use std::{
@@ -50,13 +50,13 @@ const LEFT_OUT: [&str; 12] = [
 /// Read last of all, when it covers everything read before.
 pub(super) const CONTROL: &str = "global/pg_control";
 
-pub(super) struct Found {
+pub(super) struct WalkEntry {
     /// Relative to the data directory.
     pub path: PathBuf,
     pub metadata: Metadata,
 }
 
-impl Found {
+impl WalkEntry {
     /// Whether the log repairs the absence of this file: relations and transaction state may be
     /// removed while the backup runs, a map or a configuration file may not.
     pub fn may_vanish(&self) -> bool {
@@ -76,7 +76,7 @@ impl Walk {
         Ok(Walk { data: data.to_owned(), open: vec![(PathBuf::new(), names.into_iter())] })
     }
 
-    fn visit(&mut self, path: PathBuf) -> Result<Option<Found>> {
+    fn visit(&mut self, path: PathBuf) -> Result<Option<WalkEntry>> {
         let full = self.data.join(&path);
         let metadata = match files::metadata(&full) {
             Ok(m) => m,
@@ -96,13 +96,13 @@ impl Walk {
             let names = if emptied { vec![] } else { names_in(&self.data, &path)? };
             self.open.push((path.clone(), names.into_iter()));
         }
-        Ok(Some(Found { path, metadata }))
+        Ok(Some(WalkEntry { path, metadata }))
     }
 }
 
 impl Iterator for Walk {
-    type Item = Result<Found>;
-    fn next(&mut self) -> Option<Result<Found>> {
+    type Item = Result<WalkEntry>;
+    fn next(&mut self) -> Option<Result<WalkEntry>> {
         loop {
             let (dir, names) = self.open.last_mut()?;
             let Some(name) = names.next() else {
@@ -168,8 +168,8 @@ fn is_temporary(name: &str) -> bool {
     })
 }
 
-pub(super) fn dir_entry(path: PathBuf, mode: u32, mtime: Time) -> Entry {
-    Entry { path, mode, mtime, kind: EntryKind::Dir }
+pub(super) fn dir_entry(path: PathBuf, mode: u32, mtime: Time) -> SourceEntry {
+    SourceEntry { path, mode, mtime, kind: SourceEntryKind::Dir }
 }
 
 pub(super) fn modified(metadata: &Metadata) -> Time {

@@ -45,7 +45,7 @@ pub(super) struct Wire {
     settings: HashMap<String, String>,
 }
 
-pub(super) enum Came {
+pub(super) enum WireEvent {
     Message(Message),
     /// A part of a row of `COPY`.
     Copied(Bytes),
@@ -104,12 +104,12 @@ impl Wire {
     }
 
     /// The next message. May be dropped while it waits.
-    pub async fn next(&mut self) -> Result<Came> {
+    pub async fn next(&mut self) -> Result<WireEvent> {
         loop {
             let part = self.buffer.split_to(self.over.min(self.buffer.len()));
             self.over -= part.len();
             if self.passes_on && !part.is_empty() {
-                return Ok(Came::Copied(part.freeze()));
+                return Ok(WireEvent::Copied(part.freeze()));
             }
             if self.over == 0
                 && let Some(came) = self.whole()?
@@ -123,7 +123,7 @@ impl Wire {
         }
     }
 
-    fn whole(&mut self) -> Result<Option<Came>> {
+    fn whole(&mut self) -> Result<Option<WireEvent>> {
         let Some(header) = Header::parse(&self.buffer).map_err(lost)? else { return Ok(None) };
         let length = header.len() as usize + 1;
         if length > HELD {
@@ -132,9 +132,9 @@ impl Wire {
             if self.passes_on {
                 self.buffer.advance(HEADER);
                 self.over -= HEADER;
-                return Ok(Some(Came::Copied(Bytes::new())));
+                return Ok(Some(WireEvent::Copied(Bytes::new())));
             }
-            return Ok(Some(Came::TooLong(length)));
+            return Ok(Some(WireEvent::TooLong(length)));
         }
         let Some(message) = Message::parse(&mut self.buffer).map_err(lost)? else {
             return Ok(None);
@@ -148,7 +148,7 @@ impl Wire {
             }
             _ => {}
         }
-        Ok(Some(Came::Message(message)))
+        Ok(Some(WireEvent::Message(message)))
     }
 
     /// `I`, `T` in a transaction, `E` in one that failed.
@@ -164,7 +164,7 @@ impl Wire {
     async fn log_in(&mut self, login: &Login<'_>) -> Result<()> {
         let mut scram = None;
         loop {
-            let Came::Message(message) = self.next().await? else { return Err(unexpected()) };
+            let WireEvent::Message(message) = self.next().await? else { return Err(unexpected()) };
             match message {
                 Message::AuthenticationOk => return Ok(()),
                 Message::AuthenticationSasl(body) => {
@@ -209,11 +209,11 @@ impl Wire {
         let mut cancel = Cancel { address: login.address, process: 0, secret: 0 };
         loop {
             match self.next().await? {
-                Came::Message(Message::BackendKeyData(key)) => {
+                WireEvent::Message(Message::BackendKeyData(key)) => {
                     (cancel.process, cancel.secret) = (key.process_id(), key.secret_key())
                 }
-                Came::Message(Message::ReadyForQuery(_)) => return Ok(cancel),
-                Came::Message(Message::ErrorResponse(body)) => {
+                WireEvent::Message(Message::ReadyForQuery(_)) => return Ok(cancel),
+                WireEvent::Message(Message::ErrorResponse(body)) => {
                     return Err(refused(login.whom, &super::describe::failure(body.fields(), "")));
                 }
                 _ => {}

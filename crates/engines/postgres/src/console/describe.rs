@@ -2,7 +2,7 @@
 //! console.
 
 use fallible_iterator::FallibleIterator;
-use mainstay_model::console::{ConsoleColumn, ConsoleError, ConsolePlace, SHOWN_VALUE};
+use mainstay_model::console::{ConsoleColumn, ConsoleError, ErrorPosition, MAX_VALUE_CHARS};
 use postgres_protocol::message::backend::{DataRowBody, ErrorFields, RowDescriptionBody};
 use std::io;
 use tokio_postgres::types::{Kind, Type};
@@ -57,10 +57,10 @@ pub(super) fn values(body: &DataRowBody, is_full: bool) -> io::Result<Vec<Option
 
 /// What is longer says that it is.
 fn short(value: &str) -> String {
-    if value.len() <= SHOWN_VALUE {
+    if value.len() <= MAX_VALUE_CHARS {
         return value.into();
     }
-    let mut cut: String = value.chars().take(SHOWN_VALUE).collect();
+    let mut cut: String = value.chars().take(MAX_VALUE_CHARS).collect();
     if cut.len() < value.len() {
         cut.push_str(&format!("… ({} bytes in total)", value.len()));
     }
@@ -101,14 +101,14 @@ pub(super) fn notice(fields: ErrorFields<'_>) -> String {
 }
 
 /// The line of the character that the server means, counted from 1 in the whole statement.
-pub(super) fn place(statement: &str, position: usize) -> Option<ConsolePlace> {
+pub(super) fn place(statement: &str, position: usize) -> Option<ErrorPosition> {
     let mut before = position.checked_sub(1)?;
     for (at, line) in statement.split('\n').enumerate() {
         let length = line.chars().count();
         if before <= length {
             let first = before.saturating_sub(EXCERPT / 2);
             let text = line.chars().skip(first).take(EXCERPT).collect();
-            return Some(ConsolePlace {
+            return Some(ErrorPosition {
                 line: at as u32 + 1,
                 column: (before - first) as u32 + 1,
                 text,
@@ -155,9 +155,9 @@ mod tests {
     #[test]
     fn a_long_value_is_cut_and_says_so() {
         assert_eq!(short("ä"), "ä");
-        let cut = short(&"ä".repeat(SHOWN_VALUE + 1));
+        let cut = short(&"ä".repeat(MAX_VALUE_CHARS + 1));
         assert!(
-            cut.ends_with(&format!("… ({} bytes in total)", 2 * (SHOWN_VALUE + 1))),
+            cut.ends_with(&format!("… ({} bytes in total)", 2 * (MAX_VALUE_CHARS + 1))),
             "{}",
             &cut[cut.len() - 60..]
         );

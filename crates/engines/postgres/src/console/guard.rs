@@ -4,7 +4,7 @@
 
 use crate::access::{ADMIN, REPLICATION};
 
-pub(super) struct About {
+pub(super) struct SqlGuardContext {
     pub cluster: String,
     pub user: String,
 }
@@ -12,7 +12,7 @@ pub(super) struct About {
 const KEPT: &str = "Mainstay needs its own accounts to run the cluster; they cannot be changed";
 
 /// Why a statement is not asked, and what does it instead.
-pub(super) fn refuses(about: &About, statement: &str) -> Option<String> {
+pub(super) fn refuses(about: &SqlGuardContext, statement: &str) -> Option<String> {
     let words = words(statement);
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let cluster = &about.cluster;
@@ -96,7 +96,7 @@ pub(super) fn loads(cluster: &str) -> String {
     )
 }
 
-fn is_user(about: &About, name: &str) -> bool {
+fn is_user(about: &SqlGuardContext, name: &str) -> bool {
     name == about.user || matches!(name, "current_user" | "session_user" | "current_role")
 }
 
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     fn refused(statement: &str) -> Option<String> {
-        refuses(&About { cluster: "my-shop".into(), user: "my_shop".into() }, statement)
+        refuses(&SqlGuardContext { cluster: "my-shop".into(), user: "my_shop".into() }, statement)
     }
 
     #[test]

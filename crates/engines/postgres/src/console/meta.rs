@@ -1,10 +1,10 @@
 //! The console's built-in commands: help, quit, and the error for unsupported `psql` commands.
 
 use super::guard::loads;
-use mainstay_drivers::{Result, console::Listener};
+use mainstay_drivers::{Result, console::ConsoleSink};
 use mainstay_model::{
     Error, ErrorCode,
-    console::{ConsoleDone, ConsoleSaid},
+    console::{ConsoleDone, ConsoleOutput},
 };
 
 const HELP: &str = "\
@@ -37,22 +37,22 @@ pub(super) fn database(line: &str) -> Option<String> {
         .then(|| unquoted.unwrap_or_else(|| name.into()))
 }
 
-pub(super) async fn answer(line: &str, cluster: &str, to: &mut dyn Listener) -> Result<()> {
+pub(super) async fn answer(line: &str, cluster: &str, to: &mut dyn ConsoleSink) -> Result<()> {
     let word = line.trim().trim_end_matches(';').trim().to_ascii_lowercase();
     match word.as_str() {
         "exit" | "quit" | "\\q" => Err(Error::conflict(ErrorCode::ConsoleQuit, "ended")),
         "help" | "\\?" | "\\h" => {
-            to.say(ConsoleSaid::Text { text: HELP.into() }).await?;
-            to.say(ConsoleSaid::Done(ConsoleDone::default())).await
+            to.send(ConsoleOutput::Text { text: HELP.into() }).await?;
+            to.send(ConsoleOutput::Done(ConsoleDone::default())).await
         }
         // The first and the last line of what `pg_dump` writes.
         dump if dump.starts_with("\\restrict") || dump.starts_with("\\unrestrict") => {
-            to.say(ConsoleSaid::refused(loads(cluster))).await
+            to.send(ConsoleOutput::refused(loads(cluster))).await
         }
         _ => {
             let shown =
-                mainstay_model::error::shown(line.split_whitespace().next().unwrap_or_default());
-            to.say(ConsoleSaid::refused(format!(
+                mainstay_model::error::sanitize(line.split_whitespace().next().unwrap_or_default());
+            to.send(ConsoleOutput::refused(format!(
                 "{shown} is not one of the psql commands that this terminal has; `help` lists them"
             )))
             .await

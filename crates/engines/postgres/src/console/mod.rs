@@ -16,16 +16,19 @@ pub(super) use split::Splitter;
 
 use crate::{Postgres, access::port, connect::own_database};
 use async_trait::async_trait;
-use connection::{Came, Cancel, Wire};
+use connection::{Cancel, Wire, WireEvent};
 use describe::{columns, failure, notice, values};
 use mainstay_drivers::{
     Result,
-    console::{Console, Conversation, Interrupter, Listener},
+    console::{Console, ConsoleSession, ConsoleSink, Interrupter},
     engine::Node,
 };
 use mainstay_model::{
-    Error, ErrorCode, Kind,
-    console::{ConsoleDone, ConsoleOpened, ConsolePrompt, ConsoleSaid, Language, STATEMENT_BYTES},
+    Error, ErrorCode, ErrorKind,
+    console::{
+        ConsoleDone, ConsoleLanguage, ConsoleOpened, ConsoleOutput, ConsolePrompt,
+        MAX_STATEMENT_BYTES,
+    },
 };
 use postgres_protocol::message::{backend::Message, frontend};
 use std::{sync::Arc, time::Instant};
@@ -37,11 +40,11 @@ const BATCH_BYTES: usize = 64 << 10;
 
 #[async_trait]
 impl Console for Postgres {
-    fn language(&self) -> Language {
-        Language::Sql
+    fn language(&self) -> ConsoleLanguage {
+        ConsoleLanguage::Sql
     }
 
-    async fn open(&self, node: &Node) -> Result<Box<dyn Conversation>> {
+    async fn open(&self, node: &Node) -> Result<Box<dyn ConsoleSession>> {
         let user = &node.plan.accounts.user;
         let database = own_database(node).to_string();
         let (wire, cancel) = log_in(node, &database).await?;
@@ -52,17 +55,19 @@ impl Console for Postgres {
             version: wire.setting("server_version").unwrap_or_default().into(),
             user: user.user.clone(),
             database: Some(database),
-            language: Language::Sql,
+            language: ConsoleLanguage::Sql,
             writable,
         };
-        let about =
-            guard::About { cluster: node.plan.cluster_name.to_string(), user: user.user.clone() };
-        Ok(Box::new(Talk {
+        let about = guard::SqlGuardContext {
+            cluster: node.plan.cluster_name.to_string(),
+            user: user.user.clone(),
+        };
+        Ok(Box::new(PostgresConsole {
             node: node.clone(),
             wire,
             opened,
             about,
-            cancel: Arc::new(Current(Mutex::new(Arc::new(cancel)))),
+            cancel: Arc::new(CancelSlot(Mutex::new(Arc::new(cancel)))),
             splitter: Splitter::default(),
         }))
     }
@@ -82,45 +87,45 @@ async fn log_in(node: &Node, database: &str) -> Result<(Wire, Cancel)> {
 }
 
 /// Cancels in the connection that the terminal has now.
-struct Current(Mutex<Arc<Cancel>>);
+struct CancelSlot(Mutex<Arc<Cancel>>);
 
 #[async_trait]
-impl Interrupter for Current {
+impl Interrupter for CancelSlot {
     async fn interrupt(&self) -> Result<()> {
         let cancel = self.0.lock().await.clone();
         cancel.interrupt().await
     }
 }
 
-impl Talk {
+impl PostgresConsole {
     /// If that fails, the terminal stays where it is.
-    async fn change_database(&mut self, database: String) -> ConsoleSaid {
+    async fn change_database(&mut self, database: String) -> ConsoleOutput {
         if self.wire.status() != b'I' {
-            return ConsoleSaid::refused("end the transaction with COMMIT or ROLLBACK first");
+            return ConsoleOutput::refused("end the transaction with COMMIT or ROLLBACK first");
         }
         match log_in(&self.node, &database).await {
             Ok((wire, cancel)) => {
                 (self.wire, self.opened.database) = (wire, Some(database));
                 *self.cancel.0.lock().await = Arc::new(cancel);
-                ConsoleSaid::Done(ConsoleDone::default())
+                ConsoleOutput::Done(ConsoleDone::default())
             }
-            Err(e) => ConsoleSaid::refused(e.message),
+            Err(e) => ConsoleOutput::refused(e.message),
         }
     }
 }
 
-struct Talk {
+struct PostgresConsole {
     node: Node,
     wire: Wire,
     opened: ConsoleOpened,
-    about: guard::About,
-    cancel: Arc<Current>,
+    about: guard::SqlGuardContext,
+    cancel: Arc<CancelSlot>,
     splitter: Splitter,
 }
 
 #[async_trait]
-impl Conversation for Talk {
-    fn opened(&self) -> ConsoleOpened {
+impl ConsoleSession for PostgresConsole {
+    fn greeting(&self) -> ConsoleOpened {
         self.opened.clone()
     }
 
@@ -141,88 +146,88 @@ impl Conversation for Talk {
         }
     }
 
-    fn take(&mut self, line: &str) -> Result<Vec<String>> {
+    fn push_line(&mut self, line: &str) -> Result<Vec<String>> {
         if !self.splitter.is_unfinished() && meta::is_one(line) {
             return Ok(vec![line.trim().to_string()]);
         }
-        if self.splitter.len() + line.len() > STATEMENT_BYTES {
+        if self.splitter.len() + line.len() > MAX_STATEMENT_BYTES {
             let why = format!(
                 "a statement can have at most {} KiB; load data with COPY from your own client",
-                STATEMENT_BYTES >> 10
+                MAX_STATEMENT_BYTES >> 10
             );
-            return Err(Error::new(Kind::TooLarge, ErrorCode::TooLarge, why));
+            return Err(Error::new(ErrorKind::TooLarge, ErrorCode::TooLarge, why));
         }
         Ok(self.splitter.line(line))
     }
 
-    fn clear(&mut self) {
+    fn clear_input(&mut self) {
         self.splitter = Splitter::default();
     }
 
     /// What can still be rolled back is not asked about.
-    fn deletes(&self, statement: &str) -> bool {
+    fn is_destructive(&self, statement: &str) -> bool {
         self.wire.status() == b'I' && guard::deletes(statement)
     }
 
-    async fn run(&mut self, statement: &str, to: &mut dyn Listener) -> Result<()> {
+    async fn run(&mut self, statement: &str, to: &mut dyn ConsoleSink) -> Result<()> {
         if let Some(database) = meta::database(statement) {
-            return to.say(self.change_database(database).await).await;
+            return to.send(self.change_database(database).await).await;
         }
         let listing = listings::query(statement);
         if listing.is_none() && meta::is_one(statement) {
             return meta::answer(statement, &self.about.cluster, to).await;
         }
         if let Some(why) = guard::refuses(&self.about, statement) {
-            return to.say(ConsoleSaid::refused(why)).await;
+            return to.send(ConsoleOutput::refused(why)).await;
         }
         if statement.contains('\0') {
-            return to.say(ConsoleSaid::refused("a statement cannot contain zero bytes")).await;
+            return to.send(ConsoleOutput::refused("a statement cannot contain zero bytes")).await;
         }
         let begun = Instant::now();
-        self.wire.copies_in_parts = to.is_full();
+        self.wire.copies_in_parts = to.wants_full_output();
         self.wire.send(|out| frontend::query(listing.as_deref().unwrap_or(statement), out)).await?;
-        let mut answer = Answer::new(statement, to, begun);
+        let mut answer = StatementOutput::new(statement, to, begun);
         loop {
             let came = match self.wire.next().await {
                 Ok(came) => came,
                 Err(e) => return Err(answer.broken(e).await),
             };
             match came {
-                Came::Message(Message::ReadyForQuery(_)) => break,
-                Came::Message(Message::CopyInResponse(_)) => {
+                WireEvent::Message(Message::ReadyForQuery(_)) => break,
+                WireEvent::Message(Message::CopyInResponse(_)) => {
                     self.wire
                         .send(|out| frontend::copy_fail("a terminal cannot send data", out))
                         .await?;
                 }
-                Came::Message(message) => answer.heard(message).await?,
-                Came::Copied(part) => answer.to.data(&part).await?,
-                Came::TooLong(length) => answer.too_long(length),
+                WireEvent::Message(message) => answer.heard(message).await?,
+                WireEvent::Copied(part) => answer.to.send_raw(&part).await?,
+                WireEvent::TooLong(length) => answer.too_long(length),
             }
         }
         answer.end().await
     }
 
-    async fn idle(&mut self) -> Result<ConsoleSaid> {
+    async fn wait_for_message(&mut self) -> Result<ConsoleOutput> {
         loop {
             match self.wire.next().await? {
-                Came::Message(Message::NotificationResponse(n)) => {
+                WireEvent::Message(Message::NotificationResponse(n)) => {
                     let channel = n.channel().unwrap_or_default();
-                    return Ok(ConsoleSaid::notice(format!(
+                    return Ok(ConsoleOutput::notice(format!(
                         "notification on \"{channel}\": {}",
                         n.message().unwrap_or_default()
                     )));
                 }
-                Came::Message(Message::NoticeResponse(n)) => {
-                    return Ok(ConsoleSaid::notice(notice(n.fields())));
+                WireEvent::Message(Message::NoticeResponse(n)) => {
+                    return Ok(ConsoleOutput::notice(notice(n.fields())));
                 }
                 // The last word of a server that stops, or that was told to end this session.
-                Came::Message(Message::ErrorResponse(e)) => {
+                WireEvent::Message(Message::ErrorResponse(e)) => {
                     return Err(Error::unavailable(
                         ErrorCode::EngineLost,
                         failure(e.fields(), "").message,
                     ));
                 }
-                Came::Message(_) | Came::Copied(_) | Came::TooLong(_) => {}
+                WireEvent::Message(_) | WireEvent::Copied(_) | WireEvent::TooLong(_) => {}
             }
         }
     }
@@ -234,9 +239,9 @@ impl Conversation for Talk {
 
 /// What one statement says, as it comes. It ends with one word, although the server may say
 /// several.
-struct Answer<'a> {
+struct StatementOutput<'a> {
     statement: &'a str,
-    to: &'a mut dyn Listener,
+    to: &'a mut dyn ConsoleSink,
     begun: Instant,
     rows: Vec<Vec<Option<String>>>,
     bytes: usize,
@@ -244,12 +249,12 @@ struct Answer<'a> {
     has_rows: bool,
     /// Rows or lines that were too large to be held.
     passed_over: Option<usize>,
-    end: Option<ConsoleSaid>,
+    end: Option<ConsoleOutput>,
 }
 
-impl<'a> Answer<'a> {
-    fn new(statement: &'a str, to: &'a mut dyn Listener, begun: Instant) -> Self {
-        Answer {
+impl<'a> StatementOutput<'a> {
+    fn new(statement: &'a str, to: &'a mut dyn ConsoleSink, begun: Instant) -> Self {
+        StatementOutput {
             statement,
             to,
             begun,
@@ -267,11 +272,11 @@ impl<'a> Answer<'a> {
             Message::RowDescription(body) => {
                 self.has_rows = true;
                 let columns = columns(&body)?;
-                self.to.say(ConsoleSaid::Columns { columns }).await
+                self.to.send(ConsoleOutput::Columns { columns }).await
             }
             Message::DataRow(body) => {
                 self.counted += 1;
-                let row = values(&body, self.to.is_full())?;
+                let row = values(&body, self.to.wants_full_output())?;
                 self.bytes += row.iter().flatten().map(String::len).sum::<usize>();
                 self.rows.push(row);
                 if self.rows.len() >= BATCH_ROWS || self.bytes >= BATCH_BYTES {
@@ -280,27 +285,27 @@ impl<'a> Answer<'a> {
                     Ok(())
                 }
             }
-            Message::CopyData(body) => self.to.data(body.data()).await,
+            Message::CopyData(body) => self.to.send_raw(body.data()).await,
             Message::CommandComplete(body) => {
                 self.flush().await?;
                 let tag = body.tag()?.to_string();
-                self.end = Some(ConsoleSaid::Done(ConsoleDone {
+                self.end = Some(ConsoleOutput::Done(ConsoleDone {
                     tag: Some(tag),
                     ..ConsoleDone::default()
                 }));
                 Ok(())
             }
             Message::EmptyQueryResponse => {
-                self.end = Some(ConsoleSaid::Done(ConsoleDone::default()));
+                self.end = Some(ConsoleOutput::Done(ConsoleDone::default()));
                 Ok(())
             }
             Message::ErrorResponse(body) => {
                 self.flush().await?;
-                self.end = Some(ConsoleSaid::Error(failure(body.fields(), self.statement)));
+                self.end = Some(ConsoleOutput::Error(failure(body.fields(), self.statement)));
                 Ok(())
             }
             Message::NoticeResponse(body) => {
-                self.to.say(ConsoleSaid::notice(notice(body.fields()))).await
+                self.to.send(ConsoleOutput::notice(notice(body.fields()))).await
             }
             _ => Ok(()),
         }
@@ -309,9 +314,9 @@ impl<'a> Answer<'a> {
     /// The connection went. What the server said last tells more than that.
     async fn broken(mut self, e: Error) -> Error {
         match self.end.take() {
-            Some(ConsoleSaid::Error(said)) => {
+            Some(ConsoleOutput::Error(said)) => {
                 let why = said.message.clone();
-                let _ = self.to.say(ConsoleSaid::Error(said)).await;
+                let _ = self.to.send(ConsoleOutput::Error(said)).await;
                 Error::unavailable(ErrorCode::EngineLost, why)
             }
             _ => e,
@@ -329,13 +334,13 @@ impl<'a> Answer<'a> {
             return Ok(());
         }
         self.bytes = 0;
-        self.to.say(ConsoleSaid::Rows { rows: std::mem::take(&mut self.rows) }).await
+        self.to.send(ConsoleOutput::Rows { rows: std::mem::take(&mut self.rows) }).await
     }
 
     async fn end(mut self) -> Result<()> {
         self.flush().await?;
         let end = match self.end.take() {
-            Some(ConsoleSaid::Done(done)) => ConsoleSaid::Done(ConsoleDone {
+            Some(ConsoleOutput::Done(done)) => ConsoleOutput::Done(ConsoleDone {
                 rows: self.has_rows.then_some(self.counted),
                 cut: self.passed_over.map(|n| {
                     format!(
@@ -347,8 +352,8 @@ impl<'a> Answer<'a> {
                 ..done
             }),
             Some(error) => error,
-            None => ConsoleSaid::Done(ConsoleDone { seconds: self.begun.elapsed().as_secs_f64(), ..ConsoleDone::default() }),
+            None => ConsoleOutput::Done(ConsoleDone { seconds: self.begun.elapsed().as_secs_f64(), ..ConsoleDone::default() }),
         };
-        self.to.say(end).await
+        self.to.send(end).await
     }
 }

@@ -7,7 +7,7 @@ use std::ops::Range;
 #[derive(Default)]
 pub(crate) struct Splitter {
     text: String,
-    at: Place,
+    at: SqlLexerState,
     parens: u32,
     /// There is more than space and comments.
     has_code: bool,
@@ -21,7 +21,7 @@ pub(crate) struct Splitter {
 
 /// What stands around the next character.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-enum Place {
+enum SqlLexerState {
     #[default]
     Plain,
     Single {
@@ -34,7 +34,7 @@ enum Place {
 
 impl Splitter {
     pub fn is_unfinished(&self) -> bool {
-        self.has_code || self.at != Place::Plain
+        self.has_code || self.at != SqlLexerState::Plain
     }
 
     pub fn len(&self) -> usize {
@@ -52,7 +52,7 @@ impl Splitter {
             at += taken;
             let ends = taken == 1
                 && chars[at - 1] == ';'
-                && self.at == Place::Plain
+                && self.at == SqlLexerState::Plain
                 && self.parens == 0
                 && self.blocks == 0;
             if ends {
@@ -86,8 +86,8 @@ impl Splitter {
                 byte += chars[at..at + taken].iter().map(|c| c.len_utf8()).sum::<usize>();
                 at += taken;
                 match reader.at {
-                    Place::Plain if reader.has_code => return Some(start..byte),
-                    Place::Plain => start = byte,
+                    SqlLexerState::Plain if reader.has_code => return Some(start..byte),
+                    SqlLexerState::Plain => start = byte,
                     _ => {}
                 }
             }
@@ -99,18 +99,22 @@ impl Splitter {
     fn step(&mut self, next: &[char]) -> usize {
         let pair = (next[0], next.get(1).copied().unwrap_or('\n'));
         match (&mut self.at, pair) {
-            (Place::Plain, _) => return self.plain(next, pair),
-            (Place::Single { escapes: true }, ('\\', _)) => return next.len().min(2),
-            (Place::Single { .. }, ('\'', '\'')) | (Place::Double, ('"', '"')) => return 2,
-            (Place::Single { .. }, ('\'', _)) | (Place::Double, ('"', _)) => self.at = Place::Plain,
-            (Place::Block(_), ('/', '*')) => self.deeper(1),
-            (Place::Block(_), ('*', '/')) => {
+            (SqlLexerState::Plain, _) => return self.plain(next, pair),
+            (SqlLexerState::Single { escapes: true }, ('\\', _)) => return next.len().min(2),
+            (SqlLexerState::Single { .. }, ('\'', '\'')) | (SqlLexerState::Double, ('"', '"')) => {
+                return 2;
+            }
+            (SqlLexerState::Single { .. }, ('\'', _)) | (SqlLexerState::Double, ('"', _)) => {
+                self.at = SqlLexerState::Plain
+            }
+            (SqlLexerState::Block(_), ('/', '*')) => self.deeper(1),
+            (SqlLexerState::Block(_), ('*', '/')) => {
                 self.deeper(-1);
                 return 2;
             }
-            (Place::Dollar(tag), ('$', _)) if starts(next, tag) => {
+            (SqlLexerState::Dollar(tag), ('$', _)) if starts(next, tag) => {
                 let length = tag.chars().count();
-                self.at = Place::Plain;
+                self.at = SqlLexerState::Plain;
                 return length;
             }
             _ => return 1,
@@ -119,10 +123,10 @@ impl Splitter {
     }
 
     fn deeper(&mut self, by: i32) {
-        if let Place::Block(depth) = &mut self.at {
+        if let SqlLexerState::Block(depth) = &mut self.at {
             *depth = depth.saturating_add_signed(by);
             if *depth == 0 {
-                self.at = Place::Plain;
+                self.at = SqlLexerState::Plain;
             }
         }
     }
@@ -135,17 +139,17 @@ impl Splitter {
                 return next.iter().position(|c| matches!(c, '\n' | '\r')).unwrap_or(next.len());
             }
             ('/', '*') => {
-                self.at = Place::Block(1);
+                self.at = SqlLexerState::Block(1);
                 return 2;
             }
-            ('\'', _) => self.at = Place::Single { escapes: self.has_escapes },
-            ('"', _) => self.at = Place::Double,
+            ('\'', _) => self.at = SqlLexerState::Single { escapes: self.has_escapes },
+            ('"', _) => self.at = SqlLexerState::Double,
             ('(', _) => self.parens += 1,
             (')', _) => self.parens = self.parens.saturating_sub(1),
             ('$', _) => {
                 if let Some(tag) = dollar(next) {
                     let length = tag.chars().count();
-                    self.at = Place::Dollar(tag);
+                    self.at = SqlLexerState::Dollar(tag);
                     return length;
                 }
             }
@@ -159,7 +163,7 @@ impl Splitter {
         let length = next.iter().position(|c| !is_word(*c) && *c != '$').unwrap_or(next.len());
         let word: String = next[..length].iter().collect::<String>().to_ascii_lowercase();
         if word == "e" && next.get(1) == Some(&'\'') {
-            self.at = Place::Single { escapes: true };
+            self.at = SqlLexerState::Single { escapes: true };
             return 2;
         }
         match word.as_str() {

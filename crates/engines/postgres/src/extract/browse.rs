@@ -2,17 +2,17 @@
 
 use super::{
     super::connect::{Session, admin, admin_named, literal, sql},
-    find::{FAMILY, Kind, Table, find, kind, tables},
+    find::{FAMILY, Table, TableKind, find, kind, tables},
     qualified,
     transfer::{conninfo, tool},
 };
 use crate::{cells::Cells, connect::databases, names::Name, reader::Reader};
 use futures::TryStreamExt;
-use mainstay_drivers::{Result, engine::Node, runtime::Streams};
+use mainstay_drivers::{Result, engine::Node, runtime::ToolStreams};
 use mainstay_engine_support::last_words;
 use mainstay_model::{
     Error, ErrorCode,
-    contents::{BackupContents, BackupItem, ExportFormat},
+    backup_contents::{BackupContents, BackupItem, ExportFormat},
 };
 use std::{fs::File, io::Write, pin::pin};
 use tokio::io::{AsyncWriteExt, BufWriter};
@@ -70,7 +70,7 @@ pub(super) async fn export(
             )
             .await
         }
-        (Kind::Hypertable, ExportFormat::Sql) => {
+        (TableKind::Hypertable, ExportFormat::Sql) => {
             export_hypertable(source, &session, table, output).await
         }
         (_, ExportFormat::Sql) => {
@@ -155,7 +155,8 @@ async fn dump(source: &Node, mut args: Vec<String>, output: Option<File>) -> Res
         ["--no-owner", "--no-privileges", "--strict-names", "--no-password"].map(String::from),
     );
     args.push(conninfo(database(source)));
-    let out = tool("pg_dump", args, source).run_on(source, Streams { input: None, output }).await?;
+    let out =
+        tool("pg_dump", args, source).run_on(source, ToolStreams { input: None, output }).await?;
     match out.status {
         0 => Ok(String::from_utf8_lossy(&out.stdout).into_owned()),
         _ => Err(Error::failed(

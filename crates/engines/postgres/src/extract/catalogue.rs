@@ -11,7 +11,7 @@ use crate::{
     privileges::READS,
 };
 use mainstay_drivers::Result;
-use mainstay_model::text::count;
+use mainstay_model::text::pluralize;
 use std::collections::BTreeSet;
 use tokio_postgres::error::SqlState;
 
@@ -89,7 +89,7 @@ pub(super) fn missing(
         wanted.difference(got).map(|what| format!("{what}{remark}")).collect();
     if all.len() > NAMED {
         let more = all.split_off(NAMED).len() as u64;
-        all.push(format!("{}{remark}", count(more, "more object")));
+        all.push(format!("{}{remark}", pluralize(more, "more object")));
     }
     all
 }

@@ -3,7 +3,7 @@
 use super::{
     super::connect::{Session, admin_named, ident, literal, sql},
     TREE, at_once, catalogue, database, existing,
-    find::{Kind, Table, find, kind, tables},
+    find::{Table, TableKind, find, kind, tables},
     links::{self, Parent},
     moves, note, only_table, qualified, rows,
     transfer::Transfer,
@@ -16,7 +16,7 @@ use crate::{
 use mainstay_drivers::{
     Result,
     engine::Node,
-    extract::{Copied, Part},
+    extract::{CopiedItem, ExtractSpec},
     progress::Progress,
 };
 use mainstay_model::{Error, ErrorCode};
@@ -34,7 +34,7 @@ struct Origin {
 }
 
 /// The administrator and the table on both sides.
-struct Sides<'a> {
+struct TablePair<'a> {
     there: &'a Session,
     here: &'a Session,
     original: u32,
@@ -46,10 +46,10 @@ struct Sides<'a> {
 pub(super) async fn copy(
     source: &Node,
     target: &Node,
-    part: &Part,
+    part: &ExtractSpec,
     table: &str,
     progress: &Progress,
-) -> Result<Copied> {
+) -> Result<CopiedItem> {
     let stage = part.stage.as_str();
     let database = database(target, part);
     let there = admin_named(source, database).await?;
@@ -63,23 +63,23 @@ pub(super) async fn copy(
     );
     here.batch_execute(&interrupted).await.map_err(sql("removing an interrupted copy"))?;
     let transfer = Transfer { source, target, database, schema: stage };
-    progress.say("copying the rows");
+    progress.start_phase("copying the rows");
     transfer.data().await?;
     // Where the table belongs is not left to how the tools treat comments.
     let schema = note(&there, stage).await?.unwrap_or_default();
     here.batch_execute(&format!("COMMENT ON SCHEMA {} IS {}", ident(stage), literal(&schema)))
         .await
         .map_err(sql("describing the copy"))?;
-    progress.say("comparing the rows");
+    progress.start_phase("comparing the rows");
     let (rows, mut left_out) = rows::compare(source, target, database, Some(stage)).await?;
-    progress.say("creating indexes and constraints");
+    progress.start_phase("creating indexes and constraints");
     let mut reasons = transfer.rest().await?;
     same_indexes(&there, &here, stage, &reasons).await?;
     reasons.extend(give(&there, &here, stage, &target.plan.accounts.user.user).await?);
     let gone = || Error::failed(ErrorCode::CopyGone, "the copy was deleted while it was made");
     let ((original, name), (copy, _)) =
         only_table(&there, stage).await?.zip(only_table(&here, stage).await?).ok_or_else(gone)?;
-    let sides = Sides { there: &there, here: &here, original, copy, place: (&schema, &name) };
+    let sides = TablePair { there: &there, here: &here, original, copy, place: (&schema, &name) };
     if origin.is_renamed {
         left_out.extend(origin.parents.iter().map(|parent| {
             parent.left_out(&qualified(&schema, &name), "the copy has another name")
@@ -105,18 +105,18 @@ pub(super) async fn copy(
         .extend((!reasons.is_empty()).then(|| {
             format!("what the cluster refused for these reasons: {}", reasons.join("; "))
         }));
-    Ok(Copied { name: origin.name, rows, left_out })
+    Ok(CopiedItem { name: origin.name, rows, left_out })
 }
 
 /// A table that takes the place of another gets the publications of that one. The reply is all that
 /// the copy lacks of either.
 async fn connect_and_compare(
-    sides: &Sides<'_>,
-    part: &Part,
+    sides: &TablePair<'_>,
+    part: &ExtractSpec,
     is_renamed: bool,
     moved: &[String],
 ) -> Result<Vec<String>> {
-    let Sides { there, here, original, copy, place: (schema, name) } = *sides;
+    let TablePair { there, here, original, copy, place: (schema, name) } = *sides;
     let current = if part.replace { existing(here, &qualified(schema, name)).await? } else { None };
     let mut left_out = match current {
         Some(current) => links::publish_like(here, current, here, &part.stage).await?,
@@ -157,7 +157,7 @@ async fn connect_and_compare(
 }
 
 /// Moves the table into the schema of the copy, under its final name. What it was a part of stays.
-async fn set_apart(session: &Session, part: &Part, typed: &str) -> Result<Origin> {
+async fn set_apart(session: &Session, part: &ExtractSpec, typed: &str) -> Result<Origin> {
     let before = format!("{}_from", part.stage);
     if let Some(kept) = note(session, &before).await? {
         // Earlier releases kept only the name.
@@ -240,11 +240,11 @@ async fn detach_partition(
 /// them.
 async fn refuse_without_rows(session: &Session, table: &Table) -> Result<()> {
     let why = match kind(session, table).await? {
-        Kind::Plain => return Ok(()),
-        Kind::Hypertable => {
+        TableKind::Plain => return Ok(()),
+        TableKind::Hypertable => {
             "it is a hypertable; write it to a file with --file, or restore the backup to a new cluster"
         }
-        Kind::Inherited => {
+        TableKind::Inherited => {
             "its rows are in other tables that inherit from it; restore the backup to a new cluster instead"
         }
     };

@@ -1,27 +1,32 @@
-//! Implements `Extract` with the modules beside this one.
+//! Implements `Extractor` with the modules beside this one.
 
-use super::{browse, copy, place, transfer, whole};
+use super::{browse, copy, final_schema, transfer, whole_database};
 use crate::{Postgres, privileges};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    extract::{Copied, Extract, Part, Placing},
+    extract::{CopiedItem, ExtractAction, ExtractSpec, Extractor},
     partial::PartialRestores,
     progress::Progress,
 };
 use mainstay_model::{
-    backup::Facts,
-    contents::{BackupContents, ExportFormat},
+    backup::BackupMetadata,
+    backup_contents::{BackupContents, ExportFormat},
 };
 use std::fs::File;
 
 #[async_trait]
-impl Extract for Postgres {
-    async fn check(&self, target: &Node, facts: &Facts, part: &Part) -> Result<Option<u64>> {
+impl Extractor for Postgres {
+    async fn check(
+        &self,
+        target: &Node,
+        facts: &BackupMetadata,
+        part: &ExtractSpec,
+    ) -> Result<Option<u64>> {
         match &part.name {
-            Some(table) => place::check(target, facts, part, table).await,
-            None => whole::check(target, part).await.map(|()| None),
+            Some(table) => final_schema::check(target, facts, part, table).await,
+            None => whole_database::check(target, part).await.map(|()| None),
         }
     }
 
@@ -29,29 +34,34 @@ impl Extract for Postgres {
         &self,
         source: &Node,
         target: &Node,
-        part: &Part,
+        part: &ExtractSpec,
         progress: &Progress,
-    ) -> Result<Copied> {
+    ) -> Result<CopiedItem> {
         match &part.name {
             Some(table) => copy::copy(source, target, part, table, progress).await,
-            None => whole::copy(source, target, part, progress).await,
+            None => whole_database::copy(source, target, part, progress).await,
         }
     }
 
-    async fn place(&self, target: &Node, part: &Part, placing: Placing) -> Result<()> {
+    async fn apply_action(
+        &self,
+        target: &Node,
+        part: &ExtractSpec,
+        placing: ExtractAction,
+    ) -> Result<()> {
         transfer::forget_login(target, &part.stage).await?;
         match placing {
-            _ if part.name.is_none() => whole::place(target, part, placing).await?,
-            Placing::Publish => place::publish(target, part).await?,
-            Placing::Withdraw => place::withdraw(target, part).await?,
-            Placing::Finish => place::finish(target, part).await?,
+            _ if part.name.is_none() => whole_database::place(target, part, placing).await?,
+            ExtractAction::Publish => final_schema::publish(target, part).await?,
+            ExtractAction::Withdraw => final_schema::withdraw(target, part).await?,
+            ExtractAction::Finish => final_schema::finish(target, part).await?,
         }
         // The administrator fires no event triggers, and may have created the table's schema.
         privileges::keep_or_warn(target).await;
         Ok(())
     }
 
-    async fn contents(&self, source: &Node) -> Result<BackupContents> {
+    async fn list_contents(&self, source: &Node) -> Result<BackupContents> {
         browse::contents(source).await
     }
 

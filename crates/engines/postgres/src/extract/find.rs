@@ -32,7 +32,7 @@ pub(crate) async fn tables(session: &Session) -> Result<Vec<Table>> {
 pub(crate) const FAMILY: &str = "WITH RECURSIVE family (id) AS (SELECT $1::oid UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = id) TABLE family";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum TableKind {
     /// Also with partitions.
     Plain,
     /// Other tables inherit from it.
@@ -41,7 +41,7 @@ pub(super) enum Kind {
 }
 
 /// An error if the backup lacks rows of the table.
-pub(super) async fn kind(session: &Session, table: &Table) -> Result<Kind> {
+pub(super) async fn kind(session: &Session, table: &Table) -> Result<TableKind> {
     let query = format!(
         "SELECT min(c.oid::regclass::text) FILTER (WHERE c.relpersistence = 'u' AND c.relkind = 'r'), bool_or(c.oid <> $1 AND NOT c.relispartition),
                 bool_or(c.oid <> $1 AND c.relnamespace::regnamespace::text = '_timescaledb_internal')
@@ -51,9 +51,9 @@ pub(super) async fn kind(session: &Session, table: &Table) -> Result<Kind> {
     let row = session.query_one(&query, &[&table.id]).await.map_err(sql("looking at the table"))?;
     match (row.cell::<Option<&str>>(0)?, row.cell(1)?, row.cell(2)?) {
         (Some(unlogged), ..) => Err(no_rows(&table.full(), unlogged)),
-        (None, _, true) => Ok(Kind::Hypertable),
-        (None, true, false) => Ok(Kind::Inherited),
-        (None, false, false) => Ok(Kind::Plain),
+        (None, _, true) => Ok(TableKind::Hypertable),
+        (None, true, false) => Ok(TableKind::Inherited),
+        (None, false, false) => Ok(TableKind::Plain),
     }
 }
 

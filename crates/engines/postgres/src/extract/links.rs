@@ -6,7 +6,7 @@ use super::{
     TREE, note, qualified,
 };
 use crate::cells::{Cells, first_column};
-use mainstay_drivers::{Result, extract::Part};
+use mainstay_drivers::{Result, extract::ExtractSpec};
 use serde::{Deserialize, Serialize};
 
 /// A table that the copied one was a partition of, with the bounds, or inherited from.
@@ -63,7 +63,7 @@ impl Parent {
 }
 
 /// The schema whose comment has the statements that attach the copy once it has its name.
-pub(super) fn attaching(part: &Part) -> String {
+pub(super) fn attaching(part: &ExtractSpec) -> String {
     format!("{}_attach", part.stage)
 }
 
@@ -72,7 +72,7 @@ pub(super) fn attaching(part: &Part) -> String {
 pub(super) async fn plan_attaching(
     here: &Session,
     owner: &Session,
-    part: &Part,
+    part: &ExtractSpec,
     table: (&str, &str),
     parents: &[Parent],
 ) -> Result<Vec<String>> {
@@ -108,7 +108,11 @@ pub(super) async fn plan_attaching(
 }
 
 /// The planned statements, unless the table has its parents already.
-pub(super) async fn to_attach(here: &Session, part: &Part, table: u32) -> Result<Option<String>> {
+pub(super) async fn to_attach(
+    here: &Session,
+    part: &ExtractSpec,
+    table: u32,
+) -> Result<Option<String>> {
     if Parent::all_of(here, table).await?.is_empty() {
         note(here, &attaching(part)).await
     } else {

@@ -9,25 +9,25 @@ mod browse;
 mod catalogue;
 mod copy;
 mod driver;
+mod final_schema;
 pub(crate) mod find;
 mod links;
-mod place;
 mod rows;
 mod transfer;
-mod whole;
+mod whole_database;
 
 use crate::{
     cells::{Cells, first_column},
     connect::{Session, ident, sql},
 };
-use mainstay_drivers::{Result, engine::Node, extract::Part};
+use mainstay_drivers::{Result, engine::Node, extract::ExtractSpec};
 
 /// The ids of the table `$1` and of its partitions.
 const TREE: &str =
     "SELECT relid::oid AS id FROM pg_partition_tree($1::oid::regclass) UNION SELECT $1::oid";
 
 /// Both sides have the names of the target, as every restored backup gets those of its plan.
-fn database<'a>(node: &'a Node, part: &'a Part) -> &'a str {
+fn database<'a>(node: &'a Node, part: &'a ExtractSpec) -> &'a str {
     let own = || node.plan.accounts.user.database.as_deref();
     part.database.as_deref().or_else(own).unwrap_or("postgres")
 }

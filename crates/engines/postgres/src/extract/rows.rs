@@ -7,7 +7,7 @@ use super::super::{
 };
 use crate::{cells::Cells, names::Name, reader::Reader};
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_model::{Error, error::shown};
+use mainstay_model::{Error, error::sanitize};
 
 const DOING: &str = "comparing the rows";
 
@@ -32,7 +32,7 @@ pub(super) async fn compare(
     for row in there.query(&tables, &[&schema]).await.map_err(sql(DOING))? {
         let table: &str = row.cell(0)?;
         let is_forced: bool = row.cell(3)?;
-        let name = shown(if schema.is_some() { row.cell(1)? } else { table });
+        let name = sanitize(if schema.is_some() { row.cell(1)? } else { table });
         let query = checksum::query(&format!("ONLY {table}"), &columns(row.cell(2)?)?);
         // Policies would hide rows from the owner. Nobody else uses the copy yet.
         let unforce = if is_forced {

@@ -6,17 +6,17 @@
 //! on this host.
 
 use super::super::{
-    own,
+    session_options,
     tools::{LONG, Tool},
 };
 use crate::access::{ADMIN, port};
 use mainstay_drivers::{
     Result,
     engine::Node,
-    runtime::{ExecOutput, Streams},
+    runtime::{ToolOutput, ToolStreams},
 };
 use mainstay_engine_support::{arg, last_words, private_file, remove_file};
-use mainstay_model::{Error, ErrorCode, Kind};
+use mainstay_model::{Error, ErrorCode, ErrorKind};
 use std::{
     fs::File,
     io,
@@ -43,7 +43,7 @@ impl Transfer<'_> {
             .run(
                 &sections,
                 &["--single-transaction", "--exit-on-error"],
-                own::tool(&self.target.installed.version),
+                session_options::tool(&self.target.installed.version),
             )
             .await?;
         if out.status == 0 { Ok(()) } else { Err(self.refused(&out)) }
@@ -52,7 +52,10 @@ impl Transfer<'_> {
     /// Indexes, constraints and triggers, as far as they fit; the reply is what does not. Nobody
     /// else waits long for a table that they refer to.
     pub async fn rest(&self) -> Result<Vec<String>> {
-        let options = format!("{} -c lock_timeout=5000", own::tool(&self.target.installed.version));
+        let options = format!(
+            "{} -c lock_timeout=5000",
+            session_options::tool(&self.target.installed.version)
+        );
         let out = self.run(&["--section=post-data"], &[], options).await?;
         if is_full(&out.stderr) { Err(self.refused(&out)) } else { Ok(errors(&out.stderr)) }
     }
@@ -65,11 +68,12 @@ impl Transfer<'_> {
         };
         let read = all(&["--format=custom", "--compress=0", "--create"], self.database);
         let write = all(&["--exit-on-error", "--create"], "postgres");
-        let out = self.pipe(read, write, own::tool(&self.target.installed.version)).await?;
+        let out =
+            self.pipe(read, write, session_options::tool(&self.target.installed.version)).await?;
         if out.status == 0 { Ok(()) } else { Err(self.refused(&out)) }
     }
 
-    async fn run(&self, sections: &[&str], how: &[&str], options: String) -> Result<ExecOutput> {
+    async fn run(&self, sections: &[&str], how: &[&str], options: String) -> Result<ToolOutput> {
         let common = |more: &[&str]| -> Vec<String> {
             PLAIN
                 .iter()
@@ -88,14 +92,14 @@ impl Transfer<'_> {
         read: Vec<String>,
         write: Vec<String>,
         options: String,
-    ) -> Result<ExecOutput> {
+    ) -> Result<ToolOutput> {
         let (from, to) = io::pipe()?;
         let (from, to) = (File::from(OwnedFd::from(from)), File::from(OwnedFd::from(to)));
         let login = self.login().await?;
         let reading = tool("pg_dump", read, self.source)
-            .run_on(self.source, Streams { input: None, output: Some(to) });
+            .run_on(self.source, ToolStreams { input: None, output: Some(to) });
         let writing = writer(write, self.target, &login, options)
-            .run_on(self.target, Streams { input: Some(from), output: None });
+            .run_on(self.target, ToolStreams { input: Some(from), output: None });
         let (read, written) = tokio::join!(reading, writing);
         remove_file(&login).await?;
         let read = read?;
@@ -127,12 +131,12 @@ impl Transfer<'_> {
         Ok(file)
     }
 
-    fn refused(&self, out: &ExecOutput) -> Error {
+    fn refused(&self, out: &ToolOutput) -> Error {
         let name = &self.target.plan.name;
         let said = errors(&out.stderr).into_iter().next().unwrap_or_else(|| last_words(out));
         if is_full(&out.stderr) {
             return Error::new(
-                Kind::NoSpace,
+                ErrorKind::NoSpace,
                 ErrorCode::NoSpace,
                 format!("the disk of {name} is full, so nothing was copied: {said}"),
             );

@@ -3,11 +3,11 @@
 use super::{
     OWN_SCHEMA,
     checksum::SETTINGS,
-    dialogue::{Dialogue, Sides},
+    psql_session::{PsqlSession, SessionPair},
     settings,
 };
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_model::error::shown;
+use mainstay_model::error::sanitize;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// So many names are in one note.
@@ -137,7 +137,7 @@ type Listed = BTreeMap<String, BTreeSet<String>>;
 /// A word that changes with every object and privilege of the database, and is much cheaper to get
 /// than they are. Objects of other kinds than these have rows in `pg_depend`. The migration itself
 /// rewrites the comment of its publication.
-pub(super) async fn stamp(session: &mut Dialogue) -> Result<String> {
+pub(super) async fn stamp(session: &mut PsqlSession) -> Result<String> {
     const CATALOGUES: &str = "attrdef attribute class constraint database default_acl depend enum index inherits namespace policy proc \
         publication publication_rel rewrite seclabel sequence trigger type";
     let all =
@@ -152,7 +152,11 @@ pub(super) async fn stamp(session: &mut Dialogue) -> Result<String> {
 
 /// One sentence for each kind of thing that differs. Without `of_objects`, only for what [`stamp`]
 /// does not notice.
-pub(super) async fn notes(node: &Node, sides: &mut Sides, of_objects: bool) -> Result<Vec<String>> {
+pub(super) async fn notes(
+    node: &Node,
+    sides: &mut SessionPair,
+    of_objects: bool,
+) -> Result<Vec<String>> {
     let mut listed = Listed::new();
     let mut never = Vec::<(String, String)>::new();
     if of_objects {
@@ -168,7 +172,7 @@ pub(super) async fn notes(node: &Node, sides: &mut Sides, of_objects: bool) -> R
         .into_iter()
         .chain(rows.map(|(table, _)| ("rows in tables of extensions".into(), table.clone())))
     {
-        listed.entry(format!("not copied: {}", shown(&kind))).or_default().insert(name);
+        listed.entry(format!("not copied: {}", sanitize(&kind))).or_default().insert(name);
     }
     Ok(listed.iter().map(|(about, names)| sentence(about, names)).chain(settings).collect())
 }
@@ -178,7 +182,7 @@ fn differences(theirs: &[Object], ours: &[Object]) -> Listed {
         ours.iter().map(|(kind, name, definition, _)| ((kind, name), definition)).collect();
     let mut listed = Listed::new();
     let mut list = |how: &str, kind: &str, name: &str| {
-        listed.entry(format!("{how}: {}", shown(kind))).or_default().insert(name.into())
+        listed.entry(format!("{how}: {}", sanitize(kind))).or_default().insert(name.into())
     };
     // What is said of an object is not repeated for its columns, options or query.
     let is_part = |kind: &str| kind.contains(" of ");
@@ -204,6 +208,12 @@ fn sentence(about: &str, names: &BTreeSet<String>) -> String {
     let more = (names.len() > NAMED).then(|| format!("and {} more", names.len() - NAMED));
     format!(
         "{about} ({})",
-        names.iter().take(NAMED).map(|name| shown(name)).chain(more).collect::<Vec<_>>().join(", ")
+        names
+            .iter()
+            .take(NAMED)
+            .map(|name| sanitize(name))
+            .chain(more)
+            .collect::<Vec<_>>()
+            .join(", ")
     )
 }

@@ -1,11 +1,13 @@
 //! Preflight checks for a migration. Each check that finds a problem says how to fix it.
 
 use super::{
-    Before, Keyless, OWN, able,
+    Keyless, OWN, OriginalSource,
     hypertables::Hypertables,
+    logical_readiness,
     login::{self, ask, block},
-    policies, rest, settings,
+    policies, settings,
     target::{creatable, target},
+    unreplicated,
 };
 use crate::{
     Postgres,
@@ -17,14 +19,14 @@ use crate::{
 use mainstay_drivers::{
     Result,
     engine::{Extensions, Node},
-    migration::{Source, Survey},
+    migration::{MigrationPreflight, SourceDatabase},
 };
 use mainstay_engine_support::{
     migrating::{WITHIN, only, room, silent},
     version_key,
 };
 use mainstay_model::{
-    Error, ErrorCode, build::is_pinned, error::shown, migration::MigrationCheck, text::count,
+    Error, ErrorCode, build::is_pinned, error::sanitize, migration::MigrationCheck, text::pluralize,
 };
 use serde::Deserialize;
 use tokio::time::timeout;
@@ -94,7 +96,7 @@ SELECT json_build_object(
   FROM pg_database d WHERE d.datname = current_database();";
 
 #[derive(Debug, Default, Deserialize)]
-struct Facts {
+struct SourceFacts {
     bytes: u64,
     encoding: String,
     collation: String,
@@ -111,7 +113,7 @@ struct Facts {
     /// Roles whose sessions cannot be ended.
     strangers: Vec<String>,
     before: Option<String>,
-    extensions: Vec<Used>,
+    extensions: Vec<SourceExtension>,
     #[serde(default)]
     is_live: bool,
     /// Tables whose replica identity changes while the source is followed.
@@ -120,13 +122,16 @@ struct Facts {
 }
 
 #[derive(Debug, Deserialize)]
-struct Used {
+struct SourceExtension {
     name: String,
     /// A column has one of its types.
     used: bool,
 }
 
-pub(super) async fn check(node: &Node, source: Option<&Source>) -> Result<Survey> {
+pub(super) async fn check(
+    node: &Node,
+    source: Option<&SourceDatabase>,
+) -> Result<MigrationPreflight> {
     let mut checks = vec![
         empty_target(node).await?,
         tools(&node.installed.version, is_pinned(&node.plan.version), source.is_some()),
@@ -140,7 +145,7 @@ pub(super) async fn check(node: &Node, source: Option<&Source>) -> Result<Survey
         }
     };
     let Some(facts) = facts else { return Ok(only(checks)) };
-    let free = node.runtime.host(&node.paths.root).await?.disk_free_bytes;
+    let free = node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes;
     checks.push(room(facts.bytes, free));
     checks.extend(judge(&facts, source));
     if facts.uses_icu && icu::is_missing(node) {
@@ -148,9 +153,10 @@ pub(super) async fn check(node: &Node, source: Option<&Source>) -> Result<Survey
         checks.push(MigrationCheck::stop("collations", found, icu::OTHER_SERVERS));
     }
     checks.extend(extensions(node, &facts.extensions).await?);
-    let before = serde_json::to_string(&Before { read_only: facts.before, keyless: facts.keyless })
-        .map_err(Error::internal)?;
-    Ok(Survey {
+    let before =
+        serde_json::to_string(&OriginalSource { read_only: facts.before, keyless: facts.keyless })
+            .map_err(Error::internal)?;
+    Ok(MigrationPreflight {
         checks,
         bytes: facts.bytes,
         tables: facts.tables,
@@ -162,9 +168,9 @@ pub(super) async fn check(node: &Node, source: Option<&Source>) -> Result<Survey
 /// `None` where a check that failed already says why there are none.
 async fn facts(
     node: &Node,
-    source: &Source,
+    source: &SourceDatabase,
     checks: &mut Vec<MigrationCheck>,
-) -> Result<Option<Facts>> {
+) -> Result<Option<SourceFacts>> {
     let login = login::source(node, source).await?;
     let version = match ask(node, login.clone(), "the source", "SHOW server_version_num;").await {
         Ok(version) => version,
@@ -175,7 +181,7 @@ async fn facts(
             return Ok(None);
         }
     };
-    checks.push(MigrationCheck::ok("login", format!("{} can log in", shown(&source.user))));
+    checks.push(MigrationCheck::ok("login", format!("{} can log in", sanitize(&source.user))));
     let major = version.parse::<u32>().unwrap_or_default() / 10_000;
     let check =
         versions(major, version_key(&node.installed.version).first().copied().unwrap_or_default());
@@ -188,13 +194,14 @@ async fn facts(
     let answer = ask(node, login.clone(), "the source", &question).await?;
     let unread = |e| {
         Error::failed(ErrorCode::SourceUnreadable, "the answer of the source is not understood")
-            .with_inside(e)
+            .with_internal_detail(e)
     };
-    let facts: Facts = serde_json::from_str(&answer).map_err(unread)?;
+    let facts: SourceFacts = serde_json::from_str(&answer).map_err(unread)?;
     let hypertables = Hypertables::of(node, &login).await?;
-    let (live, is_live, keyless) = able::check(node, login, major, !hypertables.is_empty()).await?;
+    let (live, is_live, keyless) =
+        logical_readiness::check(node, login, major, !hypertables.is_empty()).await?;
     checks.extend(hypertables.checks(node).into_iter().chain(live));
-    Ok(Some(Facts { is_live, keyless, ..facts }))
+    Ok(Some(SourceFacts { is_live, keyless, ..facts }))
 }
 
 fn versions(source: u32, target: u32) -> MigrationCheck {
@@ -242,9 +249,9 @@ fn tools(version: &str, is_build: bool, has_source: bool) -> MigrationCheck {
     }
 }
 
-fn judge(facts: &Facts, source: &Source) -> Vec<MigrationCheck> {
-    let database = shown(&source.database);
-    let user = shown(&source.user);
+fn judge(facts: &SourceFacts, source: &SourceDatabase) -> Vec<MigrationCheck> {
+    let database = sanitize(&source.database);
+    let user = sanitize(&source.user);
     let mut checks = vec![];
     if facts.standby {
         checks.push(MigrationCheck::stop(
@@ -255,7 +262,7 @@ fn judge(facts: &Facts, source: &Source) -> Vec<MigrationCheck> {
     } else if let Some(owner) = &facts.owned_by {
         let found =
             format!("{user} does not own the database {database}, so its writes cannot be stopped");
-        let owner = shown(owner);
+        let owner = sanitize(owner);
         checks.push(MigrationCheck::stop(
             "owner",
             found,
@@ -273,7 +280,7 @@ fn judge(facts: &Facts, source: &Source) -> Vec<MigrationCheck> {
     if facts.unreadable_large_objects > 0 {
         let found = format!(
             "{user} may not read {}",
-            count(facts.unreadable_large_objects, "large object")
+            pluralize(facts.unreadable_large_objects, "large object")
         );
         let fix = format!(
             "log in as their owner, or run GRANT SELECT ON LARGE OBJECT … TO {user} for each; pg_largeobject_metadata lists them"
@@ -289,7 +296,7 @@ fn judge(facts: &Facts, source: &Source) -> Vec<MigrationCheck> {
     if facts.prepared > 0 {
         let found = format!(
             "{} could still change the source",
-            count(facts.prepared, "prepared transaction")
+            pluralize(facts.prepared, "prepared transaction")
         );
         checks.push(MigrationCheck::stop(
             "prepared transactions",
@@ -328,13 +335,13 @@ fn judge(facts: &Facts, source: &Source) -> Vec<MigrationCheck> {
     checks
 }
 
-async fn extensions(node: &Node, used: &[Used]) -> Result<Vec<MigrationCheck>> {
+async fn extensions(node: &Node, used: &[SourceExtension]) -> Result<Vec<MigrationCheck>> {
     let here = creatable(node).await?;
     let known = Postgres::PLAIN.list(node, None).await?;
     let hint =
         |name: &str| known.iter().find(|e| e.name == name).and_then(|e| e.install_hint.clone());
-    let one = |e: &Used| {
-        let name = shown(&e.name);
+    let one = |e: &SourceExtension| {
+        let name = sanitize(&e.name);
         let edition = edition::ALL.iter().find(|edition| edition.extension == e.name);
         let is_created =
             is_offered(&e.name) || edition.is_some_and(|edition| edition.name == node.plan.engine);
@@ -351,7 +358,10 @@ async fn extensions(node: &Node, used: &[Used]) -> Result<Vec<MigrationCheck>> {
                 );
             }
             Some(true) => {
-                return MigrationCheck::ok("extension", format!("{name} is created in the cluster"));
+                return MigrationCheck::ok(
+                    "extension",
+                    format!("{name} is created in the cluster"),
+                );
             }
             _ if e.name == "timescaledb" => (
                 format!("extension {name} works only in a TimescaleDB cluster"),
@@ -395,7 +405,7 @@ async fn empty_target(node: &Node) -> Result<MigrationCheck> {
         n => {
             let found = format!(
                 "the database of the cluster is not empty: it has {}",
-                count(n.unsigned_abs(), "object")
+                pluralize(n.unsigned_abs(), "object")
             );
             MigrationCheck::stop("target", found, "create a new cluster for the migration")
         }
@@ -421,7 +431,7 @@ pub(super) async fn empty(node: &Node) -> Result<()> {
     for statement in [end_statements, with_triggers, drop_tables(user)] {
         admin.batch_execute(&statement).await.map_err(sql(DOING))?;
     }
-    rest::drop_large_objects(node).await?;
+    unreplicated::drop_large_objects(node).await?;
     admin
         .batch_execute(&format!("DROP OWNED BY {} CASCADE; {PUBLIC}", ident(user)))
         .await
@@ -454,11 +464,11 @@ mod tests {
     use super::*;
     use mainstay_model::{
         Secret,
-        migration::{CheckResult, SourceTls},
+        migration::{MigrationCheckResult, SourceTls},
     };
 
-    fn source() -> Source {
-        Source {
+    fn source() -> SourceDatabase {
+        SourceDatabase {
             host: "db.example.com".into(),
             address: [192, 0, 2, 7].into(),
             port: 5432,
@@ -471,26 +481,26 @@ mod tests {
         }
     }
 
-    fn results(facts: Facts) -> Vec<(String, CheckResult)> {
+    fn results(facts: SourceFacts) -> Vec<(String, MigrationCheckResult)> {
         judge(&facts, &source()).into_iter().map(|c| (c.name, c.result)).collect()
     }
 
     #[test]
     fn what_would_lose_rows_stops_a_migration() {
-        let good = || Facts { encoding: "UTF8".into(), ..Facts::default() };
-        assert_eq!(results(good()), [("encoding".to_string(), CheckResult::Ok)]);
+        let good = || SourceFacts { encoding: "UTF8".into(), ..SourceFacts::default() };
+        assert_eq!(results(good()), [("encoding".to_string(), MigrationCheckResult::Ok)]);
         for (facts, name) in [
-            (Facts { owned_by: Some("root".into()), ..good() }, "owner"),
-            (Facts { standby: true, ..good() }, "primary"),
-            (Facts { unreadable: vec!["public.a".into()], ..good() }, "privileges"),
-            (Facts { filtered: vec!["public.a".into()], ..good() }, "row-level security"),
-            (Facts { prepared: 1, ..good() }, "prepared transactions"),
+            (SourceFacts { owned_by: Some("root".into()), ..good() }, "owner"),
+            (SourceFacts { standby: true, ..good() }, "primary"),
+            (SourceFacts { unreadable: vec!["public.a".into()], ..good() }, "privileges"),
+            (SourceFacts { filtered: vec!["public.a".into()], ..good() }, "row-level security"),
+            (SourceFacts { prepared: 1, ..good() }, "prepared transactions"),
         ] {
-            assert_eq!(results(facts)[0], (name.to_string(), CheckResult::Stop));
+            assert_eq!(results(facts)[0], (name.to_string(), MigrationCheckResult::Stop));
         }
         assert_eq!(
-            results(Facts { strangers: vec!["monitoring".into()], ..good() })[0].1,
-            CheckResult::Warning
+            results(SourceFacts { strangers: vec!["monitoring".into()], ..good() })[0].1,
+            MigrationCheckResult::Warning
         );
     }
 
@@ -499,7 +509,7 @@ mod tests {
         let result = |source, target| versions(source, target).result;
         assert_eq!(
             [result(9, 17), result(10, 17), result(17, 17), result(18, 17)]
-                .map(|r| r == CheckResult::Ok),
+                .map(|r| r == MigrationCheckResult::Ok),
             [false, true, true, false]
         );
     }
@@ -509,9 +519,9 @@ mod tests {
         let result = |version: &str, has_source| tools(version, false, has_source).result;
         assert_eq!(
             (result("17.12", true), result("17.11", true), result("17.11", false)),
-            (CheckResult::Ok, CheckResult::Stop, CheckResult::Warning)
+            (MigrationCheckResult::Ok, MigrationCheckResult::Stop, MigrationCheckResult::Warning)
         );
-        assert_eq!(result("19.0", true), CheckResult::Ok);
+        assert_eq!(result("19.0", true), MigrationCheckResult::Ok);
         assert!(format!("{:?}", tools("18.6", true, true)).contains("mainstay engine update"));
     }
 }

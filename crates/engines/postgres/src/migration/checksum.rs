@@ -34,7 +34,7 @@ pub(crate) struct Checksum {
     pub generated: u64,
 }
 
-/// A query for the [`Checksum`] as JSON in one text. `from` is what follows `FROM`, such as
+/// A query for the [`Checksum`] as JSON in one text. `from` is what follows `KEY_FROM`, such as
 /// `ONLY "public"."orders"`.
 pub(crate) fn query(from: &str, columns: &Columns) -> String {
     let sum = |names: &[String]| {

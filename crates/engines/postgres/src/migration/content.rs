@@ -3,12 +3,12 @@
 use super::{
     NOT_OF_EXTENSIONS, OWN_SCHEMA,
     checksum::{self, COLUMNS, Checksum, Columns, sum_of},
-    dialogue::{Dialogue, Sides},
     login::Login,
+    psql_session::{PsqlSession, SessionPair},
 };
 use crate::connect::{ident, literal};
-use mainstay_drivers::{Result, engine::Node, migration::Arrived};
-use mainstay_model::{Error, error::shown, text::count};
+use mainstay_drivers::{Result, engine::Node, migration::MigratedData};
+use mainstay_model::{Error, error::sanitize, text::pluralize};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ pub(super) fn quoted((schema, name): &Name) -> String {
 }
 
 pub(super) fn displayed((schema, name): &Name) -> String {
-    shown(&format!("{schema}.{name}"))
+    sanitize(&format!("{schema}.{name}"))
 }
 
 /// A condition that the table `c` in the schema `n` is one of these.
@@ -66,7 +66,7 @@ fn tables(which: &str) -> String {
 }
 
 async fn checksum_of(
-    session: &mut Dialogue,
+    session: &mut PsqlSession,
     parts: Vec<String>,
     columns: &Columns,
 ) -> Result<Checksum> {
@@ -92,7 +92,7 @@ SELECT json_build_array(count(*) FILTER (WHERE start = 0), {}) FROM piece;",
     )
 }
 
-/// What follows `FROM` for each part of a table. The rows of a hypertable are in its chunks.
+/// What follows `KEY_FROM` for each part of a table. The rows of a hypertable are in its chunks.
 fn parts(name: &Name, table: &Table, major: u32) -> Vec<String> {
     let name = quoted(name);
     if table.has_chunks {
@@ -111,16 +111,16 @@ fn parts(name: &Name, table: &Table, major: u32) -> Vec<String> {
 
 /// Reads both sides at once, and collects what differs.
 pub(super) struct Comparison {
-    pub sides: Sides,
+    pub sides: SessionPair,
     /// The major versions of the source and of the cluster.
     majors: (u32, u32),
-    arrived: Arrived,
+    arrived: MigratedData,
     differences: Vec<String>,
 }
 
 impl Comparison {
     pub async fn open(node: &Node, from: &Login) -> Result<Comparison> {
-        let mut sides = Sides::open(node, from).await?;
+        let mut sides = SessionPair::open(node, from).await?;
         let majors: (u32, u32) = sides
             .read(&format!(
                 "{} SELECT current_setting('server_version_num')::int / 10000;",
@@ -133,7 +133,7 @@ impl Comparison {
         Ok(Comparison {
             sides,
             majors,
-            arrived: Arrived { rows: Some(0), ..Arrived::default() },
+            arrived: MigratedData { rows: Some(0), ..MigratedData::default() },
             differences: vec![],
         })
     }
@@ -178,7 +178,7 @@ impl Comparison {
         if there.rows != here.rows {
             self.differences.push(format!(
                 "{name} has {}, the source {}",
-                count(here.rows, "row"),
+                pluralize(here.rows, "row"),
                 there.rows
             ));
         } else if there.written != here.written {
@@ -203,7 +203,7 @@ impl Comparison {
         if there.0 != here.0 {
             self.differences.push(format!(
                 "it has {}, the source {}",
-                count(here.0, "large object"),
+                pluralize(here.0, "large object"),
                 there.0
             ));
         } else if there != here {
@@ -221,7 +221,7 @@ impl Comparison {
         Ok(())
     }
 
-    pub fn result(&self) -> Result<Arrived> {
+    pub fn result(&self) -> Result<MigratedData> {
         let mut named: Vec<String> = self.differences.iter().take(NAMED).cloned().collect();
         if self.differences.len() > NAMED {
             named.push(format!("and {} more", self.differences.len() - NAMED));
@@ -237,7 +237,7 @@ impl Comparison {
 }
 
 /// The last value of each, and whether it was given out.
-pub(super) async fn sequences(session: &mut Dialogue) -> Result<BTreeMap<Name, (i64, bool)>> {
+pub(super) async fn sequences(session: &mut PsqlSession) -> Result<BTreeMap<Name, (i64, bool)>> {
     let question = format!(
         "SELECT coalesce(json_agg(json_build_array(
            name, json_build_array(substring(x FROM '<v>(-?[0-9]+)</v>')::bigint, x LIKE '%<c>true</c>%'))), '[]')

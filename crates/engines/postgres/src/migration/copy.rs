@@ -5,11 +5,12 @@ use super::{
     OWN,
     check::empty,
     content::{Name, quoted},
-    dialogue::Dialogue,
     hypertables::{CHUNK_SCHEMA, Hypertables},
     login::{self, Login, ask, read},
     pipe::{LEFT_OUT, copy_rows, restore},
-    policies, settings,
+    policies,
+    psql_session::PsqlSession,
+    settings,
     target::{creatable, target},
 };
 use crate::{
@@ -18,9 +19,11 @@ use crate::{
     extensions,
     tools::{LONG, Tool},
 };
-use mainstay_drivers::{Result, engine::Node, files, migration::Source, progress::Progress};
+use mainstay_drivers::{
+    Result, engine::Node, files, migration::SourceDatabase, progress::Progress,
+};
 use mainstay_engine_support::{arg, migrating::SOURCE, private_file, remove_file};
-use mainstay_model::{Error, ErrorCode, error::shown};
+use mainstay_model::{Error, ErrorCode, error::sanitize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
@@ -33,8 +36,12 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Every so many looks the database is measured.
 const MEASURE_EVERY: u64 = 10;
 
-pub(super) async fn copy(node: &Node, source: &Source, progress: &Progress) -> Result<Vec<String>> {
-    let archive = Archive::of(node);
+pub(super) async fn copy(
+    node: &Node,
+    source: &SourceDatabase,
+    progress: &Progress,
+) -> Result<Vec<String>> {
+    let archive = SchemaDump::of(node);
     let from = login::source(node, source).await?;
     let copied =
         told(node, progress, "copying the database", copy_parts(node, from, &archive)).await;
@@ -42,7 +49,7 @@ pub(super) async fn copy(node: &Node, source: &Source, progress: &Progress) -> R
     copied
 }
 
-async fn copy_parts(node: &Node, from: Login, archive: &Archive) -> Result<Vec<String>> {
+async fn copy_parts(node: &Node, from: Login, archive: &SchemaDump) -> Result<Vec<String>> {
     empty(node).await?;
     archive.fetch(node, from.clone()).await?;
     let entries = archive.restore_tables(node, &from).await?;
@@ -53,7 +60,7 @@ async fn copy_parts(node: &Node, from: Login, archive: &Archive) -> Result<Vec<S
     policies::bypass(node, true).await?;
     hypertables.copy(node, &from).await?;
     policies::bypass(node, false).await?;
-    settings::copy(node, &mut Dialogue::open(node, from.clone(), SOURCE).await?).await?;
+    settings::copy(node, &mut PsqlSession::open(node, from.clone(), SOURCE).await?).await?;
     refresh(node, from).await?;
     analyze(node).await?;
     Ok([notes, hypertables.left_out()].concat())
@@ -61,14 +68,14 @@ async fn copy_parts(node: &Node, from: Login, archive: &Archive) -> Result<Vec<S
 
 /// The definitions of a source on their way to the cluster, and the list of those that are
 /// restored.
-pub(super) struct Archive {
+pub(super) struct SchemaDump {
     schema: PathBuf,
     list: PathBuf,
 }
 
-impl Archive {
-    pub fn of(node: &Node) -> Archive {
-        Archive {
+impl SchemaDump {
+    pub fn of(node: &Node) -> SchemaDump {
+        SchemaDump {
             schema: node.paths.run.join("migration.schema"),
             list: node.paths.run.join("migration.list"),
         }
@@ -221,7 +228,8 @@ pub(super) async fn refresh(node: &Node, from: Login) -> Result<usize> {
             if let Err(e) = client.batch_execute(&format!("REFRESH MATERIALIZED VIEW {view}")).await
             {
                 later.push(view.clone());
-                refused = Some(sql(&format!("filling the materialized view {}", shown(view)))(e));
+                refused =
+                    Some(sql(&format!("filling the materialized view {}", sanitize(view)))(e));
             }
         }
         match refused {
@@ -233,7 +241,7 @@ pub(super) async fn refresh(node: &Node, from: Login) -> Result<usize> {
 }
 
 async fn jobs(node: &Node) -> Result<u32> {
-    Ok(node.runtime.host(&node.paths.root).await?.cpus.clamp(1, MOST_JOBS))
+    Ok(node.runtime.host_resources(&node.paths.root).await?.cpus.clamp(1, MOST_JOBS))
 }
 
 /// Several tables at once. The source is read-only, so they are all of one moment.
@@ -305,9 +313,9 @@ pub(super) fn entries(list: &str, creatable: &BTreeMap<String, bool>) -> (String
         };
         let left_out = match (of("EXTENSION "), of("EVENT TRIGGER ")) {
             (Some(name), _) if creatable.get(name) != Some(&true) => {
-                Some(format!("extension {}", shown(name)))
+                Some(format!("extension {}", sanitize(name)))
             }
-            (None, Some(name)) => Some(format!("event trigger {}", shown(name))),
+            (None, Some(name)) => Some(format!("event trigger {}", sanitize(name))),
             _ => None,
         };
         match left_out {
@@ -350,7 +358,10 @@ async fn tell(node: &Node, progress: &Progress, doing: &str) -> Error {
         if look.is_multiple_of(MEASURE_EVERY) {
             megabytes = size(node).await.unwrap_or(megabytes);
         }
-        progress.say(&format!("{doing}: {megabytes} MB, {} min", begun.elapsed().as_secs() / 60));
+        progress.start_phase(&format!(
+            "{doing}: {megabytes} MB, {} min",
+            begun.elapsed().as_secs() / 60
+        ));
         sleep(LOOK_EVERY).await;
         if progress.is_cancelled() {
             break;

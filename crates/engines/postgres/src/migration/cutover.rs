@@ -3,23 +3,23 @@
 //! has not carried since is copied and compared.
 
 use super::{
-    OWN,
-    able::{LARGE_OBJECT_BYTES, MOST_PAUSED_BYTES},
-    catalogue,
+    OWN, catalogue,
     check::{self, MAY_END},
     content::{self, Comparison, Name, among, displayed, quoted},
-    dialogue::{Dialogue, Sides},
     live,
+    logical_readiness::{LARGE_OBJECT_BYTES, MOST_PAUSED_BYTES},
     login::{self, Login, block},
+    psql_session::{PsqlSession, SessionPair},
     publication::{self, memberships},
-    rest, settings,
+    settings,
     target::target,
+    unreplicated,
 };
 use crate::connect::{Session, ident, literal, sql};
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{Source, Verified},
+    migration::{LiveVerification, SourceDatabase},
     progress::Progress,
 };
 use mainstay_engine_support::migrating::SOURCE;
@@ -46,7 +46,7 @@ struct Table {
 }
 
 /// The tables, and the size of the large objects.
-async fn tables(session: &mut Dialogue, name: &str) -> Result<(Vec<Table>, u64)> {
+async fn tables(session: &mut PsqlSession, name: &str) -> Result<(Vec<Table>, u64)> {
     let memberships = memberships(name);
     let question = format!(
         "SELECT json_build_array(coalesce(json_agg(json_build_object(
@@ -61,7 +61,7 @@ async fn tables(session: &mut Dialogue, name: &str) -> Result<(Vec<Table>, u64)>
 
 /// The tables that are copied or compared while writes pause, as they are not published or have
 /// another stamp than was verified. An error if that would take too long.
-async fn unverified(session: &mut Dialogue, name: &str, verified: &str) -> Result<Vec<Table>> {
+async fn unverified(session: &mut PsqlSession, name: &str, verified: &str) -> Result<Vec<Table>> {
     let verified: BTreeSet<&str> = verified.split(' ').collect();
     let (mut tables, large_objects) = tables(session, name).await?;
     tables.retain(|table| !table.is_published || !verified.contains(table.stamp.as_str()));
@@ -88,7 +88,7 @@ async fn unverified(session: &mut Dialogue, name: &str, verified: &str) -> Resul
 
 /// Whether the cluster has applied all that the source has committed until now.
 async fn caught_up(
-    source: &mut Dialogue,
+    source: &mut PsqlSession,
     cluster: &Session,
     name: &str,
     within: Duration,
@@ -153,8 +153,13 @@ END",
 
 /// Returns a session that holds the writers, when the cluster has all their changes. They go on
 /// when it ends, or is silent for 3 s. `source` is another session.
-async fn hold(node: &Node, from: &Login, source: &mut Dialogue, name: &str) -> Result<Dialogue> {
-    let mut holder = Dialogue::open(node, from.clone(), SOURCE).await?;
+async fn hold(
+    node: &Node,
+    from: &Login,
+    source: &mut PsqlSession,
+    name: &str,
+) -> Result<PsqlSession> {
+    let mut holder = PsqlSession::open(node, from.clone(), SOURCE).await?;
     let cluster = target(node).await?;
     for _ in 0..HOLD_TRIES {
         if !caught_up(source, &cluster, name, CATCH_UP).await? {
@@ -185,10 +190,10 @@ fn snapshot() -> String {
 
 pub(super) async fn verify(
     node: &Node,
-    source: &Source,
+    source: &SourceDatabase,
     name: &str,
     progress: &Progress,
-) -> Result<Verified> {
+) -> Result<LiveVerification> {
     let from = login::source(node, source).await?;
     live::lag(node, source, name).await?;
     live::follow_new_tables(node, source, name, progress).await?;
@@ -225,7 +230,7 @@ pub(super) async fn verify(
         "replication does not carry changes such as ALTER TABLE … USING; start the migration again";
     let mut arrived = both.result().map_err(|e| e.with_hint(cause))?;
     arrived.notes.extend(catalogue::notes(node, &mut both.sides, true).await?);
-    Ok(Verified { arrived, mark })
+    Ok(LiveVerification { arrived, mark })
 }
 
 /// The source becomes read-only in the transaction that holds the writers: where that ends early,
@@ -233,15 +238,15 @@ pub(super) async fn verify(
 /// for.
 pub(super) async fn hand_over(
     node: &Node,
-    source: &Source,
+    source: &SourceDatabase,
     name: &str,
     verified: &str,
-) -> Result<Mark> {
+) -> Result<CutoverMark> {
     let from = login::source(node, source).await?;
     let database = ident(&source.database);
     let refuse = refuse_strangers();
     let end = format!("{END_SESSIONS}{MAY_END};");
-    let (mut sides, admin) = tokio::try_join!(Sides::open(node, &from), target(node))?;
+    let (mut sides, admin) = tokio::try_join!(SessionPair::open(node, &from), target(node))?;
     // What is known to fail ends no session.
     sides.source.ask(&refuse).await?;
     let mut tables = unverified(&mut sides.source, name, verified).await?;
@@ -264,10 +269,10 @@ pub(super) async fn hand_over(
     settings::copy(node, &mut sides.source).await?;
     let unpublished: Vec<Name> =
         tables.iter().filter(|table| !table.is_published).map(|table| table.name.clone()).collect();
-    tokio::try_join!(rest::copy(node, &from, &unpublished), copy_sequences(&mut sides))?;
+    tokio::try_join!(unreplicated::copy(node, &from, &unpublished), copy_sequences(&mut sides))?;
     // The worker commits without waiting for the disk, and this commit waits for all before it.
     live::mark_complete(&admin, name).await?;
-    Ok(Mark {
+    Ok(CutoverMark {
         written,
         unverified: tables.into_iter().map(|table| table.name).collect(),
         is_as_verified,
@@ -275,7 +280,7 @@ pub(super) async fn hand_over(
 }
 
 /// Replication leaves them out, and the next row would get a number that is taken.
-async fn copy_sequences(sides: &mut Sides) -> Result<()> {
+async fn copy_sequences(sides: &mut SessionPair) -> Result<()> {
     let one = |(name, (value, called)): (&Name, &(i64, bool))| {
         format!("SELECT setval({}, {value}, {called});\n", literal(&quoted(name)))
     };
@@ -316,7 +321,7 @@ pub(super) const WRITTEN: &str =
 
 /// The source when its writes stopped.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Mark {
+pub(super) struct CutoverMark {
     /// The answer to [`WRITTEN`].
     pub written: String,
     /// At a cutover, the tables that have not been compared as they are now.
@@ -325,10 +330,10 @@ pub(super) struct Mark {
     pub is_as_verified: bool,
 }
 
-impl Mark {
+impl CutoverMark {
     /// Without a cutover, a mark is the bare number.
-    pub(crate) fn read(text: &str) -> Mark {
-        serde_json::from_str(text).unwrap_or_else(|_| Mark {
+    pub(crate) fn read(text: &str) -> CutoverMark {
+        serde_json::from_str(text).unwrap_or_else(|_| CutoverMark {
             written: text.into(),
             unverified: vec![],
             is_as_verified: false,

@@ -1,7 +1,7 @@
 //! Replication carries rows, but no changes of definitions. A table, column or constraint that only
 //! the source has would stop it, or be lost at the cutover.
 
-use super::{NOT_OF_EXTENSIONS, OWN, OWN_SCHEMA, checksum::SETTINGS, dialogue::Sides};
+use super::{NOT_OF_EXTENSIONS, OWN, OWN_SCHEMA, checksum::SETTINGS, psql_session::SessionPair};
 use crate::connect::{ident, literal};
 use mainstay_drivers::Result;
 use mainstay_engine_support::migrating::said;
@@ -46,7 +46,7 @@ UNION ALL
 SELECT tgname, CASE WHEN tgparentid = 0 THEN pg_get_triggerdef(oid) || ';' END FROM pg_trigger WHERE tgrelid = c.oid AND NOT tgisinternal";
 
 /// The statements that give the cluster the tables of the source; `None` if it has them.
-pub(super) async fn missing(sides: &mut Sides) -> Result<Option<String>> {
+pub(super) async fn missing(sides: &mut SessionPair) -> Result<Option<String>> {
     let (theirs, ours) = sides.read(&question()).await?;
     let statements = changes(&theirs, &ours);
     Ok((!statements.is_empty()).then(|| {

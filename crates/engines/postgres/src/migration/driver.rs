@@ -1,15 +1,16 @@
-//! Implements `Migration` and `Live` with the modules beside this one.
+//! Implements `Migrator` and `LiveMigration` with the modules beside this one.
 
 use super::{
-    Before, catalogue,
+    OriginalSource, catalogue,
     check::{self, MAY_END},
     content::{self, Comparison},
     copy,
-    cutover::{self, END_SESSIONS, ENDED, Mark, WRITTEN, refuse_strangers},
-    dialogue::Dialogue,
+    cutover::{self, CutoverMark, END_SESSIONS, ENDED, WRITTEN, refuse_strangers},
     dump, live,
     login::{self, Login, ask},
-    policies, publication, settings,
+    policies,
+    psql_session::PsqlSession,
+    publication, settings,
 };
 use crate::{
     Postgres,
@@ -19,7 +20,9 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{Arrived, Live, Migration, Source, Survey, Verified},
+    migration::{
+        LiveMigration, LiveVerification, MigratedData, MigrationPreflight, Migrator, SourceDatabase,
+    },
     progress::Progress,
 };
 use mainstay_engine_support::migrating::{SOURCE, source_changed};
@@ -27,13 +30,17 @@ use mainstay_model::Error;
 use std::path::Path;
 
 #[async_trait]
-impl Migration for Postgres {
-    async fn check(&self, node: &Node, source: Option<&Source>) -> Result<Survey> {
+impl Migrator for Postgres {
+    async fn check(
+        &self,
+        node: &Node,
+        source: Option<&SourceDatabase>,
+    ) -> Result<MigrationPreflight> {
         check::check(node, source).await
     }
 
     /// Sessions are ended twice: one that was logging in may have read the setting of before.
-    async fn stop_writes(&self, node: &Node, source: &Source) -> Result<String> {
+    async fn stop_writes(&self, node: &Node, source: &SourceDatabase) -> Result<String> {
         let database = ident(&source.database);
         let refuse = refuse_strangers();
         let end = format!("{END_SESSIONS}{MAY_END};");
@@ -45,9 +52,14 @@ impl Migration for Postgres {
         Ok(answer.lines().last().unwrap_or_default().to_string())
     }
 
-    async fn allow_writes(&self, node: &Node, source: &Source, before: Option<&str>) -> Result<()> {
-        let by_hand = self.to_allow_writes(node, source, before);
-        let before = Before::read(before);
+    async fn allow_writes(
+        &self,
+        node: &Node,
+        source: &SourceDatabase,
+        before: Option<&str>,
+    ) -> Result<()> {
+        let by_hand = self.allow_writes_command(node, source, before);
+        let before = OriginalSource::read(before);
         let allowed = allow_writes(node, source, before.read_only.as_deref()).await;
         allowed.map_err(|e| {
             e.context(format!(
@@ -57,47 +69,62 @@ impl Migration for Postgres {
     }
 
     /// For a session that may itself be read-only.
-    fn to_allow_writes(&self, _node: &Node, source: &Source, before: Option<&str>) -> String {
+    fn allow_writes_command(
+        &self,
+        _node: &Node,
+        source: &SourceDatabase,
+        before: Option<&str>,
+    ) -> String {
         format!(
             "BEGIN READ WRITE; {}; COMMIT;",
-            writable(source, Before::read(before).read_only.as_deref())
+            writable(source, OriginalSource::read(before).read_only.as_deref())
         )
     }
 
-    async fn copy(&self, node: &Node, source: &Source, progress: &Progress) -> Result<Vec<String>> {
+    async fn copy(
+        &self,
+        node: &Node,
+        source: &SourceDatabase,
+        progress: &Progress,
+    ) -> Result<Vec<String>> {
         copy::copy(node, source, progress).await
     }
 
-    async fn load(&self, node: &Node, dump: &Path, progress: &Progress) -> Result<Vec<String>> {
+    async fn load_dump(
+        &self,
+        node: &Node,
+        dump: &Path,
+        progress: &Progress,
+    ) -> Result<Vec<String>> {
         dump::load(node, dump, progress).await
     }
 
-    async fn count(&self, node: &Node) -> Result<Arrived> {
+    async fn count_target(&self, node: &Node) -> Result<MigratedData> {
         let arrived = dump::count(node).await?;
         settings::keep(node).await?;
         Ok(arrived)
     }
 
-    async fn empty(&self, node: &Node) -> Result<()> {
+    async fn clear_target(&self, node: &Node) -> Result<()> {
         // Of a migration that was given up.
-        copy::Archive::of(node).remove().await?;
+        copy::SchemaDump::of(node).remove().await?;
         check::empty(node).await?;
         settings::keep(node).await
     }
 
-    fn live(&self) -> Option<&dyn Live> {
+    fn live(&self) -> Option<&dyn LiveMigration> {
         Some(self)
     }
 
     async fn compare(
         &self,
         node: &Node,
-        source: &Source,
+        source: &SourceDatabase,
         mark: &str,
         quickly: bool,
-    ) -> Result<Arrived> {
+    ) -> Result<MigratedData> {
         let from = login::source(node, source).await?;
-        let mark = Mark::read(mark);
+        let mark = CutoverMark::read(mark);
         policies::bypass(node, true).await?;
         let compared = compare(node, &from, &mark, quickly).await;
         policies::bypass(node, false).await?;
@@ -107,7 +134,12 @@ impl Migration for Postgres {
     }
 }
 
-async fn compare(node: &Node, from: &Login, mark: &Mark, quickly: bool) -> Result<Arrived> {
+async fn compare(
+    node: &Node,
+    from: &Login,
+    mark: &CutoverMark,
+    quickly: bool,
+) -> Result<MigratedData> {
     let mut both = Comparison::open(node, from).await?;
     both.tables(&if quickly { content::among(&mark.unverified) } else { "true".into() }).await?;
     both.large_objects_and_sequences().await?;
@@ -123,11 +155,11 @@ async fn compare(node: &Node, from: &Login, mark: &Mark, quickly: bool) -> Resul
 
 /// Sessions are ended only where they may be read-only: a cutover can fail before it has changed
 /// anything. They are ended before the commit too, as a repeated call finds nothing to do.
-async fn allow_writes(node: &Node, source: &Source, before: Option<&str>) -> Result<()> {
+async fn allow_writes(node: &Node, source: &SourceDatabase, before: Option<&str>) -> Result<()> {
     const SETTING: &str =
         "SELECT substr(s, 31) FROM pg_db_role_setting k JOIN pg_database d ON d.oid = k.setdatabase, unnest(k.setconfig) s
  WHERE d.datname = current_database() AND k.setrole = 0 AND s LIKE 'default_transaction_read_only=%';";
-    let mut session = Dialogue::open(node, login::source(node, source).await?, SOURCE).await?;
+    let mut session = PsqlSession::open(node, login::source(node, source).await?, SOURCE).await?;
     if session.ask(SETTING).await? == before.unwrap_or_default() {
         return Ok(());
     }
@@ -139,36 +171,36 @@ async fn allow_writes(node: &Node, source: &Source, before: Option<&str>) -> Res
 }
 
 #[async_trait]
-impl Live for Postgres {
+impl LiveMigration for Postgres {
     async fn follow(
         &self,
         node: &Node,
-        source: &Source,
+        source: &SourceDatabase,
         name: &str,
         before: Option<&str>,
         progress: &Progress,
     ) -> Result<Vec<String>> {
-        live::follow(node, source, name, &Before::read(before), progress).await
+        live::follow(node, source, name, &OriginalSource::read(before), progress).await
     }
 
-    async fn lag(&self, node: &Node, source: &Source, name: &str) -> Result<u64> {
+    async fn lag(&self, node: &Node, source: &SourceDatabase, name: &str) -> Result<u64> {
         live::lag(node, source, name).await
     }
 
     async fn verify(
         &self,
         node: &Node,
-        source: &Source,
+        source: &SourceDatabase,
         name: &str,
         progress: &Progress,
-    ) -> Result<Verified> {
+    ) -> Result<LiveVerification> {
         cutover::verify(node, source, name, progress).await
     }
 
-    async fn hand_over(
+    async fn cut_over(
         &self,
         node: &Node,
-        source: &Source,
+        source: &SourceDatabase,
         name: &str,
         verified: &str,
     ) -> Result<String> {
@@ -180,19 +212,24 @@ impl Live for Postgres {
         live::detach(node, name).await
     }
 
-    async fn clean(
+    async fn clean_up_source(
         &self,
         node: &Node,
-        source: &Source,
+        source: &SourceDatabase,
         name: &str,
         before: Option<&str>,
     ) -> Result<()> {
-        publication::remove(node, &login::source(node, source).await?, name, &Before::read(before))
-            .await
+        publication::remove(
+            node,
+            &login::source(node, source).await?,
+            name,
+            &OriginalSource::read(before),
+        )
+        .await
     }
 }
 
-fn writable(source: &Source, before: Option<&str>) -> String {
+fn writable(source: &SourceDatabase, before: Option<&str>) -> String {
     let database = ident(&source.database);
     match before {
         Some(value) => format!(

@@ -9,7 +9,7 @@ use crate::{
     tools::{LONG, Tool},
 };
 use mainstay_drivers::{
-    Result, engine::Node, migration::Arrived, progress::Progress, runtime::Streams,
+    Result, engine::Node, migration::MigratedData, progress::Progress, runtime::ToolStreams,
 };
 use mainstay_engine_support::{
     dump_file::{DumpFile, Encoding},
@@ -90,7 +90,7 @@ async fn load_archive(node: &Node, path: &Path, dump: DumpFile) -> Result<Vec<St
     const WAY_OUT: &str = "the archive is not complete, or a newer pg_dump wrote it: create it again with pg_dump --format=custom --file, \
         and load it into a cluster of at least that version, or create a plain dump";
     let (printed, output) = io::pipe()?;
-    let streams = Streams {
+    let streams = ToolStreams {
         input: Some(host_files::open(path)?),
         output: Some(File::from(OwnedFd::from(output))),
     };
@@ -109,7 +109,7 @@ async fn load_archive(node: &Node, path: &Path, dump: DumpFile) -> Result<Vec<St
 }
 
 /// As the cluster's user: planning a query can run functions of the dump.
-pub(super) async fn count(node: &Node) -> Result<Arrived> {
+pub(super) async fn count(node: &Node) -> Result<MigratedData> {
     const DOING: &str = "counting the rows";
     let tables = format!("SELECT format('%I.%I', n.nspname, c.relname) {OWN} AND c.relkind = 'r'");
     let counting = async {
@@ -124,7 +124,7 @@ pub(super) async fn count(node: &Node) -> Result<Arrived> {
                 .map_err(sql(DOING))?
                 .unsigned_abs();
         }
-        Ok(Arrived { tables: tables.len() as u64, rows: Some(rows), notes: vec![] })
+        Ok(MigratedData { tables: tables.len() as u64, rows: Some(rows), notes: vec![] })
     };
     policies::bypass(node, true).await?;
     let counted = counting.await;

@@ -7,7 +7,7 @@ use super::{
     content::{Name, displayed, quoted},
     login::{self, CLUSTER, FIRST, Login, ask, psql, read},
     pipe::pipe,
-    rest,
+    unreplicated,
 };
 use crate::{
     connect::{ident, literal},
@@ -15,7 +15,7 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::migrating::SOURCE;
-use mainstay_model::{error::shown, migration::MigrationCheck};
+use mainstay_model::{error::sanitize, migration::MigrationCheck};
 use serde::Deserialize;
 
 const EXTENSION: &str = "timescaledb";
@@ -147,7 +147,9 @@ impl Hypertables {
         compressed
             .into_iter()
             .chain(
-                self.jobs.iter().map(|job| format!("not copied: TimescaleDB job ({})", shown(job))),
+                self.jobs
+                    .iter()
+                    .map(|job| format!("not copied: TimescaleDB job ({})", sanitize(job))),
             )
             .collect()
     }
@@ -165,8 +167,10 @@ impl Hypertables {
             };
             let reading =
                 copy(from.clone(), format!("COPY (SELECT {columns} FROM {name}) TO STDOUT"));
-            let writing =
-                copy(rest::as_replica(node).await?, format!("COPY {name} ({columns}) FROM STDIN"));
+            let writing = copy(
+                unreplicated::as_replica(node).await?,
+                format!("COPY {name} ({columns}) FROM STDIN"),
+            );
             pipe(node, reading, writing).await.map_err(|e| {
                 e.context(format!("copying the hypertable {}", displayed(&table.name)))
             })?;

@@ -4,21 +4,23 @@
 //! named after the migration on both sides, so that a repeated call finds them.
 
 use super::{
-    Before,
+    OriginalSource,
     check::empty,
-    copy::{Archive, analyze, identity_indexes, refresh, split_keys, told},
+    copy::{SchemaDump, analyze, identity_indexes, refresh, split_keys, told},
     definitions,
-    dialogue::{Dialogue, Sides},
     login::{self, CLUSTER, Login},
-    policies, publication, rest, settings,
+    policies,
+    psql_session::{PsqlSession, SessionPair},
+    publication, settings,
     target::target,
+    unreplicated,
 };
 use crate::{
     cells::Cells,
     connect::{Session, admin_in, ident, literal, sql},
     names::Name,
 };
-use mainstay_drivers::{Result, engine::Node, migration::Source, progress::Progress};
+use mainstay_drivers::{Result, engine::Node, migration::SourceDatabase, progress::Progress};
 use mainstay_engine_support::{arg, migrating::SOURCE, private_file, remove_file, version_key};
 use mainstay_model::{Error, ErrorCode};
 use std::time::Duration;
@@ -41,12 +43,12 @@ const COMPLETE: &str = "complete";
 
 pub(super) async fn follow(
     node: &Node,
-    source: &Source,
+    source: &SourceDatabase,
     name: &str,
-    before: &Before,
+    before: &OriginalSource,
     progress: &Progress,
 ) -> Result<Vec<String>> {
-    let archive = Archive::of(node);
+    let archive = SchemaDump::of(node);
     let from = login::source(node, source).await?;
     match stage(node, name).await? {
         Some(stage) if stage == COMPLETE => return Ok(vec![]),
@@ -82,10 +84,10 @@ async fn stage(node: &Node, name: &str) -> Result<Option<String>> {
         .map_err(sql("looking for the subscription"))
 }
 
-async fn begin(node: &Node, source: &Source, from: &Login, name: &str) -> Result<()> {
+async fn begin(node: &Node, source: &SourceDatabase, from: &Login, name: &str) -> Result<()> {
     empty(node).await?;
     publication::create(node, from, name).await?;
-    let archive = Archive::of(node);
+    let archive = SchemaDump::of(node);
     archive.fetch(node, from.clone()).await?;
     let entries = archive.restore_tables(node, from).await?;
     // Without a key changes of rows cannot be applied.
@@ -99,7 +101,7 @@ async fn begin(node: &Node, source: &Source, from: &Login, name: &str) -> Result
 /// migration began.
 pub(super) async fn follow_new_tables(
     node: &Node,
-    source: &Source,
+    source: &SourceDatabase,
     name: &str,
     progress: &Progress,
 ) -> Result<()> {
@@ -110,7 +112,7 @@ pub(super) async fn follow_new_tables(
     // The subscription has to forget a table to copy it again.
     run(&session, &refresh).await?;
     if !tables.is_empty() {
-        rest::delete_rows(node, &tables).await?;
+        unreplicated::delete_rows(node, &tables).await?;
         publication::add(node, &from, name, &tables).await?;
         run(&session, &refresh).await?;
     }
@@ -118,7 +120,7 @@ pub(super) async fn follow_new_tables(
 }
 
 /// The password is in a file: the catalogue, and so every backup, has the connection without it.
-async fn subscribe(node: &Node, source: &Source, name: &str) -> Result<()> {
+async fn subscribe(node: &Node, source: &SourceDatabase, name: &str) -> Result<()> {
     let file = node.paths.run.join("migration.pgpass");
     let password = source.password.reveal().replace('\\', "\\\\").replace(':', "\\:");
     let lines = private_file(file.clone(), format!("*:*:*:*:{password}\n"));
@@ -167,7 +169,12 @@ async fn subscribe(node: &Node, source: &Source, name: &str) -> Result<()> {
 }
 
 /// Waits until every table was copied once and follows.
-async fn copied(node: &Node, source: &Source, name: &str, progress: &Progress) -> Result<()> {
+async fn copied(
+    node: &Node,
+    source: &SourceDatabase,
+    name: &str,
+    progress: &Progress,
+) -> Result<()> {
     const TABLES: &str = "SELECT count(*) FILTER (WHERE r.srsubstate = 'r'), count(*)
         FROM pg_subscription_rel r JOIN pg_subscription s ON s.oid = r.srsubid WHERE s.subname = $1::text";
     const ERRORS: &str = "SELECT coalesce(sum(apply_error_count + sync_error_count), 0)::bigint
@@ -195,7 +202,8 @@ async fn copied(node: &Node, source: &Source, name: &str, progress: &Progress) -
             // The server connects again by itself.
             let asked = async {
                 behind(
-                    &mut Dialogue::open(node, login::source(node, source).await?, SOURCE).await?,
+                    &mut PsqlSession::open(node, login::source(node, source).await?, SOURCE)
+                        .await?,
                     source,
                     name,
                 )
@@ -203,7 +211,7 @@ async fn copied(node: &Node, source: &Source, name: &str, progress: &Progress) -
             };
             asked.await.map(drop).or_else(|e| if e.is_transient() { Ok(()) } else { Err(e) })?;
         }
-        progress.say(&format!("copying tables: {done} of {all}, for {} min", look / 120));
+        progress.start_phase(&format!("copying tables: {done} of {all}, for {} min", look / 120));
         sleep(LOOK_EVERY).await;
         if progress.is_cancelled() {
             return Err(Error::conflict(ErrorCode::Cancelled, "copying the tables was cancelled"));
@@ -221,7 +229,7 @@ async fn finish(node: &Node, from: Login, name: &str) -> Result<Vec<String>> {
     while works(&session, name).await? {
         sleep(LOOK_EVERY).await;
     }
-    let archive = Archive::of(node);
+    let archive = SchemaDump::of(node);
     let mut notes = policies::create_roles(node, &from).await?;
     let others = split_keys(
         &archive.entries(node).await?,
@@ -231,8 +239,8 @@ async fn finish(node: &Node, from: Login, name: &str) -> Result<Vec<String>> {
     archive.restore(node, &others, "--section=post-data").await?;
     run(&session, &format!("ALTER SUBSCRIPTION {name} ENABLE")).await?;
     // What would fail at the cutover fails now.
-    rest::copy(node, &from, &publication::unfollowable(node, &from).await?).await?;
-    settings::copy(node, &mut Dialogue::open(node, from.clone(), SOURCE).await?).await?;
+    unreplicated::copy(node, &from, &publication::unfollowable(node, &from).await?).await?;
+    settings::copy(node, &mut PsqlSession::open(node, from.clone(), SOURCE).await?).await?;
     if refresh(node, from).await? > 0 {
         notes.push("materialized views have the data of the copy; after the cutover, run REFRESH MATERIALIZED VIEW".into());
     }
@@ -246,10 +254,10 @@ pub(super) async fn mark_complete(session: &Session, name: &str) -> Result<()> {
 }
 
 /// An error that passes while the source has other definitions than the cluster.
-pub(super) async fn lag(node: &Node, source: &Source, name: &str) -> Result<u64> {
+pub(super) async fn lag(node: &Node, source: &SourceDatabase, name: &str) -> Result<u64> {
     // A restart of the node takes it back.
     policies::bypass(node, true).await?;
-    let mut sides = Sides::open(node, &login::source(node, source).await?).await?;
+    let mut sides = SessionPair::open(node, &login::source(node, source).await?).await?;
     let bytes = behind(&mut sides.source, source, name).await?;
     same_definitions(node, &mut sides).await?;
     // After an error the server tries again every 5 s.
@@ -271,7 +279,7 @@ async fn works(session: &Session, name: &str) -> Result<bool> {
     session.query_one_scalar(WORKS, &[&name]).await.map_err(sql("looking at the subscription"))
 }
 
-pub(super) async fn same_definitions(node: &Node, sides: &mut Sides) -> Result<()> {
+pub(super) async fn same_definitions(node: &Node, sides: &mut SessionPair) -> Result<()> {
     let Some(statements) = definitions::missing(sides).await? else { return Ok(()) };
     let sentence = format!(
         "blocked: tables were changed at the source, and the migration continues when the cluster has the same changes; make them with \
@@ -283,7 +291,7 @@ pub(super) async fn same_definitions(node: &Node, sides: &mut Sides) -> Result<(
 
 /// In bytes of the source's log, which keeps them until the cluster has them. An error before that
 /// fills its disk, and if the publication no longer has all changes.
-async fn behind(session: &mut Dialogue, source: &Source, name: &str) -> Result<u64> {
+async fn behind(session: &mut PsqlSession, source: &SourceDatabase, name: &str) -> Result<u64> {
     publication::watch(session, name).await?;
     let question = format!(
         "SELECT json_build_array(greatest(0, pg_wal_lsn_diff(pg_current_wal_lsn(), confirmed_flush_lsn)::bigint),

@@ -4,10 +4,10 @@
 
 use crate::{
     connect::{literal, sql},
-    own,
+    session_options,
     tools::{LONG, Tool},
 };
-use mainstay_drivers::{Result, engine::Node, migration::Source, runtime::ExecOutput};
+use mainstay_drivers::{Result, engine::Node, migration::SourceDatabase, runtime::ToolOutput};
 use mainstay_engine_support::{
     arg, last_words,
     migrating::{SOURCE, said, trusted_certificates},
@@ -24,7 +24,7 @@ pub(super) type Login = Vec<(&'static str, String)>;
 /// What the target is called in errors.
 pub(super) const CLUSTER: &str = "the cluster";
 
-pub(super) async fn source(node: &Node, source: &Source) -> Result<Login> {
+pub(super) async fn source(node: &Node, source: &SourceDatabase) -> Result<Login> {
     let mode = match source.tls {
         SourceTls::Verify => "verify-full",
         SourceTls::Require => "require",
@@ -93,7 +93,7 @@ pub(super) async fn target_client(node: &Node) -> Result<Client> {
         .dbname(database(node))
         .application_name("mainstay migration")
         .connect_timeout(Duration::from_secs(5));
-    config.options(own::tool(&node.installed.version));
+    config.options(session_options::tool(&node.installed.version));
     let (client, connection) =
         config.connect(NoTls).await.map_err(sql("logging in to the cluster"))?;
     // How the connection ended is told to whoever waits for an answer on it.
@@ -164,11 +164,11 @@ pub(super) async fn read<T: DeserializeOwned>(
 
 pub(super) fn not_understood(whom: &str, why: impl Display) -> Error {
     Error::failed(ErrorCode::SourceUnreadable, format!("the answer of {whom} is not understood"))
-        .with_inside(why)
+        .with_internal_detail(why)
 }
 
 /// Why `psql` has ended.
-pub(super) fn failure(mut out: ExecOutput, whom: &str) -> Error {
+pub(super) fn failure(mut out: ToolOutput, whom: &str) -> Error {
     let is_told = |line: &&str| {
         !line.starts_with("LOCATION:") && !line.contains("PL/pgSQL function inline_code_block")
     };

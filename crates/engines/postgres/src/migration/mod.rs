@@ -3,7 +3,6 @@
 //! The source is made read-only with a database setting, which persists after the session that set
 //! it. Writes in spite of it, such as a superuser's, are detected through the table statistics.
 
-mod able;
 mod catalogue;
 mod check;
 pub(super) mod checksum;
@@ -11,19 +10,20 @@ mod content;
 mod copy;
 mod cutover;
 mod definitions;
-mod dialogue;
 mod driver;
 mod dump;
 mod hypertables;
 pub(crate) mod live;
+mod logical_readiness;
 mod login;
 mod pipe;
 mod policies;
+mod psql_session;
 mod publication;
-mod rest;
 mod script;
 mod settings;
 mod target;
+mod unreplicated;
 
 use serde::{Deserialize, Serialize};
 
@@ -43,7 +43,7 @@ const OWN: &str = "
 
 /// The source as it was before, from the survey until the end.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Before {
+struct OriginalSource {
     /// The database's own setting for sessions that only read.
     read_only: Option<String>,
     keyless: Vec<Keyless>,
@@ -57,8 +57,8 @@ struct Keyless {
     identity: String,
 }
 
-impl Before {
-    fn read(text: Option<&str>) -> Before {
+impl OriginalSource {
+    fn read(text: Option<&str>) -> OriginalSource {
         text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
     }
 }

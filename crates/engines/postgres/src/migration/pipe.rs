@@ -5,7 +5,7 @@ use crate::tools::{LONG, Tool};
 use mainstay_drivers::{
     Result,
     engine::Node,
-    runtime::{ExecOutput, Streams},
+    runtime::{ToolOutput, ToolStreams},
 };
 use mainstay_engine_support::last_words;
 use mainstay_model::{Error, ErrorCode};
@@ -52,8 +52,8 @@ pub(crate) async fn pipe(node: &Node, reader: Tool<'_>, writer: Tool<'_>) -> Res
     let (input, output) = io::pipe()?;
     let input = File::from(OwnedFd::from(input));
     let output = File::from(OwnedFd::from(output));
-    let reading = reader.run_on(node, Streams { input: None, output: Some(output) });
-    let writing = writer.run_on(node, Streams { input: Some(input), output: None });
+    let reading = reader.run_on(node, ToolStreams { input: None, output: Some(output) });
+    let writing = writer.run_on(node, ToolStreams { input: Some(input), output: None });
     let (read, written) = tokio::join!(reading, writing);
     let read = read?;
     let written = written?;
@@ -66,7 +66,7 @@ pub(crate) async fn pipe(node: &Node, reader: Tool<'_>, writer: Tool<'_>) -> Res
     ended(second, &written)
 }
 
-pub(super) fn ended(name: &str, out: &ExecOutput) -> Result<()> {
+pub(super) fn ended(name: &str, out: &ToolOutput) -> Result<()> {
     match out.status {
         0 => Ok(()),
         status => Err(Error::failed(

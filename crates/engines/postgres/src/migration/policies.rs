@@ -9,7 +9,7 @@ use crate::{
     connect::{ident, sql},
 };
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_model::{Error, error::shown};
+use mainstay_model::{Error, error::sanitize};
 use tokio_postgres::Client;
 
 /// The comment of a role that [`create_roles`] created.
@@ -77,7 +77,7 @@ async fn create(client: &Client, named: Vec<(String, bool)>) -> Result<Vec<Strin
     const EXISTS: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname = $1::text)";
     let mut notes = vec![];
     for (name, is_own) in named {
-        let doing = format!("creating the role {}", shown(&name));
+        let doing = format!("creating the role {}", sanitize(&name));
         if client.query_one_scalar::<bool, _>(EXISTS, &[&name]).await.map_err(sql(&doing))? {
             continue;
         }
@@ -89,8 +89,10 @@ async fn create(client: &Client, named: Vec<(String, bool)>) -> Result<Vec<Strin
             ))
             .await
             .map_err(sql(&doing))?;
-        notes
-            .push(format!("role {} was created without a login or privileges, because a row-level security policy names it", shown(&name)));
+        notes.push(format!(
+            "role {} was created without a login or privileges, because a row-level security policy names it",
+            sanitize(&name)
+        ));
     }
     Ok(notes)
 }

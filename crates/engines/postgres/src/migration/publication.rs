@@ -6,11 +6,11 @@
 //! when it loses it. The comment of the publication has the identities that were changed.
 
 use super::{
-    Before, OWN,
-    able::{HAS_IDENTITY, followable},
+    OWN, OriginalSource,
     content::{Name, among, quoted},
-    dialogue::Dialogue,
+    logical_readiness::{HAS_IDENTITY, followable},
     login::{self, CLUSTER, Login, ask, block, read},
+    psql_session::PsqlSession,
     target::target,
 };
 use crate::connect::{literal, sql};
@@ -66,7 +66,7 @@ EXCEPTION WHEN insufficient_privilege THEN NULL; END",
 
 /// An error if somebody has changed what is published. Does the work of the event trigger, where
 /// there is none.
-pub(super) async fn watch(source: &mut Dialogue, name: &str) -> Result<()> {
+pub(super) async fn watch(source: &mut PsqlSession, name: &str) -> Result<()> {
     let statements = format!(
         "SET lock_timeout = '2s'; {}
 SELECT to_json(EXISTS (SELECT FROM pg_publication p WHERE pubname = '{name}' AND pubinsert AND pubupdate AND pubdelete AND pubtruncate
@@ -151,7 +151,12 @@ pub(super) fn touch(name: &str) -> String {
 }
 
 /// Leaves the source as it was.
-pub(super) async fn remove(node: &Node, from: &Login, name: &str, before: &Before) -> Result<()> {
+pub(super) async fn remove(
+    node: &Node,
+    from: &Login,
+    name: &str,
+    before: &OriginalSource,
+) -> Result<()> {
     const SYSTEM: &str = "SELECT system_identifier::text FROM pg_control_system()";
     let system: String = target(node)
         .await?
@@ -181,7 +186,7 @@ DROP PUBLICATION IF EXISTS {name};",
 
 /// The publication first stops to publish, or updates would fail. The survey knows the identities
 /// if it is gone.
-fn restore_identities(name: &str, before: &Before) -> String {
+fn restore_identities(name: &str, before: &OriginalSource) -> String {
     let surveyed = before.keyless.iter().map(|table| {
         (quoted(&(table.schema.clone(), table.name.clone())), table.identity.clone().into())
     });

@@ -23,9 +23,9 @@ use mainstay_engine_support::{
     dump_file::{DumpFile, Encoding},
     migrating::said,
 };
-use mainstay_model::{Error, ErrorCode, error::shown};
+use mainstay_model::{Error, ErrorCode, error::sanitize};
 use notes::Notes;
-use statement::{DATABASE, Excuse, Statement, Treat};
+use statement::{DATABASE, DumpAction, Statement, ToleratedError};
 use std::pin::pin;
 use tokio_postgres::{Client, SimpleQueryMessage, error::SqlState};
 use triggers::Triggers;
@@ -151,11 +151,11 @@ impl Loader<'_> {
                     if self.has_objects().await? {
                         return Err(refused(format!(
                             "the dump goes on in another database, {}; {ONE_DATABASE}",
-                            shown(name)
+                            sanitize(name)
                         )));
                     }
                     self.database = Some(name.into());
-                    self.notes.leave_out(format!("\\connect {}", shown(name)), DATABASE);
+                    self.notes.leave_out(format!("\\connect {}", sanitize(name)), DATABASE);
                 }
                 self.client = session(self.node).await?;
                 self.splitter.has_escapes = false;
@@ -190,7 +190,7 @@ impl Loader<'_> {
         if statement.takes_rows() {
             return self.copy(&statement, how).await;
         }
-        if let Treat::Skip(why) = how {
+        if let DumpAction::Skip(why) = how {
             self.notes.leave_out(statement.heading(), why);
             return Ok(());
         }
@@ -215,7 +215,7 @@ impl Loader<'_> {
         let adapted = self.adapt(&statement).await.map_err(|e| self.explain(&statement, e))?;
         let text = adapted.as_deref().unwrap_or(&statement.text);
         match how {
-            Treat::Try(excuse) => self.attempt(&statement, text, excuse).await,
+            DumpAction::Try(excuse) => self.attempt(&statement, text, excuse).await,
             _ => self.client.batch_execute(text).await,
         }
         .map_err(|e| self.explain(&statement, e))
@@ -262,7 +262,7 @@ impl Loader<'_> {
                 }
             }
         };
-        self.missing.push(shown(name));
+        self.missing.push(sanitize(name));
         self.notes.leave_out(statement.heading(), &why);
         Ok(true)
     }
@@ -279,7 +279,7 @@ impl Loader<'_> {
         }
         let mut dropped = vec![];
         for (name, clause) in statement.routine_settings() {
-            let what = format!("SET {} in {}", shown(&name), statement.heading());
+            let what = format!("SET {} in {}", sanitize(&name), statement.heading());
             match self.client.query_opt_scalar::<bool, _>(KIND, &[&name]).await? {
                 Some(true) => {
                     self.notes.others.push(format!(
@@ -306,7 +306,7 @@ impl Loader<'_> {
         &mut self,
         statement: &Statement,
         text: &str,
-        excuse: Excuse,
+        excuse: ToleratedError,
     ) -> Result<(), tokio_postgres::Error> {
         // These are not allowed after a query or a savepoint.
         let is_guarded = !statement.starts("SET TRANSACTION") && self.is_in_transaction().await?;
@@ -325,9 +325,11 @@ impl Loader<'_> {
         let is_storage =
             statement.setting().is_some_and(|(name, _)| name == "default_table_access_method");
         let why = match excuse {
-            Excuse::Missing if excuse.covers(db.code()) => "there is nothing to drop".into(),
+            ToleratedError::Missing if excuse.covers(db.code()) => {
+                "there is nothing to drop".into()
+            }
             // What the cluster has before the dump, such as the schema of an extension, stays.
-            Excuse::Missing
+            ToleratedError::Missing
                 if self.is_first
                     && (is(SqlState::INSUFFICIENT_PRIVILEGE)
                         || is(SqlState::DEPENDENT_OBJECTS_STILL_EXIST)) =>
@@ -344,7 +346,7 @@ impl Loader<'_> {
             statement
                 .extension()
                 .filter(|_| !is(SqlState::DUPLICATE_OBJECT))
-                .map(|(name, _)| shown(&name)),
+                .map(|(name, _)| sanitize(&name)),
         );
         self.notes.leave_out(statement.heading(), &why);
         if is_guarded {
@@ -366,7 +368,7 @@ impl Loader<'_> {
                 "it may need an extension that was left out ({}): see `mainstay cluster extensions`, or exclude the object from the dump",
                 self.missing.join(", ")
             ),
-            Some(code) if Excuse::Missing.covers(code) && e.as_db_error().is_some_and(|db| db.where_().is_some()) => {
+            Some(code) if ToleratedError::Missing.covers(code) && e.as_db_error().is_some_and(|db| db.where_().is_some()) => {
                 "a function may name it without its schema, which a dump's empty search_path does not find: add the schema in that \
                  function, or remove this statement and run it after the load"
                     .into()
@@ -383,7 +385,7 @@ impl Loader<'_> {
     }
 
     /// The lines up to `\.` are rows.
-    async fn copy(&mut self, statement: &Statement, how: Treat) -> Result<()> {
+    async fn copy(&mut self, statement: &Statement, how: DumpAction) -> Result<()> {
         let (mut rows, mut is_over) = self.next_rows().await?;
         if statement.lists_hypertables() && !rows.is_empty() {
             return Err(refused(HYPERTABLES));
@@ -393,13 +395,13 @@ impl Loader<'_> {
         let is_idle = is_over
             && rows.is_empty()
             && !self.may_write(statement).await.map_err(|e| self.explain(statement, e))?;
-        if is_idle || how != Treat::Run {
+        if is_idle || how != DumpAction::Run {
             while !is_over {
                 is_over = self.next_rows().await?.1;
             }
             self.notes.leave_out(
                 statement.heading(),
-                if let Treat::Skip(why) = how { why } else { "it has no rows" },
+                if let DumpAction::Skip(why) = how { why } else { "it has no rows" },
             );
             return Ok(());
         }
@@ -478,7 +480,7 @@ impl Loader<'_> {
         if let Some(table) = self.triggers.left_off() {
             return Err(incomplete(&format!(
                 "it disables the triggers of {} and has no ENABLE TRIGGER ALL for them",
-                shown(table)
+                sanitize(table)
             )));
         }
         match self.has_objects().await? {

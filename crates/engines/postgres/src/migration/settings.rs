@@ -3,8 +3,8 @@
 //! Only settings that a database owner is allowed to make are copied.
 
 use super::{
-    dialogue::Dialogue,
     login::{self, CLUSTER, block, read},
+    psql_session::PsqlSession,
     target::{creatable, target},
 };
 use crate::{
@@ -13,17 +13,17 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node, files::unblocked};
 use mainstay_engine_support::{host_files, private_file, remove_file};
-use mainstay_model::{Error, error::shown};
+use mainstay_model::{Error, error::sanitize};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, path::PathBuf};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-enum Of {
+enum SettingScope {
     Database,
     User,
 }
 
-type Key = (Of, String);
+type Key = (SettingScope, String);
 type Settings = BTreeMap<Key, String>;
 
 /// The migration itself sets it at the source.
@@ -58,7 +58,7 @@ SELECT json_object_agg(name, CASE WHEN name = 'search_path' AND EXISTS (SELECT F
                                   'default_transaction_isolation', 'bytea_output')";
 
 /// The settings that the cluster is to have, and the effective ones.
-async fn at_the_source(source: &mut Dialogue) -> Result<(Settings, BTreeMap<String, String>)> {
+async fn at_the_source(source: &mut PsqlSession) -> Result<(Settings, BTreeMap<String, String>)> {
     let stored = STORED.replace("{databases}", "0, d.oid").replace("{user}", "session_user");
     let question = format!(
         "SELECT json_build_array(({stored}), ({EFFECTIVE}), EXISTS (SELECT FROM pg_namespace WHERE nspname = session_user));"
@@ -69,7 +69,7 @@ async fn at_the_source(source: &mut Dialogue) -> Result<(Settings, BTreeMap<Stri
         stored.into_iter().filter(|((_, name), _)| name != READ_ONLY).collect();
     // The cluster's user has another name, and would not find the tables in that schema.
     if let Some(path) = effective.get("search_path").filter(|_| has_schema) {
-        settings.insert((Of::User, "search_path".into()), path.clone());
+        settings.insert((SettingScope::User, "search_path".into()), path.clone());
     }
     Ok((settings, effective))
 }
@@ -122,7 +122,7 @@ pub(super) async fn keep(node: &Node) -> Result<()> {
     remove_file(&record(node)).await
 }
 
-pub(super) async fn copy(node: &Node, source: &mut Dialogue) -> Result<()> {
+pub(super) async fn copy(node: &Node, source: &mut PsqlSession) -> Result<()> {
     let (mut wanted, (theirs, _)) = tokio::try_join!(original(node), at_the_source(source))?;
     wanted.extend(
         theirs.into_iter().filter(|((_, name), _)| !OF_THE_SERVER.contains(&name.as_str())),
@@ -130,11 +130,11 @@ pub(super) async fn copy(node: &Node, source: &mut Dialogue) -> Result<()> {
     make(node, wanted).await
 }
 
-fn alter(node: &Node, of: Of) -> String {
+fn alter(node: &Node, of: SettingScope) -> String {
     let database = ident(login::database(node));
     match of {
-        Of::Database => format!("ALTER DATABASE {database}"),
-        Of::User => {
+        SettingScope::Database => format!("ALTER DATABASE {database}"),
+        SettingScope::User => {
             format!("ALTER ROLE {} IN DATABASE {database}", ident(&node.plan.accounts.user.user))
         }
     }
@@ -190,7 +190,7 @@ async fn make(node: &Node, wanted: Settings) -> Result<()> {
 
 /// One sentence for each setting that the cluster lacks. Those of applications and extensions may
 /// hold secrets.
-pub(super) async fn notes(node: &Node, source: &mut Dialogue) -> Result<Vec<String>> {
+pub(super) async fn notes(node: &Node, source: &mut PsqlSession) -> Result<Vec<String>> {
     let as_any_client =
         login::target(node).into_iter().chain([("PGOPTIONS", String::new())]).collect();
     let question = format!("{EFFECTIVE};");
@@ -200,15 +200,15 @@ pub(super) async fn notes(node: &Node, source: &mut Dialogue) -> Result<Vec<Stri
         read::<BTreeMap<String, String>>(node, as_any_client, CLUSTER, &question)
     )?;
     let missing = theirs.iter().filter(|(key, value)| ours.get(*key) != Some(*value)).map(|((of, name), value)| {
-        let value = if name.contains('.') { "…".into() } else { shown(value) };
-        let of = if *of == Of::Database { "database" } else { "user" };
-        format!("not copied: the setting {} = {value} of the {of}, which the cluster does not allow", shown(name))
+        let value = if name.contains('.') { "…".into() } else { sanitize(value) };
+        let of = if *of == SettingScope::Database { "database" } else { "user" };
+        format!("not copied: the setting {} = {value} of the {of}, which the cluster does not allow", sanitize(name))
     });
     let other = their_effective.iter().filter_map(|(name, value)| {
         let here = our_effective.get(name).filter(|here| *here != value && !here.starts_with(&format!("{value}, ")))?;
-        let value = if name == "search_path" { shown(value) } else { literal(&shown(value)) };
-        let statement = format!("{} SET {name} = {value}", alter(node, Of::Database));
-        Some(format!("{name} is {} in the cluster, but {value} on the source's server; to change it, run: {statement}", shown(here)))
+        let value = if name == "search_path" { sanitize(value) } else { literal(&sanitize(value)) };
+        let statement = format!("{} SET {name} = {value}", alter(node, SettingScope::Database));
+        Some(format!("{name} is {} in the cluster, but {value} on the source's server; to change it, run: {statement}", sanitize(here)))
     });
     Ok(missing.chain(other).collect())
 }

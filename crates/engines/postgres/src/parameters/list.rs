@@ -1,7 +1,7 @@
 //! The parameters themselves, with the server's own defaults, which change from version to version.
 
 use mainstay_engine_support::Row;
-use mainstay_model::engine::{ParameterKind, Unit};
+use mainstay_model::engine::{ParameterKind, ParameterUnit};
 
 const KB: u64 = 1 << 10;
 const MB: u64 = 1 << 20;
@@ -22,7 +22,7 @@ fn duration(min: u64, max: u64) -> ParameterKind {
 fn integer(min: i64, max: i64) -> ParameterKind {
     ParameterKind::Integer { min, max, unit: None }
 }
-fn count(min: i64, max: i64, unit: Unit) -> ParameterKind {
+fn count(min: i64, max: i64, unit: ParameterUnit) -> ParameterKind {
     ParameterKind::Integer { min, max, unit: Some(unit) }
 }
 fn decimal(min: f64, max: f64) -> ParameterKind {
@@ -350,7 +350,7 @@ fn logging() -> Vec<Row> {
     vec![
         Row(
             "log_min_duration_statement",
-            count(-1, 86_400_000, Unit::Milliseconds),
+            count(-1, 86_400_000, ParameterUnit::Milliseconds),
             "-1",
             RELOAD,
             slow,
@@ -380,7 +380,7 @@ fn logging() -> Vec<Row> {
         ),
         Row(
             "log_temp_files",
-            count(-1, i32::MAX.into(), Unit::Kilobytes),
+            count(-1, i32::MAX.into(), ParameterUnit::Kilobytes),
             "-1",
             RELOAD,
             "Log temporary files larger than this, in kB; -1 turns it off",
@@ -388,7 +388,7 @@ fn logging() -> Vec<Row> {
         Row("log_checkpoints", BOOLEAN, "on", RELOAD, "Log checkpoints"),
         Row(
             "log_autovacuum_min_duration",
-            count(-1, i32::MAX.into(), Unit::Milliseconds),
+            count(-1, i32::MAX.into(), ParameterUnit::Milliseconds),
             "600000",
             RELOAD,
             cleaned,

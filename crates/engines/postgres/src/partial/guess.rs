@@ -8,7 +8,7 @@ use super::{
     heap::{Tuple, filenode_map, scan},
     relation::{FIRST_USER_OID, LARGE_OBJECTS, Relation, databases, relations},
 };
-use mainstay_drivers::{Result, partial::Omitted};
+use mainstay_drivers::{Result, partial::OmittedFiles};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
@@ -23,7 +23,7 @@ const PG_DEPEND: u32 = 2608;
 const PG_NAMESPACE: u32 = 2615;
 const PG_EXTENSION: u32 = 3079;
 
-pub(super) struct Wanted {
+pub(super) struct PartialTarget {
     /// The name that the database has in the backup.
     pub database: String,
     pub table: Option<String>,
@@ -32,8 +32,8 @@ pub(super) struct Wanted {
 
 pub(super) fn next_files(
     data: &Path,
-    wanted: &Wanted,
-    omitted: &Omitted,
+    wanted: &PartialTarget,
+    omitted: &OmittedFiles,
 ) -> Result<BTreeSet<PathBuf>> {
     let global = data.join("global");
     let names = scan(

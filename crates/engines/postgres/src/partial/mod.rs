@@ -16,10 +16,10 @@ use mainstay_drivers::{
     Result,
     engine::Node,
     files::unblocked,
-    partial::{Omitted, PartialRestores, Subset},
+    partial::{OmittedFiles, PartialRestores, RestoreSubset},
 };
 use mainstay_engine_support::{give_to, private_file, version_key};
-use mainstay_model::{Error, backup::Facts};
+use mainstay_model::{Error, backup::BackupMetadata};
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
@@ -27,17 +27,17 @@ use std::{
 
 #[async_trait]
 impl PartialRestores for Postgres {
-    async fn choose(
+    async fn choose_files(
         &self,
         node: &Node,
-        facts: &Facts,
-        subset: &Subset,
-        omitted: &Omitted,
+        facts: &BackupMetadata,
+        subset: &RestoreSubset,
+        omitted: &OmittedFiles,
     ) -> Result<BTreeSet<PathBuf>> {
         let database = database(node, subset);
         // The cluster's own database gets its present name only after recovery.
         let former_name = facts.names.get("database").filter(|_| database == own_database(node));
-        let wanted = guess::Wanted {
+        let wanted = guess::PartialTarget {
             database: former_name.map_or(database, String::as_str).into(),
             table: subset.table.clone(),
             major: version_key(&node.installed.version).first().copied().unwrap_or_default(),
@@ -46,7 +46,7 @@ impl PartialRestores for Postgres {
             .await
     }
 
-    async fn unlist(&self, node: &Node, omitted: &Omitted) -> Result<()> {
+    async fn remove_from_manifest(&self, node: &Node, omitted: &OmittedFiles) -> Result<()> {
         let path = node.paths.data.join("backup_manifest");
         let list = unblocked::read(&path).await?;
         let shorter = manifest::without(&list, |file| omitted.contains_key(Path::new(file)));
@@ -55,34 +55,34 @@ impl PartialRestores for Postgres {
         node.put_files(vec![private_file(path, shorter)]).await
     }
 
-    async fn add_placeholders(&self, node: &Node, omitted: &Omitted) -> Result<()> {
+    async fn add_placeholders(&self, node: &Node, omitted: &OmittedFiles) -> Result<()> {
         on_files(node, omitted, placeholders::add).await?;
         give_to(node, &node.paths.data).await
     }
 
-    async fn remove_placeholders(&self, node: &Node, omitted: &Omitted) -> Result<()> {
+    async fn remove_placeholders(&self, node: &Node, omitted: &OmittedFiles) -> Result<()> {
         on_files(node, omitted, placeholders::remove).await
     }
 
-    async fn missing(
+    async fn missing_files(
         &self,
         node: &Node,
-        subset: &Subset,
-        omitted: &Omitted,
+        subset: &RestoreSubset,
+        omitted: &OmittedFiles,
     ) -> Result<BTreeSet<PathBuf>> {
         needed::missing(node, database(node, subset), subset.table.as_deref(), omitted).await
     }
 }
 
-fn database<'a>(node: &'a Node, subset: &'a Subset) -> &'a str {
+fn database<'a>(node: &'a Node, subset: &'a RestoreSubset) -> &'a str {
     subset.database.as_deref().unwrap_or(own_database(node))
 }
 
 /// Runs blocking `work` on the data directory.
 async fn on_files<T: Send + 'static>(
     node: &Node,
-    omitted: &Omitted,
-    work: impl FnOnce(&Path, &Omitted) -> Result<T> + Send + 'static,
+    omitted: &OmittedFiles,
+    work: impl FnOnce(&Path, &OmittedFiles) -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let data = node.paths.data.clone();
     let omitted = omitted.clone();

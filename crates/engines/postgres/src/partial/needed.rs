@@ -7,8 +7,8 @@ use crate::{
     names::Name,
     reader::Reader,
 };
-use mainstay_drivers::{Result, engine::Node, partial::Omitted};
-use mainstay_model::Kind;
+use mainstay_drivers::{Result, engine::Node, partial::OmittedFiles};
+use mainstay_model::ErrorKind;
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
@@ -21,10 +21,10 @@ pub(super) async fn missing(
     node: &Node,
     database: &str,
     table: Option<&str>,
-    omitted: &Omitted,
+    omitted: &OmittedFiles,
 ) -> Result<BTreeSet<PathBuf>> {
     let session = match admin_named(node, database).await {
-        Err(e) if e.kind == Kind::NotFound => return Ok(BTreeSet::new()),
+        Err(e) if e.kind == ErrorKind::NotFound => return Ok(BTreeSet::new()),
         session => session?,
     };
     let Some(typed) = table else {
@@ -63,7 +63,7 @@ SELECT pg_relation_filepath(id) FROM (TABLE toasted UNION SELECT indexrelid FROM
     )
 }
 
-fn omitted_among(paths: Vec<Option<String>>, omitted: &Omitted) -> BTreeSet<PathBuf> {
+fn omitted_among(paths: Vec<Option<String>>, omitted: &OmittedFiles) -> BTreeSet<PathBuf> {
     let needed: BTreeSet<Relation> =
         paths.iter().flatten().filter_map(|path| Relation::from_path(Path::new(path))).collect();
     omitted

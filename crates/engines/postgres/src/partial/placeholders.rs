@@ -7,13 +7,13 @@
 //! directory shows where placeholders have gone.
 
 use super::relation::{Relation, databases, relations};
-use mainstay_drivers::{Result, files, partial::Omitted};
+use mainstay_drivers::{Result, files, partial::OmittedFiles};
 use mainstay_model::{Error, ErrorCode};
 use std::path::Path;
 
 const MARKER: &str = "mainstay_placeholders_";
 
-pub(super) fn add(data: &Path, omitted: &Omitted) -> Result<()> {
+pub(super) fn add(data: &Path, omitted: &OmittedFiles) -> Result<()> {
     for database in databases(&relations(omitted)) {
         files::create(data.join(format!("base/{database}/{MARKER}{database}")))?;
     }
@@ -24,7 +24,7 @@ pub(super) fn add(data: &Path, omitted: &Omitted) -> Result<()> {
 }
 
 /// Also deletes the segments and forks that recovery has added to omitted relations.
-pub(super) fn remove(data: &Path, omitted: &Omitted) -> Result<()> {
+pub(super) fn remove(data: &Path, omitted: &OmittedFiles) -> Result<()> {
     if files::read_dir(data.join("pg_tblspc"))?.next().is_some() {
         return Err(Error::conflict(ErrorCode::NoExtract, "the data has tablespaces"));
     }
@@ -64,7 +64,7 @@ mod tests {
         for directory in ["pg_tblspc", "base/5"] {
             fs::create_dir_all(data.join(directory)).unwrap();
         }
-        let omitted = Omitted::from([("base/5/17000".into(), 1 << 30)]);
+        let omitted = OmittedFiles::from([("base/5/17000".into(), 1 << 30)]);
         add(data, &omitted).unwrap();
         for name in ["17000.1", "17000_vm", "170001"] {
             fs::write(data.join("base/5").join(name), "").unwrap();

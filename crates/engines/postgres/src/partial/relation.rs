@@ -2,7 +2,7 @@
 //! omitted with all of them.
 
 use crate::capture::pages::segment;
-use mainstay_drivers::partial::Omitted;
+use mainstay_drivers::partial::OmittedFiles;
 use std::{collections::BTreeSet, path::Path};
 
 /// Objects and files with lower numbers were made by `initdb`.
@@ -33,7 +33,7 @@ impl Relation {
     }
 }
 
-pub(super) fn relations(omitted: &Omitted) -> BTreeSet<Relation> {
+pub(super) fn relations(omitted: &OmittedFiles) -> BTreeSet<Relation> {
     omitted.keys().filter_map(|path| Relation::from_path(path)).collect()
 }
 

@@ -5,7 +5,7 @@ use super::members::{READS, WRITES_LARGE_OBJECTS};
 use crate::connect::literal;
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Wanted {
+pub(super) struct RequiredPrivileges {
     pub has_readers: bool,
     pub has_read_only_users: bool,
 }
@@ -87,7 +87,7 @@ fn missing(schemas: &str, relations: &str) -> String {
 
 /// Each is a request of its own. The trigger comes before the grants, so that no new table is
 /// missed.
-pub(super) fn statements(wanted: Wanted) -> Vec<String> {
+pub(super) fn statements(wanted: RequiredPrivileges) -> Vec<String> {
     let is_limited = wanted.has_read_only_users.to_string();
     let mut blocks = vec![
         LARGE_OBJECTS

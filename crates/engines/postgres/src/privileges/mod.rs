@@ -12,7 +12,7 @@ use crate::{
     connect::{Session, admin, admin_in, sql},
     names::Name,
 };
-use database::Wanted;
+use database::RequiredPrivileges;
 use mainstay_drivers::{Result, engine::Node};
 pub(crate) use members::{ALL_READS, READ_ONLY, READS, WRITES_LARGE_OBJECTS, create_roles};
 
@@ -29,7 +29,8 @@ pub(crate) async fn keep(node: &Node) -> Result<()> {
     session.batch_execute(LOCK).await.map_err(sql(DOING))?;
     session.batch_execute(&members::admit(node)).await.map_err(sql(DOING))?;
     let row = session.query_one(&members::in_use(node), &[]).await.map_err(sql(DOING))?;
-    let wanted = Wanted { has_readers: row.cell(0)?, has_read_only_users: row.cell(1)? };
+    let wanted =
+        RequiredPrivileges { has_readers: row.cell(0)?, has_read_only_users: row.cell(1)? };
     let has_template_changed = template_mark(&session).await?.is_some();
     if wanted.has_readers || wanted.has_read_only_users || has_template_changed {
         in_all_databases(&session, node, wanted).await?;
@@ -46,7 +47,11 @@ pub(crate) async fn keep_or_warn(node: &Node) {
 
 /// The templates come first, so that a database that is created meanwhile lacks nothing. One that
 /// fails does not stop the others.
-async fn in_all_databases(session: &Session, node: &Node, wanted: Wanted) -> Result<()> {
+async fn in_all_databases(
+    session: &Session,
+    node: &Node,
+    wanted: RequiredPrivileges,
+) -> Result<()> {
     const DATABASES: &str = "SELECT textsend(datname::text) FROM pg_database
         WHERE datallowconn AND datconnlimit <> -2 AND (datname = 'template1') = $1 ORDER BY datistemplate DESC, datname";
     let mut outcome = in_template0(session, node, wanted).await;
@@ -59,7 +64,7 @@ async fn in_all_databases(session: &Session, node: &Node, wanted: Wanted) -> Res
     outcome
 }
 
-async fn in_database(node: &Node, name: &Name, wanted: Wanted) -> Result<()> {
+async fn in_database(node: &Node, name: &Name, wanted: RequiredPrivileges) -> Result<()> {
     let Some(session) = admin_in(node, name).await? else { return Ok(()) };
     let doing = format!("{DOING} in database {name}");
     for statement in database::statements(wanted) {
@@ -79,7 +84,7 @@ async fn template_mark(session: &Session) -> Result<Option<String>> {
 
 /// `pg_restore --create` copies this template. It takes no connections, so it is opened only for a
 /// change, and only to superusers.
-async fn in_template0(session: &Session, node: &Node, wanted: Wanted) -> Result<()> {
+async fn in_template0(session: &Session, node: &Node, wanted: RequiredPrivileges) -> Result<()> {
     const OPEN: &str = "ALTER DATABASE template0 ALLOW_CONNECTIONS true CONNECTION LIMIT 0; \
                         ALTER DATABASE template0 SET mainstay.privileges = 'unknown'";
     const CLOSE: &str = "ALTER DATABASE template0 ALLOW_CONNECTIONS false CONNECTION LIMIT -1";

@@ -1,7 +1,7 @@
 //! Implements `Rewind`: runs the steps of a rewind in order.
 
 use super::{
-    aside, lost,
+    diverged_data, lost_transactions,
     scan::Scan,
     single_user::SingleUser,
     source::{self, Fork, Source},
@@ -9,23 +9,24 @@ use super::{
 use crate::{
     Postgres,
     config::{conninfo, pass_file_spec},
+    disk_state,
     replicate::write_following,
-    stored, take_log,
+    salvage_wal,
     tools::{ControlData, LONG, Tool, parse_lsn},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Node, Upstream},
+    engine::{ClusterPeer, Node},
     files::{self, unblocked},
     progress::Progress,
-    rewind::{Rewind, RewindPlan, log_of_primary},
+    rewind::{RewindPlan, Rewinder, primary_wal_end},
 };
 use mainstay_engine_support::{arg, last_words, remove_file, sync_file_system};
 use mainstay_model::{Error, ErrorCode, output::RebuildMethod};
 use std::path::Path;
 
-struct Plan {
+struct PgRewindPlan {
     source: Source,
     fork: Fork,
     scan: Scan,
@@ -36,23 +37,23 @@ struct Plan {
 }
 
 #[async_trait]
-impl Rewind for Postgres {
-    async fn allow(&self, primary: &Node, is_allowed: bool) -> Result<()> {
+impl Rewinder for Postgres {
+    async fn set_access(&self, primary: &Node, is_allowed: bool) -> Result<()> {
         source::allow(primary, is_allowed).await
     }
 
-    async fn examine(
+    async fn plan(
         &self,
         old: &Node,
-        upstream: &Upstream,
+        upstream: &ClusterPeer,
         progress: &Progress,
     ) -> Result<Box<dyn RewindPlan>> {
         let (control, stored, source) = tokio::try_join!(
             ControlData::read(old),
-            stored::read(old),
+            disk_state::read(old),
             Source::connect(old, upstream)
         )?;
-        let log = log_of_primary(Some(stored))?;
+        let log = primary_wal_end(Some(stored))?;
         if !control.data_checksums {
             return Err(Error::conflict(
                 ErrorCode::NotClean,
@@ -62,19 +63,19 @@ impl Rewind for Postgres {
         let fork = source.find_fork(&old.paths.data, &log.position).await?;
         source.require_wal_from(control.checkpoint.min(fork.at)).await?;
         let end = log.position.bytes;
-        progress.say("verifying the pages of the old data");
+        progress.start_phase("verifying the pages of the old data");
         let empty = Scan::new(source.page_bytes, source.file_pages);
         let (scan, oldest_lost, written) = tokio::try_join!(
             empty.refreshed(&old.paths.data, progress),
-            lost::oldest_transaction(old, fork, end),
-            take_log::last_written(&old.paths.data, fork.timeline, end)
+            lost_transactions::oldest_transaction(old, fork, end),
+            salvage_wal::last_written(&old.paths.data, fork.timeline, end)
         )?;
         if scan.newest() > end || written > end + log.slack {
             return Err(Error::integrity(
                 "the end of its WAL is damaged, so its last changes are unknown",
             ));
         }
-        Ok(Box::new(Plan {
+        Ok(Box::new(PgRewindPlan {
             source,
             fork,
             scan,
@@ -85,15 +86,15 @@ impl Rewind for Postgres {
 }
 
 #[async_trait]
-impl RewindPlan for Plan {
+impl RewindPlan for PgRewindPlan {
     async fn apply(
         &self,
         old: &Node,
         into: &Path,
-        upstream: &Upstream,
+        upstream: &ClusterPeer,
         progress: &Progress,
     ) -> Result<RebuildMethod> {
-        progress.say("recovering the old data");
+        progress.start_phase("recovering the old data");
         let server = SingleUser::recover(old, self.oldest_lost.is_some()).await?;
         if self.may_lack_wal {
             self.source.fetch_missing_wal(old, self.fork).await?;
@@ -102,9 +103,9 @@ impl RewindPlan for Plan {
         match self.oldest_lost {
             None => unblocked::rename(&old.paths.data, into).await?,
             Some(transaction) => {
-                progress.say("keeping the writes that only this node has");
-                let since = lost::position_before(old, self.fork, transaction).await;
-                aside::split(&server, &scan, since, into).await?;
+                progress.start_phase("keeping the writes that only this node has");
+                let since = lost_transactions::position_before(old, self.fork, transaction).await;
+                diverged_data::split(&server, &scan, since, into).await?;
             }
         }
         server.remove_configuration().await?;
@@ -113,7 +114,7 @@ impl RewindPlan for Plan {
         for database in files::read_dir(into.join("base"))? {
             remove_file(&database?.path().join("PG_VERSION")).await?;
         }
-        progress.say(&format!("copying what differs from {}", upstream.name));
+        progress.start_phase(&format!("copying what differs from {}", upstream.name));
         let replay_from = pg_rewind(old, into, upstream).await?;
         // A replica would wait for ever for WAL that is gone.
         self.source.require_wal_from(replay_from).await?;
@@ -123,7 +124,7 @@ impl RewindPlan for Plan {
 }
 
 /// Returns the position from which the node will replay.
-async fn pg_rewind(node: &Node, data: &Path, upstream: &Upstream) -> Result<u64> {
+async fn pg_rewind(node: &Node, data: &Path, upstream: &ClusterPeer) -> Result<u64> {
     node.put_files(vec![pass_file_spec(node)]).await?;
     let source = conninfo(node, upstream.address, upstream.port);
     let args = ["--no-sync", "--no-ensure-shutdown", "-D", &arg(data), "--source-server", &source]

@@ -2,9 +2,9 @@
 //! copy, and destroys the writes that only this node has. So all pages are verified first, and
 //! those writes are kept aside.
 
-mod aside;
+mod diverged_data;
 mod driver;
-mod lost;
+mod lost_transactions;
 mod scan;
 mod single_user;
 mod source;

@@ -72,7 +72,7 @@ impl Scan {
             };
             reads.push(async move { spawn_blocking(read).await.map_err(Error::internal)? });
         }
-        progress.total(total);
+        progress.set_total(total);
         let read: Vec<_> = stream::iter(reads).buffer_unordered(THREADS).try_collect().await?;
         scan.files.extend(read);
         Ok(scan)
@@ -90,7 +90,7 @@ impl Scan {
             self.files.into_iter().filter(|(_, file)| file.verified_bytes < file.bytes);
         let cutting = move || {
             unverified.try_for_each(|(path, file)| {
-                files::edit(data.join(path))?.set_len(file.verified_bytes)
+                files::open_rw(data.join(path))?.set_len(file.verified_bytes)
             })
         };
         Ok(spawn_blocking(cutting).await.map_err(Error::internal)??)

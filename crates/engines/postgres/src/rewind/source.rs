@@ -12,11 +12,11 @@ use crate::{
 };
 use mainstay_drivers::{
     Result,
-    engine::{Node, Upstream},
+    engine::{ClusterPeer, Node},
     files::{self, unblocked},
 };
 use mainstay_engine_support::private_file;
-use mainstay_model::{Error, ErrorCode, node::Position};
+use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use std::{os::unix::fs::FileExt, path::Path};
 
 /// With these, a role reads the data directory and nothing else. The replication role can do that
@@ -85,7 +85,7 @@ pub(super) struct Source {
 impl Source {
     /// The node's slot keeps the primary's WAL from now on, if it has not done so since the
     /// promotion.
-    pub async fn connect(node: &Node, upstream: &Upstream) -> Result<Source> {
+    pub async fn connect(node: &Node, upstream: &ClusterPeer) -> Result<Source> {
         const FACTS: &str = "SELECT system_identifier::text, timeline_id, bytes_per_wal_segment, database_block_size, blocks_per_segment
                                FROM pg_control_system(), pg_control_checkpoint(), pg_control_init()";
         let session = peer(node, upstream).await?;
@@ -113,7 +113,7 @@ impl Source {
     }
 
     /// `end` is the end of the WAL in `data`.
-    pub async fn find_fork(&self, data: &Path, end: &Position) -> Result<Fork> {
+    pub async fn find_fork(&self, data: &Path, end: &WalPosition) -> Result<Fork> {
         let unrelated = || {
             Error::conflict(
                 ErrorCode::OtherHistory,

@@ -55,7 +55,7 @@ impl CustomParameters {
                 .count();
             let (word, rest) = text[at..].split_at(length);
             let is = |keyword: &str| word.eq_ignore_ascii_case(keyword.as_bytes());
-            let mut ahead = Ahead(&rest[..rest.len().min(LOOKAHEAD_BYTES)]);
+            let mut ahead = Lookahead(&rest[..rest.len().min(LOOKAHEAD_BYTES)]);
             if is("set") || is("reset") || is("show") {
                 builds_set |=
                     self.after_set(&mut ahead, is("set") && may_begin_statement(&text[..at]));
@@ -74,7 +74,7 @@ impl CustomParameters {
     }
 
     /// Whether the name is put together at run time: `'SET app.' || name`, `format('SET %I …`.
-    fn after_set(&mut self, ahead: &mut Ahead, is_statement: bool) -> bool {
+    fn after_set(&mut self, ahead: &mut Lookahead, is_statement: bool) -> bool {
         let has_space = ahead.0.first().is_some_and(u8::is_ascii_whitespace);
         let mut parts = ahead.name();
         if matches!(&parts[..], [scope] if scope.eq_ignore_ascii_case(b"session") || scope.eq_ignore_ascii_case(b"local"))
@@ -89,7 +89,7 @@ impl CustomParameters {
     }
 
     /// Whether the first argument is a plain string. Inside another string its quotes are doubled.
-    fn after_parenthesis(&mut self, ahead: &mut Ahead) -> bool {
+    fn after_parenthesis(&mut self, ahead: &mut Lookahead) -> bool {
         if !ahead.quotes() {
             return false;
         }
@@ -129,9 +129,9 @@ fn may_begin_statement(before: &[u8]) -> bool {
 }
 
 /// What follows a keyword.
-struct Ahead<'a>(&'a [u8]);
+struct Lookahead<'a>(&'a [u8]);
 
-impl<'a> Ahead<'a> {
+impl<'a> Lookahead<'a> {
     fn skip_space_and_comments(&mut self) {
         let mut depth = 0;
         loop {
@@ -156,7 +156,7 @@ impl<'a> Ahead<'a> {
 
     /// Takes nothing if something else comes, unless that is the end.
     fn take(&mut self, token: &str) -> bool {
-        let mut next = Ahead(self.0);
+        let mut next = Lookahead(self.0);
         next.skip_space_and_comments();
         let rest = next.0.strip_prefix(token.as_bytes());
         self.0 = rest.unwrap_or(if next.0.is_empty() { next.0 } else { self.0 });

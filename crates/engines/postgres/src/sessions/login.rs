@@ -4,11 +4,11 @@
 //! So the login that was seen and the stored key together give the client's key, and neither alone
 //! does. The key exists only during a move.
 
-use super::messages::{Talk, UNTAGGED, message};
+use super::messages::{NodeExchange, UNTAGGED, message};
 use aws_lc_rs::hmac;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use mainstay_drivers::sessions::{LOGIN_REFUSED, Obstacle};
-use mainstay_model::route::Verifiers;
+use mainstay_drivers::sessions::{LOGIN_REFUSED, PinReason};
+use mainstay_model::route::PasswordVerifiers;
 use sha2::{Digest, Sha256};
 
 /// `rolpassword` is `SCRAM-SHA-256$iterations:salt$stored key:server key`.
@@ -60,7 +60,7 @@ impl Login {
     }
 
     /// Fails if the password was set since the login.
-    pub(super) fn recover_key(&mut self, verifiers: &Verifiers) -> Result<(), Obstacle> {
+    pub(super) fn recover_key(&mut self, verifiers: &PasswordVerifiers) -> Result<(), PinReason> {
         let recover = || {
             let stored = BASE64_STANDARD.decode(verifiers.get(self.user()?)?.reveal()).ok()?;
             let all = self.exchange.join(",");
@@ -73,7 +73,10 @@ impl Login {
     }
 
     /// Returns the key with which queries of the new session are cancelled.
-    pub(super) async fn repeat(&mut self, node: &mut Talk<'_>) -> Result<Vec<u8>, Obstacle> {
+    pub(super) async fn repeat(
+        &mut self,
+        node: &mut NodeExchange<'_>,
+    ) -> Result<Vec<u8>, PinReason> {
         let key = self.client_key.take().ok_or(LOGIN_REFUSED)?;
         let first = format!("n=,r={}", BASE64_STANDARD.encode(rand::random::<[u8; 18]>()));
         node.say(&message(UNTAGGED, &[&self.startup])).await?;
@@ -109,7 +112,7 @@ impl Login {
     }
 }
 
-async fn request(node: &mut Talk<'_>) -> Result<Vec<u8>, Obstacle> {
+async fn request(node: &mut NodeExchange<'_>) -> Result<Vec<u8>, PinReason> {
     let (tag, body) = node.hear().await?;
     (tag == b'R').then_some(body).ok_or(LOGIN_REFUSED)
 }

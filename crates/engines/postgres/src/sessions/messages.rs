@@ -4,7 +4,7 @@
 
 use bytes::BytesMut;
 use fallible_iterator::FallibleIterator;
-use mainstay_drivers::sessions::{Duplex, NO_ANSWER, Obstacle, UNKNOWN_PROTOCOL};
+use mainstay_drivers::sessions::{Duplex, NO_ANSWER, PinReason, UNKNOWN_PROTOCOL};
 use postgres_protocol::message::backend::Message;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 
@@ -23,7 +23,7 @@ pub(super) struct Frames {
 }
 
 /// A part of a message's body.
-pub(super) struct Piece<'a> {
+pub(super) struct BodyFragment<'a> {
     pub(super) body: &'a [u8],
     pub(super) is_last: bool,
 }
@@ -38,7 +38,7 @@ impl Frames {
         &mut self,
         bytes: &mut &'a [u8],
         is_tagged: bool,
-    ) -> Result<Piece<'a>, Obstacle> {
+    ) -> Result<BodyFragment<'a>, PinReason> {
         if self.body_left == 0 {
             if self.header.is_empty() && !is_tagged {
                 self.header.push(UNTAGGED);
@@ -47,7 +47,7 @@ impl Frames {
             self.header.extend_from_slice(header);
             *bytes = rest;
             let [tag, a, b, c, d] = self.header[..] else {
-                return Ok(Piece { body: &[], is_last: false });
+                return Ok(BodyFragment { body: &[], is_last: false });
             };
             self.body_left = (u32::from_be_bytes([a, b, c, d]) as usize)
                 .checked_sub(4)
@@ -57,7 +57,7 @@ impl Frames {
         }
         let (body, rest) = bytes.split_at(bytes.len().min(self.body_left));
         (*bytes, self.body_left) = (rest, self.body_left - body.len());
-        Ok(Piece { body, is_last: self.body_left == 0 })
+        Ok(BodyFragment { body, is_last: self.body_left == 0 })
     }
 }
 
@@ -97,29 +97,29 @@ fn columns(body: &[u8]) -> Option<Row> {
 }
 
 #[derive(Default)]
-pub(super) struct Answer {
+pub(super) struct NodeReply {
     pub(super) rows: Vec<Row>,
     /// Two for each statement that was described: of its parameters, and of its result.
     pub(super) descriptions: Vec<Vec<u8>>,
 }
 
 /// A node, while the client waits.
-pub(super) struct Talk<'a> {
+pub(super) struct NodeExchange<'a> {
     node: BufReader<&'a mut dyn Duplex>,
     room: usize,
 }
 
-impl<'a> Talk<'a> {
-    pub(super) fn with(node: &'a mut dyn Duplex) -> Talk<'a> {
-        Talk { node: BufReader::new(node), room: MOST_ANSWERED_BYTES }
+impl<'a> NodeExchange<'a> {
+    pub(super) fn with(node: &'a mut dyn Duplex) -> NodeExchange<'a> {
+        NodeExchange { node: BufReader::new(node), room: MOST_ANSWERED_BYTES }
     }
 
-    pub(super) async fn say(&mut self, bytes: &[u8]) -> Result<(), Obstacle> {
+    pub(super) async fn say(&mut self, bytes: &[u8]) -> Result<(), PinReason> {
         self.node.write_all(bytes).await.and(self.node.flush().await).map_err(|_| NO_ANSWER)
     }
 
     /// The next message that is no notice and no parameter status.
-    pub(super) async fn hear(&mut self) -> Result<(u8, Vec<u8>), Obstacle> {
+    pub(super) async fn hear(&mut self) -> Result<(u8, Vec<u8>), PinReason> {
         loop {
             let tag = self.node.read_u8().await.map_err(|_| NO_ANSWER)?;
             let length = self.node.read_u32().await.map_err(|_| NO_ANSWER)? as usize;
@@ -139,9 +139,9 @@ impl<'a> Talk<'a> {
     pub(super) async fn ask(
         &mut self,
         messages: &[u8],
-    ) -> Result<Result<Answer, Vec<u8>>, Obstacle> {
+    ) -> Result<Result<NodeReply, Vec<u8>>, PinReason> {
         self.say(&[messages, &message(b'S', &[])].concat()).await?;
-        let mut answer = Answer::default();
+        let mut answer = NodeReply::default();
         let mut failure = None;
         loop {
             match self.hear().await? {
@@ -167,8 +167,8 @@ impl<'a> Talk<'a> {
     pub(super) async fn ask_each(
         &mut self,
         requests: &[Vec<u8>],
-        obstacle: Obstacle,
-    ) -> Result<Vec<Vec<u8>>, Obstacle> {
+        obstacle: PinReason,
+    ) -> Result<Vec<Vec<u8>>, PinReason> {
         let mut descriptions = vec![];
         // So few at once that they or their answers fit into the connection's buffers while nobody
         // reads.
@@ -180,7 +180,7 @@ impl<'a> Talk<'a> {
     }
 
     /// An error if the node has sent more than was heard: the client would miss it.
-    pub(super) fn end(self) -> Result<(), Obstacle> {
+    pub(super) fn end(self) -> Result<(), PinReason> {
         self.node.buffer().is_empty().then_some(()).ok_or(UNKNOWN_PROTOCOL)
     }
 }

@@ -2,12 +2,12 @@
 //! primary. All settings, and the values that `RESET` returns to, must then be equal to those on
 //! the old primary.
 
-use super::messages::{CANCELLED, Row, Talk, run};
-use mainstay_drivers::sessions::{Obstacle, UNKNOWN_PROTOCOL};
+use super::messages::{CANCELLED, NodeExchange, Row, run};
+use mainstay_drivers::sessions::{PinReason, UNKNOWN_PROTOCOL};
 use std::collections::BTreeMap;
 
-pub(super) const SETTINGS: Obstacle = "session settings";
-const DEFAULTS: Obstacle = "changed default settings";
+pub(super) const SETTINGS: PinReason = "session settings";
+const DEFAULTS: PinReason = "changed default settings";
 
 /// Turns off what would end or slow the gateway's queries, and tells how it was.
 const LIFT: &str = "
@@ -40,7 +40,7 @@ const ROLE: &str = "SELECT 'role', pg_catalog.current_setting('role'), pg_catalo
 #[derive(Default)]
 pub(super) struct Limits(BTreeMap<Vec<u8>, Vec<u8>>);
 
-pub(super) async fn lift(node: &mut Talk<'_>) -> Result<Limits, Obstacle> {
+pub(super) async fn lift(node: &mut NodeExchange<'_>) -> Result<Limits, PinReason> {
     for _ in 0..LIFT_ATTEMPTS {
         match node.ask(&run(LIFT.as_bytes(), &[])).await? {
             // Any other answer is to a request of the client.
@@ -70,9 +70,9 @@ impl Limits {
     /// In a session that began with `defaults`.
     pub(super) async fn restore(
         &self,
-        node: &mut Talk<'_>,
+        node: &mut NodeExchange<'_>,
         defaults: &Limits,
-    ) -> Result<(), Obstacle> {
+    ) -> Result<(), PinReason> {
         let pair = |(name, value): (&Vec<u8>, &Vec<u8>)| {
             [
                 &name[..],
@@ -106,7 +106,10 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    pub(super) async fn ask(node: &mut Talk<'_>, names: Vec<u8>) -> Result<Settings, Obstacle> {
+    pub(super) async fn ask(
+        node: &mut NodeExchange<'_>,
+        names: Vec<u8>,
+    ) -> Result<Settings, PinReason> {
         let answer = node
             .ask(&[run(ALL.as_bytes(), &[&names]), run(ROLE.as_bytes(), &[])].concat())
             .await?
@@ -120,7 +123,7 @@ impl Settings {
         Ok(Settings { names, all })
     }
 
-    pub(super) async fn set_up(&self, node: &mut Talk<'_>) -> Result<(), Obstacle> {
+    pub(super) async fn set_up(&self, node: &mut NodeExchange<'_>) -> Result<(), PinReason> {
         let mut chosen: Vec<_> = self
             .all
             .iter()

@@ -3,14 +3,14 @@
 
 use super::{
     custom::{CustomParameters, SOURCES},
-    messages::{Talk, run},
+    messages::{NodeExchange, run},
     settings::{Limits, SETTINGS, Settings, lift},
     statements::Statements,
 };
-use mainstay_drivers::sessions::{Obstacle, UNKNOWN_PROTOCOL};
+use mainstay_drivers::sessions::{PinReason, UNKNOWN_PROTOCOL};
 
-const OBSTACLES: [Obstacle; 4] = ["temporary tables", "LISTEN", "advisory locks", "cursors"];
-const UNLISTED: Obstacle = "custom parameters with unknown names";
+const OBSTACLES: [PinReason; 4] = ["temporary tables", "LISTEN", "advisory locks", "cursors"];
+const UNLISTED: PinReason = "custom parameters with unknown names";
 
 /// Which of [`OBSTACLES`] the session has.
 const BOUND: &str = "
@@ -32,11 +32,11 @@ impl State {
     /// The session is of no use afterwards. `others` are names of custom parameters that other
     /// sessions have used.
     pub(super) async fn ask(
-        node: &mut Talk<'_>,
+        node: &mut NodeExchange<'_>,
         mut custom: CustomParameters,
         others: Vec<String>,
         unnamed: Option<&[u8]>,
-    ) -> Result<State, Obstacle> {
+    ) -> Result<State, PinReason> {
         if custom.has_seed {
             return Err("setseed");
         }
@@ -56,7 +56,7 @@ impl State {
         Ok(State { limits, settings, statements: Statements::ask(node, unnamed).await? })
     }
 
-    pub(super) async fn set_up(self, node: &mut Talk<'_>) -> Result<(), Obstacle> {
+    pub(super) async fn set_up(self, node: &mut NodeExchange<'_>) -> Result<(), PinReason> {
         let defaults = lift(node).await?;
         self.settings.set_up(node).await?;
         self.statements.set_up(node).await?;
@@ -64,7 +64,7 @@ impl State {
     }
 }
 
-async fn first_column(node: &mut Talk<'_>, query: &str) -> Result<Vec<Vec<u8>>, Obstacle> {
+async fn first_column(node: &mut NodeExchange<'_>, query: &str) -> Result<Vec<Vec<u8>>, PinReason> {
     let answer = node.ask(&run(query.as_bytes(), &[])).await?.map_err(|_| SETTINGS)?;
     Ok(answer.rows.into_iter().filter_map(|row| row.into_iter().next()).collect())
 }

@@ -2,10 +2,10 @@
 //! and a server refuses to describe or run a statement whose result has changed since. So the old
 //! primary's description is the client's, and the new primary must give the same.
 
-use super::messages::{Row, Talk, message, run};
-use mainstay_drivers::sessions::{Obstacle, UNKNOWN_PROTOCOL};
+use super::messages::{NodeExchange, Row, message, run};
+use mainstay_drivers::sessions::{PinReason, UNKNOWN_PROTOCOL};
 
-pub(super) const STATEMENTS: Obstacle = "prepared statements";
+pub(super) const STATEMENTS: PinReason = "prepared statements";
 
 /// In the order of their making, as one may `EXECUTE` another.
 const ALL: &str = "
@@ -43,9 +43,9 @@ pub(super) struct Statements {
 impl Statements {
     /// `unnamed` is the body of the last Parse without a name, which the server does not list.
     pub(super) async fn ask(
-        node: &mut Talk<'_>,
+        node: &mut NodeExchange<'_>,
         unnamed: Option<&[u8]>,
-    ) -> Result<Statements, Obstacle> {
+    ) -> Result<Statements, PinReason> {
         let rows = node.ask(&run(ALL.as_bytes(), &[])).await?.map_err(|_| STATEMENTS)?.rows;
         let requests: Vec<_> =
             rows.iter().filter_map(|row| row.first()).map(|name| describe(name)).collect();
@@ -87,7 +87,7 @@ impl Statements {
             .any(|statement| statement.text.contains(&b'\'') || !statement.text.is_ascii())
     }
 
-    pub(super) async fn set_up(&self, node: &mut Talk<'_>) -> Result<(), Obstacle> {
+    pub(super) async fn set_up(&self, node: &mut NodeExchange<'_>) -> Result<(), PinReason> {
         node.ask_each(&self.named.iter().map(Statement::prepare).collect::<Vec<_>>(), STATEMENTS)
             .await?;
         let requests: Vec<_> =

@@ -1,13 +1,13 @@
 //! Implements `Sharding` with the modules beside this one.
 
-use super::{form, large_keys, merge, move_settings, moving, slot};
+use super::{large_keys, membership, merge, move_settings, moving, slot};
 use crate::{RedisFamily, connect::admin};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Node, Upstream},
+    engine::{ClusterPeer, Node},
     progress::Progress,
-    sharding::{LargeKeys, RestoredPart, Sharding},
+    sharding::{LargeKeys, RestoredShard, Sharding},
 };
 use mainstay_model::{backup::Check, shard::HashSlots};
 
@@ -19,37 +19,37 @@ impl Sharding for RedisFamily {
 
     async fn prepare_conversion(&self, node: &Node) -> Result<()> {
         self.check_conversion(node).await?;
-        form::prepare_conversion(node).await
+        membership::prepare_conversion(node).await
     }
 
-    async fn claim(&self, node: &Node, slots: &HashSlots) -> Result<()> {
-        form::claim(node, slots).await
+    async fn assign_slots(&self, node: &Node, slots: &HashSlots) -> Result<()> {
+        membership::claim(node, slots).await
     }
 
     async fn meet(&self, node: &Node) -> Result<()> {
-        form::meet(node, &mut admin(node).await?).await
+        membership::meet(node, &mut admin(node).await?).await
     }
 
-    async fn follow(&self, node: &Node, primary: &Upstream) -> Result<()> {
-        form::follow(node, primary).await
+    async fn follow(&self, node: &Node, primary: &ClusterPeer) -> Result<()> {
+        membership::follow(node, primary).await
     }
 
     async fn take_over(&self, node: &Node, force: bool) -> Result<()> {
-        form::take_over(node, force).await
+        membership::take_over(node, force).await
     }
 
-    async fn forget(&self, node: &Node, leaving: &[Upstream]) -> Result<()> {
-        form::forget(node, leaving).await
+    async fn forget(&self, node: &Node, leaving: &[ClusterPeer]) -> Result<()> {
+        membership::forget(node, leaving).await
     }
 
-    async fn incoming(&self, node: &Node) -> Result<HashSlots> {
+    async fn incoming_slots(&self, node: &Node) -> Result<HashSlots> {
         moving::incoming(node).await
     }
 
     async fn move_slots(
         &self,
         node: &Node,
-        target: &Upstream,
+        target: &ClusterPeer,
         slots: &HashSlots,
         progress: &Progress,
     ) -> Result<()> {
@@ -71,13 +71,13 @@ impl Sharding for RedisFamily {
     async fn merge(
         &self,
         node: &Node,
-        parts: &[RestoredPart],
+        parts: &[RestoredShard],
         slots: Option<&HashSlots>,
     ) -> Result<Vec<Check>> {
         merge::merge(self.flavour, node, parts, slots).await
     }
 
-    async fn slot_of(&self, node: &Node, question: &str) -> Result<Option<u16>> {
+    async fn query_slot(&self, node: &Node, question: &str) -> Result<Option<u16>> {
         slot::of_command(&mut admin(node).await?, &crate::command::words(question)?).await
     }
 }

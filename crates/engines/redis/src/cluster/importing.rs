@@ -7,7 +7,7 @@ use crate::{
     values::{Key, shown_key},
 };
 use mainstay_drivers::Result;
-use mainstay_model::{Error, ErrorCode, text::count};
+use mainstay_model::{Error, ErrorCode, text::pluralize};
 use redis::{Cmd, FromRedisValue, Value, cmd, pipe};
 use sha2::{Digest, Sha256};
 
@@ -16,7 +16,7 @@ const CONFLICT_PREFIX: &str = "mainstay-conflict:";
 const NAMED_CONFLICTS: usize = 5;
 
 /// A key with its value, as `DUMP` returns it.
-pub(super) struct Dumped {
+pub(super) struct DumpedKey {
     pub key: Key,
     /// Milliseconds since 1970, or 0 for never.
     expires: i64,
@@ -24,7 +24,7 @@ pub(super) struct Dumped {
 }
 
 /// Keys that the source does not have are left out.
-pub(super) async fn dump_at_source(source: &mut Session, keys: &[Key]) -> Result<Vec<Dumped>> {
+pub(super) async fn dump_at_source(source: &mut Session, keys: &[Key]) -> Result<Vec<DumpedKey>> {
     let questions = keys
         .iter()
         .flat_map(|key| [cmd("PEXPIRETIME").arg(key).to_owned(), cmd("DUMP").arg(key).to_owned()])
@@ -35,7 +35,7 @@ pub(super) async fn dump_at_source(source: &mut Session, keys: &[Key]) -> Result
         if let (Some(Value::Int(expires)), Some(Value::BulkString(value))) =
             (answers.next(), answers.next())
         {
-            dumped.push(Dumped { key: key.clone(), expires: expires.max(0), value });
+            dumped.push(DumpedKey { key: key.clone(), expires: expires.max(0), value });
         }
     }
     Ok(dumped)
@@ -54,14 +54,14 @@ pub(super) async fn size(target: &mut Session, key: &Key) -> Result<Option<u64>>
     ask(target, cmd("MEMORY").arg("USAGE").arg(key)).await
 }
 
-pub(super) async fn dump(target: &mut Session, key: &Key) -> Result<Option<Dumped>> {
+pub(super) async fn dump(target: &mut Session, key: &Key) -> Result<Option<DumpedKey>> {
     let expires: i64 = ask(target, cmd("PEXPIRETIME").arg(key)).await?;
     let value: Option<Vec<u8>> = ask(target, cmd("DUMP").arg(key)).await?;
-    Ok(value.map(|value| Dumped { key: key.clone(), expires: expires.max(0), value }))
+    Ok(value.map(|value| DumpedKey { key: key.clone(), expires: expires.max(0), value }))
 }
 
 /// Returns whether the name was free. A value that has the name stays.
-pub(super) async fn restore(target: &mut Session, name: &Key, dumped: &Dumped) -> Result<bool> {
+pub(super) async fn restore(target: &mut Session, name: &Key, dumped: &DumpedKey) -> Result<bool> {
     let mut restore = cmd("RESTORE-ASKING");
     restore.arg(name).arg(dumped.expires).arg(&dumped.value).arg("ABSTTL");
     let answers = target.ask_each("writing a key", vec![restore], &["BUSYKEY"]).await?;
@@ -72,7 +72,7 @@ pub(super) async fn restore(target: &mut Session, name: &Key, dumped: &Dumped) -
 pub(super) async fn is_contained(
     source: &mut Session,
     target: &mut Session,
-    older: &Dumped,
+    older: &DumpedKey,
 ) -> Result<bool> {
     let key = &older.key;
     let newer = dump_at_source(source, std::slice::from_ref(key)).await?;
@@ -120,12 +120,12 @@ async fn has_elements(
 }
 
 /// Stores the value under another name in the same slot, so that it moves with its key.
-pub(super) async fn keep_aside(target: &mut Session, older: &Dumped) -> Result<()> {
+pub(super) async fn keep_aside(target: &mut Session, older: &DumpedKey) -> Result<()> {
     restore(target, &conflict_name(older), older).await.map(drop)
 }
 
 /// The same value gets the same name, so a repeated attempt makes no second copy.
-fn conflict_name(older: &Dumped) -> Key {
+fn conflict_name(older: &DumpedKey) -> Key {
     let wanted = slot::of_key(&older.key);
     let tag = (0..u32::MAX)
         .find(|tag| slot::of_key(tag.to_string().as_bytes()) == wanted)
@@ -146,7 +146,7 @@ pub(super) fn report_conflicts(keys: &[Key]) -> Result<()> {
     let sentence = format!(
         "{} had two different values after a move of slots was interrupted: {}{more}. The value that clients used last has kept the \
          name. The other value is in a key named {CONFLICT_PREFIX}*:NAME; compare the two, then delete that key",
-        count(keys.len(), "key"),
+        pluralize(keys.len(), "key"),
         names.join(", ")
     );
     Err(Error::failed(ErrorCode::KeysInDoubt, sentence))
@@ -160,7 +160,7 @@ mod tests {
     fn a_value_that_is_kept_aside_stays_in_the_slot_of_its_key() {
         for key in ["bigg", "{user7}:cart", "a{}b}", ""] {
             let name = |value: &str| {
-                conflict_name(&Dumped { key: key.into(), expires: 0, value: value.into() })
+                conflict_name(&DumpedKey { key: key.into(), expires: 0, value: value.into() })
             };
             assert_eq!(slot::of_key(&name("old")), slot::of_key(key.as_bytes()), "{key}");
             assert!(name("old").ends_with(key.as_bytes()));

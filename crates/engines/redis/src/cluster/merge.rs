@@ -11,7 +11,7 @@ use crate::{
     names::DUMP,
     restore::read_through,
 };
-use mainstay_drivers::{Result, engine::Node, files::unblocked, sharding::RestoredPart};
+use mainstay_drivers::{Result, engine::Node, files::unblocked, sharding::RestoredShard};
 use mainstay_engine_support::{remove_dir, remove_file};
 use mainstay_model::{Error, ErrorCode, backup::Check, shard::HashSlots};
 use redis::cmd;
@@ -24,13 +24,13 @@ const KEYS_AT_ONCE: usize = 2000;
 pub(super) async fn merge(
     flavour: &Flavour,
     node: &Node,
-    parts: &[RestoredPart],
+    parts: &[RestoredShard],
     slots: Option<&HashSlots>,
 ) -> Result<Vec<Check>> {
     let mut session = admin_within(node, LOAD_TIMEOUT).await?;
     let dump = node.paths.data.join(DUMP);
     let mut wrong = vec![];
-    for (n, RestoredPart { directory, facts }) in parts.iter().enumerate() {
+    for (n, RestoredShard { directory, facts }) in parts.iter().enumerate() {
         if n > 0 {
             let incomplete = |_| {
                 Error::integrity(format!(
@@ -73,7 +73,7 @@ pub(super) async fn merge(
     let detail = format!(
         "{} keys from {}",
         session.info().await?.keys(),
-        mainstay_model::text::count(parts.len(), "snapshot")
+        mainstay_model::text::pluralize(parts.len(), "snapshot")
     );
     Ok(vec![Check::new(
         "key_counts",
@@ -92,7 +92,7 @@ pub(super) fn only_database_0(info: &Info, whose: &str) -> Result<()> {
     let Some((db, keys)) = info.keyspace().into_iter().find(|(db, _)| *db != 0) else {
         return Ok(());
     };
-    let keys = mainstay_model::text::count(keys.keys, "key");
+    let keys = mainstay_model::text::pluralize(keys.keys, "key");
     let sentence = format!(
         "{whose} has {keys} in database {db}, but shards have only database 0; move the keys there with MOVE, or delete them"
     );

@@ -6,9 +6,9 @@
 //! directory of the log, and is in no backup.
 
 mod driver;
-pub(crate) mod form;
 mod importing;
 mod large_keys;
+pub(crate) mod membership;
 mod merge;
 mod move_settings;
 mod moving;
@@ -19,7 +19,7 @@ mod transfer;
 
 use crate::{flavour::VALKEY, info::Info, parameters::Line, role::LOG_DIR};
 use mainstay_drivers::{
-    engine::{Exposure, Node, Upstream},
+    engine::{ClusterPeer, Exposure, Node},
     peers::PeerPorts,
 };
 use mainstay_engine_support::version_key;
@@ -30,8 +30,8 @@ use table::Table;
 /// The bus is at a node's port plus this, as is usual.
 const BUS_OFFSET: u16 = 10_000;
 pub(crate) const PEER_PORTS: PeerPorts = PeerPorts {
-    of: |_, address| PeerPorts::at(address, address.port().checked_add(BUS_OFFSET)),
-    have_login: false,
+    addresses: |_, address| PeerPorts::on_ip_of(address, address.port().checked_add(BUS_OFFSET)),
+    require_auth: false,
 };
 const NODES_FILE: &str = "nodes.conf";
 
@@ -40,12 +40,12 @@ pub(crate) fn is_member(node: &Node) -> bool {
     node.plan.shard.is_some() && node.exposure == Exposure::Served
 }
 
-fn others(node: &Node) -> &[Upstream] {
+fn others(node: &Node) -> &[ClusterPeer] {
     node.plan.shard.as_ref().map_or(&[], |shard| &shard.others)
 }
 
 /// The other node that has this port. No two of a cluster have the same.
-pub(crate) fn node_at(node: &Node, port: u16) -> Option<&Upstream> {
+pub(crate) fn node_at(node: &Node, port: u16) -> Option<&ClusterPeer> {
     others(node).iter().find(|other| other.port == port)
 }
 

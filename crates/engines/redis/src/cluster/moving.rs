@@ -10,7 +10,7 @@ use super::{
 use crate::connect::{admin, admin_at};
 use mainstay_drivers::{
     Result,
-    engine::{Node, Upstream},
+    engine::{ClusterPeer, Node},
     progress::Progress,
 };
 use mainstay_model::{Error, ErrorCode, shard::HashSlots};
@@ -42,7 +42,7 @@ pub(super) async fn close(node: &Node) -> Result<()> {
 
 pub(super) async fn move_slots(
     node: &Node,
-    target: &Upstream,
+    target: &ClusterPeer,
     slots: &HashSlots,
     progress: &Progress,
 ) -> Result<()> {
@@ -105,7 +105,7 @@ async fn hand_over(mut transfer: Transfer<'_>, slots: &[u16]) -> Result<()> {
         }
         while let moved @ 1.. = transfer.move_batch(batch).await? {
             keys += moved;
-            transfer.progress.say(&format!(
+            transfer.progress.start_phase(&format!(
                 "{direction}: {} of {} slots, {keys} keys",
                 n * SLOTS_AT_ONCE,
                 slots.len()

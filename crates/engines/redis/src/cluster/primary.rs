@@ -7,7 +7,7 @@ use crate::{
 };
 use mainstay_drivers::{
     Result,
-    engine::{Node, Upstream},
+    engine::{ClusterPeer, Node},
 };
 use mainstay_model::{Error, ErrorCode, node::NodeRole, shard::HashSlots};
 use redis::cmd;
@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// How long a server may be silent, and a connected replica may apply nothing, unless a large key
 /// moves.
-const PATIENCE: Duration = Duration::from_secs(15);
+const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// Longer than several elections.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(60);
 const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -65,7 +65,7 @@ impl Primary {
 
     pub fn set_extra_time(&mut self, extra: Duration) {
         self.extra_time = extra;
-        self.session.set_timeout(PATIENCE + extra);
+        self.session.set_timeout(STALL_TIMEOUT + extra);
     }
 
     /// Until the connected replicas have all that the primary has now. `WAIT` knows only of one's
@@ -78,7 +78,7 @@ impl Primary {
             .filter(|_| info.role() == Some(NodeRole::Primary))
             .ok_or_else(|| demoted(&self.name))?;
         let connected = info.replicas();
-        let patience = PATIENCE + self.extra_time;
+        let patience = STALL_TIMEOUT + self.extra_time;
         for replica in others(node)
             .iter()
             .filter(|other| connected.contains(&format!("{}:{}", other.address, other.port)))
@@ -99,7 +99,7 @@ impl Primary {
                 if seen.role() == Some(NodeRole::Primary) {
                     return Err(demoted(&self.name));
                 }
-                match seen.position().and_then(|position| position.behind(&wanted)) {
+                match seen.position().and_then(|position| position.bytes_behind(&wanted)) {
                     Some(0) => break,
                     behind if behind != last => (last, since) = (behind, Instant::now()),
                     _ if since.elapsed() > patience => {
@@ -122,9 +122,9 @@ impl Primary {
 
     /// Waits until the shard has a primary, and returns a session with it. `None` if that is still
     /// the same process, at `own`.
-    pub async fn successor(&self, node: &Node, own: &Upstream) -> Result<Option<Session>> {
+    pub async fn successor(&self, node: &Node, own: &ClusterPeer) -> Result<Option<Session>> {
         // Replicas come first: a primary that was replaced learns of that only later.
-        let mut candidates: Vec<&Upstream> =
+        let mut candidates: Vec<&ClusterPeer> =
             self.replicas.keys().filter_map(|port| node_at(node, *port)).collect();
         candidates.push(own);
         let deadline = Instant::now() + SUCCESSOR_TIMEOUT;
@@ -145,7 +145,7 @@ impl Primary {
     }
 }
 
-async fn serving_primary(node: &Node, candidate: &Upstream) -> Result<Option<(Session, Info)>> {
+async fn serving_primary(node: &Node, candidate: &ClusterPeer) -> Result<Option<(Session, Info)>> {
     let mut session = admin_at(node, candidate).await?;
     let info = session.info().await?;
     let state: String = session.ask("reading its state", cmd("CLUSTER").arg("INFO")).await?;

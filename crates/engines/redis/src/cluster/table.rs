@@ -2,7 +2,7 @@
 
 use crate::connect::Session;
 use mainstay_drivers::Result;
-use mainstay_model::{Error, ErrorCode, error::shown, shard::HashSlots};
+use mainstay_model::{Error, ErrorCode, error::sanitize, shard::HashSlots};
 use sha2::{Digest, Sha256};
 
 pub(crate) struct Entry {
@@ -84,7 +84,7 @@ impl Table {
         let unreadable = |what: &str| {
             Error::failed(
                 ErrorCode::UnexpectedAnswer,
-                format!("CLUSTER NODES answered \"{}\"", shown(what)),
+                format!("CLUSTER NODES answered \"{}\"", sanitize(what)),
             )
         };
         let lines =

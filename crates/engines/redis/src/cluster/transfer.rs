@@ -4,7 +4,7 @@
 //! stays in memory here until the target's replicas have it too.
 
 use super::{
-    importing::{self, Dumped},
+    importing::{self, DumpedKey},
     large_keys::{self, LARGE_BYTES},
     move_settings,
     primary::{Primary, set_slots},
@@ -17,10 +17,10 @@ use crate::{
 };
 use mainstay_drivers::{
     Result,
-    engine::{Node, Upstream},
+    engine::{ClusterPeer, Node},
     progress::Progress,
 };
-use mainstay_model::{Error, ErrorCode, amount::about, text::count};
+use mainstay_model::{Error, ErrorCode, amount::approximate_size, text::pluralize};
 use redis::{Value, cmd, pipe};
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Transfer<'a> {
     pub node: &'a Node,
-    pub target: &'a Upstream,
+    pub target: &'a ClusterPeer,
     pub from: Primary,
     pub to: Primary,
     pub progress: &'a Progress,
@@ -69,7 +69,7 @@ impl Transfer<'_> {
     async fn send(
         &mut self,
         keys: &[Key],
-        copies: &mut Vec<Dumped>,
+        copies: &mut Vec<DumpedKey>,
         conflicts: &mut Vec<Key>,
     ) -> Result<()> {
         if self.to.has_replicas() {
@@ -141,7 +141,7 @@ impl Transfer<'_> {
     async fn resend(
         &mut self,
         slots: &[u16],
-        copies: Vec<Dumped>,
+        copies: Vec<DumpedKey>,
         bytes: u64,
         conflicts: &mut Vec<Key>,
     ) -> Result<()> {
@@ -149,7 +149,7 @@ impl Transfer<'_> {
         self.from.session.set_timeout(IDLE_TIMEOUT);
         // If the source has failed, the target has the keys.
         let Ok(at_source) = exist(&mut self.from.session, &keys).await else { return Ok(()) };
-        let moved: Vec<Dumped> = copies
+        let moved: Vec<DumpedKey> = copies
             .into_iter()
             .zip(at_source)
             .filter(|(_, stayed)| !stayed)
@@ -160,7 +160,7 @@ impl Transfer<'_> {
             let sentence = format!(
                 "{} had just moved to {} when that node failed, and may be missing, for example {} ({}). The backup from before the \
                  change has the keys; see `mainstay restore extract`",
-                count(moved.len(), "key"),
+                pluralize(moved.len(), "key"),
                 self.target.name,
                 shown_key(&first.key),
                 e.message
@@ -179,12 +179,12 @@ impl Transfer<'_> {
     async fn allow_time(&mut self, key: &[u8], bytes: u64) {
         let extra = large_keys::extra_time(bytes);
         if extra > self.from.extra_time() {
-            self.progress.say(&format!(
+            self.progress.start_phase(&format!(
                 "{} to {}: the large key {} ({})",
                 self.from.name,
                 self.to.name,
                 shown_key(key),
-                about(bytes)
+                approximate_size(bytes)
             ));
             move_settings::allow_large_key(self.node, extra).await;
             self.from.set_extra_time(extra);
@@ -207,7 +207,7 @@ impl Transfer<'_> {
 async fn restore_missing(
     node: &Node,
     successor: &mut Session,
-    moved: &[Dumped],
+    moved: &[DumpedKey],
     bytes: u64,
     conflicts: &mut Vec<Key>,
 ) -> Result<()> {

@@ -2,10 +2,10 @@
 //! and commands that would change the connection's protocol or never return. This only improves the
 //! error: the user's ACL is the security boundary.
 
-use mainstay_drivers::{Result, console::Listener};
-use mainstay_model::console::{ConsoleDone, ConsoleSaid};
+use mainstay_drivers::{Result, console::ConsoleSink};
+use mainstay_model::console::{ConsoleDone, ConsoleOutput};
 
-pub(super) struct About {
+pub(super) struct CommandGuardContext {
     pub cluster: String,
     pub node: String,
 }
@@ -17,9 +17,9 @@ Type one command per line. Put words with spaces in quotes; \"\\n\" and \"\\x00\
   Ctrl-C         cancels a waiting command, and kills a script that has not written data
   exit, quit     closes the terminal";
 
-pub(super) async fn help(to: &mut dyn Listener) -> Result<()> {
-    to.say(ConsoleSaid::Text { text: HELP.into() }).await?;
-    to.say(ConsoleSaid::Done(ConsoleDone::default())).await
+pub(super) async fn help(to: &mut dyn ConsoleSink) -> Result<()> {
+    to.send(ConsoleOutput::Text { text: HELP.into() }).await?;
+    to.send(ConsoleOutput::Done(ConsoleDone::default())).await
 }
 
 /// What can be ended by `SCRIPT KILL` or `FUNCTION KILL`.
@@ -42,9 +42,9 @@ pub(super) fn deletes(words: &[Vec<u8>]) -> bool {
 }
 
 /// Why a command is not sent, and what does it instead.
-pub(super) fn refuses(about: &About, words: &[Vec<u8>]) -> Option<String> {
+pub(super) fn refuses(about: &CommandGuardContext, words: &[Vec<u8>]) -> Option<String> {
     let (name, sub) = begin(words);
-    let About { cluster, node } = about;
+    let CommandGuardContext { cluster, node } = about;
     let instead = |verb: String| {
         Some(format!("{} is not allowed here; use `mainstay {verb}`", name.to_uppercase()))
     };
@@ -92,7 +92,7 @@ mod tests {
 
     fn refused(line: &str) -> Option<String> {
         let words = super::super::words::split(line).unwrap();
-        refuses(&About { cluster: "shop".into(), node: "shop-1".into() }, &words)
+        refuses(&CommandGuardContext { cluster: "shop".into(), node: "shop-1".into() }, &words)
     }
 
     #[test]

@@ -16,14 +16,14 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    console::{Console, Conversation, Interrupter, Listener},
-    engine::{Node, Upstream},
+    console::{Console, ConsoleSession, ConsoleSink, Interrupter},
+    engine::{ClusterPeer, Node},
 };
 use mainstay_model::{
     Error, ErrorCode,
     console::{
-        ConsoleDone, ConsoleError, ConsoleOpened, ConsolePrompt, ConsoleSaid, ConsoleValue,
-        Language,
+        ConsoleDone, ConsoleError, ConsoleLanguage, ConsoleOpened, ConsoleOutput, ConsolePrompt,
+        ConsoleValue,
     },
     node::NodeRole,
 };
@@ -50,11 +50,11 @@ const OF_ONE_SHARD: [&str; 7] =
 
 #[async_trait]
 impl Console for RedisFamily {
-    fn language(&self) -> Language {
-        Language::Commands
+    fn language(&self) -> ConsoleLanguage {
+        ConsoleLanguage::Commands
     }
 
-    async fn open(&self, node: &Node) -> Result<Box<dyn Conversation>> {
+    async fn open(&self, node: &Node) -> Result<Box<dyn ConsoleSession>> {
         let late = |_| {
             Error::unavailable(
                 ErrorCode::EngineUnreachable,
@@ -65,7 +65,7 @@ impl Console for RedisFamily {
     }
 }
 
-async fn open(family: &RedisFamily, node: &Node) -> Result<Box<dyn Conversation>> {
+async fn open(family: &RedisFamily, node: &Node) -> Result<Box<dyn ConsoleSession>> {
     let info = admin(node).await?.info().await?;
     let mut link = Link::log_in(node, None).await?;
     let id = link.id(node).await?;
@@ -78,7 +78,7 @@ async fn open(family: &RedisFamily, node: &Node) -> Result<Box<dyn Conversation>
             .to_string(),
         user: node.plan.accounts.user.user.clone(),
         database: None,
-        language: Language::Commands,
+        language: ConsoleLanguage::Commands,
         writable: info.role() == Some(NodeRole::Primary),
     };
     let handle = Arc::new(Handle {
@@ -86,9 +86,11 @@ async fn open(family: &RedisFamily, node: &Node) -> Result<Box<dyn Conversation>
         at: Mutex::new((None, id)),
         runs_script: AtomicBool::new(false),
     });
-    let about =
-        guard::About { cluster: node.plan.cluster_name.to_string(), node: node.plan.name.clone() };
-    Ok(Box::new(Talk { link, opened, about, handle, database: 0, queues: false }))
+    let about = guard::CommandGuardContext {
+        cluster: node.plan.cluster_name.to_string(),
+        node: node.plan.name.clone(),
+    };
+    Ok(Box::new(RedisConsole { link, opened, about, handle, database: 0, queues: false }))
 }
 
 /// A connection of the cluster's user.
@@ -99,7 +101,7 @@ struct Link {
 
 impl Link {
     /// At `other`, or without one at the node itself.
-    async fn log_in(node: &Node, other: Option<&Upstream>) -> Result<Link> {
+    async fn log_in(node: &Node, other: Option<&ClusterPeer>) -> Result<Link> {
         let unreachable = |e| {
             Error::unavailable(
                 ErrorCode::EngineUnreachable,
@@ -171,10 +173,10 @@ impl Link {
     }
 }
 
-struct Talk {
+struct RedisConsole {
     link: Link,
     opened: ConsoleOpened,
-    about: guard::About,
+    about: guard::CommandGuardContext,
     handle: Arc<Handle>,
     database: u32,
     /// Between `MULTI` and `EXEC`.
@@ -182,8 +184,8 @@ struct Talk {
 }
 
 #[async_trait]
-impl Conversation for Talk {
-    fn opened(&self) -> ConsoleOpened {
+impl ConsoleSession for RedisConsole {
+    fn greeting(&self) -> ConsoleOpened {
         self.opened.clone()
     }
 
@@ -199,20 +201,20 @@ impl Conversation for Talk {
         }
     }
 
-    fn take(&mut self, line: &str) -> Result<Vec<String>> {
+    fn push_line(&mut self, line: &str) -> Result<Vec<String>> {
         Ok(if line.trim().is_empty() { vec![] } else { vec![line.trim().to_string()] })
     }
 
-    fn clear(&mut self) {}
+    fn clear_input(&mut self) {}
 
-    fn deletes(&self, statement: &str) -> bool {
+    fn is_destructive(&self, statement: &str) -> bool {
         words::split(statement).is_ok_and(|words| guard::deletes(&words))
     }
 
-    async fn run(&mut self, statement: &str, to: &mut dyn Listener) -> Result<()> {
+    async fn run(&mut self, statement: &str, to: &mut dyn ConsoleSink) -> Result<()> {
         let words = match words::split(statement) {
             Ok(words) => words,
-            Err(why) => return to.say(ConsoleSaid::refused(why)).await,
+            Err(why) => return to.send(ConsoleOutput::refused(why)).await,
         };
         let name = String::from_utf8_lossy(&words[0]).to_ascii_lowercase();
         match name.as_str() {
@@ -221,18 +223,22 @@ impl Conversation for Talk {
             _ => {}
         }
         if let Some(why) = guard::refuses(&self.about, &words) {
-            return to.say(ConsoleSaid::refused(why)).await;
+            return to.send(ConsoleOutput::refused(why)).await;
         }
         let begun = Instant::now();
         self.handle.runs_script.store(guard::is_script(&name), Ordering::Release);
-        let said = self.send(&words, to.is_full()).await;
+        let said = self.send(&words, to.wants_full_output()).await;
         self.handle.runs_script.store(false, Ordering::Release);
         let (value, cut) = said?;
         self.note(&name, &words, &value);
         if let ConsoleValue::Error(message) = value {
             let code = message.split_whitespace().next().map(String::from);
             return to
-                .say(ConsoleSaid::Error(ConsoleError { message, code, ..ConsoleError::default() }))
+                .send(ConsoleOutput::Error(ConsoleError {
+                    message,
+                    code,
+                    ..ConsoleError::default()
+                }))
                 .await;
         }
         if cluster::is_member(&self.handle.node) && OF_ONE_SHARD.contains(&name.as_str()) {
@@ -240,10 +246,10 @@ impl Conversation for Talk {
                 "this reached only the shard of {}; for another shard, open a terminal on one of its nodes",
                 self.opened.node
             );
-            to.say(ConsoleSaid::Notice { text }).await?;
+            to.send(ConsoleOutput::Notice { text }).await?;
         }
-        to.say(ConsoleSaid::Reply { value }).await?;
-        to.say(ConsoleSaid::Done(ConsoleDone {
+        to.send(ConsoleOutput::Reply { value }).await?;
+        to.send(ConsoleOutput::Done(ConsoleDone {
             cut,
             seconds: begun.elapsed().as_secs_f64(),
             ..ConsoleDone::default()
@@ -252,7 +258,7 @@ impl Conversation for Talk {
     }
 
     /// A server says nothing between commands to one that did not subscribe.
-    async fn idle(&mut self) -> Result<ConsoleSaid> {
+    async fn wait_for_message(&mut self) -> Result<ConsoleOutput> {
         self.link.reader.closed().await
     }
 
@@ -261,7 +267,7 @@ impl Conversation for Talk {
     }
 }
 
-impl Talk {
+impl RedisConsole {
     /// A terminal that may write follows a key to its shard and stays there, as `redis-cli -c`
     /// does.
     async fn send(
@@ -323,7 +329,7 @@ impl Talk {
 struct Handle {
     node: Node,
     /// The other node that the terminal was sent to, and the ID of its connection.
-    at: Mutex<(Option<Upstream>, i64)>,
+    at: Mutex<(Option<ClusterPeer>, i64)>,
     runs_script: AtomicBool,
 }
 
@@ -347,7 +353,7 @@ impl Interrupter for Handle {
 }
 
 impl Handle {
-    async fn kill_script(&self, other: Option<&Upstream>) -> Result<()> {
+    async fn kill_script(&self, other: Option<&ClusterPeer>) -> Result<()> {
         let asking = async {
             let mut link = Link::log_in(&self.node, other).await?;
             // A server that runs a script listens only when it has run for a while.

@@ -4,7 +4,7 @@
 use mainstay_drivers::Result;
 use mainstay_model::{
     Error, ErrorCode,
-    console::{ConsoleSaid, ConsoleValue, SHOWN_BYTES, SHOWN_ROWS, SHOWN_VALUE},
+    console::{ConsoleOutput, ConsoleValue, MAX_SHOWN_BYTES, MAX_SHOWN_ROWS, MAX_VALUE_CHARS},
 };
 use std::{io, pin::Pin};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
@@ -13,8 +13,8 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
 const DEPTH: usize = 16;
 /// A script can make lists of any depth; this much is read at all.
 const DEEPEST: usize = 128;
-/// Values of an answer in full, and they have [`SHOWN_BYTES`] in all: it goes to the client in one
-/// message.
+/// Values of an answer in full, and they have [`MAX_SHOWN_BYTES`] in all: it goes to the client in
+/// one message.
 const FULL_VALUES: usize = 50_000;
 /// A line that is longer is none of this protocol.
 const LINE: usize = 64 << 10;
@@ -83,15 +83,18 @@ impl<R: AsyncBufRead + Unpin + Send> Reader<R> {
     /// One answer, and a sentence where not all of it is shown. In full no value is shortened
     /// without that sentence.
     pub async fn read(&mut self, is_full: bool) -> Result<(ConsoleValue, Option<String>)> {
-        let (values, value) =
-            if is_full { (FULL_VALUES, SHOWN_BYTES) } else { (SHOWN_ROWS, SHOWN_VALUE) };
-        self.budget = Budget { values, bytes: SHOWN_BYTES, value, ..Budget::default() };
+        let (values, value) = if is_full {
+            (FULL_VALUES, MAX_SHOWN_BYTES)
+        } else {
+            (MAX_SHOWN_ROWS, MAX_VALUE_CHARS)
+        };
+        self.budget = Budget { values, bytes: MAX_SHOWN_BYTES, value, ..Budget::default() };
         let value = self.value(0).await?.unwrap_or(ConsoleValue::Nil);
         Ok((value, self.budget.sentence()))
     }
 
     /// Resolves with the end of the connection.
-    pub async fn closed(&mut self) -> Result<ConsoleSaid> {
+    pub async fn closed(&mut self) -> Result<ConsoleOutput> {
         match self.from.fill_buf().await {
             Ok([]) => Err(lost(io::ErrorKind::UnexpectedEof.into())),
             Ok(_) => Err(strange()),
@@ -165,7 +168,7 @@ impl<R: AsyncBufRead + Unpin + Send> Reader<R> {
             return Err(strange());
         }
         let fits = self.budget.take(held);
-        self.budget.cut |= held < length && self.budget.value > SHOWN_VALUE;
+        self.budget.cut |= held < length && self.budget.value > MAX_VALUE_CHARS;
         Ok(fits.then(|| shown(bytes, length)))
     }
 
@@ -255,7 +258,7 @@ mod tests {
         let many = [b"*1500\r\n".to_vec(), b":1\r\n".repeat(1500), b"+NEXT\r\n".to_vec()].concat();
         let mut reader = Reader::new(many.as_slice());
         let (value, cut) = reader.read(false).await.unwrap();
-        assert!(matches!(value, List(items) if items.len() == SHOWN_ROWS));
+        assert!(matches!(value, List(items) if items.len() == MAX_SHOWN_ROWS));
         assert_eq!(cut.as_deref(), Some("truncated: 1000 of 1500 values are shown; request fewer"));
         assert_eq!(reader.read(false).await.unwrap(), (Status("NEXT".into()), None));
         let long = [
@@ -267,7 +270,7 @@ mod tests {
         let mut reader = Reader::new(long.as_slice());
         let (value, _) = reader.read(false).await.unwrap();
         assert!(
-            matches!(value, Text(text) if text.len() < SHOWN_VALUE + 100 && text.ends_with("(3145728 bytes in total)"))
+            matches!(value, Text(text) if text.len() < MAX_VALUE_CHARS + 100 && text.ends_with("(3145728 bytes in total)"))
         );
         assert_eq!(reader.read(false).await.unwrap().0, Status("NEXT".into()));
         let mut reader = Reader::new(many.as_slice());

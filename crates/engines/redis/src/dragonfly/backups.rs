@@ -14,20 +14,20 @@ use mainstay_drivers::{
     engine::{Backups, Node},
     files::{self, unblocked},
     progress::Progress,
-    storage::Source,
+    storage::SnapshotSource,
 };
 use mainstay_engine_support::{
+    checksummed_source::{self, SUMS},
     give_to, not_newer, remove_file,
-    staged::{Staged, facts_now, while_it_grows},
-    summed::{self, SUMS},
+    staged::{StagingDirectory, facts_now, while_it_grows},
 };
-use mainstay_model::backup::{Check, Facts};
+use mainstay_model::backup::{BackupMetadata, Check};
 use std::path::{Path, PathBuf};
 
 #[async_trait]
 impl Backups for Dragonfly {
-    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
-        let staged = Staged::new(node).await?;
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
+        let staged = StagingDirectory::new(node).await?;
         let mut session = admin(node).await?;
         let mut facts = facts_now(node);
         remove_backup_files(node).await?;
@@ -52,26 +52,26 @@ impl Backups for Dragonfly {
         staged.source(facts)
     }
 
-    async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         not_newer(node, facts)?;
-        let checked = summed::verify(&node.paths.data).await?;
+        let checked = checksummed_source::verify(&node.paths.data).await?;
         config::begin_empty(node).await?;
         give_to(node, &node.paths.data).await.map(|()| vec![checked])
     }
 
     /// The snapshot is written again, by as many threads as this node has.
-    async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+    async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         let keys = counted(&info(&mut admin(node).await?).await?, facts, 0);
         save(node, SNAPSHOT).await.map(|()| vec![keys])
     }
 
-    fn is_alarm(&self, line: &str) -> bool {
+    fn is_damage_report(&self, line: &str) -> bool {
         ["Check failed", "Rdb load failed", "Error while loading"]
             .iter()
             .any(|words| line.contains(words))
     }
 
-    async fn settle(&self, node: &Node) -> Result<()> {
+    async fn finish_restore(&self, node: &Node) -> Result<()> {
         remove_backup_files(node).await?;
         remove_file(&node.paths.data.join(config::NEW)).await
     }

@@ -6,18 +6,17 @@ use crate::{
 };
 use mainstay_drivers::{
     Result,
-    engine::{Exposure, Node, Service, Upstream},
+    engine::{ClusterPeer, Exposure, Node, ServiceSpec},
     files,
     runtime::{FileSpec, InstanceSpec},
 };
 use mainstay_engine_support::{
-    arg,
-    at_start::{self, parameter},
-    derived, private_file,
+    arg, derived, private_file,
+    start_parameters::{self, parameter},
 };
 use mainstay_model::{
     Error,
-    amount::{size, write_size},
+    amount::{format_size, parse_size},
     engine::{Parameter, ParameterKind},
 };
 use std::{path::PathBuf, time::Duration};
@@ -87,7 +86,7 @@ pub(super) fn threads(node: &Node) -> Result<u64> {
         .plan
         .settings
         .get("maxmemory")
-        .and_then(|value| size(value))
+        .and_then(|value| parse_size(value))
         .filter(|limit| *limit > 0);
     let most = limit.map_or(u64::MAX, |limit| limit / THREAD_BYTES);
     let processors = std::thread::available_parallelism().map_or(1, |n| n.get() as u64);
@@ -96,7 +95,7 @@ pub(super) fn threads(node: &Node) -> Result<u64> {
         return Ok(threads);
     }
     let name = &node.plan.name;
-    let least = write_size(threads * THREAD_BYTES);
+    let least = format_size(threads * THREAD_BYTES);
     let why = format!(
         "maxmemory must be 0 or at least {least}: Dragonfly needs 256MB for each thread, and {name} has {threads}"
     );
@@ -117,7 +116,7 @@ fn fixed_threads(node: &Node) -> Option<u64> {
         .find_map(|line| line.strip_prefix(THREADS)?.parse().ok())
 }
 
-pub(super) async fn write_role(node: &Node, upstream: Option<&Upstream>) -> Result<()> {
+pub(super) async fn write_role(node: &Node, upstream: Option<&ClusterPeer>) -> Result<()> {
     let path = node.paths.data.join(ROLE);
     let threads = fixed_threads(node).map_or_else(|| threads(node), Ok)?;
     let follows = upstream
@@ -144,7 +143,7 @@ pub(super) fn access_file(node: &Node) -> FileSpec {
     )
 }
 
-pub(super) fn service(node: &Node) -> Service {
+pub(super) fn service(node: &Node) -> ServiceSpec {
     let plan = &node.plan;
     let all = parameters();
     let access = access_file(node);
@@ -167,11 +166,11 @@ pub(super) fn service(node: &Node) -> Service {
         ("logtostderr", "true".into()),
     ];
     // An isolated instance must not evict what was restored.
-    for (parameter, value) in at_start::wanted(&all, node).filter(|_| served) {
+    for (parameter, value) in start_parameters::wanted(&all, node).filter(|_| served) {
         flags.push(match (&*parameter.name, &parameter.kind) {
             (MINUTES, _) => ("snapshot_cron", format!("*/{value} * * * *")),
             (name, ParameterKind::Boolean) => (name, (value == "on").to_string()),
-            (name, _) => (name, at_start::plain(parameter, value)),
+            (name, _) => (name, start_parameters::plain(parameter, value)),
         });
     }
     let main = private_file(
@@ -181,14 +180,14 @@ pub(super) fn service(node: &Node) -> Service {
     let spec = InstanceSpec {
         // A primary ends by itself when a replica takes over, and must not come back as one.
         restarts: 0,
-        ..node.instance(
+        ..node.instance_spec(
             super::NAME,
             vec![format!("--flagfile={},{}", arg(&main.path), arg(&node.paths.data.join(ROLE)))],
             "dragonfly.log",
         )
     };
-    Service {
-        files: vec![main, access, at_start::file(&all, node)],
+    ServiceSpec {
+        files: vec![main, access, start_parameters::file(&all, node)],
         spec,
         ready_within: Duration::from_secs(30),
     }

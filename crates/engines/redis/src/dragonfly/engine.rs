@@ -11,37 +11,38 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{
-        Abilities, AccountKeeper, Chunking, Configured, Engine, Exposure, Info, Installed, Node,
-        Replicas, Server, Service, Settings, Upstream,
+        AccountManager, Capabilities, Chunking, ClusterPeer, ConfigureOutcome, Engine, EngineInfo,
+        Exposure, InstalledEngine, ManagedServer, Node, Replicas, ServiceSpec, SettingsManager,
     },
     files,
     progress::Progress,
     runtime::Runtime,
 };
 use mainstay_engine_support::{
-    at_start, data_lost, migrating::said, programs, remove_file, version_key, without_server,
+    data_lost, migrating::said, programs, remove_file, start_parameters, version_key,
+    without_server,
 };
 use mainstay_model::{
     ClusterName, ErrorCode, Secret, Time,
-    cluster::Mode,
+    cluster::ClusterMode,
     credentials::Credentials,
     engine::{EngineCategory, Parameter},
-    health::Health,
-    node::{EngineState, NodeRole, Observed, PositionUnit},
+    health::HealthFindings,
+    node::{EngineState, NodeObservation, NodeRole, PositionUnit},
 };
 use redis::cmd;
 use std::{collections::BTreeMap, path::PathBuf};
 
 #[async_trait]
 impl Engine for Dragonfly {
-    fn info(&self) -> Info {
-        Info {
+    fn info(&self) -> EngineInfo {
+        EngineInfo {
             name: NAME,
             title: "Dragonfly",
             category: EngineCategory::Caches,
             purpose: "Data in memory for clients of Redis, served by all processors of a machine.",
             default_port: 6379,
-            modes: &[Mode::Single, Mode::PrimaryReplica],
+            modes: &[ClusterMode::Single, ClusterMode::PrimaryReplica],
             install_hint: "install Dragonfly 1.37 or later from dragonflydb.io",
             chunking: Chunking::Fixed(1024 * 1024),
             url_scheme: "redis",
@@ -52,46 +53,46 @@ impl Engine for Dragonfly {
             ),
             wire: WIRE,
             client_family: "redis",
-            download: "one .tar.zst file with the snapshot files",
+            download_description: "one .tar.zst file with the snapshot files",
             position_unit: PositionUnit::Changes,
-            ..Info::DEFAULT
+            ..EngineInfo::DEFAULT
         }
     }
 
-    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
         programs(runtime, extra, (NAME, &["--version"]), version_in).await
     }
 
-    async fn probe(&self, node: &Node, now: Time) -> Observed {
+    async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
         match tokio::time::timeout(mainstay_drivers::engine::PROBE_TIMEOUT, look(node, now)).await {
             Ok(Ok(seen)) => seen,
             Ok(Err(e)) if e.code == ErrorCode::EngineUnreachable => without_server(node, now).await,
-            Ok(Err(e)) => Observed::unknown(now, e.message),
-            Err(_) => Observed::unknown(now, "the server does not answer"),
+            Ok(Err(e)) => NodeObservation::unknown(now, e.message),
+            Err(_) => NodeObservation::unknown(now, "the server does not answer"),
         }
     }
 
-    async fn started(&self, node: &Node) -> Result<()> {
+    async fn after_start(&self, node: &Node) -> Result<()> {
         if files::exists(node.paths.data.join(config::NEW)) {
             save(node, config::SNAPSHOT).await?;
         }
         remove_file(&node.paths.data.join(config::NEW)).await
     }
 
-    fn abilities(&self) -> Abilities<'_> {
-        Abilities {
+    fn capabilities(&self) -> Capabilities<'_> {
+        Capabilities {
             server: Some(self),
             replicas: Some(self),
             failover: Some(self),
             backups: Some(self),
             accounts: Some(self),
-            ..Abilities::default()
+            ..Capabilities::default()
         }
     }
 }
 
 #[async_trait]
-impl Settings for Dragonfly {
+impl SettingsManager for Dragonfly {
     fn parameters(&self, _version: &str) -> Vec<Parameter> {
         config::parameters()
     }
@@ -104,20 +105,20 @@ impl Settings for Dragonfly {
         Ok(warning.map(|warning| format!("after the next restart: {warning}")))
     }
 
-    async fn configure(&self, node: &Node) -> Result<Configured> {
+    async fn configure(&self, node: &Node) -> Result<ConfigureOutcome> {
         config::threads(node)?;
-        at_start::configure(&config::parameters(), node).await
+        start_parameters::configure(&config::parameters(), node).await
     }
 
-    async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
-        at_start::in_force(node).await
+    async fn current_settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+        start_parameters::in_force(node).await
     }
 }
 
 #[async_trait]
-impl Server for Dragonfly {
+impl ManagedServer for Dragonfly {
     /// Without a snapshot the server would start empty, and say nothing.
-    async fn startable(&self, node: &Node) -> Result<Node> {
+    async fn prepare_start(&self, node: &Node) -> Result<Node> {
         let data = &node.paths.data;
         let summary = config::summary(node, config::SNAPSHOT);
         let role = files::read_to_string(data.join(config::ROLE))
@@ -135,7 +136,7 @@ impl Server for Dragonfly {
         }
     }
 
-    fn service(&self, node: &Node) -> Service {
+    fn service(&self, node: &Node) -> ServiceSpec {
         config::service(node)
     }
 
@@ -150,13 +151,13 @@ impl Server for Dragonfly {
 
 #[async_trait]
 impl Replicas for Dragonfly {
-    async fn join(&self, node: &Node, upstream: &Upstream, _progress: &Progress) -> Result<()> {
+    async fn join(&self, node: &Node, upstream: &ClusterPeer, _progress: &Progress) -> Result<()> {
         config::write_role(node, Some(upstream)).await
     }
 }
 
 #[async_trait]
-impl AccountKeeper for Dragonfly {
+impl AccountManager for Dragonfly {
     fn credentials_for(&self, _cluster: &ClusterName, password: Secret) -> Credentials {
         Credentials { user: USER.into(), password, database: None }
     }
@@ -211,12 +212,12 @@ fn failed_snapshot(info: &ServerInfo) -> Option<String> {
     (failed >= info.number("last_success_save").unwrap_or(0)).then_some(sentence)
 }
 
-async fn look(node: &Node, now: Time) -> Result<Observed> {
+async fn look(node: &Node, now: Time) -> Result<NodeObservation> {
     let mut session = admin(node).await?;
     let info = info(&mut session).await?;
-    let unknown = Observed { role: info.role(), ..Observed::unknown(now, "") };
+    let unknown = NodeObservation { role: info.role(), ..NodeObservation::unknown(now, "") };
     if !info.is("loading", "0") {
-        return Ok(Observed {
+        return Ok(NodeObservation {
             state: EngineState::Starting,
             detail: Some("loading data into memory".into()),
             ..unknown
@@ -237,19 +238,21 @@ async fn look(node: &Node, now: Time) -> Result<Observed> {
         ),
         _ => (EngineState::Ready, None),
     };
-    Ok(Observed {
+    Ok(NodeObservation {
         state,
         position,
         link_up,
         detail: detail.map(Into::into),
-        trouble: failed_snapshot(&info).map(|why| format!("{}: {why}", node.plan.name)),
+        post_start_problem: failed_snapshot(&info).map(|why| format!("{}: {why}", node.plan.name)),
         connections: info.number::<u64>("connected_clients").map(|n| n.saturating_sub(1)),
         replicas: info.replicas(),
-        health: Health {
+        health: HealthFindings {
             limits: crate::limits::all(&info, &node.plan.cluster_name),
-            ..Health::default()
+            ..HealthFindings::default()
         },
-        waiting: at_start::waiting(&config::parameters(), node).await.unwrap_or_default(),
+        pending_settings: start_parameters::waiting(&config::parameters(), node)
+            .await
+            .unwrap_or_default(),
         ..unknown
     })
 }

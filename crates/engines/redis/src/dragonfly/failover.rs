@@ -15,15 +15,15 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Failover, Node, Upstream, WritesStopped},
+    disk_state::{DataOnDisk, NodeDiskState},
+    engine::{AccountManager, ClusterPeer, FailoverControl, Node, WritesStopped},
     files::unblocked,
     runtime::StopMode,
-    stored::{Stored, StoredData},
 };
 use mainstay_engine_support::{served_instance, staged::STILL};
 use mainstay_model::{
     Error, ErrorCode,
-    node::{NodeRole, Position, PositionUnit},
+    node::{NodeRole, PositionUnit, WalPosition},
 };
 use redis::cmd;
 use std::time::Duration;
@@ -32,7 +32,7 @@ use tokio::time::{Instant, sleep};
 const TAKEOVER_SECONDS: u32 = 10;
 
 /// `None` for a replica that has not received all data yet.
-pub(super) async fn position(session: &mut Session, info: &Info) -> Result<Option<Position>> {
+pub(super) async fn position(session: &mut Session, info: &Info) -> Result<Option<WalPosition>> {
     if info.role() != Some(NodeRole::Primary) {
         return Ok(info.position());
     }
@@ -41,7 +41,7 @@ pub(super) async fn position(session: &mut Session, info: &Info) -> Result<Optio
         .await?
         .iter()
         .sum();
-    Ok(info.text("master_replid").map(|history| Position {
+    Ok(info.text("master_replid").map(|history| WalPosition {
         history: history.into(),
         text: records.to_string(),
         bytes: records,
@@ -57,15 +57,15 @@ fn incomplete(node: &Node) -> Error {
 }
 
 #[async_trait]
-impl Failover for Dragonfly {
-    async fn stored(&self, node: &Node) -> Result<Option<Stored>> {
+impl FailoverControl for Dragonfly {
+    async fn read_disk_state(&self, node: &Node) -> Result<Option<NodeDiskState>> {
         let flags = unblocked::read_to_string(node.paths.data.join(config::ROLE)).await?;
         let role =
             if flags.contains("--replicaof") { NodeRole::Replica } else { NodeRole::Primary };
-        Ok(Some(Stored { role, data: StoredData::Snapshot }))
+        Ok(Some(NodeDiskState { role, data: DataOnDisk::Snapshot }))
     }
 
-    async fn position(&self, node: &Node) -> Result<Position> {
+    async fn position(&self, node: &Node) -> Result<WalPosition> {
         let mut session = admin(node).await?;
         let info = info(&mut session).await?;
         position(&mut session, &info).await?.ok_or_else(|| incomplete(node))
@@ -80,13 +80,18 @@ impl Failover for Dragonfly {
         self.ensure(node).await
     }
 
-    async fn wait_for(&self, node: &Node, wanted: &Position, timeout: Duration) -> Result<()> {
+    async fn wait_for_position(
+        &self,
+        node: &Node,
+        wanted: &WalPosition,
+        timeout: Duration,
+    ) -> Result<()> {
         let name = &node.plan.name;
         let deadline = Instant::now() + timeout;
         let mut session = admin(node).await?;
         loop {
             let info = info(&mut session).await?;
-            match info.position().and_then(|held| held.behind(wanted)) {
+            match info.position().and_then(|held| held.bytes_behind(wanted)) {
                 // It has taken over already.
                 _ if info.role() == Some(NodeRole::Primary) => return Ok(()),
                 Some(0) => return Ok(()),
@@ -108,7 +113,7 @@ impl Failover for Dragonfly {
 
     /// The role is written last: before that, a restart would bring back an older snapshot as the
     /// primary's data.
-    async fn promote(&self, node: &Node, _replicas: &[Upstream]) -> Result<()> {
+    async fn promote(&self, node: &Node, _replicas: &[ClusterPeer]) -> Result<()> {
         let mut session = admin_within(node, STILL).await?;
         let info = info(&mut session).await?;
         if info.role() == Some(NodeRole::Replica) {
@@ -127,7 +132,7 @@ impl Failover for Dragonfly {
         config::write_role(node, None).await
     }
 
-    async fn follow(&self, node: &Node, upstream: &Upstream) -> Result<()> {
+    async fn follow(&self, node: &Node, upstream: &ClusterPeer) -> Result<()> {
         config::write_role(node, Some(upstream)).await?;
         if let Ok(mut session) = admin(node).await
             && let Ok(info) = info(&mut session).await

@@ -12,19 +12,22 @@ use mainstay_checksums::crc64;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{Source, Survey},
+    migration::{MigrationPreflight, SourceDatabase},
 };
 use mainstay_engine_support::migrating::{WITHIN, no_login, only, room, said, silent};
-use mainstay_model::{ErrorCode, migration::MigrationCheck, node::NodeRole, text::count};
+use mainstay_model::{ErrorCode, migration::MigrationCheck, node::NodeRole, text::pluralize};
 use redis::cmd;
 
-pub(super) async fn check(node: &Node, source: Option<&Source>) -> Result<Survey> {
+pub(super) async fn check(
+    node: &Node,
+    source: Option<&SourceDatabase>,
+) -> Result<MigrationPreflight> {
     let mut target = admin(node).await?;
     let mut survey = only(vec![match target.info().await?.keys() {
         0 => MigrationCheck::ok("target", "the cluster has no keys"),
         n => MigrationCheck::stop(
             "target",
-            format!("the cluster has {}", count(n, "key")),
+            format!("the cluster has {}", pluralize(n, "key")),
             "create a new cluster for the migration",
         ),
     }]);
@@ -40,15 +43,18 @@ pub(super) async fn check(node: &Node, source: Option<&Source>) -> Result<Survey
 async fn ask(
     node: &Node,
     target: &mut Session,
-    source: &Source,
-    survey: &mut Survey,
+    source: &SourceDatabase,
+    survey: &mut MigrationPreflight,
 ) -> Result<()> {
     let mut from = login::session(source).await?;
     let info = from.info().await?;
     let checks = &mut survey.checks;
     checks.push(MigrationCheck::ok(
         "login",
-        format!("the source has {}; all of its databases are copied", count(info.keys(), "key")),
+        format!(
+            "the source has {}; all of its databases are copied",
+            pluralize(info.keys(), "key")
+        ),
     ));
     if info.is("cluster_enabled", "1") {
         checks.push(MigrationCheck::stop(
@@ -75,7 +81,10 @@ async fn ask(
         )
     }));
     checks.extend(fits(target, &info).await?);
-    checks.push(room(memory(&info), node.runtime.host(&node.paths.root).await?.disk_free_bytes));
+    checks.push(room(
+        memory(&info),
+        node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes,
+    ));
     match stoppable(&mut from).await {
         Ok(before) => survey.before = Some(before),
         Err(e) => {

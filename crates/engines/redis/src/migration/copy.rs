@@ -10,7 +10,7 @@ use crate::{
     info::Info,
     values::{Key, Server},
 };
-use mainstay_drivers::{Result, engine::Node, migration::Source, progress::Progress};
+use mainstay_drivers::{Result, engine::Node, migration::SourceDatabase, progress::Progress};
 use redis::{cmd, pipe};
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
@@ -59,7 +59,7 @@ impl Copy {
         })
     }
 
-    pub async fn following(source: &Source, node: &Node) -> Result<Copy> {
+    pub async fn following(source: &SourceDatabase, node: &Node) -> Result<Copy> {
         let tracking = Some(Tracking::open(source).await?);
         let mut copy =
             Copy { tracking, ..Copy::between(login::session(source).await?, node).await? };

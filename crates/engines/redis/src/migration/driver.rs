@@ -1,4 +1,4 @@
-//! Implements `Migration` and `Live` with the modules beside this one.
+//! Implements `Migrator` and `LiveMigration` with the modules beside this one.
 
 use super::{
     DEMANDED, check,
@@ -16,7 +16,9 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{Arrived, Live, Migration, Source, Survey, Verified},
+    migration::{
+        LiveMigration, LiveVerification, MigratedData, MigrationPreflight, Migrator, SourceDatabase,
+    },
     progress::Progress,
 };
 use mainstay_engine_support::migrating::{cancellable, source_changed};
@@ -40,16 +42,16 @@ static FOLLOWING: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<Option<Copy>>>>>
 
 /// From the moment when the source stopped taking writes.
 #[derive(Default, Serialize, Deserialize)]
-struct Mark {
+struct WriteStopMark {
     evicted: Option<u64>,
     /// What the cutover could not compare.
     notes: Vec<String>,
 }
 
-impl Mark {
-    async fn stop_writes(source: &mut Session) -> Result<Mark> {
+impl WriteStopMark {
+    async fn stop_writes(source: &mut Session) -> Result<WriteStopMark> {
         demand(source, TOO_MANY).await?;
-        Ok(Mark { evicted: source.info().await?.number("evicted_keys"), notes: vec![] })
+        Ok(WriteStopMark { evicted: source.info().await?.number("evicted_keys"), notes: vec![] })
     }
 
     fn text(&self) -> Result<String> {
@@ -58,17 +60,26 @@ impl Mark {
 }
 
 #[async_trait]
-impl Migration for RedisFamily {
-    async fn check(&self, node: &Node, source: Option<&Source>) -> Result<Survey> {
+impl Migrator for RedisFamily {
+    async fn check(
+        &self,
+        node: &Node,
+        source: Option<&SourceDatabase>,
+    ) -> Result<MigrationPreflight> {
         check::check(node, source).await
     }
 
-    async fn stop_writes(&self, _node: &Node, source: &Source) -> Result<String> {
-        Mark::stop_writes(&mut login::session(source).await?).await?.text()
+    async fn stop_writes(&self, _node: &Node, source: &SourceDatabase) -> Result<String> {
+        WriteStopMark::stop_writes(&mut login::session(source).await?).await?.text()
     }
 
-    async fn allow_writes(&self, node: &Node, source: &Source, before: Option<&str>) -> Result<()> {
-        let by_hand = self.to_allow_writes(node, source, before);
+    async fn allow_writes(
+        &self,
+        node: &Node,
+        source: &SourceDatabase,
+        before: Option<&str>,
+    ) -> Result<()> {
+        let by_hand = self.allow_writes_command(node, source, before);
         let allowed =
             async { demand(&mut login::session(source).await?, before.unwrap_or("0")).await };
         allowed.await.map_err(|e| {
@@ -78,17 +89,32 @@ impl Migration for RedisFamily {
         })
     }
 
-    fn to_allow_writes(&self, _node: &Node, _source: &Source, before: Option<&str>) -> String {
+    fn allow_writes_command(
+        &self,
+        _node: &Node,
+        _source: &SourceDatabase,
+        before: Option<&str>,
+    ) -> String {
         format!("CONFIG SET {DEMANDED} {}", before.unwrap_or("0"))
     }
 
-    async fn copy(&self, node: &Node, source: &Source, progress: &Progress) -> Result<Vec<String>> {
+    async fn copy(
+        &self,
+        node: &Node,
+        source: &SourceDatabase,
+        progress: &Progress,
+    ) -> Result<Vec<String>> {
         let mut copy = Copy::between(login::session(source).await?, node).await?;
         cancellable(progress, "copying the keys", copy.once(progress)).await?;
         refuse_evictions(&copy.to.session.info().await?).map(|()| vec![])
     }
 
-    async fn load(&self, node: &Node, dump: &Path, progress: &Progress) -> Result<Vec<String>> {
+    async fn load_dump(
+        &self,
+        node: &Node,
+        dump: &Path,
+        progress: &Progress,
+    ) -> Result<Vec<String>> {
         let loaded = cancellable(
             progress,
             "loading the dump",
@@ -99,11 +125,11 @@ impl Migration for RedisFamily {
         loaded
     }
 
-    async fn count(&self, node: &Node) -> Result<Arrived> {
+    async fn count_target(&self, node: &Node) -> Result<MigratedData> {
         arrived(&mut admin(node).await?, vec![]).await
     }
 
-    async fn empty(&self, node: &Node) -> Result<()> {
+    async fn clear_target(&self, node: &Node) -> Result<()> {
         file::remove(node).await?;
         copy::flush(&mut admin_within(node, login::ANSWER).await?).await
     }
@@ -111,16 +137,16 @@ impl Migration for RedisFamily {
     async fn compare(
         &self,
         node: &Node,
-        source: &Source,
+        source: &SourceDatabase,
         mark: &str,
         quickly: bool,
-    ) -> Result<Arrived> {
+    ) -> Result<MigratedData> {
         let mut from = login::session(source).await?;
         if setting(&mut from, DEMANDED).await? != TOO_MANY {
             return Err(source_changed());
         }
         // A migration that an older version began has no mark.
-        let Mark { evicted, mut notes } = serde_json::from_str(mark).unwrap_or_default();
+        let WriteStopMark { evicted, mut notes } = serde_json::from_str(mark).unwrap_or_default();
         let mut copy = Copy::between(from, node).await?;
         if !quickly {
             let mut pass = Pass::since(evicted);
@@ -134,17 +160,17 @@ impl Migration for RedisFamily {
         arrived(&mut copy.to.session, notes).await
     }
 
-    fn live(&self) -> Option<&dyn Live> {
+    fn live(&self) -> Option<&dyn LiveMigration> {
         Some(self)
     }
 }
 
 #[async_trait]
-impl Live for RedisFamily {
+impl LiveMigration for RedisFamily {
     async fn follow(
         &self,
         node: &Node,
-        source: &Source,
+        source: &SourceDatabase,
         name: &str,
         _before: Option<&str>,
         progress: &Progress,
@@ -154,7 +180,7 @@ impl Live for RedisFamily {
         cancellable(progress, "copying the keys", copying).await.map(|_| vec![])
     }
 
-    async fn lag(&self, node: &Node, source: &Source, name: &str) -> Result<u64> {
+    async fn lag(&self, node: &Node, source: &SourceDatabase, name: &str) -> Result<u64> {
         let catching_up = with_copy(node, source, name, async |copy| {
             copy.unverified.take_if(|unverified| unverified.len() > MOST_UNVERIFIED);
             copy.catch_up(Some(ROUND), &Progress::default()).await
@@ -165,10 +191,10 @@ impl Live for RedisFamily {
     async fn verify(
         &self,
         node: &Node,
-        source: &Source,
+        source: &SourceDatabase,
         name: &str,
         progress: &Progress,
-    ) -> Result<Verified> {
+    ) -> Result<LiveVerification> {
         let verifying = with_copy(node, source, name, async |copy| {
             let mut notes = copy.verify(progress).await?;
             notes.extend(
@@ -176,14 +202,14 @@ impl Live for RedisFamily {
             );
             arrived(&mut copy.to.session, notes).await
         });
-        Ok(Verified { arrived: verifying.await?, mark: String::new() })
+        Ok(LiveVerification { arrived: verifying.await?, mark: String::new() })
     }
 
     /// The copy itself knows what was compared.
-    async fn hand_over(
+    async fn cut_over(
         &self,
         node: &Node,
-        source: &Source,
+        source: &SourceDatabase,
         name: &str,
         _verified: &str,
     ) -> Result<String> {
@@ -193,8 +219,8 @@ impl Live for RedisFamily {
             if copy.unverified.is_none() {
                 copy.verify(&progress).await?;
             }
-            let mark = Mark::stop_writes(&mut copy.from.session).await?;
-            Mark { notes: copy.finish().await?, ..mark }.text()
+            let mark = WriteStopMark::stop_writes(&mut copy.from.session).await?;
+            WriteStopMark { notes: copy.finish().await?, ..mark }.text()
         });
         handing_over.await
     }
@@ -205,10 +231,10 @@ impl Live for RedisFamily {
     }
 
     /// The source forgets whom it tells of changes when the connection ends.
-    async fn clean(
+    async fn clean_up_source(
         &self,
         _node: &Node,
-        _source: &Source,
+        _source: &SourceDatabase,
         _name: &str,
         _before: Option<&str>,
     ) -> Result<()> {
@@ -219,7 +245,7 @@ impl Live for RedisFamily {
 /// A copy that failed or was interrupted may have missed changes, so it is not used again.
 async fn with_copy<T>(
     node: &Node,
-    source: &Source,
+    source: &SourceDatabase,
     name: &str,
     work: impl AsyncFnOnce(&mut Copy) -> Result<T>,
 ) -> Result<T> {
@@ -234,6 +260,6 @@ async fn with_copy<T>(
     Ok(done)
 }
 
-async fn arrived(cluster: &mut Session, notes: Vec<String>) -> Result<Arrived> {
-    Ok(Arrived { tables: 0, rows: Some(cluster.info().await?.keys()), notes })
+async fn arrived(cluster: &mut Session, notes: Vec<String>) -> Result<MigratedData> {
+    Ok(MigratedData { tables: 0, rows: Some(cluster.info().await?.keys()), notes })
 }

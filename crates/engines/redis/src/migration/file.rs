@@ -13,11 +13,11 @@ use crate::{
     key_counts::hashes_not_loaded,
     keydb::lost_member_expiries,
     names::DUMP,
-    rdb::{Judge, NO_CHECKSUM},
+    rdb::{NO_CHECKSUM, RdbVerifier},
 };
 use mainstay_drivers::{
     Result,
-    engine::{Exposure, Node, Paths},
+    engine::{Exposure, Node, NodePaths},
     files::{self, unblocked},
     progress::Progress,
     runtime::{InstanceId, InstanceState},
@@ -27,13 +27,13 @@ use mainstay_engine_support::{
     migrating::{said, unpacked, unreadable},
     remove_dir, remove_file,
 };
-use mainstay_model::{Error, text::count};
+use mainstay_model::{Error, text::pluralize};
 use std::{io::Write, path::Path, time::Duration};
 
 const MAKE: &str = "make an RDB file from the server that has the data: redis-cli --rdb dump.rdb";
 
 fn reader(node: &Node) -> (Node, InstanceId) {
-    let paths = Paths { data: node.paths.root.join("migration"), ..node.paths.clone() };
+    let paths = NodePaths { data: node.paths.root.join("migration"), ..node.paths.clone() };
     (
         Node { paths, exposure: Exposure::Isolated, ..node.clone() },
         InstanceId(format!("{}.migration", node.plan.id)),
@@ -59,7 +59,7 @@ pub(super) async fn load(
     give_to(node, &reader.paths.data).await?;
     let service = service(flavour, &reader);
     node.put_files(service.files).await?;
-    node.runtime.ensure(&instance, &service.spec).await?;
+    node.runtime.ensure_running(&instance, &service.spec).await?;
     let mut copy = Copy::between(loaded(&reader, &instance, progress).await?, node).await?;
     let mut pass = Pass::default();
     let file = copy.from.session.info().await?;
@@ -67,7 +67,7 @@ pub(super) async fn load(
     let expired = file.number::<u64>("rdb_last_load_keys_expired").unwrap_or(0)
         + hashes_not_loaded(&String::from_utf8_lossy(&log));
     notes.extend(
-        (expired > 0).then(|| format!("{} of the file had expired", count(expired, "key"))),
+        (expired > 0).then(|| format!("{} of the file had expired", pluralize(expired, "key"))),
     );
     copy.once(progress).await?;
     copy.compare_all(&mut pass, progress).await?;
@@ -86,7 +86,7 @@ pub(super) async fn load(
 fn unpack(dump: &Path, to: &Path, progress: &Progress) -> Result<Vec<String>> {
     let mut from = unpacked(dump)?;
     let mut to = files::create(to)?;
-    let mut judge = Judge::default();
+    let mut judge = RdbVerifier::default();
     let mut buffer = vec![0; 1 << 20];
     loop {
         let piece = from.read(&mut buffer).map(|n| &buffer[..n]).map_err(unreadable)?;

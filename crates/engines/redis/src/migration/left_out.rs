@@ -4,7 +4,7 @@
 use super::setting;
 use crate::{connect::Session, info::Info};
 use mainstay_drivers::Result;
-use mainstay_model::{error::shown, text::count};
+use mainstay_model::{error::sanitize, text::pluralize};
 use redis::cmd;
 
 /// Settings that change what applications see.
@@ -24,7 +24,7 @@ pub(super) async fn left_out(
             let others: Vec<_> = users
                 .iter()
                 .filter(|name| *name != "default" && *name != user)
-                .map(|name| shown(name))
+                .map(|name| sanitize(name))
                 .collect();
             notes.extend(
                 (!others.is_empty())
@@ -42,7 +42,7 @@ pub(super) async fn left_out(
             (Ok(there), here) if there == here => {}
             (Ok(there), here) => notes.push(format!(
                 "the setting {name} is \"{}\" at the source, \"{here}\" in the cluster",
-                shown(&there)
+                sanitize(&there)
             )),
             (Err(e), _) if e.is_transient() => return Err(e),
             (Err(_), _) => notes.push(format!(
@@ -55,7 +55,7 @@ pub(super) async fn left_out(
     {
         notes.push(format!(
             "the script cache is not copied ({}); applications load a script again after NOSCRIPT",
-            count(scripts, "script")
+            pluralize(scripts, "script")
         ));
     }
     notes.extend(extensions(&theirs, &ours));
@@ -64,8 +64,11 @@ pub(super) async fn left_out(
 
 /// What the source's server can store and the cluster's cannot.
 pub(super) fn extensions(theirs: &Info, ours: &Info) -> Vec<String> {
-    let modules: Vec<_> =
-        theirs.modules().filter(|name| ours.modules().all(|own| own != *name)).map(shown).collect();
+    let modules: Vec<_> = theirs
+        .modules()
+        .filter(|name| ours.modules().all(|own| own != *name))
+        .map(sanitize)
+        .collect();
     let lacking =
         "their indexes are not copied, and a key of one of their types fails the migration";
     let lacking = (!modules.is_empty()).then(|| {

@@ -2,7 +2,7 @@
 //! the host name that the user gave.
 
 use crate::connect::Session;
-use mainstay_drivers::{Result, migration::Source};
+use mainstay_drivers::{Result, migration::SourceDatabase};
 use mainstay_engine_support::{
     host_files,
     migrating::{SOURCE, said, trusted_certificates},
@@ -27,17 +27,20 @@ const CONNECT: Duration = Duration::from_secs(5);
 /// Large values take their time.
 pub(super) const ANSWER: Duration = Duration::from_secs(300);
 
-pub(super) async fn session(source: &Source) -> Result<Session> {
+pub(super) async fn session(source: &SourceDatabase) -> Result<Session> {
     open(source, ProtocolVersion::RESP2, AsyncConnectionConfig::new()).await
 }
 
 /// One that the server may send messages to.
-pub(super) async fn listening(source: &Source, to: impl AsyncPushSender) -> Result<Session> {
+pub(super) async fn listening(
+    source: &SourceDatabase,
+    to: impl AsyncPushSender,
+) -> Result<Session> {
     open(source, ProtocolVersion::RESP3, AsyncConnectionConfig::new().set_push_sender(to)).await
 }
 
 async fn open(
-    source: &Source,
+    source: &SourceDatabase,
     protocol: ProtocolVersion,
     config: AsyncConnectionConfig,
 ) -> Result<Session> {
@@ -73,7 +76,7 @@ fn unreachable(why: impl Display) -> Error {
     )
 }
 
-async fn tls(source: &Source) -> Result<ClientConfig> {
+async fn tls(source: &SourceDatabase) -> Result<ClientConfig> {
     let provider = aws_lc_rs::default_provider();
     let any = AnyCertificate(provider.signature_verification_algorithms);
     let config = ClientConfig::builder_with_provider(Arc::new(provider))

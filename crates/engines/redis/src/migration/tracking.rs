@@ -5,19 +5,19 @@
 
 use super::login;
 use crate::{connect::Session, info::Info, values::Key};
-use mainstay_drivers::{Result, migration::Source};
+use mainstay_drivers::{Result, migration::SourceDatabase};
 use parking_lot::Mutex;
 use redis::{PushInfo, PushKind, Value, cmd};
 use std::{collections::HashSet, convert::Infallible, sync::Arc};
 
 #[derive(Default)]
-pub(super) struct Changes {
+pub(super) struct ChangedKeys {
     pub keys: HashSet<Key>,
     /// A database was emptied, or two were swapped.
     pub is_everything: bool,
 }
 
-impl Changes {
+impl ChangedKeys {
     fn note(&mut self, report: PushInfo) {
         match (report.kind, report.data.into_iter().next()) {
             (PushKind::Invalidate, Some(Value::Array(keys))) => {
@@ -34,13 +34,13 @@ impl Changes {
 /// A session at the source that hears of every change.
 pub(super) struct Tracking {
     session: Session,
-    changes: Arc<Mutex<Changes>>,
+    changes: Arc<Mutex<ChangedKeys>>,
     swaps: u64,
 }
 
 impl Tracking {
-    pub async fn open(source: &Source) -> Result<Tracking> {
-        let changes = Arc::new(Mutex::new(Changes::default()));
+    pub async fn open(source: &SourceDatabase) -> Result<Tracking> {
+        let changes = Arc::new(Mutex::new(ChangedKeys::default()));
         let heard = changes.clone();
         let hear = move |report| {
             heard.lock().note(report);
@@ -55,7 +55,7 @@ impl Tracking {
 
     /// Lends all changes up to now that nobody has taken. The server sends reports after the
     /// answers of the same moment, hence the second question.
-    pub async fn changes<T>(&mut self, with: impl FnOnce(&mut Changes) -> T) -> Result<T> {
+    pub async fn changes<T>(&mut self, with: impl FnOnce(&mut ChangedKeys) -> T) -> Result<T> {
         self.session.ask::<()>("asking for changes", &cmd("PING")).await?;
         let swaps = swaps(&mut self.session).await?;
         let mut changes = self.changes.lock();

@@ -11,7 +11,7 @@ use crate::{
     values::{Key, no_room},
 };
 use mainstay_drivers::{Result, progress::Progress};
-use mainstay_model::{Error, ErrorCode, text::count};
+use mainstay_model::{Error, ErrorCode, text::pluralize};
 use redis::pipe;
 use std::{
     collections::HashSet,
@@ -44,7 +44,7 @@ impl Pass {
     pub fn notes(&self) -> Vec<String> {
         let evicted = format!(
             "the cluster keeps {} that the source evicted after the copy",
-            count(self.evicted, "key")
+            pluralize(self.evicted, "key")
         );
         self.comparison.notes().into_iter().chain((self.evicted > 0).then_some(evicted)).collect()
     }
@@ -115,7 +115,7 @@ impl Copy {
             self.compare_everywhere(&mut pass, batch).await?;
             compared += batch.len();
         }
-        let rest = count(all - compared, "key");
+        let rest = pluralize(all - compared, "key");
         let rest = format!(
             "copied with a checksum, but not compared again, to keep the pause short: {rest} with changes until the cutover"
         );
@@ -124,7 +124,7 @@ impl Copy {
 
     /// All keys of the source, and then those that only the cluster has.
     pub async fn compare_all(&mut self, pass: &mut Pass, progress: &Progress) -> Result<()> {
-        progress.say("comparing the keys");
+        progress.start_phase("comparing the keys");
         for database in self.databases().await? {
             self.select(database).await?;
             for of_cluster in [false, true] {
@@ -238,7 +238,7 @@ pub(super) fn compare_counts(
     if let Some((there, here)) = there.zip(here).filter(|(there, here)| there != here) {
         return incomplete(format!(
             "the cluster has {}, the source {there}",
-            count(here, "function")
+            pluralize(here, "function")
         ));
     }
     let evicted = evicted_since(theirs, evicted_before);

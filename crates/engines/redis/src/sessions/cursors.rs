@@ -50,7 +50,7 @@ struct Cursor {
 }
 
 #[derive(Default)]
-struct Known {
+struct CursorTable {
     epoch: u64,
     serial: u64,
     cursors: HashMap<(Scan, u64), Cursor>,
@@ -58,15 +58,15 @@ struct Known {
 
 /// Of all sessions of a cluster.
 #[derive(Default, Clone)]
-pub(super) struct Issued(Arc<Mutex<Known>>);
+pub(super) struct IssuedCursors(Arc<Mutex<CursorTable>>);
 
-impl Issued {
-    fn lock(&self) -> MutexGuard<'_, Known> {
+impl IssuedCursors {
+    fn lock(&self) -> MutexGuard<'_, CursorTable> {
         self.0.lock()
     }
 
     fn add(&self, scan: Scan, number: u64) {
-        let Known { epoch, serial, cursors } = &mut *self.lock();
+        let CursorTable { epoch, serial, cursors } = &mut *self.lock();
         if cursors.len() >= MOST_CURSORS {
             cursors.retain(|_, cursor| cursor.waiting > 0 || cursor.was_interrupted);
             let mut serials: Vec<_> = cursors.values().map(|cursor| cursor.serial).collect();
@@ -86,7 +86,7 @@ impl Issued {
 }
 
 /// A reply with cursors in it.
-struct Awaited {
+struct AwaitedScanReply {
     command: u64,
     /// By their place in the reply of `EXEC`, or else 0.
     scans: VecDeque<(u64, Scan)>,
@@ -97,8 +97,8 @@ struct Awaited {
 /// Of one session.
 #[derive(Default)]
 pub(super) struct Cursors {
-    issued: Issued,
-    awaited: VecDeque<Awaited>,
+    issued: IssuedCursors,
+    awaited: VecDeque<AwaitedScanReply>,
     /// How many commands `MULTI` has queued, and the scans among them.
     queue: (u64, VecDeque<(u64, Scan)>),
     /// Of the awaited reply under way: its values, how many have ended, and the beginning of the
@@ -107,7 +107,7 @@ pub(super) struct Cursors {
 }
 
 impl Cursors {
-    pub(super) fn new(issued: &Issued) -> Cursors {
+    pub(super) fn new(issued: &IssuedCursors) -> Cursors {
         Cursors { issued: issued.clone(), ..Cursors::default() }
     }
 
@@ -119,7 +119,7 @@ impl Cursors {
     /// Two processes issue the same numbers: one at which an old scan stopped passes only while a
     /// new scan stands there.
     pub(super) fn admit(&self, scan: Scan, number: u64) -> bool {
-        let Known { epoch, cursors, .. } = &mut *self.issued.lock();
+        let CursorTable { epoch, cursors, .. } = &mut *self.issued.lock();
         let Some(cursor) = cursors.get_mut(&(scan, number)) else { return true };
         if cursor.epoch != *epoch || (cursor.was_interrupted && cursor.waiting == 0) {
             return false;
@@ -130,7 +130,7 @@ impl Cursors {
 
     /// A command outside `MULTI`, by its number.
     pub(super) fn sent(&mut self, command: u64, scan: Option<Scan>) {
-        self.await_reply(Awaited {
+        self.await_reply(AwaitedScanReply {
             command,
             scans: scan.map(|scan| (0, scan)).into_iter().collect(),
             has_header: false,
@@ -148,10 +148,10 @@ impl Cursors {
     /// The command that ends `MULTI`.
     pub(super) fn executed(&mut self, command: u64) {
         let (_, scans) = std::mem::take(&mut self.queue);
-        self.await_reply(Awaited { command, scans, has_header: true });
+        self.await_reply(AwaitedScanReply { command, scans, has_header: true });
     }
 
-    fn await_reply(&mut self, awaited: Awaited) {
+    fn await_reply(&mut self, awaited: AwaitedScanReply) {
         if !awaited.scans.is_empty() && self.awaited.len() < MOST_CURSORS {
             self.awaited.push_back(awaited);
         }

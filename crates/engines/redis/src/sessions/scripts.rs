@@ -1,7 +1,7 @@
 //! Lua scripts move with a session. A replica has none, and `EVALSHA` that fails inside `MULTI`
 //! leaves the other commands executed.
 
-use mainstay_drivers::sessions::Obstacle;
+use mainstay_drivers::sessions::PinReason;
 use parking_lot::{Mutex, MutexGuard};
 use sha1::{Digest, Sha1};
 use std::{
@@ -13,22 +13,22 @@ use std::{
 pub(super) const COMMAND_BYTES: usize = 256 << 10;
 const KNOWN_BYTES: usize = 16 << 20;
 const MOST_OF_A_SESSION: usize = 256;
-const UNKNOWN: Obstacle = "Lua scripts that were loaded elsewhere";
+const UNKNOWN: PinReason = "Lua scripts that were loaded elsewhere";
 
 type Sha = [u8; 20];
 
 /// Of all sessions of a cluster, as one connection of a pool loads a script for all.
 #[derive(Default, Clone)]
-pub(super) struct Shared(Arc<Mutex<Known>>);
+pub(super) struct ScriptCache(Arc<Mutex<ScriptTable>>);
 
 #[derive(Default)]
-struct Known {
+struct ScriptTable {
     scripts: BTreeMap<Sha, Arc<[u8]>>,
     bytes: usize,
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Known> {
+impl ScriptCache {
+    fn lock(&self) -> MutexGuard<'_, ScriptTable> {
         self.0.lock()
     }
 }
@@ -36,14 +36,14 @@ impl Shared {
 /// Those that a client may take to be loaded.
 #[derive(Default)]
 pub(super) struct Scripts {
-    known: Shared,
+    known: ScriptCache,
     used: BTreeSet<Sha>,
     has_more: bool,
     calls_by_sha: bool,
 }
 
 impl Scripts {
-    pub(super) fn new(known: &Shared) -> Scripts {
+    pub(super) fn new(known: &ScriptCache) -> Scripts {
         Scripts { known: known.clone(), ..Scripts::default() }
     }
 
@@ -54,7 +54,7 @@ impl Scripts {
         let mut known = self.known.lock();
         if !known.scripts.contains_key(&sha) {
             if known.bytes > KNOWN_BYTES {
-                *known = Known::default();
+                *known = ScriptTable::default();
             }
             known.bytes += body.len() + size_of::<Sha>() * 4;
             known.scripts.insert(sha, body.into());
@@ -79,7 +79,7 @@ impl Scripts {
     }
 
     /// A `SCRIPT LOAD` for each.
-    pub(super) fn commands(&self) -> Result<Vec<Vec<u8>>, Obstacle> {
+    pub(super) fn commands(&self) -> Result<Vec<Vec<u8>>, PinReason> {
         let bodies: Vec<Option<Arc<[u8]>>> =
             self.used.iter().map(|sha| self.known.lock().scripts.get(sha).cloned()).collect();
         if self.calls_by_sha && (self.has_more || bodies.contains(&None)) {

@@ -3,7 +3,7 @@
 
 use super::{SECOND, keep, now, reached, recovered};
 use crate::{
-    bed::on_every_version,
+    fixture::on_every_version,
     mysql_dumps::{client, content, is_mysql, is_of_the_family, try_client},
 };
 
@@ -56,7 +56,8 @@ const LAST: [&str; 3] = [
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_shape_of_transaction_is_replayed() {
     on_every_version(async |bed| {
-        let Some(segments) = bed.engine.abilities().wal_archive.filter(|_| is_of_the_family(bed))
+        let Some(segments) =
+            bed.engine.capabilities().wal_archive.filter(|_| is_of_the_family(bed))
         else {
             return;
         };

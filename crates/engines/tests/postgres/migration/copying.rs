@@ -26,21 +26,33 @@ async fn settings_and_extensions_arrive_and_every_difference_is_told() {
     let bed = Bed::new().await;
     let old = bed.primary("old").await;
     let new = newest(&bed, "postgres", "new").await.unwrap();
-    let migration = bed.engine.abilities().migration.unwrap();
+    let migration = bed.engine.capabilities().migration.unwrap();
     admin(&old).await.batch_execute("ALTER ROLE old SUPERUSER").await.unwrap();
     run(&old, UNTIDY).await;
-    bed.engine.abilities().extensions.unwrap().create(&new, None, "earthdistance").await.unwrap();
+    bed.engine
+        .capabilities()
+        .extensions
+        .unwrap()
+        .create(&new, None, "earthdistance")
+        .await
+        .unwrap();
     const SETTINGS: &str = "SELECT json_agg(setconfig ORDER BY setrole) FROM pg_db_role_setting WHERE setdatabase <> 0";
     let from = source(&old);
     let settings = answer(&new, SETTINGS).await;
     assert_eq!(stops(migration, &old, &new).await, None);
     let mark = migration.stop_writes(&new, &from).await.unwrap();
     migration.copy(&new, &from, &Progress::default()).await.unwrap();
-    migration.empty(&new).await.unwrap();
+    migration.clear_target(&new).await.unwrap();
     assert_eq!(answer(&new, SETTINGS).await, settings, "an undone migration leaves no setting");
 
     // This time the cluster lacks the extension, which only a superuser can create.
-    bed.engine.abilities().extensions.unwrap().remove(&new, None, "earthdistance").await.unwrap();
+    bed.engine
+        .capabilities()
+        .extensions
+        .unwrap()
+        .remove(&new, None, "earthdistance")
+        .await
+        .unwrap();
     migration.copy(&new, &from, &Progress::default()).await.unwrap();
     let arrived = migration.compare(&new, &from, &mark, false).await.unwrap();
     let listed = [
@@ -79,7 +91,7 @@ async fn settings_and_extensions_arrive_and_every_difference_is_told() {
     ] {
         run(&new, change).await;
         let differs = migration.compare(&new, &from, &mark, false).await.unwrap_err();
-        assert!(differs.kind == Kind::Integrity, "{differs:?}");
+        assert!(differs.kind == ErrorKind::Integrity, "{differs:?}");
         assert!(differs.message.contains(named), "{differs:?}");
         assert!(!differs.message.contains(';'), "{differs:?}");
         run(&new, back).await;
@@ -110,7 +122,7 @@ CREATE VIEW daily AS SELECT time_bucket('1 day', at), count(*) FROM readings GRO
     let new = plain.clone();
     let engine = mainstay_engines::by_name("timescaledb").unwrap();
     let from = source(&old);
-    let migration = engine.abilities().migration.unwrap();
+    let migration = engine.capabilities().migration.unwrap();
     plain.plan.engine = "postgres".into();
     assert!(
         stops(migration, &old, &plain).await.is_some_and(
@@ -128,9 +140,9 @@ CREATE VIEW daily AS SELECT time_bucket('1 day', at), count(*) FROM readings GRO
     run(&new, "UPDATE readings SET value = 7 WHERE value = 1").await;
     assert_eq!(
         migration.compare(&new, &from, &mark, false).await.unwrap_err().kind,
-        Kind::Integrity
+        ErrorKind::Integrity
     );
-    migration.empty(&new).await.unwrap();
+    migration.clear_target(&new).await.unwrap();
     assert_eq!(answer(&new, "SELECT count(*) FROM _timescaledb_catalog.hypertable").await, "0");
     assert_eq!(stops(migration, &old, &new).await, None);
     let without = source(&bed.primary("plain").await);

@@ -27,7 +27,7 @@ const UPDATE_ALL: &str = "DO $$ DECLARE t regclass; BEGIN FOR t IN SELECT oid FR
 /// Makes the user a superuser, starts to follow, and returns what the survey knows of the source.
 async fn follow(bed: &Bed, old: &Node, new: &Node, made: &str) -> Option<String> {
     let session = admin(old).await;
-    let migration = bed.engine.abilities().migration.unwrap();
+    let migration = bed.engine.capabilities().migration.unwrap();
     session.batch_execute("ALTER SYSTEM SET wal_level = logical").await.unwrap();
     run(old, made).await;
     bed.stop(old).await;
@@ -69,7 +69,7 @@ async fn the_source_takes_every_write_and_all_of_them_arrive() {
     let new = newest(&bed, "postgres", "new").await.unwrap();
     let before = follow(&bed, &old, &new, TABLES).await;
     let from = source(&old);
-    let migration = bed.engine.abilities().migration.unwrap();
+    let migration = bed.engine.capabilities().migration.unwrap();
     let live = migration.live().unwrap();
     run(&old, UPDATE_ALL).await;
     let meanwhile = "ALTER TABLE loses_key DROP CONSTRAINT loses_key_pkey; INSERT INTO loses_key VALUES (1, 1);
@@ -109,7 +109,7 @@ async fn the_source_takes_every_write_and_all_of_them_arrive() {
     }
     run(&old, UPDATE_ALL).await;
     let begun = Instant::now();
-    let mark = live.hand_over(&new, &from, NAME, &verified.mark).await.unwrap();
+    let mark = live.cut_over(&new, &from, NAME, &verified.mark).await.unwrap();
     let notes = migration.compare(&new, &from, &mark, true).await.unwrap().notes;
     live.detach(&new, NAME).await.unwrap();
     mainstay_testkit::assert_fast(
@@ -117,7 +117,7 @@ async fn the_source_takes_every_write_and_all_of_them_arrive() {
         begun.elapsed(),
         Duration::from_secs(2),
     );
-    live.clean(&new, &from, NAME, before.as_deref()).await.unwrap();
+    live.clean_up_source(&new, &from, NAME, before.as_deref()).await.unwrap();
     let listed = [
         "changed at the source after the copy: columns of table (public.plain)",
         "not copied: view (public.later)",
@@ -145,12 +145,12 @@ async fn what_the_log_does_not_carry_is_found() {
         INSERT INTO large SELECT n, repeat('x', 500) FROM generate_series(1, 2500) n"#;
     let before = follow(&bed, &old, &new, made).await;
     let from = source(&old);
-    let migration = bed.engine.abilities().migration.unwrap();
+    let migration = bed.engine.capabilities().migration.unwrap();
     let live = migration.live().unwrap();
     let verify = async || live.verify(&new, &from, NAME, &Progress::default()).await;
     run(&new, "UPDATE large SET t = 'y' WHERE id = 2000").await;
     let differs = verify().await.unwrap_err();
-    assert!(differs.kind == Kind::Integrity, "{differs:?}");
+    assert!(differs.kind == ErrorKind::Integrity, "{differs:?}");
     assert!(differs.message.contains("public.large has other values"), "{differs:?}");
     run(&new, "UPDATE large SET t = repeat('x', 500) WHERE id = 2000").await;
 
@@ -163,13 +163,13 @@ async fn what_the_log_does_not_carry_is_found() {
         ),
     )
     .await;
-    let refused = live.hand_over(&new, &from, NAME, &verified).await.unwrap_err();
+    let refused = live.cut_over(&new, &from, NAME, &verified).await.unwrap_err();
     assert!(refused.code == "pause_too_long", "{refused:?}");
     assert!(refused.message.contains("public.large"), "{refused:?}");
 
     let verified = verify().await.unwrap().mark;
     run(&old, "CREATE FUNCTION late() RETURNS int LANGUAGE sql AS 'SELECT 1'").await;
-    let mark = live.hand_over(&new, &from, NAME, &verified).await.unwrap();
+    let mark = live.cut_over(&new, &from, NAME, &verified).await.unwrap();
     assert_eq!(
         migration.compare(&new, &from, &mark, true).await.unwrap().notes,
         ["not copied: function (public.late())"]
@@ -178,9 +178,9 @@ async fn what_the_log_does_not_carry_is_found() {
 
     let verified = verify().await.unwrap().mark;
     run(&old, r#"ALTER TABLE small ALTER "json" TYPE int USING "json" + 1; INSERT INTO scratch VALUES ('new')"#).await;
-    let mark = live.hand_over(&new, &from, NAME, &verified).await.unwrap();
+    let mark = live.cut_over(&new, &from, NAME, &verified).await.unwrap();
     let differs = migration.compare(&new, &from, &mark, true).await.unwrap_err();
-    assert!(differs.kind == Kind::Integrity, "{differs:?}");
+    assert!(differs.kind == ErrorKind::Integrity, "{differs:?}");
     assert!(
         differs.message.ends_with(": public.small has other values than at the source"),
         "{differs:?}"
@@ -190,8 +190,8 @@ async fn what_the_log_does_not_carry_is_found() {
     run(&old, &format!("ALTER PUBLICATION {NAME} SET (publish = 'insert')")).await;
     assert_eq!(live.lag(&new, &from, NAME).await.unwrap_err().code, "publication_changed");
     live.detach(&new, NAME).await.unwrap();
-    migration.empty(&new).await.unwrap();
-    live.clean(&new, &from, NAME, before.as_deref()).await.unwrap();
+    migration.clear_target(&new).await.unwrap();
+    live.clean_up_source(&new, &from, NAME, before.as_deref()).await.unwrap();
     nothing_is_left(&old, &new).await;
     run(&old, "INSERT INTO scratch SELECT repeat('x', 1000) FROM generate_series(1, 20000)").await;
     let survey = migration.check(&new, Some(&from)).await.unwrap();

@@ -7,7 +7,7 @@ use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
 use rustyline::{Config, Editor, error::ReadlineError, history::MemHistory};
 use tokio::sync::mpsc;
 
-pub enum Typed {
+pub enum KeyboardInput {
     Line(String),
     /// Ctrl-C.
     Interrupted,
@@ -17,7 +17,7 @@ pub enum Typed {
 
 pub struct Keyboard {
     ask: std::sync::mpsc::Sender<String>,
-    typed: mpsc::UnboundedReceiver<Typed>,
+    typed: mpsc::UnboundedReceiver<KeyboardInput>,
     /// How the terminal was set before.
     before: Option<Termios>,
 }
@@ -44,10 +44,10 @@ impl Keyboard {
                 let typed = match editor.readline(&prompt) {
                     Ok(line) => {
                         let _ = editor.add_history_entry(&line);
-                        Typed::Line(line)
+                        KeyboardInput::Line(line)
                     }
-                    Err(ReadlineError::Interrupted) => Typed::Interrupted,
-                    Err(_) => Typed::Ended,
+                    Err(ReadlineError::Interrupted) => KeyboardInput::Interrupted,
+                    Err(_) => KeyboardInput::Ended,
                 };
                 if say.send(typed).is_err() {
                     return;
@@ -62,8 +62,8 @@ impl Keyboard {
     }
 
     /// The answer to what was asked. May be dropped while it waits.
-    pub async fn typed(&mut self) -> Typed {
-        self.typed.recv().await.unwrap_or(Typed::Ended)
+    pub async fn typed(&mut self) -> KeyboardInput {
+        self.typed.recv().await.unwrap_or(KeyboardInput::Ended)
     }
 
     /// The thread may still wait for keys, with the terminal set for it: set back as it was.

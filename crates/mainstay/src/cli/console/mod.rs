@@ -1,5 +1,5 @@
 //! Input and output of the interactive console.
 
 pub mod keyboard;
-pub mod paper;
+pub mod renderer;
 pub mod statement;

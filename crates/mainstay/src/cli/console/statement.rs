@@ -1,6 +1,6 @@
 //! A statement's whole answer as one line of JSON.
 
-use mainstay_api_types::{ConsoleSaid, ConsoleValue};
+use mainstay_api_types::{ConsoleOutput, ConsoleValue};
 use serde_json::{Map, Value, json};
 
 #[derive(Default)]
@@ -15,30 +15,34 @@ pub struct Statement {
 
 impl Statement {
     /// The whole, when it has ended.
-    pub fn hear(&mut self, said: ConsoleSaid) -> Option<Value> {
+    pub fn hear(&mut self, said: ConsoleOutput) -> Option<Value> {
         match said {
-            ConsoleSaid::Columns { columns } => {
+            ConsoleOutput::Columns { columns } => {
                 let of = |c: &mainstay_api_types::ConsoleColumn| json!({ "name": c.name, "type": c.r#type });
                 self.put("columns", columns.iter().map(of).collect());
             }
-            ConsoleSaid::Rows { rows } => self.rows.extend(rows.into_iter().map(|row| json!(row))),
+            ConsoleOutput::Rows { rows } => {
+                self.rows.extend(rows.into_iter().map(|row| json!(row)))
+            }
             // Nothing is an answer too.
-            ConsoleSaid::Reply { value } => drop(self.fields.insert("value".into(), plain(value))),
-            ConsoleSaid::Text { text } => self.texts.push(text),
-            ConsoleSaid::Data { bytes } => self.data.extend(bytes),
-            ConsoleSaid::Notice { text } => self.notices.push(text),
-            ConsoleSaid::Error(e) => {
+            ConsoleOutput::Reply { value } => {
+                _ = self.fields.insert("value".into(), plain(value));
+            }
+            ConsoleOutput::Text { text } => self.texts.push(text),
+            ConsoleOutput::Data { bytes } => self.data.extend(bytes),
+            ConsoleOutput::Notice { text } => self.notices.push(text),
+            ConsoleOutput::Error(e) => {
                 self.put("error", json!(e));
                 return Some(self.end());
             }
-            ConsoleSaid::Done(done) => {
+            ConsoleOutput::Done(done) => {
                 self.put("tag", json!(done.tag));
                 self.put("row_count", json!(done.rows));
                 self.put("cut", json!(done.cut));
                 self.put("seconds", json!(done.seconds));
                 return Some(self.end());
             }
-            ConsoleSaid::Opened(_) | ConsoleSaid::Prompt(_) | ConsoleSaid::Ended(_) => {}
+            ConsoleOutput::Opened(_) | ConsoleOutput::Prompt(_) | ConsoleOutput::Ended(_) => {}
         }
         None
     }
@@ -56,7 +60,7 @@ impl Statement {
             // JSON has no other way to hold it as it is.
             Err(e) => drop(fields.insert(
                 "base64".into(),
-                json!(ConsoleSaid::Data { bytes: e.into_bytes() })["bytes"].take(),
+                json!(ConsoleOutput::Data { bytes: e.into_bytes() })["bytes"].take(),
             )),
         }
         if fields.contains_key("columns") {
@@ -96,10 +100,10 @@ mod tests {
         let columns =
             vec![ConsoleColumn { name: "a".into(), r#type: Some("int4".into()), numeric: true }];
         for said in [
-            ConsoleSaid::Columns { columns },
-            ConsoleSaid::Rows { rows: vec![vec![Some("1".into())]] },
-            ConsoleSaid::notice("NOTICE: x"),
-            ConsoleSaid::Rows { rows: vec![vec![None]] },
+            ConsoleOutput::Columns { columns },
+            ConsoleOutput::Rows { rows: vec![vec![Some("1".into())]] },
+            ConsoleOutput::notice("NOTICE: x"),
+            ConsoleOutput::Rows { rows: vec![vec![None]] },
         ] {
             assert!(s.hear(said).is_none());
         }
@@ -107,15 +111,15 @@ mod tests {
             ConsoleDone { tag: Some("SELECT 2".into()), rows: Some(2), cut: None, seconds: 0.5 };
         let whole = json!({ "columns": [{ "name": "a", "type": "int4" }], "rows": [["1"], [null]], "notices": ["NOTICE: x"],
             "tag": "SELECT 2", "row_count": 2, "seconds": 0.5 });
-        assert_eq!(s.hear(ConsoleSaid::Done(done)), Some(whole));
+        assert_eq!(s.hear(ConsoleOutput::Done(done)), Some(whole));
         // Nothing of it is left for the next one.
         for (copied, name, value) in [
             (&b"1\ta\n2\tb\n"[..], "text", json!(["1\ta", "2\tb"])),
             (b"\xff\n", "base64", json!("/wo=")),
         ] {
-            s.hear(ConsoleSaid::Data { bytes: copied.into() });
+            s.hear(ConsoleOutput::Data { bytes: copied.into() });
             assert_eq!(
-                s.hear(ConsoleSaid::Done(ConsoleDone::default())),
+                s.hear(ConsoleOutput::Done(ConsoleDone::default())),
                 Some(json!({ name: value, "seconds": 0.0 }))
             );
         }
@@ -124,9 +128,9 @@ mod tests {
             ConsoleValue::Integer(2),
             ConsoleValue::Error("E".into()),
         ]);
-        s.hear(ConsoleSaid::Reply { value });
+        s.hear(ConsoleOutput::Reply { value });
         assert_eq!(
-            s.hear(ConsoleSaid::Done(ConsoleDone::default())),
+            s.hear(ConsoleOutput::Done(ConsoleDone::default())),
             Some(json!({ "value": [null, 2, { "error": "E" }], "seconds": 0.0 }))
         );
     }

@@ -6,7 +6,7 @@
 //! points in every step.
 
 use crate::support::{Mainstay, files, said, storage_servers::Bucket};
-use mainstay_model::backup::{BackupStatus, Deleting};
+use mainstay_model::backup::{BackupStatus, PendingDeletion};
 use mainstay_testkit::until;
 use serde_json::Value;
 use std::{
@@ -426,8 +426,11 @@ fn lapse(m: &mut Mainstay, ids: &[String]) {
                 .await
                 .unwrap();
             let until = backup.created_at;
-            backup.deleting =
-                Some(Deleting { until, reason: "its time ended".into(), was: backup.status });
+            backup.deleting = Some(PendingDeletion {
+                until,
+                reason: "its time ended".into(),
+                previous_status: backup.status,
+            });
             backup.status = BackupStatus::Deleting;
             mainstay_store::backups::update(&mut tx, &backup).await.unwrap();
         }

@@ -109,8 +109,8 @@ fn everything_works_away_from_the_first_host() {
 
     let file = m.dir.join("recovery.key");
     m.cli(&["project", "recovery-key", "default", "--file", file.to_str().unwrap()]);
-    let key =
-        mainstay_model::secret::recovery_key(&std::fs::read_to_string(&file).unwrap()).unwrap();
+    let key = mainstay_model::secret::parse_recovery_key(&std::fs::read_to_string(&file).unwrap())
+        .unwrap();
     let mut grep = std::process::Command::new("grep");
     grep.args(["-rlF", "-e", key.reveal()])
         .arg(&file)

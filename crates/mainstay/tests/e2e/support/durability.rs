@@ -6,7 +6,7 @@ use crate::support::{
     unpacked_dir,
 };
 use mainstay_checker::{
-    Engine, Load, Login, Place, Promise, Report, Verdict, Violation, judge, read,
+    Engine, Load, Login, NodeAddress, Promise, Report, RunVerdict, Violation, judge, read,
 };
 use mainstay_testkit::until;
 use rustix::process::{Pid, Signal, kill_process};
@@ -94,8 +94,8 @@ pub struct Checked {
     pub cluster: &'static str,
     pub promise: Promise,
     login: Login,
-    endpoints: Vec<Place>,
-    nodes: Vec<Place>,
+    endpoints: Vec<NodeAddress>,
+    nodes: Vec<NodeAddress>,
     pub load: Load,
 }
 
@@ -130,7 +130,7 @@ impl Checked {
             "mariadb" | "mysql" => (Engine::Mysql, Promise::Async),
             _ => (Engine::Redis, Promise::Async),
         };
-        let place = |host: usize, address: String| Place {
+        let place = |host: usize, address: String| NodeAddress {
             address: address.parse().unwrap(),
             namespace: Some(namespaces[host].clone().into()),
         };
@@ -183,7 +183,7 @@ impl Checked {
         let history = self.load.stop().unwrap();
         let began = Instant::now();
         loop {
-            let of = |place: &Place| read(&self.login, place, &history);
+            let of = |place: &NodeAddress| read(&self.login, place, &history);
             let nodes =
                 self.nodes.iter().map(|node| of(node).unwrap_or_default()).collect::<Vec<_>>();
             let report = judge(&history, self.promise, &of(&self.endpoints[0]).unwrap(), &nodes);
@@ -200,7 +200,7 @@ impl Checked {
 
     pub fn pass(self) -> Report {
         let report = self.report();
-        assert_eq!(report.verdict, Verdict::Pass, "{report}");
+        assert_eq!(report.verdict, RunVerdict::Pass, "{report}");
         report
     }
 }

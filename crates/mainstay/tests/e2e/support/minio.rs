@@ -1,7 +1,7 @@
 //! MinIO on loopback, with one bucket that has object lock. It checks signatures and policies, and
 //! hands out temporary credentials.
 
-use mainstay_logins::sigv4::{Signed, Signer, encoded};
+use mainstay_logins::sigv4::{CanonicalRequest, Signer, encoded};
 use mainstay_model::Secret;
 use mainstay_testkit::{missing, reserve_port, until};
 use sha2::{Digest, Sha256};
@@ -75,7 +75,7 @@ impl Minio {
             service,
         };
         let signed = signer.headers(
-            &Signed { method, host: &self.address, path, query, headers, payload },
+            &CanonicalRequest { method, host: &self.address, path, query, headers, payload },
             jiff::Timestamp::now(),
         );
         let lines: String = headers

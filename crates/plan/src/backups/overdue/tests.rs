@@ -1,9 +1,9 @@
 use super::*;
 use serde_json::json;
 use {
-    mainstay_model::ClusterId, mainstay_model::GroupId, mainstay_model::backup::Check,
-    mainstay_model::backup::Copy, mainstay_model::backup::DamagedTable,
-    mainstay_model::backup::Facts,
+    mainstay_model::ClusterId, mainstay_model::GroupId, mainstay_model::backup::BackupMetadata,
+    mainstay_model::backup::Check, mainstay_model::backup::DamagedTable,
+    mainstay_model::backup::StoredCopy,
 };
 
 /// A Sunday, 12:00 UTC.
@@ -64,7 +64,7 @@ fn backup(status: BackupStatus, copies: &[(&StorageId, BackupStatus)]) -> Backup
     let mut b: Backup = serde_json::from_value(text).unwrap();
     b.copies = copies
         .iter()
-        .map(|(storage, status)| Copy {
+        .map(|(storage, status)| StoredCopy {
             storage: (*storage).clone(),
             storage_name: "far".into(),
             kind: "s3".into(),
@@ -104,9 +104,10 @@ fn damaged_data_is_told_of_until_a_backup_without_it() {
         count: 1,
     };
     let doubtful = |damaged| {
-        let facts = Some(Facts { node: "shop-1".into(), damaged, ..Facts::default() });
+        let metadata =
+            Some(BackupMetadata { node: "shop-1".into(), damaged, ..BackupMetadata::default() });
         BackupSummary {
-            doubtful: Some(Backup { facts, ..backup(BackupStatus::Completed, &[]) }),
+            doubtful: Some(Backup { metadata, ..backup(BackupStatus::Completed, &[]) }),
             ..good(1)
         }
     };
@@ -187,12 +188,12 @@ fn an_hourly_one_hides_no_daily_one_that_fails() {
     for hours in [Some(49), None] {
         let all = with(hours, &far);
         assert!(all.len() == 1, "{all:?}");
-        assert!(all[0].is(AlertKind::BackupOverdue, far.id.as_str()), "{all:?}");
+        assert!(all[0].is_about(AlertKind::BackupOverdue, far.id.as_str()), "{all:?}");
         assert!(all[0].sentence.contains("every 24 hours"), "{}", all[0].sentence);
     }
     let new = Schedule { created_at: hours_ago(40), ..far.clone() };
     let paused = Schedule { enabled: false, ..far.clone() };
-    let short = Schedule { retention: Retention::days(1), ..far.clone() };
+    let short = Schedule { retention: Retention::from_days(1), ..far.clone() };
     for quiet in [new, paused, short] {
         assert!(with(None, &quiet).is_empty(), "{quiet:?}");
     }
@@ -253,8 +254,9 @@ fn a_group_is_watched_like_a_cluster() {
         )
     };
     let good = |hours| GroupSummary { last_good: Some(hours_ago(hours)), failed: None };
-    let kinds =
-        |all: Vec<Condition>| all.into_iter().map(|c| (c.kind, c.object_kind)).collect::<Vec<_>>();
+    let kinds = |all: Vec<AlertCondition>| {
+        all.into_iter().map(|c| (c.kind, c.object_kind)).collect::<Vec<_>>()
+    };
     assert_eq!(kinds(group(Ok(good(48)), None)), []);
     let late = group(Ok(good(49)), Some(RunStatus::Missed));
     assert!(
@@ -338,7 +340,7 @@ fn a_storage_that_fails_everywhere_is_one_condition() {
     };
     let all = conditions(&[one(), one(), one()], &[], now());
     assert_eq!(all.len(), 1, "{all:?}");
-    assert!(all[0].is(AlertKind::BackupPartial, far.as_str()));
+    assert!(all[0].is_about(AlertKind::BackupPartial, far.as_str()));
     assert_eq!(
         all[0].sentence,
         "storage far is missing the latest backup of shop, shop, shop: it is away"
@@ -351,7 +353,7 @@ fn a_storage_is_as_it_was_last_seen() {
         project: ProjectId::new(),
         id: StorageId::new(),
         name: "far".into(),
-        last_check: last.map(|ok| LastCheck {
+        last_check: last.map(|ok| LastHealthCheck {
             at: now(),
             ok,
             rows: vec![Check::new("reach", true, "ok"), Check::new("write", ok, "it is full")],
@@ -379,7 +381,7 @@ fn a_broken_storage_is_one_matter_under_the_kind_it_became_known_by() {
         project: ProjectId::new(),
         id: id.clone(),
         name: "far".into(),
-        last_check: Some(LastCheck { at: now(), ok: false, rows: rows.clone() }),
+        last_check: Some(LastHealthCheck { at: now(), ok: false, rows: rows.clone() }),
     };
     let both = conditions(&[lacking], &[place(&far), place(&StorageId::new())], now());
     let other = AlertKind::StorageUnwell;

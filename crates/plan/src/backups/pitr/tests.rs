@@ -1,8 +1,8 @@
 use super::*;
 use mainstay_model::{
     BackupId, ClusterId, ClusterName, ProjectId,
-    backup::{BackupKind, BackupStatus, Copy, Facts},
-    node::Position,
+    backup::{BackupKind, BackupMetadata, BackupStatus, StoredCopy},
+    node::WalPosition,
 };
 use mainstay_testkit::backups::good_copy;
 use std::sync::LazyLock;
@@ -15,15 +15,20 @@ pub(crate) fn at(seconds: i64) -> Time {
     Time(0).plus_seconds(seconds)
 }
 
-fn position(bytes: u64) -> Position {
-    Position::in_bytes("sys/1", bytes.to_string(), bytes)
+fn position(bytes: u64) -> WalPosition {
+    WalPosition::from_bytes("sys/1", bytes.to_string(), bytes)
 }
 
 /// A good backup whose log begins at `stop` and which was consistent at that second.
 pub(crate) fn base(stop: u64) -> Backup {
     let time = at(stop as i64);
-    let copy = Copy { storage_name: "near".into(), verified_at: Some(time), ..good_copy(&NEAR) };
-    let facts = Facts { stop: Some(position(stop)), stopped_at: Some(time), ..Facts::default() };
+    let copy =
+        StoredCopy { storage_name: "near".into(), verified_at: Some(time), ..good_copy(&NEAR) };
+    let facts = BackupMetadata {
+        stop: Some(position(stop)),
+        stopped_at: Some(time),
+        ..BackupMetadata::default()
+    };
     Backup {
         id: BackupId::new(),
         project: ProjectId::new(),
@@ -33,7 +38,7 @@ pub(crate) fn base(stop: u64) -> Backup {
         schedule: None,
         part_of: None,
         status: BackupStatus::Completed,
-        proof: Proof::Verified,
+        verification: Verification::Verified,
         description: String::new(),
         engine: "e".into(),
         engine_version: "1".into(),
@@ -44,23 +49,23 @@ pub(crate) fn base(stop: u64) -> Backup {
         pinned: false,
         deleting: None,
         data_bytes: None,
-        facts: Some(facts),
+        metadata: Some(facts),
         checks: vec![],
-        drill: None,
+        restore_test: None,
         error: None,
         copies: vec![copy],
     }
 }
 
 /// From here to there, complete up to the second of its end.
-pub(crate) fn part(storage: &StorageId, line: &str, from: u64, to: u64) -> Part {
-    Part {
+pub(crate) fn part(storage: &StorageId, line: &str, from: u64, to: u64) -> WalPart {
+    WalPart {
         id: BackupId::new(),
         cluster: CLUSTER.clone(),
         storage: storage.clone(),
         snapshot: format!("{line}-{from}"),
-        line: line.into(),
-        line_started_at: at(if line == "a" { 0 } else { 1000 }),
+        chain_id: line.into(),
+        chain_started_at: at(if line == "a" { 0 } else { 1000 }),
         history: "sys/1".into(),
         from,
         to,
@@ -68,21 +73,21 @@ pub(crate) fn part(storage: &StorageId, line: &str, from: u64, to: u64) -> Part 
         stored_at: at(to as i64),
         first: from.to_string(),
         last: to.to_string(),
-        pieces: 1,
+        segments: 1,
         bytes: to - from,
         lock: None,
         damage: None,
     }
 }
 
-fn line(id: &str, started_at: i64) -> Line {
-    Line { id: id.into(), started_at: at(started_at) }
+fn line(id: &str, started_at: i64) -> WalChain {
+    WalChain { id: id.into(), started_at: at(started_at) }
 }
 
 /// While the first line goes on.
 fn choose(
     bases: &[Backup],
-    parts: &[Part],
+    parts: &[WalPart],
     named: Option<&Backup>,
     until: Time,
     now: Time,
@@ -100,7 +105,7 @@ fn a_good_backup_opens_a_window_to_where_the_log_reaches() {
     assert_eq!(spans(&[base(50)], &parts), [Span { from: at(50), to: at(300) }]);
     assert_eq!(spans(&[], &parts), []);
     let mut suspicious = base(50);
-    suspicious.proof = Proof::Suspicious;
+    suspicious.verification = Verification::Suspicious;
     assert_eq!(spans(std::slice::from_ref(&suspicious), &parts), []);
     assert_eq!(doubtful_base(std::slice::from_ref(&suspicious), &parts), Some(&suspicious));
     assert_eq!(
@@ -108,7 +113,7 @@ fn a_good_backup_opens_a_window_to_where_the_log_reaches() {
         Some(false),
         "a drill may prove it"
     );
-    suspicious.proof = Proof::Drilled;
+    suspicious.verification = Verification::Drilled;
     assert_eq!(spans(&[suspicious], &parts).len(), 1);
 }
 
@@ -124,7 +129,7 @@ fn each_window_has_a_first_base() {
 /// storage, with the line's beginning as its name has it.
 #[test]
 fn a_part_that_has_grown_is_taken_and_not_what_it_was() {
-    let was = Part { line_started_at: Time(590), ..part(&NEAR, "a", 0, 100) };
+    let was = WalPart { chain_started_at: Time(590), ..part(&NEAR, "a", 0, 100) };
     for (parts, moment) in
         [([was.clone(), part(&NEAR, "a", 0, 200)], 150), ([part(&NEAR, "a", 0, 200), was], 150)]
     {
@@ -167,7 +172,7 @@ fn a_gap_ends_a_window_and_a_backup_after_it_begins_another() {
 fn a_moment_that_never_comes_is_in_a_gap_at_once() {
     let parts = [part(&NEAR, "a", 0, 100)];
     let bases = [base(10)];
-    let code = |bases: &[Backup], line: Option<&Line>, until| {
+    let code = |bases: &[Backup], line: Option<&WalChain>, until| {
         code(super::choose(bases, &parts, None, line, at(until), at(900)))
     };
     assert_eq!(code(&bases, Some(&line("a", 0)), 101), "until_after_window");
@@ -187,7 +192,7 @@ fn a_moment_that_never_comes_is_in_a_gap_at_once() {
 fn what_the_window_waits_for() {
     let first = line("a", 0);
     let mut running = base(20);
-    let waits = |bases: &[Backup], parts: &[Part], line: &Line| {
+    let waits = |bases: &[Backup], parts: &[WalPart], line: &WalChain| {
         awaited(bases, parts, Some(line)).unwrap_or_default()
     };
     assert!(waits(&[], &[], &first).contains("next good backup"));
@@ -195,10 +200,10 @@ fn what_the_window_waits_for() {
         waits(&[base(10)], &[], &first).contains("in some seconds"),
         "the newcomer has just made it"
     );
-    (running.status, running.proof) = (BackupStatus::Running, Proof::None);
+    (running.status, running.verification) = (BackupStatus::Running, Verification::None);
     running.copies[0].status = BackupStatus::Running;
     assert!(waits(&[running], &[], &first).contains("running backup"));
-    let suspicious = Backup { proof: Proof::Suspicious, ..base(10) };
+    let suspicious = Backup { verification: Verification::Suspicious, ..base(10) };
     assert!(waits(std::slice::from_ref(&suspicious), &[], &first).contains("restore test"));
     let parts = [part(&NEAR, "a", 0, 100)];
     assert_eq!(awaited(&[base(10)], &parts, Some(&first)), None);
@@ -210,7 +215,7 @@ fn what_the_window_waits_for() {
 
 #[test]
 fn the_newest_backup_before_the_moment_and_no_more_log_than_needed() {
-    let parts: Vec<Part> = (0..10).map(|n| part(&NEAR, "a", n * 100, n * 100 + 100)).collect();
+    let parts: Vec<WalPart> = (0..10).map(|n| part(&NEAR, "a", n * 100, n * 100 + 100)).collect();
     let bases = [base(50), base(250), base(650)];
     let chosen = choose(&bases, &parts, None, at(450), at(2000)).unwrap();
     assert_eq!(chosen.base.id, bases[1].id);
@@ -232,22 +237,23 @@ fn the_newest_backup_before_the_moment_and_no_more_log_than_needed() {
 #[test]
 fn another_history_is_another_line_whatever_its_numbers() {
     // A restore went back to 100; what was written since has the numbers of before.
-    let parts = [part(&NEAR, "a", 0, 300), Part { until: at(1200), ..part(&NEAR, "b", 100, 200) }];
+    let parts =
+        [part(&NEAR, "a", 0, 300), WalPart { until: at(1200), ..part(&NEAR, "b", 100, 200) }];
     let old = base(150);
     assert_eq!(spans(std::slice::from_ref(&old), &parts), [Span { from: at(150), to: at(300) }]);
     let new = Backup { created_at: at(1050), ..base(150) };
     let new = Backup {
-        facts: new.facts.clone().map(|f| Facts { stopped_at: Some(at(1060)), ..f }),
+        metadata: new.metadata.clone().map(|f| BackupMetadata { stopped_at: Some(at(1060)), ..f }),
         ..new
     };
     let bases = [old, new];
     assert_eq!(gaps(&spans(&bases, &parts)), [Span { from: at(300), to: at(1060) }]);
-    assert_eq!(choose(&bases, &parts, None, at(1100), at(2000)).unwrap().parts[0].line, "b");
-    assert_eq!(choose(&bases, &parts, None, at(200), at(2000)).unwrap().parts[0].line, "a");
+    assert_eq!(choose(&bases, &parts, None, at(1100), at(2000)).unwrap().parts[0].chain_id, "b");
+    assert_eq!(choose(&bases, &parts, None, at(200), at(2000)).unwrap().parts[0].chain_id, "a");
     let other = Backup {
-        facts: Some(Facts {
-            stop: Some(Position { history: "else/1".into(), ..position(150) }),
-            ..Facts::default()
+        metadata: Some(BackupMetadata {
+            stop: Some(WalPosition { history: "else/1".into(), ..position(150) }),
+            ..BackupMetadata::default()
         }),
         ..base(150)
     };
@@ -276,7 +282,7 @@ fn each_storage_has_its_own_log() {
 fn a_damaged_part_is_a_gap_that_another_storage_can_fill() {
     let here = StorageId::new();
     let there = StorageId::new();
-    let damaged = Part { damage: Some("flipped".into()), ..part(&here, "a", 96, 200) };
+    let damaged = WalPart { damage: Some("flipped".into()), ..part(&here, "a", 96, 200) };
     let mut parts = vec![part(&here, "a", 16, 100), damaged.clone(), part(&here, "a", 192, 300)];
     assert_eq!(
         stretches(&parts).iter().map(|s| (s.from, s.to)).collect::<Vec<_>>(),
@@ -285,7 +291,7 @@ fn a_damaged_part_is_a_gap_that_another_storage_can_fill() {
     parts.extend([part(&there, "a", 0, 150), part(&there, "b", 0, 400)]);
     assert_eq!(replacements(&parts, &damaged), None);
     parts.extend([part(&there, "a", 144, 250), part(&there, "a", 240, 300)]);
-    let copies: Vec<Part> = replacements(&parts, &damaged)
+    let copies: Vec<WalPart> = replacements(&parts, &damaged)
         .unwrap()
         .into_iter()
         .map(|p| part(&here, "a", p.from, p.to))

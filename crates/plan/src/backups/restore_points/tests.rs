@@ -6,7 +6,7 @@ fn far(stop: u64) -> Backup {
     Backup { copies: vec![good_copy(&NEAR), good_copy(&FAR)], ..base(stop) }
 }
 
-fn offsite(backups: &[Backup], parts: &[Part]) -> Inventory {
+fn offsite(backups: &[Backup], parts: &[WalPart]) -> Inventory {
     Inventory { backups: backups.to_vec(), parts: parts.to_vec() }
         .within(std::slice::from_ref(&*FAR))
 }
@@ -48,7 +48,7 @@ fn no_restore_point_is_after_the_chosen_time() {
 
 #[test]
 fn suspicious_and_safety_backups_are_not_chosen_over_good_ones() {
-    let suspicious = Backup { proof: Proof::Suspicious, ..far(300) };
+    let suspicious = Backup { verification: Verification::Suspicious, ..far(300) };
     let safety = Backup { kind: BackupKind::PreRestore, ..far(200) };
     let inventory = offsite(&[far(50), safety.clone(), suspicious], &[]);
     assert_eq!(newest(&inventory, None), Some((far(50).data_as_of(), false)));
@@ -66,7 +66,7 @@ fn a_restore_of_older_data_is_told_what_is_newer() {
     assert!(
         inventory
             .newer_than(at(50), &name)
-            .is_some_and(|warning| warning.contains(&at(300).for_flag()))
+            .is_some_and(|warning| warning.contains(&at(300).format_for_flag()))
     );
     assert_eq!(inventory.newer_than(at(300), &name), None);
 }

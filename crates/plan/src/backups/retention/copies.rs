@@ -6,7 +6,8 @@
 //! copies, the last one of a disabled schedule, and the base backup of its WAL archive.
 
 use crate::backups::retention::{
-    Clock, DeletionLimit, Hold, Item, Lane, Pins, Plan, Policy, rules::CopyItem,
+    Clock, DeletionLimit, Hold, Pins, Policy, RetentionItem, RetentionPlan, RetentionStatus,
+    rules::CopyItem,
 };
 use mainstay_model::{BackupId, ScheduleId, StorageId, Time};
 use std::{
@@ -97,12 +98,12 @@ impl fmt::Display for CopyKept {
 /// the backups.
 pub fn copies(
     policy: &Policy,
-    catalogue: &[Item],
+    catalogue: &[RetentionItem],
     pins: &Pins,
-    plan: &Plan,
+    plan: &RetentionPlan,
     clock: Clock,
 ) -> CopyPlan {
-    let mut items: Vec<&Item> = catalogue.iter().collect();
+    let mut items: Vec<&RetentionItem> = catalogue.iter().collect();
     items.sort_unstable_by(|a, b| (b.created_at, &b.id).cmp(&(a.created_at, &a.id)));
     let mut out = CopyPlan::default();
     if !items.iter().any(|i| i.places.iter().any(|p| p.is_over(clock.now))) {
@@ -146,7 +147,7 @@ struct Reasons<'a> {
 }
 
 impl Reasons<'_> {
-    fn kept(&self, item: &Item, place: &CopyItem) -> Option<CopyKept> {
+    fn kept(&self, item: &RetentionItem, place: &CopyItem) -> Option<CopyKept> {
         let held = match self.pins.held.get(&item.id) {
             Some(Hold::Pinned) => Some(CopyKept::Pinned),
             Some(Hold::InUse) => Some(CopyKept::InUse),
@@ -155,10 +156,12 @@ impl Reasons<'_> {
         };
         let now = self.clock.now;
         held.or_else(|| {
-            (self.going.contains(&item.id) || item.lane == Lane::Leaving)
+            (self.going.contains(&item.id) || item.lane == RetentionStatus::Leaving)
                 .then_some(CopyKept::WithBackup)
         })
-        .or_else(|| (item.lane != Lane::Good || !place.good).then_some(CopyKept::Doubtful))
+        .or_else(|| {
+            (item.lane != RetentionStatus::Good || !place.good).then_some(CopyKept::Doubtful)
+        })
         .or_else(|| item.is_final().then_some(CopyKept::Final))
         .or_else(|| self.policy.bin.map(|_| CopyKept::Bin))
         .or_else(|| place.locked.filter(|t| *t > now).map(CopyKept::Locked))
@@ -170,7 +173,7 @@ impl Reasons<'_> {
     }
 
     /// Whether the backup has another good copy, in a storage that can be relied on.
-    fn bears_without(&self, item: &Item, place: &CopyItem) -> bool {
+    fn bears_without(&self, item: &RetentionItem, place: &CopyItem) -> bool {
         let doubted =
             |s: &StorageId| self.pins.suspended.contains_key(s) || self.pins.silent.contains(s);
         let stays = |p: &&CopyItem| {
@@ -183,16 +186,17 @@ impl Reasons<'_> {
 /// What each storage keeps to be useful alone. `items` are newest first.
 fn floors<'a>(
     policy: &Policy,
-    items: &[&'a Item],
+    items: &[&'a RetentionItem],
 ) -> HashMap<(&'a BackupId, &'a StorageId), CopyKept> {
     let mut floors = HashMap::new();
-    let mut there: BTreeMap<&StorageId, Vec<&Item>> = BTreeMap::new();
+    let mut there: BTreeMap<&StorageId, Vec<&RetentionItem>> = BTreeMap::new();
     for item in items.iter().copied().filter(|i| i.is_full()) {
         for place in item.places.iter().filter(|p| p.good) {
             there.entry(&place.storage).or_default().push(item);
         }
     }
-    let drilled = items.iter().find(|i| i.lane == Lane::Good && i.drilled).map(|i| &i.id);
+    let drilled =
+        items.iter().find(|i| i.lane == RetentionStatus::Good && i.drilled).map(|i| &i.id);
     for (storage, newest_first) in there {
         let min_keep = policy.min_keep.max(1);
         let mut idle: BTreeMap<&ScheduleId, u32> = BTreeMap::new();
@@ -219,14 +223,18 @@ fn floors<'a>(
 }
 
 /// The schedule of the backup, if it is disabled or deleted.
-fn idle_schedule<'a>(policy: &Policy, item: &'a Item) -> Option<&'a ScheduleId> {
+fn idle_schedule<'a>(policy: &Policy, item: &'a RetentionItem) -> Option<&'a ScheduleId> {
     item.class.schedule().filter(|s| !policy.schedules.get(*s).is_some_and(|f| f.enabled))
 }
 
 /// For a storage with a WAL archive: since when every point in time should be restorable, and the
 /// age of the oldest copy that this needs. All newer copies stay, as a promotion may have ended the
 /// line that one of them starts.
-fn window(policy: &Policy, storage: &StorageId, newest_first: &[&Item]) -> Option<(Time, Time)> {
+fn window(
+    policy: &Policy,
+    storage: &StorageId,
+    newest_first: &[&RetentionItem],
+) -> Option<(Time, Time)> {
     let from = policy.window_from.filter(|_| policy.log_storages.contains(storage))?;
     let base = newest_first.iter().find(|i| i.created_at <= from).or(newest_first.last())?;
     Some((from, base.created_at))
@@ -234,12 +242,12 @@ fn window(policy: &Policy, storage: &StorageId, newest_first: &[&Item]) -> Optio
 
 /// Keeps the copies in the same storage that a kept one depends on, directly or not.
 fn needed(
-    items: &[&Item],
+    items: &[&RetentionItem],
     whole: &HashSet<&BackupId>,
     going: &mut BTreeSet<CopyId>,
     keep: &mut Vec<(CopyId, CopyKept)>,
 ) {
-    let children: Vec<(&Item, &BackupId)> =
+    let children: Vec<(&RetentionItem, &BackupId)> =
         items.iter().filter_map(|i| Some((*i, i.parent.as_ref()?))).collect();
     let mut changed = !children.is_empty();
     while std::mem::take(&mut changed) {
@@ -257,9 +265,9 @@ fn needed(
 }
 
 /// The storage with the most deletions, if a user has to confirm them.
-fn to_confirm(items: &[&Item], going: &[CopyId]) -> Option<(StorageId, DeletionLimit)> {
+fn to_confirm(items: &[&RetentionItem], going: &[CopyId]) -> Option<(StorageId, DeletionLimit)> {
     let mut counts: BTreeMap<&StorageId, (usize, usize)> = BTreeMap::new();
-    for place in items.iter().filter(|i| i.lane == Lane::Good).flat_map(|i| &i.places) {
+    for place in items.iter().filter(|i| i.lane == RetentionStatus::Good).flat_map(|i| &i.places) {
         counts.entry(&place.storage).or_default().1 +=
             usize::from(place.good && place.leaving.is_none());
     }

@@ -45,34 +45,34 @@ fn place(storage: usize, made: Time, days: Option<i64>) -> CopyItem {
 }
 
 /// Made this many days ago and kept for 90 days, but only for a week in the first storage.
-fn week_here(days_ago: i64) -> Item {
+fn week_here(days_ago: i64) -> RetentionItem {
     let created_at = now().plus_days(-days_ago);
     let places = vec![place(0, created_at, Some(7)), place(1, created_at, None)];
-    Item {
+    RetentionItem {
         id: BackupId::new(),
         class: Class::Schedule(schedules()[0].clone()),
-        lane: Lane::Good,
+        lane: RetentionStatus::Good,
         drilled: false,
         created_at,
         bytes: 10,
         parent: None,
         group: None,
-        rules: Rules::of(&Retention::days(90), created_at),
+        rules: Rules::of(&Retention::from_days(90), created_at),
         storages: places.iter().map(|p| p.storage.clone()).collect(),
         places,
     }
 }
 
-fn run(policy: &Policy, items: &[Item], pins: &Pins) -> CopyPlan {
+fn run(policy: &Policy, items: &[RetentionItem], pins: &Pins) -> CopyPlan {
     let plan = plan(policy, items, pins, clock());
     copies(policy, items, pins, &plan, clock())
 }
 
-fn copy_id(item: &Item, storage: usize) -> CopyId {
+fn copy_id(item: &RetentionItem, storage: usize) -> CopyId {
     (item.id.clone(), storages()[storage].clone())
 }
 
-fn why(plan: &CopyPlan, item: &Item) -> String {
+fn why(plan: &CopyPlan, item: &RetentionItem) -> String {
     plan.keep
         .iter()
         .find(|(s, _)| *s == copy_id(item, 0))
@@ -82,8 +82,8 @@ fn why(plan: &CopyPlan, item: &Item) -> String {
 
 #[test]
 fn a_week_here_and_a_quarter_elsewhere() {
-    let items: Vec<Item> = (0..30).map(week_here).collect();
-    let steady: Vec<Item> = items[..9].to_vec();
+    let items: Vec<RetentionItem> = (0..30).map(week_here).collect();
+    let steady: Vec<RetentionItem> = items[..9].to_vec();
     let plan = run(&policy(2), &steady, &Pins::default());
     assert_eq!(
         (plan.delete.clone(), plan.to_confirm),
@@ -99,8 +99,9 @@ fn a_week_here_and_a_quarter_elsewhere() {
 
 #[test]
 fn what_keeps_a_copy_whose_time_is_over() {
-    let mut items: Vec<Item> = [1, 2, 20, 21, 22, 23, 24, 25].into_iter().map(week_here).collect();
-    items[3].lane = Lane::Doubtful;
+    let mut items: Vec<RetentionItem> =
+        [1, 2, 20, 21, 22, 23, 24, 25].into_iter().map(week_here).collect();
+    items[3].lane = RetentionStatus::Doubtful;
     items[4].places[1].good = false;
     items[5].places[1].beside = true;
     items[6].places[0].locked = Some(now().plus_days(1));
@@ -122,7 +123,8 @@ fn what_keeps_a_copy_whose_time_is_over() {
 
 #[test]
 fn a_storage_keeps_its_newest_and_the_last_of_a_schedule_that_is_off() {
-    let mut items: Vec<Item> = [20, 21, 22, 23, 24, 25].into_iter().map(week_here).collect();
+    let mut items: Vec<RetentionItem> =
+        [20, 21, 22, 23, 24, 25].into_iter().map(week_here).collect();
     for item in &mut items[3..] {
         item.class = Class::Schedule(schedules()[1].clone());
     }
@@ -137,7 +139,7 @@ fn a_storage_keeps_its_newest_and_the_last_of_a_schedule_that_is_off() {
 
 #[test]
 fn where_the_log_lies_copies_reach_as_far_back_as_its_window() {
-    let items: Vec<Item> = (0..20).map(week_here).collect();
+    let items: Vec<RetentionItem> = (0..20).map(week_here).collect();
     let window = Policy { window_from: Some(now().plus_days(-14)), ..policy(2) };
     assert_eq!(run(&window, &items, &Pins::default()).delete.len(), 13, "the log lies elsewhere");
     let there = Policy { log_storages: [storages()[0].clone()].into(), ..window };
@@ -148,7 +150,7 @@ fn where_the_log_lies_copies_reach_as_far_back_as_its_window() {
 
 #[test]
 fn an_announced_one_is_due_at_its_time_and_waits_while_the_other_copy_is_in_doubt() {
-    let mut items: Vec<Item> = [1, 2, 20, 21].into_iter().map(week_here).collect();
+    let mut items: Vec<RetentionItem> = [1, 2, 20, 21].into_iter().map(week_here).collect();
     items[2].places[0].leaving = Some(now());
     items[3].places[0].leaving = Some(now().plus_days(1));
     let plan = run(&policy(2), &items, &Pins::default());
@@ -168,14 +170,14 @@ fn some_place() -> impl Strategy<Value = (bool, Option<i64>, Option<i64>, Option
     )
 }
 
-fn some_item() -> impl Strategy<Value = (Item, Option<prop::sample::Index>)> {
+fn some_item() -> impl Strategy<Value = (RetentionItem, Option<prop::sample::Index>)> {
     let class = prop_oneof![
         4 => Just(Class::Schedule(schedules()[0].clone())),
         2 => Just(Class::Schedule(schedules()[1].clone())),
         2 => Just(Class::Manual),
         1 => Just(Class::Final),
     ];
-    let lane = prop_oneof![6 => Just(Lane::Good), 1 => Just(Lane::Doubtful), 1 => Just(Lane::Failed), 1 => Just(Lane::Leaving)];
+    let lane = prop_oneof![6 => Just(RetentionStatus::Good), 1 => Just(RetentionStatus::Doubtful), 1 => Just(RetentionStatus::Failed), 1 => Just(RetentionStatus::Leaving)];
     let places = subsequence(storages().to_vec(), 1..=3);
     let made = (class, lane, any::<bool>(), 0i64..60, 1i64..120, places, vec(some_place(), 3));
     (made, option::weighted(0.2, any::<prop::sample::Index>())).prop_map(
@@ -194,10 +196,10 @@ fn some_item() -> impl Strategy<Value = (Item, Option<prop::sample::Index>)> {
                 beside,
             };
             let places: Vec<CopyItem> = at.iter().zip(how).map(of).collect();
-            let rules = Rules::of(&Retention::days(days), created_at);
+            let rules = Rules::of(&Retention::from_days(days), created_at);
             let storages = places.iter().map(|p| p.storage.clone()).collect();
             (
-                Item {
+                RetentionItem {
                     id: BackupId::new(),
                     class,
                     lane,
@@ -216,36 +218,41 @@ fn some_item() -> impl Strategy<Value = (Item, Option<prop::sample::Index>)> {
     )
 }
 
-fn catalogue() -> impl Strategy<Value = Vec<Item>> {
+fn catalogue() -> impl Strategy<Value = Vec<RetentionItem>> {
     vec(some_item(), 0..30).prop_map(|mut made| {
         made.sort_by_key(|(i, _)| (i.created_at, i.id.clone()));
         let ids: Vec<BackupId> = made.iter().map(|(i, _)| i.id.clone()).collect();
-        let of = |(at, (mut item, parent)): (usize, (Item, Option<prop::sample::Index>))| {
-            item.parent = parent.filter(|_| at > 0).map(|p| p.get(&ids[..at]).clone());
-            item
-        };
+        let of =
+            |(at, (mut item, parent)): (usize, (RetentionItem, Option<prop::sample::Index>))| {
+                item.parent = parent.filter(|_| at > 0).map(|p| p.get(&ids[..at]).clone());
+                item
+            };
         made.into_iter().enumerate().map(of).collect()
     })
 }
 
-fn goes(plan: &CopyPlan, item: &Item, place: &CopyItem) -> bool {
+fn goes(plan: &CopyPlan, item: &RetentionItem, place: &CopyItem) -> bool {
     let id = (item.id.clone(), place.storage.clone());
     plan.delete.contains(&id) || plan.due.contains(&id)
 }
 
 /// The state after the plan was carried out, or only the part of it that `done` selects.
-fn after(all: &[Item], plan: &CopyPlan, done: &dyn Fn(usize) -> bool) -> Vec<Item> {
+fn after(
+    all: &[RetentionItem],
+    plan: &CopyPlan,
+    done: &dyn Fn(usize) -> bool,
+) -> Vec<RetentionItem> {
     let all_going: Vec<&CopyId> = plan.delete.iter().chain(&plan.due).collect();
     let gone: BTreeSet<&CopyId> =
         all_going.into_iter().enumerate().filter(|(at, _)| done(*at)).map(|(_, id)| id).collect();
-    let left = |i: &Item| {
+    let left = |i: &RetentionItem| {
         let places = i
             .places
             .iter()
             .filter(|p| !gone.contains(&(i.id.clone(), p.storage.clone())))
             .cloned()
             .collect();
-        Item { places, ..i.clone() }
+        RetentionItem { places, ..i.clone() }
     };
     all.iter().map(left).collect()
 }
@@ -261,7 +268,7 @@ proptest! {
     fn no_backup_loses_the_last_copy_that_bears_it(all in catalogue(), min in 0u32..4) {
         let plan = run(&policy(min), &all, &Pins::default());
         for item in all.iter().filter(|i| i.places.iter().any(|p| goes(&plan, i, p))) {
-            prop_assert!(item.lane == Lane::Good && !item.is_final());
+            prop_assert!(item.lane == RetentionStatus::Good && !item.is_final());
             prop_assert!(item.places.iter().any(|p| bears(p) && !goes(&plan, item, p) && p.until.is_none_or(|t| t > now())));
         }
     }
@@ -281,7 +288,7 @@ proptest! {
         let plan = run(&policy(min), &all, &Pins::default());
         let floor = min.max(1) as usize;
         for storage in storages() {
-            let mut there: Vec<(&Item, &CopyItem)> = all.iter().filter(|i| i.is_full())
+            let mut there: Vec<(&RetentionItem, &CopyItem)> = all.iter().filter(|i| i.is_full())
                 .filter_map(|i| Some((i, i.places.iter().find(|p| p.storage == *storage && p.good)?))).collect();
             there.sort_by_key(|(i, _)| std::cmp::Reverse((i.created_at, i.id.clone())));
             prop_assert!(there.iter().take(floor).all(|(i, p)| !goes(&plan, i, p)));
@@ -295,7 +302,7 @@ proptest! {
         let from = now().plus_days(-ago);
         let policy = Policy { window_from: Some(from), log_storages: [storages()[0].clone()].into(), ..policy(1) };
         let plan = run(&policy, &all, &Pins::default());
-        let there = |i: &&Item| i.is_full() && i.places.iter().any(|p| p.storage == storages()[0] && p.good);
+        let there = |i: &&RetentionItem| i.is_full() && i.places.iter().any(|p| p.storage == storages()[0] && p.good);
         let base = all.iter().filter(there).filter(|i| i.created_at <= from).max_by_key(|i| (i.created_at, i.id.clone()));
         let since = base.map_or(Time(i64::MIN), |b| b.created_at);
         for item in all.iter().filter(there).filter(|i| i.created_at >= since) {
@@ -357,8 +364,8 @@ proptest! {
         prop_assume!(!all.is_empty());
         let extra = at.get(&all).clone();
         // Without dependencies, as a backup that another one needs would stay for itself.
-        let alone: Vec<Item> = all.iter().cloned().map(|i| Item { parent: None, ..i }).collect();
-        let before: Vec<Item> = alone.iter().filter(|i| i.id != extra.id).cloned().collect();
+        let alone: Vec<RetentionItem> = all.iter().cloned().map(|i| RetentionItem { parent: None, ..i }).collect();
+        let before: Vec<RetentionItem> = alone.iter().filter(|i| i.id != extra.id).cloned().collect();
         let (with, without) = (run(&policy(2), &alone, &Pins::default()), run(&policy(2), &before, &Pins::default()));
         for id in with.delete.iter().filter(|s| !without.delete.contains(s) && s.0 != extra.id) {
             let item = alone.iter().find(|i| i.id == id.0).unwrap();
@@ -371,7 +378,7 @@ proptest! {
         let plan = run(&policy(1), &all, &Pins::default());
         let much = |storage: &StorageId| {
             let going = plan.delete.iter().filter(|(_, s)| s == storage).count();
-            let good = all.iter().filter(|i| i.lane == Lane::Good).flat_map(|i| &i.places);
+            let good = all.iter().filter(|i| i.lane == RetentionStatus::Good).flat_map(|i| &i.places);
             let of = good.filter(|p| p.storage == *storage && p.good && p.leaving.is_none()).count();
             going > DeletionLimit::FEW && going * 4 > of || going > DeletionLimit::MANY
         };

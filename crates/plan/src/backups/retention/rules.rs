@@ -1,12 +1,12 @@
 //! Applies the retention rules to backups that are counted together (a `Class`) and have the same
-//! state (a `Lane`).
+//! state (a `RetentionStatus`).
 
-use crate::backups::retention::words::{Gone, Kept, Period};
+use crate::backups::retention::reasons::{DeleteReason, KeepReason, Period};
 use jiff::{Timestamp, civil, tz::TimeZone};
 use mainstay_model::{
     BackupId, GroupBackupId, ScheduleId, StorageId, Time,
     backup::BackupKind,
-    retention::{FAILED_DAYS, Gfs, Retention},
+    retention::{Gfs, KEEP_FAILED_DAYS, Retention},
 };
 
 /// What retention knows about a copy.
@@ -66,7 +66,7 @@ impl Class {
 
 /// The state of a backup. Only good ones count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Lane {
+pub enum RetentionStatus {
     Good,
     /// Can be restored, but a copy failed or its size is suspicious.
     Doubtful,
@@ -108,10 +108,10 @@ impl Rules {
 
 /// What retention knows about a backup.
 #[derive(Debug, Clone)]
-pub struct Item {
+pub struct RetentionItem {
     pub id: BackupId,
     pub class: Class,
-    pub lane: Lane,
+    pub lane: RetentionStatus,
     /// Whether it passed a restore test.
     pub drilled: bool,
     pub created_at: Time,
@@ -127,29 +127,35 @@ pub struct Item {
     pub places: Vec<CopyItem>,
 }
 
-impl Item {
+impl RetentionItem {
     pub fn is_full(&self) -> bool {
-        self.lane == Lane::Good && self.parent.is_none()
+        self.lane == RetentionStatus::Good && self.parent.is_none()
     }
 
     pub fn is_final(&self) -> bool {
         self.class == Class::Final
     }
 
-    pub(super) fn gone(&self) -> Gone {
+    pub(super) fn gone(&self) -> DeleteReason {
         let Rules { until, keep_last, gfs, max_bytes } = self.rules;
-        Gone { until, keep_last, gfs: gfs.is_some(), max_bytes, failed: self.lane == Lane::Failed }
+        DeleteReason {
+            until,
+            keep_last,
+            gfs: gfs.is_some(),
+            max_bytes,
+            failed: self.lane == RetentionStatus::Failed,
+        }
     }
 }
 
 /// The reason to keep each of `items`, which are of one class and lane, newest first. Backups that
 /// are not kept do not count, so it makes no difference whether they are already deleted.
 pub(crate) fn apply(
-    items: &[&Item],
-    lane: Lane,
+    items: &[&RetentionItem],
+    lane: RetentionStatus,
     time_zone: Option<&str>,
     now: Time,
-) -> Vec<Option<Kept>> {
+) -> Vec<Option<KeepReason>> {
     let mut zone = Zone::new(time_zone);
     let generations = items.iter().any(|i| i.rules.gfs.is_some());
     let mut buckets = Buckets::default();
@@ -161,7 +167,7 @@ pub(crate) fn apply(
         let together = bytes.saturating_add(item.bytes);
         let place = generations.then(|| buckets.place(zone.wall(item.created_at)));
         let why = match lane {
-            Lane::Failed => failed(item, rank, now),
+            RetentionStatus::Failed => failed(item, rank, now),
             _ => good(item, rank, together, place.as_ref(), now),
         };
         if why.is_some() {
@@ -173,11 +179,11 @@ pub(crate) fn apply(
     kept
 }
 
-fn in_time(item: &Item, now: Time) -> Option<Kept> {
+fn in_time(item: &RetentionItem, now: Time) -> Option<KeepReason> {
     item.rules
         .until
         .filter(|t| *t > now)
-        .map(|until| Kept::Until { until, days: days(item.created_at, until) })
+        .map(|until| KeepReason::Until { until, days: days(item.created_at, until) })
 }
 
 /// The number of days, if it is a whole one.
@@ -187,39 +193,48 @@ fn days(from: Time, until: Time) -> Option<i64> {
     (span > 0 && span % DAY == 0).then_some(span / DAY)
 }
 
-fn newest(item: &Item, rank: u32) -> Option<u32> {
+fn newest(item: &RetentionItem, rank: u32) -> Option<u32> {
     item.rules.keep_last.filter(|n| rank <= *n)
 }
 
-fn good(item: &Item, rank: u32, bytes: u64, place: Option<&Place>, now: Time) -> Option<Kept> {
+fn good(
+    item: &RetentionItem,
+    rank: u32,
+    bytes: u64,
+    place: Option<&PeriodBuckets>,
+    now: Time,
+) -> Option<KeepReason> {
     if item.rules.is_empty() {
-        return Some(Kept::NoRule);
+        return Some(KeepReason::NoRule);
     }
     in_time(item, now)
-        .or_else(|| newest(item, rank).map(Kept::KeepLast))
+        .or_else(|| newest(item, rank).map(KeepReason::KeepLast))
         .or_else(|| item.rules.gfs.zip(place).and_then(|(gfs, place)| generation(gfs, place)))
-        .or_else(|| item.rules.max_bytes.filter(|most| bytes <= *most).map(Kept::MaxBytes))
+        .or_else(|| item.rules.max_bytes.filter(|most| bytes <= *most).map(KeepReason::MaxBytes))
 }
 
 /// The longest period counts.
-fn generation(gfs: Gfs, place: &Place) -> Option<Kept> {
+fn generation(gfs: Gfs, place: &PeriodBuckets) -> Option<KeepReason> {
     let fits =
         |(period, bucket): (Period, &Bucket)| bucket.is_new && bucket.ordinal < period.count(gfs);
     let found = Period::ALL.into_iter().zip(&place.0).rev().find(|pair| fits(*pair));
-    found.map(|(period, _)| Kept::Generation(period, period.count(gfs)))
+    found.map(|(period, _)| KeepReason::Generation(period, period.count(gfs)))
 }
 
 /// Size limits and periods do not apply to failed backups.
-fn failed(item: &Item, rank: u32, now: Time) -> Option<Kept> {
+fn failed(item: &RetentionItem, rank: u32, now: Time) -> Option<KeepReason> {
     if item.rules.is_empty() {
-        return Some(Kept::NoRule);
+        return Some(KeepReason::NoRule);
     }
     let looked_into = || {
-        let until = item.created_at.plus_days(FAILED_DAYS);
+        let until = item.created_at.plus_days(KEEP_FAILED_DAYS);
         let unnamed = item.rules.until.is_none() && item.rules.keep_last.is_none();
-        (unnamed && until > now).then_some(Kept::Until { until, days: Some(FAILED_DAYS) })
+        (unnamed && until > now)
+            .then_some(KeepReason::Until { until, days: Some(KEEP_FAILED_DAYS) })
     };
-    in_time(item, now).or_else(|| newest(item, rank).map(Kept::KeepLastFailed)).or_else(looked_into)
+    in_time(item, now)
+        .or_else(|| newest(item, rank).map(KeepReason::KeepLastFailed))
+        .or_else(looked_into)
 }
 
 /// A time zone, loaded when it is first needed. An unknown one is replaced by UTC, which only
@@ -257,11 +272,11 @@ struct Bucket {
 }
 
 /// The bucket of a backup in each period.
-struct Place([Bucket; 5]);
+struct PeriodBuckets([Bucket; 5]);
 
 impl Buckets {
-    fn place(&self, wall: civil::DateTime) -> Place {
-        Place(std::array::from_fn(|at| {
+    fn place(&self, wall: civil::DateTime) -> PeriodBuckets {
+        PeriodBuckets(std::array::from_fn(|at| {
             let key = Period::ALL[at].key(wall);
             match self.0[at] {
                 Some(last) if last.key == key => Bucket { is_new: false, ..last },
@@ -270,7 +285,7 @@ impl Buckets {
         }))
     }
 
-    fn take(&mut self, place: &Place) {
+    fn take(&mut self, place: &PeriodBuckets) {
         self.0 = place.0.map(Some);
     }
 }

@@ -1,6 +1,6 @@
 //! Remedies that are decisions about the operation that has the cluster's lock.
 
-use super::{Facts, Holder, NodeFacts, remedy, with_unknown_loss};
+use super::{Holder, NodeFacts, RemedyFacts, remedy, with_unknown_loss};
 use mainstay_model::{
     remedy::{Remedy, RemedyAction},
     text::operation_title,
@@ -31,7 +31,7 @@ pub(super) fn abandon(holder: &Holder) -> Option<Remedy> {
 
 /// An operation stops nodes on purpose, so its end is only suggested if a node has been unhealthy
 /// for long.
-pub(super) fn running(facts: &Facts, holder: &Holder) -> Vec<Remedy> {
+pub(super) fn running(facts: &RemedyFacts, holder: &Holder) -> Vec<Remedy> {
     let id = &holder.id;
     let wait = Remedy {
         until: Some(holder.deadline),

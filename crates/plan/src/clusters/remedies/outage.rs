@@ -1,13 +1,13 @@
 //! Remedies for a cluster, or a shard, that accepts no writes.
 
-use super::{Facts, NodeFacts, RestorePoint, remedy, with_loss_after, with_unknown_loss};
+use super::{NodeFacts, RemedyFacts, RestorePoint, remedy, with_loss_after, with_unknown_loss};
 use crate::nodes::candidate;
 use mainstay_model::{
     node::EngineState,
     remedy::{Remedy, RemedyAction},
 };
 
-pub(super) fn remedies(facts: &Facts) -> Vec<Remedy> {
+pub(super) fn remedies(facts: &RemedyFacts) -> Vec<Remedy> {
     let mut all = match facts.cluster.is_multi_primary() {
         true => of_members(facts),
         false => facts.failed_primaries().flat_map(|primary| of_primary(facts, primary)).collect(),
@@ -20,7 +20,7 @@ pub(super) fn remedies(facts: &Facts) -> Vec<Remedy> {
 }
 
 /// For a cluster whose records do not say which node has the right data.
-pub(super) fn interrupted(facts: &Facts) -> Vec<Remedy> {
+pub(super) fn interrupted(facts: &RemedyFacts) -> Vec<Remedy> {
     let reason = "an operation was abandoned halfway";
     let undo = facts.abandoned_restore.iter().map(|id| {
         let title = "Return to the data from before the restore".into();
@@ -35,7 +35,7 @@ pub(super) fn interrupted(facts: &Facts) -> Vec<Remedy> {
     let mut with_data: Vec<_> = facts
         .nodes
         .iter()
-        .filter(|node| node.silent_host.is_none() && !node.seen.lacks_data())
+        .filter(|node| node.silent_host.is_none() && !node.seen.needs_data())
         .collect();
     with_data.sort_by_key(|node| !node.accepts_writes());
     undo.chain(with_data.into_iter().map(|node| facts.promote(node, reason)))
@@ -43,20 +43,20 @@ pub(super) fn interrupted(facts: &Facts) -> Vec<Remedy> {
         .collect()
 }
 
-fn of_primary(facts: &Facts, primary: &NodeFacts) -> Vec<Remedy> {
+fn of_primary(facts: &RemedyFacts, primary: &NodeFacts) -> Vec<Remedy> {
     let seen = &primary.seen;
     let reason = format!("the primary {}", primary.condition());
     let mut all = Vec::from_iter(
-        facts.wait(primary, facts.settle_seconds / 2.0, &reason).filter(|_| !seen.lacks_data()),
+        facts.wait(primary, facts.settle_seconds / 2.0, &reason).filter(|_| !seen.needs_data()),
     );
-    if primary.silent_host.is_none() && !seen.lacks_data() && !seen.is_held_back() {
+    if primary.silent_host.is_none() && !seen.needs_data() && !seen.is_held_back() {
         all.extend(revive(facts, primary, &reason));
     }
     if primary.silent_host.is_some() && feeds_a_replica(facts, primary) {
         return all;
     }
     let others: Vec<_> = followers(facts, primary)
-        .filter(|node| node.silent_host.is_none() && !node.seen.lacks_data())
+        .filter(|node| node.silent_host.is_none() && !node.seen.needs_data())
         .collect();
     let looks: Vec<_> = others.iter().map(|node| (node.node, &node.seen)).collect();
     let best = candidate::best(&looks)
@@ -82,7 +82,7 @@ fn of_primary(facts: &Facts, primary: &NodeFacts) -> Vec<Remedy> {
 }
 
 /// A start waits for as long as the node makes progress. A restart ends a process that hangs.
-fn revive(facts: &Facts, node: &NodeFacts, reason: &str) -> Vec<Remedy> {
+fn revive(facts: &RemedyFacts, node: &NodeFacts, reason: &str) -> Vec<Remedy> {
     match node.seen.state {
         EngineState::Stopped | EngineState::Crashed => vec![facts.start(reason)],
         EngineState::Starting => vec![facts.start(reason), facts.restart(node, reason)],
@@ -91,7 +91,7 @@ fn revive(facts: &Facts, node: &NodeFacts, reason: &str) -> Vec<Remedy> {
 }
 
 fn followers<'a>(
-    facts: &'a Facts,
+    facts: &'a RemedyFacts,
     primary: &'a NodeFacts,
 ) -> impl Iterator<Item = &'a NodeFacts<'a>> {
     let id = &primary.node.id;
@@ -100,15 +100,15 @@ fn followers<'a>(
     })
 }
 
-fn feeds_a_replica(facts: &Facts, primary: &NodeFacts) -> bool {
+fn feeds_a_replica(facts: &RemedyFacts, primary: &NodeFacts) -> bool {
     primary.silent_host.is_some()
         && followers(facts, primary)
-            .any(|node| node.seen.serves() && node.seen.link_up == Some(true))
+            .any(|node| node.seen.is_serving() && node.seen.link_up == Some(true))
 }
 
 /// The loss has a beginning if the replica has all that the primary was last known to have.
 fn promote_replica(
-    facts: &Facts,
+    facts: &RemedyFacts,
     primary: &NodeFacts,
     replica: &NodeFacts,
     reason: &str,
@@ -116,20 +116,22 @@ fn promote_replica(
     let promote = facts.promote(replica, reason);
     let own = replica.seen.position.as_ref().filter(|_| replica.seen.apply_error.is_none());
     match own.zip(primary.last_position.as_ref()) {
-        Some((own, (last, at))) if own.behind(last) == Some(0) => with_loss_after(*at, promote),
+        Some((own, (last, at))) if own.bytes_behind(last) == Some(0) => {
+            with_loss_after(*at, promote)
+        }
         _ => promote,
     }
 }
 
 /// For several primaries of which none serves. Those that do not vote can only start if all of them
 /// have their data.
-fn of_members(facts: &Facts) -> Vec<Remedy> {
+fn of_members(facts: &RemedyFacts) -> Vec<Remedy> {
     let reachable: Vec<_> = facts
         .nodes
         .iter()
         .filter(|node| node.silent_host.is_none() && !node.node.is_fenced())
         .collect();
-    let with_data: Vec<_> = reachable.iter().filter(|node| !node.seen.lacks_data()).collect();
+    let with_data: Vec<_> = reachable.iter().filter(|node| !node.seen.needs_data()).collect();
     let Some(last_to_fail) = with_data.iter().max_by_key(|node| node.unhealthy_since) else {
         return vec![];
     };
@@ -143,7 +145,7 @@ fn of_members(facts: &Facts) -> Vec<Remedy> {
     }
     if !facts.votes {
         let is_in_the_way =
-            |node: &&&NodeFacts| node.seen.lacks_data() || node.seen.state != EngineState::Stopped;
+            |node: &&&NodeFacts| node.seen.needs_data() || node.seen.state != EngineState::Stopped;
         all.extend(
             reachable
                 .iter()
@@ -154,11 +156,11 @@ fn of_members(facts: &Facts) -> Vec<Remedy> {
     all
 }
 
-fn from_elsewhere(facts: &Facts, reason: &str) -> Vec<Remedy> {
+fn from_elsewhere(facts: &RemedyFacts, reason: &str) -> Vec<Remedy> {
     let name = &facts.cluster.name;
     let mut all: Vec<_> =
         facts.restore_points.iter().map(|point| restore(facts, point, reason)).collect();
-    if facts.nodes.iter().all(|node| node.seen.lacks_data()) {
+    if facts.nodes.iter().all(|node| node.seen.needs_data()) {
         let reason = "no node has data";
         if facts.nodes.iter().any(|node| node.seen.is_data_lost) {
             all.push(remedy(
@@ -181,7 +183,7 @@ fn from_elsewhere(facts: &Facts, reason: &str) -> Vec<Remedy> {
     all
 }
 
-fn restore(facts: &Facts, point: &RestorePoint, reason: &str) -> Remedy {
+fn restore(facts: &RemedyFacts, point: &RestorePoint, reason: &str) -> Remedy {
     let RestorePoint { backup, until, as_of } = point;
     let option = until.map(|until| format!(" --until {until}")).unwrap_or_default();
     let command = format!("restore run {backup} --to {}{option}", facts.cluster.name);

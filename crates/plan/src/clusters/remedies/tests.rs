@@ -2,25 +2,25 @@ use super::*;
 use crate::monitoring::health::tests::{at, cluster, node};
 use EngineState::{Crashed, Ready, Starting, Stopped, Unknown};
 use mainstay_model::{
-    cluster::Mode,
-    node::{EngineState, NodeRole, NodeStatus, Position},
+    cluster::ClusterMode,
+    node::{EngineState, NodeRole, NodeStatus, WalPosition},
 };
 
 /// A cluster whose first node is the primary, with one backup.
 struct Case {
     cluster: Cluster,
-    nodes: Vec<(Node, Observed)>,
+    nodes: Vec<(Node, NodeObservation)>,
     silent: Option<usize>,
     unhealthy_for: i64,
-    holder: Option<(bool, Choices)>,
+    holder: Option<(bool, AllowedActions)>,
     is_rolling_back: bool,
 }
 
-const ALL: Choices = Choices {
+const ALL: AllowedActions = AllowedActions {
     may_cancel: true,
     may_retry: true,
     may_abandon: true,
-    would_give_way: true,
+    is_preemptible: true,
     is_diverged: false,
 };
 
@@ -28,14 +28,17 @@ fn case(states: &[EngineState]) -> Case {
     let one = |(n, state): (usize, &EngineState)| {
         let made = node(if n == 0 { NodeRole::Primary } else { NodeRole::Replica }, None, *state);
         let link_up = (n > 0).then_some(states[0] == Ready);
-        let seen =
-            Observed { link_up, position: Some(Position::in_bytes("h", "", 9)), ..made.seen };
+        let seen = NodeObservation {
+            link_up,
+            position: Some(WalPosition::from_bytes("h", "", 9)),
+            ..made.seen
+        };
         (Node { name: format!("n{}", n + 1), ..made.node }, seen)
     };
     let nodes: Vec<_> = states.iter().enumerate().map(one).collect();
     let cluster = Cluster {
         primary: Some(nodes[0].0.id.clone()),
-        mode: Mode::PrimaryReplica,
+        mode: ClusterMode::PrimaryReplica,
         ..cluster("running", None)
     };
     Case { cluster, nodes, silent: None, unhealthy_for: 100, holder: None, is_rolling_back: false }
@@ -60,7 +63,7 @@ impl Case {
             silent_host: (self.silent == Some(n))
                 .then(|| SilentHost { name: "h".into(), has_other_clusters: false }),
             unhealthy_since: Some(at(100 - self.unhealthy_for)),
-            last_position: Some((Position::in_bytes("h", "", 9), at(0))),
+            last_position: Some((WalPosition::from_bytes("h", "", 9), at(0))),
         };
         let holder = |(is_stuck, choices)| Holder {
             id: OperationId::new(),
@@ -72,7 +75,7 @@ impl Case {
             choices,
             deadline: at(700),
         };
-        let facts = Facts {
+        let facts = RemedyFacts {
             cluster: &self.cluster,
             status: ClusterStatus::Degraded,
             status_reason: None,
@@ -113,7 +116,10 @@ fn a_cluster_that_serves_gets_its_replicas_back() {
             "Wait:n2 Start Resync:n2 RemoveNode:n2",
         ),
         (case(&[Ready, Unknown]), "RestartNode:n2 Resync:n2 RemoveNode:n2"),
-        (case(&[Ready, Unknown]).with(|c| c.cluster.mode = Mode::MultiPrimary), "RestartNode:n2"),
+        (
+            case(&[Ready, Unknown]).with(|c| c.cluster.mode = ClusterMode::MultiPrimary),
+            "RestartNode:n2",
+        ),
         (
             case(&[Ready, Stopped]).with(|c| c.nodes[1].0.phase = Some(NodeStatus::Fenced)),
             "Rewind:n2 Resync:n2",
@@ -141,7 +147,7 @@ fn a_cluster_that_serves_gets_its_replicas_back() {
 #[test]
 fn what_keeps_all_writes_comes_before_a_promotion_and_that_before_a_restore() {
     let lose_all = |c: &mut Case| c.nodes.iter_mut().for_each(|(_, seen)| seen.missing = true);
-    let behind = |c: &mut Case| c.nodes[1].1.position = Some(Position::in_bytes("h", "", 3));
+    let behind = |c: &mut Case| c.nodes[1].1.position = Some(WalPosition::from_bytes("h", "", 3));
     for (case, expected) in [
         (case(&[Crashed, Ready]), "Start Promote:n2! Restore!"),
         (case(&[Crashed, Ready]).with(behind), "Start Promote:n2? Restore!"),
@@ -165,7 +171,10 @@ fn what_keeps_all_writes_comes_before_a_promotion_and_that_before_a_restore() {
                 .with(|c| c.cluster.setup.interrupted_by = Some("promote".into())),
             "Promote:n1? Promote:n2? Restore!",
         ),
-        (case(&[Stopped, Stopped]).with(|c| c.cluster.mode = Mode::MultiPrimary), "Start Restore!"),
+        (
+            case(&[Stopped, Stopped]).with(|c| c.cluster.mode = ClusterMode::MultiPrimary),
+            "Start Restore!",
+        ),
     ] {
         assert_eq!(case.remedies(), expected);
     }
@@ -173,13 +182,13 @@ fn what_keeps_all_writes_comes_before_a_promotion_and_that_before_a_restore() {
 
 #[test]
 fn an_operation_is_waited_for_and_ended_only_if_a_node_stays_unhealthy() {
-    let past_return = Choices { may_cancel: false, ..ALL };
+    let past_return = AllowedActions { may_cancel: false, ..ALL };
     for (holder, unhealthy_for, expected) in [
         ((false, ALL), 5, "Wait"),
         ((false, ALL), 100, "Wait Cancel"),
         ((false, past_return), 100, "Wait ForceCancel"),
         ((true, ALL), 100, "Retry Start Abandon Restore!"),
-        ((true, Choices { is_diverged: true, ..ALL }), 100, "Retry Start Restore! Abandon?"),
+        ((true, AllowedActions { is_diverged: true, ..ALL }), 100, "Retry Start Restore! Abandon?"),
     ] {
         assert_eq!(
             case(&[Stopped])

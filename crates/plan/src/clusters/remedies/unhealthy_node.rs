@@ -1,18 +1,18 @@
 //! Remedies for one node of a cluster that serves clients.
 
-use super::{Facts, NodeFacts, remedy};
+use super::{NodeFacts, RemedyFacts, remedy};
 use crate::nodes::better_copy;
 use mainstay_model::{
     node::EngineState,
     remedy::{Remedy, RemedyAction},
 };
 
-pub(super) fn remedies(facts: &Facts, node: &NodeFacts) -> Vec<Remedy> {
+pub(super) fn remedies(facts: &RemedyFacts, node: &NodeFacts) -> Vec<Remedy> {
     let name = &node.node.name;
     let seen = &node.seen;
-    if facts.cluster.depends_on(&node.node.id) {
+    if facts.cluster.is_sole_primary(&node.node.id) {
         return seen
-            .trouble
+            .post_start_problem
             .iter()
             .map(|_| facts.restart(node, &format!("a part of {name} does not work")))
             .collect();
@@ -20,7 +20,7 @@ pub(super) fn remedies(facts: &Facts, node: &NodeFacts) -> Vec<Remedy> {
     if node.node.is_fenced() {
         return rejoin(facts, node);
     }
-    if seen.lacks_data() || node.node.phase.is_some() {
+    if seen.needs_data() || node.node.phase.is_some() {
         return replace(facts, node, &format!("{name} has no complete data"));
     }
     if seen.is_ahead {
@@ -36,9 +36,9 @@ pub(super) fn remedies(facts: &Facts, node: &NodeFacts) -> Vec<Remedy> {
     if seen.apply_error.is_some() {
         return replace(facts, node, &format!("{name} has stopped applying changes"));
     }
-    let reason = match seen.serves() {
+    let reason = match seen.is_serving() {
         true if seen.link_up == Some(false) => format!("{name} is not connected to the primary"),
-        true if seen.trouble.is_some() => format!("a part of {name} does not work"),
+        true if seen.post_start_problem.is_some() => format!("a part of {name} does not work"),
         true => return vec![],
         false => node.condition(),
     };
@@ -58,7 +58,7 @@ pub(super) fn remedies(facts: &Facts, node: &NodeFacts) -> Vec<Remedy> {
     all
 }
 
-fn rejoin(facts: &Facts, node: &NodeFacts) -> Vec<Remedy> {
+fn rejoin(facts: &RemedyFacts, node: &NodeFacts) -> Vec<Remedy> {
     let name = &node.node.name;
     let reason = format!("{name} is fenced, as another node has taken over");
     let command = format!("cluster resync {} --node {name} --rewind", facts.cluster.name);
@@ -69,15 +69,15 @@ fn rejoin(facts: &Facts, node: &NodeFacts) -> Vec<Remedy> {
         &reason,
         Some(command),
     ));
-    let can_rewind = !facts.cluster.has_own_failover() && !node.seen.lacks_data();
+    let can_rewind = !facts.cluster.has_own_failover() && !node.seen.needs_data();
     can_rewind.then_some(rewind).into_iter().chain([resync(facts, node, &reason)]).collect()
 }
 
-fn replace(facts: &Facts, node: &NodeFacts, reason: &str) -> Vec<Remedy> {
+fn replace(facts: &RemedyFacts, node: &NodeFacts, reason: &str) -> Vec<Remedy> {
     vec![resync(facts, node, reason), facts.remove(node, reason)]
 }
 
-fn resync(facts: &Facts, node: &NodeFacts, reason: &str) -> Remedy {
+fn resync(facts: &RemedyFacts, node: &NodeFacts, reason: &str) -> Remedy {
     let name = &node.node.name;
     let command = format!("cluster resync {} --node {name}", facts.cluster.name);
     node.with_its_loss(remedy(

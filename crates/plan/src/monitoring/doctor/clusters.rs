@@ -4,7 +4,7 @@ use crate::{
     backups::offsite::Obstacle,
     monitoring::doctor::facts::{ClusterFacts, Gap, HostLoss, NodeCertificate, ScheduleFacts},
 };
-use mainstay_model::{cluster::Wanted, maintenance::PendingUpdateKind};
+use mainstay_model::{cluster::DesiredState, maintenance::PendingUpdateKind};
 
 /// A renewal is due 30 days before the end, so it has failed for more than a week by then.
 const CERTIFICATE_DAYS_LEFT: i64 = 21;
@@ -28,7 +28,7 @@ fn is_managed(f: &ClusterFacts) -> bool {
 }
 
 fn is_running(f: &ClusterFacts) -> bool {
-    is_managed(f) && f.cluster.wanted == Wanted::Running
+    is_managed(f) && f.cluster.desired_state == DesiredState::Running
 }
 
 /// The arguments that name a schedule.
@@ -76,7 +76,7 @@ pub fn backups_only_local(f: &ClusterFacts) -> Option<Gap> {
         }
     };
     let has_schedule = f.schedules.iter().any(|schedule| schedule.is_enabled);
-    let (why, command) = if f.cluster.log.is_some() && !assessment.archives_offsite {
+    let (why, command) = if f.cluster.pitr.is_some() && !assessment.archives_offsite {
         ("the WAL archive stays on this machine", use_storage)
     } else if has_schedule && assessment.interval_seconds.is_none() {
         ("no active schedule writes to an off-site storage", use_storage)

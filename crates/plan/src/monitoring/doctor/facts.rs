@@ -1,11 +1,11 @@
 //! The inputs of the checks of `mainstay doctor`, and the result of a check.
 
-use crate::{backups::offsite::Assessment, clusters::updates::Pending};
+use crate::{backups::offsite::Assessment, clusters::updates::AwaitingUpdates};
 use mainstay_model::{Time, cluster::Cluster, gateway::GatewayState, project};
 
 /// What the caller may see.
 #[derive(Debug, Default)]
-pub struct Facts<'a> {
+pub struct DoctorFacts<'a> {
     pub clusters: Vec<ClusterFacts<'a>>,
     pub projects: Vec<ProjectFacts>,
     pub hosts: Vec<HostFacts>,
@@ -35,7 +35,7 @@ pub struct ClusterFacts<'a> {
     pub overlaps: Vec<(&'a str, Time)>,
     /// The setting with the URL at which users reach the engine, if the engine has one.
     pub public_url_setting: Option<&'a str>,
-    pub updates: Pending,
+    pub updates: AwaitingUpdates,
 }
 
 #[derive(Debug, Clone)]
@@ -133,7 +133,7 @@ impl Gap {
 
     /// `arguments` are those of a command of Mainstay.
     pub fn run_in(self, project: &str, arguments: &str) -> Gap {
-        if project == project::DEFAULT {
+        if project == project::DEFAULT_NAME {
             self.run(format!("mainstay {arguments}"))
         } else {
             self.run(format!("mainstay {arguments} --project {project}"))

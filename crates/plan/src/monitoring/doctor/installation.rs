@@ -1,7 +1,7 @@
 //! The checks of a project, of a host, and of the installation as a whole.
 
 use crate::monitoring::doctor::facts::{Gap, HostFacts, InstallationFacts, KitFacts, ProjectFacts};
-use mainstay_model::text::count;
+use mainstay_model::text::pluralize;
 
 /// How many names a detail lists.
 const NAMES_SHOWN: usize = 5;
@@ -94,7 +94,7 @@ pub fn gateway_outdated(f: &HostFacts) -> Option<Gap> {
             format!("new connections go through the gateway of another version: {why}")
         }
         (None, 0) => return None,
-        (None, open) => format!("a replaced gateway still holds {}", count(open, "connection")),
+        (None, open) => format!("a replaced gateway still holds {}", pluralize(open, "connection")),
     };
     Some(Gap::new(detail).run(format!("mainstay host replace-gateway {}", f.name)))
 }

@@ -4,15 +4,15 @@ use crate::monitoring::doctor::{
     checks::CHECKS,
     examine,
     facts::{
-        ClusterFacts, Facts, HostFacts, HostLoss, InstallationFacts, KitFacts, NodeCertificate,
-        ProjectFacts, ScheduleFacts,
+        ClusterFacts, DoctorFacts, HostFacts, HostLoss, InstallationFacts, KitFacts,
+        NodeCertificate, ProjectFacts, ScheduleFacts,
     },
 };
 use mainstay_model::{
     ClusterId, ProjectId, Time,
-    cluster::{Cluster, CopyOf, Wanted},
+    cluster::{Cluster, CopyConfig, DesiredState},
     gateway::{DrainingGateway, GatewayState},
-    timing::Window,
+    timing::RecurringWindow,
 };
 use serde_json::json;
 use std::collections::HashSet;
@@ -24,7 +24,7 @@ type Case<T> = (fn(&mut T), &'static str);
 type ClusterCase = (fn(&mut Cluster), fn(&mut ClusterFacts), &'static str);
 
 fn cluster(name: &str) -> Cluster {
-    let sundays = Window::parse("sun 03:00-05:00", "UTC").unwrap();
+    let sundays = RecurringWindow::parse("sun 03:00-05:00", "UTC").unwrap();
     let window = json!({ "window": sundays, "auto_upgrade": true, "weekly_restart": false, "done_until": NOW });
     let cluster = json!({
         "id": ClusterId::new(), "project": ProjectId::new(), "name": name, "engine": "ledger", "version": "1", "mode": "single",
@@ -55,7 +55,7 @@ fn ready(cluster: &Cluster) -> ClusterFacts<'_> {
 }
 
 /// Each finding as its code, with `?` if it could not be checked, and its command.
-fn found(facts: &Facts) -> String {
+fn found(facts: &DoctorFacts) -> String {
     let mut all = Vec::new();
     for finding in examine(facts, &HashSet::new()) {
         let mark = if finding.state == State::Unknown { "?" } else { "" };
@@ -76,7 +76,7 @@ fn check_clusters(cases: &[ClusterCase]) {
         let mut facts = ready(&cluster);
         change_facts(&mut facts);
         assert_eq!(
-            found(&Facts { clusters: vec![facts], ..Facts::default() }),
+            found(&DoctorFacts { clusters: vec![facts], ..DoctorFacts::default() }),
             *expected,
             "row {row}"
         );
@@ -85,7 +85,7 @@ fn check_clusters(cases: &[ClusterCase]) {
 
 fn make_copy(cluster: &mut Cluster) {
     let source = ClusterId::new();
-    cluster.setup.copy = Some(CopyOf {
+    cluster.setup.copy = Some(CopyConfig {
         source,
         latest: false,
         script: None,
@@ -124,7 +124,10 @@ fn the_alert_about_the_off_site_restore_point_waits_for_the_first_upload() {
     assert!(is_raised(offsite(NOW.plus_days(-3)), &old));
     assert!(!is_raised(with_wal(60), &old));
     assert!(is_raised(with_wal(400), &old));
-    assert!(!is_raised(with_wal(400), &Cluster { wanted: Wanted::Stopped, ..old.clone() }));
+    assert!(!is_raised(
+        with_wal(400),
+        &Cluster { desired_state: DesiredState::Stopped, ..old.clone() }
+    ));
     assert!(is_raised(blocked(Obstacle::NoBackup).unwrap(), &old));
     assert!(!is_raised(blocked(Obstacle::NoBackup).unwrap(), &cluster("new")));
 }
@@ -166,7 +169,7 @@ fn backups() {
             "backups_only_local: storage use cloud --cluster shop",
         ),
         (
-            |c| c.log = Some(mainstay_model::log::Keeping { storages: vec![], keep_days: 7 }),
+            |c| c.pitr = Some(mainstay_model::wal::PitrConfig { storages: vec![], keep_days: 7 }),
             |_| {},
             "backups_only_local: storage use cloud --cluster shop",
         ),
@@ -234,7 +237,7 @@ fn security() {
             |f| f.overlaps[0] = ("it's $x", Time(0)),
             r"old_password_overdue: db-user end-overlap shop 'it'\''s $x'",
         ),
-        (|c| c.wanted = Wanted::Stopped, |f| f.overlaps[0].1 = Time(0), ""),
+        (|c| c.desired_state = DesiredState::Stopped, |f| f.overlaps[0].1 = Time(0), ""),
         (|_| {}, |f| f.public_url_setting = Some("url"), ""),
         (with_https, |f| f.public_url_setting = Some("url"), ""),
         (
@@ -261,10 +264,10 @@ fn availability_and_updates() {
             |f| f.host_loss = HostLoss::NotReady("off".into()),
             "no_host_failover: cluster failover shop on",
         ),
-        (|c| c.wanted = Wanted::Stopped, |f| f.host_loss = HostLoss::OnlyHost, ""),
+        (|c| c.desired_state = DesiredState::Stopped, |f| f.host_loss = HostLoss::OnlyHost, ""),
         (|_| {}, |f| f.limit_problem = Some("no cgroup v2".into()), "limits_not_enforced"),
         (|_| {}, |f| f.has_unchecked_limits = true, "limits_not_enforced?"),
-        (|c| c.wanted = Wanted::Stopped, |f| f.has_unchecked_limits = true, ""),
+        (|c| c.desired_state = DesiredState::Stopped, |f| f.has_unchecked_limits = true, ""),
         (
             |_| {},
             |f| f.updates.new_build = Some("1.1".into()),
@@ -331,7 +334,10 @@ fn projects() {
             kit: saved_kit(),
         };
         change(&mut facts);
-        assert_eq!(found(&Facts { projects: vec![facts], ..Facts::default() }), expected);
+        assert_eq!(
+            found(&DoctorFacts { projects: vec![facts], ..DoctorFacts::default() }),
+            expected
+        );
     }
 }
 
@@ -372,7 +378,7 @@ fn hosts() {
             gateway: Some(GatewayState::default()),
         };
         change(&mut facts);
-        assert_eq!(found(&Facts { hosts: vec![facts], ..Facts::default() }), expected);
+        assert_eq!(found(&DoctorFacts { hosts: vec![facts], ..DoctorFacts::default() }), expected);
     }
 }
 
@@ -395,7 +401,10 @@ fn the_installation() {
             ..InstallationFacts::default()
         };
         change(&mut facts);
-        assert_eq!(found(&Facts { installation: Some(facts), ..Facts::default() }), expected);
+        assert_eq!(
+            found(&DoctorFacts { installation: Some(facts), ..DoctorFacts::default() }),
+            expected
+        );
     }
 }
 
@@ -412,7 +421,7 @@ fn many_clusters_are_one_finding_and_accepted_ones_another() {
         acceptance_key(first, "no_host_failover"),
         acceptance_key(clusters[0].id.as_str(), "no_schedule"),
     ]);
-    let findings = examine(&Facts { clusters: facts, ..Facts::default() }, &accepted);
+    let findings = examine(&DoctorFacts { clusters: facts, ..DoctorFacts::default() }, &accepted);
     let shown: Vec<_> = findings
         .iter()
         .map(|f| (f.state, f.count, f.objects.len(), f.objects[0].name.as_str()))

@@ -2,10 +2,10 @@
 
 use super::*;
 use mainstay_drivers::{
-    storage::Versions,
-    versions::{Deletion, Expected},
+    object_versions::{ExpectedRepository, ForeignDeletion},
+    storage::ObjectVersions,
 };
-use mainstay_model::{Kind, Time};
+use mainstay_model::{ErrorKind, Time};
 
 /// This server's times have whole seconds.
 async fn moment() -> Time {
@@ -15,17 +15,20 @@ async fn moment() -> Time {
 }
 
 /// With the catalogue, and without.
-async fn deletions(reference: &RepositoryRef, snapshots: &[&Stored]) -> [Vec<Deletion>; 2] {
+async fn deletions(
+    reference: &RepositoryRef,
+    snapshots: &[&StoredSnapshot],
+) -> [Vec<ForeignDeletion>; 2] {
     let snapshots = snapshots.iter().map(|stored| stored.snapshot.clone()).collect();
-    let expected = Expected {
+    let expected = ExpectedRepository {
         project: reference.project.clone(),
         cluster: reference.cluster.clone(),
         snapshots,
         damaged: None,
     };
     let storages = OpenStorages::new();
-    let known = storages.deletions(&reference.storage, Some(vec![expected])).await.unwrap();
-    [known.unwrap(), storages.deletions(&reference.storage, None).await.unwrap().unwrap()]
+    let known = storages.find_deletions(&reference.storage, Some(vec![expected])).await.unwrap();
+    [known.unwrap(), storages.find_deletions(&reference.storage, None).await.unwrap().unwrap()]
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -34,7 +37,10 @@ async fn own_deletions_raise_no_alarm() {
     server.bucket("vault", true);
     server.bucket("plain", false);
     let storages = OpenStorages::with_keep_delete(Duration::ZERO);
-    assert_eq!(storages.deletions(&server.reference("plain").storage, None).await.unwrap(), None);
+    assert_eq!(
+        storages.find_deletions(&server.reference("plain").storage, None).await.unwrap(),
+        None
+    );
     let reference = server.reference("vault");
     let removed = server.reference("vault");
     storages.check(&reference.storage).await.unwrap();
@@ -57,7 +63,7 @@ async fn own_deletions_raise_no_alarm() {
     moment().await;
     storage.prune().await.unwrap();
     storages.open(&removed, true).await.expect("a removed repository may be made again");
-    assert_eq!(storages.deletions(&reference.storage, None).await.unwrap(), Some(vec![]));
+    assert_eq!(storages.find_deletions(&reference.storage, None).await.unwrap(), Some(vec![]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -92,13 +98,13 @@ async fn each_part_of_a_repository_is_missed_and_comes_back() {
         then.storage.place = then
             .storage
             .place
-            .at(Some(if part == "/data/" { moment().await } else { before }))
+            .with_as_of(Some(if part == "/data/" { moment().await } else { before }))
             .unwrap();
         let past = storages.open(&then, false).await.unwrap();
-        past.verify(&newest.snapshot, Depth::Data, &quiet()).await.unwrap();
+        past.verify(&newest.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
         assert_eq!(
             past.put(&label(), source(5), &quiet()).await.unwrap_err().kind,
-            Kind::Forbidden
+            ErrorKind::Forbidden
         );
 
         assert!(storages.undelete(&reference.storage, before, &quiet()).await.unwrap().objects > 0);
@@ -111,7 +117,7 @@ async fn each_part_of_a_repository_is_missed_and_comes_back() {
             .open(&reference, false)
             .await
             .unwrap()
-            .verify(&newest.snapshot, Depth::Data, &quiet())
+            .verify(&newest.snapshot, ScrubDepth::Data, &quiet())
             .await
             .unwrap();
     }

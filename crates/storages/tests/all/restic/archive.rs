@@ -5,7 +5,7 @@ use crate::common::s3::S3Server;
 use mainstay_testkit::{eventually, saw};
 
 fn log_label() -> SnapshotLabel {
-    SnapshotLabel { kind: LOG.into(), ..label() }
+    SnapshotLabel { kind: WAL_KIND.into(), ..label() }
 }
 
 /// Stores a log as the agent does: a part grows, and replaces the one before it.
@@ -22,7 +22,7 @@ impl Log {
         Log { storage: storage.clone(), bytes: vec![], last: None, replaced: None, uploads: 0 }
     }
 
-    pub async fn upload(&mut self) -> Stored {
+    pub async fn upload(&mut self) -> StoredSnapshot {
         self.uploads += 1;
         if self.uploads.is_multiple_of(50) {
             (self.bytes, self.last) = (vec![], None);
@@ -39,7 +39,7 @@ impl Log {
     }
 
     pub async fn assert_restores(&self, from: &Arc<dyn Storage>) {
-        from.verify(self.last.as_ref().unwrap(), Depth::Data, &quiet()).await.unwrap();
+        from.verify(self.last.as_ref().unwrap(), ScrubDepth::Data, &quiet()).await.unwrap();
         assert!(restored(from, self.last.as_ref().unwrap(), "log").await == self.bytes);
     }
 }
@@ -147,7 +147,7 @@ async fn a_part_builds_neither_on_damage_nor_on_a_deleted_part() {
     log.upload().await;
     assert!(log.upload().await.added_bytes < 100_000);
     flip(&place.packs()[0], 100_000);
-    place.storage.verify(log.last.as_ref().unwrap(), Depth::Data, &quiet()).await.unwrap_err();
+    place.storage.verify(log.last.as_ref().unwrap(), ScrubDepth::Data, &quiet()).await.unwrap_err();
     log.upload().await;
     log.assert_restores(&restarted(&place).await).await;
 

@@ -3,24 +3,24 @@
 
 use super::*;
 use mainstay_checksums::chunker::Chunker;
-use mainstay_drivers::chunks::{ChunkHead, ChunkIndex};
-use mainstay_model::{ErrorCode, Result, backup::Facts};
+use mainstay_drivers::chunks::{ChunkHeader, ChunkIndex};
+use mainstay_model::{ErrorCode, Result, backup::BackupMetadata};
 use sha2::{Digest, Sha256};
 
 /// One file `a`, whose heads and content are made when the index is known.
 struct Chunked<F>(F, List);
 
-impl<F: Fn(&dyn ChunkIndex) -> Vec<u8> + Send> Source for Chunked<F> {
-    fn next(&mut self) -> Option<Result<Entry>> {
+impl<F: Fn(&dyn ChunkIndex) -> Vec<u8> + Send> SnapshotSource for Chunked<F> {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
         self.1.next()
     }
-    fn finish(&mut self) -> Result<Facts> {
+    fn finish(&mut self) -> Result<BackupMetadata> {
         self.1.finish()
     }
     fn expected_bytes(&self) -> Option<u64> {
         None
     }
-    fn deduplicate(&mut self, index: Arc<dyn ChunkIndex>) -> bool {
+    fn offer_chunk_index(&mut self, index: Arc<dyn ChunkIndex>) -> bool {
         self.1.entries.push_back(stream("a", self.0(&*index)));
         true
     }
@@ -29,20 +29,24 @@ impl<F: Fn(&dyn ChunkIndex) -> Vec<u8> + Send> Source for Chunked<F> {
 async fn put(
     place: &Place1,
     encode: impl Fn(&dyn ChunkIndex) -> Vec<u8> + Send + 'static,
-) -> Result<Stored> {
+) -> Result<StoredSnapshot> {
     place.storage.put(&label(), Box::new(Chunked(encode, List::default())), &quiet()).await
 }
 
-async fn put_plain(place: &Place1, content: &[u8]) -> Stored {
+async fn put_plain(place: &Place1, content: &[u8]) -> StoredSnapshot {
     place.storage.put(&label(), list([file("a", content.to_vec())]), &quiet()).await.unwrap()
 }
 
-fn head(content: &[u8]) -> ChunkHead {
-    ChunkHead { id: Sha256::digest(content).into(), size: content.len() as u32, has_content: false }
+fn head(content: &[u8]) -> ChunkHeader {
+    ChunkHeader {
+        id: Sha256::digest(content).into(),
+        size: content.len() as u32,
+        has_content: false,
+    }
 }
 
-fn with_content(head: ChunkHead, content: &[u8]) -> Vec<u8> {
-    [&ChunkHead { has_content: true, ..head }.to_bytes()[..], content].concat()
+fn with_content(head: ChunkHeader, content: &[u8]) -> Vec<u8> {
+    [&ChunkHeader { has_content: true, ..head }.to_bytes()[..], content].concat()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -51,7 +55,7 @@ async fn a_source_that_follows_the_rule_finds_the_chunks_of_a_plain_backup() {
         let place = local(chunking).await;
         let content = noise(1, 9 << 20 | 17);
         put_plain(&place, &content).await;
-        let rule = place.storage.chunk_rule().unwrap();
+        let rule = place.storage.chunker_params().unwrap();
         let chunker = Chunker::new(rule.min, rule.average, rule.max, rule.polynomial).unwrap();
         let largest = noise(2, rule.max);
         let mut encoded =
@@ -82,7 +86,7 @@ async fn a_wrong_claim_stores_nothing() {
     let large = noise(4, 65 << 10);
     let cases = [
         ("a chunk of another cluster", head(&foreign).to_bytes()),
-        ("another size", ChunkHead { size: 999, ..head(&own) }.to_bytes()),
+        ("another size", ChunkHeader { size: 999, ..head(&own) }.to_bytes()),
         ("other content for a stored chunk", with_content(head(&own), &foreign)),
         ("other content for a future chunk", with_content(head(&future), &foreign)),
         ("an empty chunk", with_content(head(&[]), &[])),
@@ -113,16 +117,18 @@ async fn a_chunk_of_a_damaged_pack_is_wanted_again() {
     let content = noise(1, 64 << 10);
     let first = put_plain(&place, &content).await;
     flip(&place.packs()[0], 1000);
-    place.storage.verify(&first.snapshot, Depth::Data, &quiet()).await.unwrap_err();
+    place.storage.verify(&first.snapshot, ScrubDepth::Data, &quiet()).await.unwrap_err();
     let head = head(&content);
     assert_eq!(
         put(&place, move |_| head.to_bytes()).await.unwrap_err().code,
         ErrorCode::SourceInvalid
     );
     let whole = with_content(head, &content);
-    let next =
-        put(&place, move |index| if index.has(&head.id) { head.to_bytes() } else { whole.clone() })
-            .await
-            .unwrap();
+    let next = put(
+        &place,
+        move |index| if index.contains(&head.id) { head.to_bytes() } else { whole.clone() },
+    )
+    .await
+    .unwrap();
     assert!(restored(&place.storage, &next.snapshot, "a").await == content);
 }

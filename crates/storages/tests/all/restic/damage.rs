@@ -10,11 +10,11 @@ fn flip_all(place: &Place1) {
     packs.iter().for_each(|pack| flip(pack, 100_000));
 }
 
-async fn put(place: &Place1) -> mainstay_model::Result<Stored> {
+async fn put(place: &Place1) -> mainstay_model::Result<StoredSnapshot> {
     place.storage.put(&label(), list([file("a", noise(1, 90 << 20))]), &quiet()).await
 }
 
-async fn assert_sound(place: &Place1, stored: &Stored) {
+async fn assert_sound(place: &Place1, stored: &StoredSnapshot) {
     place.storage.get(&stored.snapshot, Arc::new(Collect::default()), &quiet()).await.unwrap();
 }
 
@@ -24,8 +24,8 @@ async fn after_a_verification_one_backup_replaces_all_damaged_packs() {
     let stored = put(&place).await.unwrap();
     flip_all(&place);
     assert_eq!(
-        place.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap_err().kind,
-        Kind::Integrity
+        place.storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap_err().kind,
+        ErrorKind::Integrity
     );
     assert_sound(&place, &put(&place).await.unwrap()).await;
 }
@@ -37,7 +37,7 @@ async fn after_a_failed_restore_no_backup_builds_on_damage_that_it_did_not_reach
     flip_all(&place);
     let restored =
         place.storage.get(&stored.snapshot, Arc::new(Collect::default()), &quiet()).await;
-    assert_eq!(restored.unwrap_err().kind, Kind::Integrity);
+    assert_eq!(restored.unwrap_err().kind, ErrorKind::Integrity);
     let refused = put(&place).await.unwrap_err();
     assert!(refused.is_transient(), "{refused}");
     assert_sound(&place, &put(&place).await.unwrap()).await;
@@ -49,11 +49,11 @@ async fn packs_that_were_put_back_count_again() {
     let stored = put(&place).await.unwrap();
     flip_all(&place);
     assert_eq!(
-        place.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap_err().kind,
-        Kind::Integrity
+        place.storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap_err().kind,
+        ErrorKind::Integrity
     );
     flip_all(&place);
-    place.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+    place.storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     assert_sound(&place, &stored).await;
 }
 
@@ -64,15 +64,16 @@ async fn a_changed_byte_is_found_and_named() {
         place.storage.put(&label(), list([file("a", noise(1, 20 << 20))]), &quiet()).await.unwrap();
     let pack = place.packs().remove(0);
     flip(&pack, 100_000);
-    place.storage.verify(&stored.snapshot, Depth::Structure, &quiet()).await.unwrap();
+    place.storage.verify(&stored.snapshot, ScrubDepth::Structure, &quiet()).await.unwrap();
     let name = pack.file_name().unwrap().to_str().unwrap();
-    let found = place.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap_err();
-    assert!(found.kind == Kind::Integrity, "{found}");
+    let found =
+        place.storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap_err();
+    assert!(found.kind == ErrorKind::Integrity, "{found}");
     assert!(found.message.contains(name), "{found}");
     let sink = Collect::default();
     let found =
         place.storage.get(&stored.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap_err();
-    assert!(found.kind == Kind::Integrity, "{found}");
+    assert!(found.kind == ErrorKind::Integrity, "{found}");
     assert!(found.message.contains(name), "{found}");
     assert_eq!(sink.0.lock().unwrap().finished, 0);
 
@@ -82,10 +83,10 @@ async fn a_changed_byte_is_found_and_named() {
     assert!(again.added_bytes > 16 << 20);
     for snapshot in [&stored.snapshot, &again.snapshot] {
         place.storage.get(snapshot, Arc::new(Collect::default()), &quiet()).await.unwrap();
-        place.storage.verify(snapshot, Depth::Data, &quiet()).await.unwrap();
+        place.storage.verify(snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
         // A process that has not found the damage yet finds its way, too.
         let fresh = OpenStorages::new().open(&place.reference, false).await.unwrap();
-        fresh.verify(snapshot, Depth::Data, &quiet()).await.unwrap();
+        fresh.verify(snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
         fresh.get(snapshot, Arc::new(Collect::default()), &quiet()).await.unwrap();
     }
 }
@@ -100,42 +101,42 @@ async fn missing_and_shortened_packs_are_found_without_reading() {
     let bytes = fs::read(&pack).unwrap();
     fs::write(&pack, &bytes[..1000]).unwrap();
     let found =
-        place.storage.verify(&stored.snapshot, Depth::Structure, &quiet()).await.unwrap_err();
-    assert!(found.kind == Kind::Integrity, "{found}");
+        place.storage.verify(&stored.snapshot, ScrubDepth::Structure, &quiet()).await.unwrap_err();
+    assert!(found.kind == ErrorKind::Integrity, "{found}");
     assert!(found.message.contains(&name), "{found}");
     fs::remove_file(&pack).unwrap();
     let found =
-        place.storage.verify(&stored.snapshot, Depth::Structure, &quiet()).await.unwrap_err();
-    assert!(found.kind == Kind::Integrity, "{found}");
+        place.storage.verify(&stored.snapshot, ScrubDepth::Structure, &quiet()).await.unwrap_err();
+    assert!(found.kind == ErrorKind::Integrity, "{found}");
     assert!(found.message.contains(&name), "{found}");
     let found = place
         .storage
         .get(&stored.snapshot, Arc::new(Collect::default()), &quiet())
         .await
         .unwrap_err();
-    assert!(found.kind == Kind::Integrity, "{found}");
+    assert!(found.kind == ErrorKind::Integrity, "{found}");
     assert!(found.message.contains(&name), "{found}");
     // A backup does not build on what is lost; and what it stores mends the old one.
     let fresh = OpenStorages::new().open(&place.reference, false).await.unwrap();
     let again = fresh.put(&label(), list([file("b", noise(1, 20 << 20))]), &quiet()).await.unwrap();
     assert!(again.added_bytes > 16 << 20);
     for snapshot in [stored.snapshot, again.snapshot] {
-        fresh.verify(&snapshot, Depth::Data, &quiet()).await.unwrap();
+        fresh.verify(&snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     }
     fresh.prune().await.unwrap();
 }
 
-async fn put_small(storage: &Arc<dyn Storage>) -> Stored {
+async fn put_small(storage: &Arc<dyn Storage>) -> StoredSnapshot {
     storage.put(&label(), list([file("a", noise(1, 2 << 20))]), &quiet()).await.unwrap()
 }
 
 async fn damage_of(
     storage: &Arc<dyn Storage>,
-    stored: &Stored,
-    depth: Depth,
+    stored: &StoredSnapshot,
+    depth: ScrubDepth,
 ) -> mainstay_model::Error {
     let e = storage.verify(&stored.snapshot, depth, &quiet()).await.unwrap_err();
-    assert_eq!(e.kind, Kind::Integrity, "{e}");
+    assert_eq!(e.kind, ErrorKind::Integrity, "{e}");
     e
 }
 
@@ -144,16 +145,16 @@ async fn damage_is_known_after_a_restart() {
     let place = local(PAGES).await;
     let old = put_small(&place.storage).await;
     flip(&place.packs()[0], 100_000);
-    assert_eq!(place.storages.with_new_damage(), []);
-    damage_of(&place.storage, &old, Depth::Data).await;
+    assert_eq!(place.storages.newly_damaged(), []);
+    damage_of(&place.storage, &old, ScrubDepth::Data).await;
     assert_eq!(
-        place.storages.with_new_damage(),
+        place.storages.newly_damaged(),
         [(place.reference.storage.id.clone(), place.reference.cluster.clone())]
     );
-    place.storage.scrub(&[], Depth::Structure, &quiet()).await.unwrap();
-    assert_eq!(place.storages.with_new_damage(), []);
+    place.storage.scrub(&[], ScrubDepth::Structure, &quiet()).await.unwrap();
+    assert_eq!(place.storages.newly_damaged(), []);
 
-    damage_of(&restarted(&place).await, &old, Depth::Structure).await;
+    damage_of(&restarted(&place).await, &old, ScrubDepth::Structure).await;
     let new = put_small(&restarted(&place).await).await;
     assert!(new.added_bytes > 2 << 20);
     assert!(restored(&restarted(&place).await, &new.snapshot, "a").await == noise(1, 2 << 20));
@@ -176,10 +177,10 @@ async fn damage_that_the_storage_cannot_record_is_kept_on_this_host() {
     flip(&place.packs()[0], 100_000);
     // Nothing can be written without this directory, and the next start makes it again.
     fs::remove_dir(place.repository().join("tmp")).unwrap();
-    damage_of(&storage, &old, Depth::Data).await;
+    damage_of(&storage, &old, ScrubDepth::Data).await;
     assert!(!place.repository().join("damaged").exists());
-    damage_of(&start().await, &old, Depth::Structure).await;
-    damage_of(&restarted(&place).await, &old, Depth::Structure).await;
+    damage_of(&start().await, &old, ScrubDepth::Structure).await;
+    damage_of(&restarted(&place).await, &old, ScrubDepth::Structure).await;
 }
 
 /// Earlier versions left two copies of a blob, and no sign which one is damaged.
@@ -191,7 +192,7 @@ async fn of_two_copies_the_good_one_is_read_and_kept() {
             let old = put_small(&place.storage).await;
             let first = place.packs().remove(0);
             flip(&first, 100_000);
-            damage_of(&place.storage, &old, Depth::Data).await;
+            damage_of(&place.storage, &old, ScrubDepth::Data).await;
             let new = put_small(&place.storage).await;
             if !is_first_damaged {
                 flip(&first, 100_000);
@@ -228,10 +229,10 @@ async fn a_repair_saves_the_good_blobs_of_a_damaged_pack() {
     let pack = place.packs().remove(0);
     flip(&pack, 5 << 19);
     let all = [both.snapshot.clone(), one.snapshot.clone()];
-    let found = place.storage.scrub(&all, Depth::Data, &quiet()).await.unwrap();
+    let found = place.storage.scrub(&all, ScrubDepth::Data, &quiet()).await.unwrap();
     assert_eq!((found.damaged.len(), found.damaged_files), (2, vec![pack.display().to_string()]));
     place.storage.repair(&quiet()).await.unwrap();
-    let found = restarted(&place).await.scrub(&all, Depth::Data, &quiet()).await.unwrap();
+    let found = restarted(&place).await.scrub(&all, ScrubDepth::Data, &quiet()).await.unwrap();
     assert_eq!(found.damaged.keys().collect::<Vec<_>>(), [&both.snapshot]);
     // The pack stays as long as it has the only copy of something, so that it can be put back from
     // elsewhere.
@@ -248,7 +249,7 @@ async fn a_damaged_index_file_stops_no_restore_and_no_backup() {
     let old = put_small(&place.storage).await;
     let index = files_in(&place, "index").remove(0);
     flip(&index, 40);
-    let found = damage_of(&place.storage, &old, Depth::Structure).await;
+    let found = damage_of(&place.storage, &old, ScrubDepth::Structure).await;
     assert!(found.message.contains(index.to_str().unwrap()), "{found}");
     assert!(found.message.contains("storage repair"), "{found}");
     assert!(restored(&place.storage, &old.snapshot, "a").await == noise(1, 2 << 20));
@@ -258,7 +259,7 @@ async fn a_damaged_index_file_stops_no_restore_and_no_backup() {
         new.checks.iter().any(|check| check.detail.contains("1 damaged index file")),
         "{new:?}"
     );
-    place.storage.verify(&old.snapshot, Depth::Data, &quiet()).await.unwrap();
+    place.storage.verify(&old.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     assert_restic_finds_no_fault(&place);
 }
 
@@ -267,11 +268,11 @@ async fn packs_without_an_index_are_named_again_instead_of_deleted() {
     let place = local_keeping(PAGES, Duration::ZERO).await;
     let old = put_small(&place.storage).await;
     files_in(&place, "index").iter().for_each(|index| fs::remove_file(index).unwrap());
-    damage_of(&place.storage, &old, Depth::Structure).await;
+    damage_of(&place.storage, &old, ScrubDepth::Structure).await;
     for _ in 0..3 {
         place.storage.prune().await.unwrap();
     }
-    place.storage.verify(&old.snapshot, Depth::Data, &quiet()).await.unwrap();
+    place.storage.verify(&old.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     assert_restic_finds_no_fault(&place);
 }
 
@@ -282,15 +283,15 @@ async fn a_damaged_record_hides_no_other_and_keeps_its_data_until_the_repair() {
     let record = place.repository().join("snapshots").join(&stored.snapshot);
     flip(&record, 40);
     place.storage.put(&label(), list([file("a", vec![2])]), &quiet()).await.unwrap();
-    let Listing { snapshots, damaged } = place.storage.listing().await.unwrap();
+    let SnapshotListing { snapshots, damaged } = place.storage.list_with_damage().await.unwrap();
     assert!(snapshots.len() == 1, "{damaged:?}");
-    assert!(damaged[0].kind == Kind::Integrity, "{damaged:?}");
+    assert!(damaged[0].kind == ErrorKind::Integrity, "{damaged:?}");
     assert!(damaged[0].message.contains(&stored.snapshot), "{damaged:?}");
     for _ in 0..3 {
-        assert_eq!(place.storage.prune().await.unwrap_err().kind, Kind::Integrity);
+        assert_eq!(place.storage.prune().await.unwrap_err().kind, ErrorKind::Integrity);
     }
     flip(&record, 40);
-    place.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+    place.storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     flip(&record, 40);
     place.storage.repair(&quiet()).await.unwrap();
     assert!(!record.exists());
@@ -309,12 +310,15 @@ async fn a_damaged_config_or_key_file_stops_no_restore_and_is_replaced() {
         let reader = restarted(&place).await;
         assert!(restored(&reader, &stored.snapshot, "a").await == noise(1, 2 << 20));
         assert_eq!(
-            reader.scrub(&[], Depth::Data, &quiet()).await.unwrap().damaged_files,
+            reader.scrub(&[], ScrubDepth::Data, &quiet()).await.unwrap().damaged_files,
             [file.display().to_string()]
         );
         let writer = OpenStorages::new().open(&place.reference, true).await.unwrap();
         assert!(put_small(&writer).await.added_bytes < 100_000);
-        assert_eq!(writer.scrub(&[], Depth::Data, &quiet()).await.unwrap().damaged_files, [""; 0]);
+        assert_eq!(
+            writer.scrub(&[], ScrubDepth::Data, &quiet()).await.unwrap().damaged_files,
+            [""; 0]
+        );
         assert_restic_finds_no_fault(&place);
     }
 }

@@ -13,7 +13,7 @@ fn locks(place: &Place1) -> Vec<std::path::PathBuf> {
 }
 
 /// A source that does something in the middle of the backup.
-fn meanwhile(what: impl FnOnce() + Send + 'static) -> Box<dyn Source> {
+fn meanwhile(what: impl FnOnce() + Send + 'static) -> Box<dyn SnapshotSource> {
     list([file("a", noise(1, 20 << 20)), Step::Wait(Box::new(what)), file("b", noise(2, 900_000))])
 }
 
@@ -36,7 +36,7 @@ async fn restic_does_not_prune_beside_a_backup() {
     assert!(said.contains("already locked"), "{said}");
     assert!(said.contains("mainstay"), "{said}");
     assert_eq!(locks(&place), Vec::<std::path::PathBuf>::new(), "the lock goes with the backup");
-    place.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+    place.storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     let pruned = restic(&place, RECOVERY, &["prune"]).unwrap();
     assert!(pruned.status.success(), "{}", text(&pruned));
     let check = restic(&place, RECOVERY, &["check", "--read-data"]).unwrap();
@@ -99,12 +99,12 @@ async fn a_backup_waits_for_restic_to_be_done() {
     });
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert!(!backup.is_finished(), "it did not wait");
-    let said = seen.look().sentence;
+    let said = seen.sample().sentence;
     assert!(said.contains("waiting for restic"), "{said}");
     assert!(said.contains(" on "), "{said}");
     restic.signal(rustix::process::Signal::CONT);
     let stored = backup.await.unwrap().unwrap();
-    place.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+    place.storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
 }
 
 /// Another installation is respected, and what an earlier process of this one left is not.

@@ -9,12 +9,12 @@ async fn looking_up_the_chunks_of_a_snapshot_is_progress() {
     let progress = Progress::default();
     let stored =
         place.storage.put(&label(), list([file("a", noise(1, 900_000))]), &progress).await.unwrap();
-    let put = progress.look();
+    let put = progress.sample();
     assert!(put.sentence == "verifying", "{put:?}");
     assert!(put.done == put.total, "{put:?}");
     assert!(put.done >= 900_000, "{put:?}");
-    place.storage.verify(&stored.snapshot, Depth::Structure, &progress).await.unwrap();
-    assert_eq!(progress.look().done, put.done);
+    place.storage.verify(&stored.snapshot, ScrubDepth::Structure, &progress).await.unwrap();
+    assert_eq!(progress.sample().done, put.done);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -30,7 +30,7 @@ async fn traffic_is_progress_only_while_the_backup_waits_for_the_storage() {
         Step::Wait(Box::new(move || resumed.recv().unwrap())),
         file("b", vec![1]),
     ]);
-    let shows_traffic = || progress.look().sentence.contains("has transferred");
+    let shows_traffic = || progress.sample().sentence.contains("has transferred");
     let watch = async {
         storage.put(&label(), list([file("other", noise(2, 700_000))]), &quiet()).await.unwrap();
         assert!(!shows_traffic(), "the traffic of another backup hides that this one hangs");

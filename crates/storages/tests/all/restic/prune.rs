@@ -5,7 +5,7 @@ use crate::common::s3::{Fault, S3Server};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 /// Half of each pack is needed by the backup that is returned.
-async fn half_used(storage: &Arc<dyn Storage>, seed: u64) -> Stored {
+async fn half_used(storage: &Arc<dyn Storage>, seed: u64) -> StoredSnapshot {
     let kept = || file("kept", noise(seed, 1 << 20));
     let old = storage
         .put(&label(), list([file("gone", noise(seed + 1000, 1 << 20)), kept()]), &quiet())
@@ -31,7 +31,7 @@ async fn a_race_with_a_prune_is_no_damage() {
         };
         let read = async {
             while !is_pruned.load(Ordering::Acquire) {
-                place.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+                place.storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
                 assert!(
                     restored(&place.storage, &stored.snapshot, "kept").await
                         == noise(seed, 1 << 20)
@@ -132,10 +132,10 @@ async fn nothing_is_replaced_by_an_object_that_does_not_read_back() {
             }
         });
         for _ in 0..2 {
-            assert_eq!(storage.prune().await.unwrap_err().kind, Kind::Integrity);
+            assert_eq!(storage.prune().await.unwrap_err().kind, ErrorKind::Integrity);
         }
         assert_eq!(server.left(), before);
-        storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+        storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     }
 }
 

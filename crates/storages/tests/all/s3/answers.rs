@@ -62,7 +62,7 @@ async fn an_upload_counts_when_the_server_says_its_result() {
             .unwrap_or_else(|e| panic!("{what}: {e:?}"));
         let begun = server.seen().iter().filter(|s| s.is("POST", "?uploads")).count();
         assert_eq!(begun, if again { 2 } else { 1 }, "{what}: uploads");
-        storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+        storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
         let parts: Vec<_> =
             server.left().into_iter().filter(|name| name.contains("upload")).collect();
         assert!(parts.is_empty(), "{what}: {parts:?}");
@@ -93,13 +93,13 @@ async fn a_full_bucket_is_read_and_emptied() {
     let recovery = RepositoryKeys { own: Secret::new(RECOVERY), recovery: vec![] };
     let opened =
         storages.open(&RepositoryRef { keys: recovery, ..reference.clone() }, false).await.unwrap();
-    opened.verify(&kept.snapshot, Depth::Data, &quiet()).await.unwrap();
+    opened.verify(&kept.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     // Nobody's own key can be let in, so the recovery key goes on opening it.
     let new = RepositoryKeys {
         own: Secret::new("of another installation"),
         recovery: vec![Secret::new(RECOVERY)],
     };
-    assert_eq!(opened.keys().unwrap().add_keys(&new).await.unwrap_err().kind, Kind::NoSpace);
+    assert_eq!(opened.keys().unwrap().add_keys(&new).await.unwrap_err().kind, ErrorKind::NoSpace);
     let other = OpenStorages::new()
         .open(&RepositoryRef { keys: new, ..reference.clone() }, false)
         .await
@@ -111,7 +111,7 @@ async fn a_full_bucket_is_read_and_emptied() {
     storage.prune().await.unwrap();
     assert!(storage.usage().await.unwrap().repository_bytes < before - (8 << 20));
     server.script(|_| Fault::None);
-    storage.verify(&kept.snapshot, Depth::Data, &quiet()).await.unwrap();
+    storage.verify(&kept.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
     storage.put(&label(), list([file("a", noise(1, 70_000))]), &quiet()).await.unwrap();
 }
 
@@ -160,9 +160,9 @@ async fn a_refusal_has_the_message_of_the_server() {
         server.script(
             move |s| if s.is("GET", "/data/") { Fault::Answer(403, answer) } else { Fault::None },
         );
-        let error = storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap_err();
+        let error = storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap_err();
         assert!(error.message.contains(part), "{error:?}");
-        assert!(error.kind != Kind::Integrity, "{error:?}");
+        assert!(error.kind != ErrorKind::Integrity, "{error:?}");
     }
 }
 
@@ -185,7 +185,7 @@ async fn a_missing_object_may_answer_403() {
     let error = OpenStorages::new().open(&reference, false).await.err().unwrap();
     assert_eq!(
         error.kind,
-        Kind::Forbidden,
+        ErrorKind::Forbidden,
         "an object that is there is never called missing: {error:?}"
     );
 }
@@ -207,10 +207,10 @@ async fn a_backup_waits_longer_for_a_server_that_answers_later() {
     storage.put(&label(), source(), &quiet()).await.unwrap();
     server.script(|_| Fault::Answer(503, ""));
     let start = Instant::now();
-    let moved = storage.moved();
+    let moved = storage.transferred_bytes();
     assert!(storage.list().await.unwrap_err().is_transient());
     assert!(start.elapsed() < Duration::from_secs(9), "a question does not wait that long");
-    assert!(storage.moved() > moved, "an answer is a sign of life");
+    assert!(storage.transferred_bytes() > moved, "an answer is a sign of life");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -224,8 +224,9 @@ async fn temporary_credentials_expire_and_are_replaced_in_an_open_repository() {
         });
     };
     let mut reference = server.reference("", PAGES);
-    let with =
-        |token: &str| Some(S3Place::join_secret(&Secret::new(SECRET), Some(&Secret::new(token))));
+    let with = |token: &str| {
+        Some(S3Location::join_secret(&Secret::new(SECRET), Some(&Secret::new(token))))
+    };
     let storages = OpenStorages::new();
     accept("first-token");
     reference.storage.secret = with("first-token");
@@ -240,11 +241,11 @@ async fn temporary_credentials_expire_and_are_replaced_in_an_open_repository() {
     assert!(error.message.contains("have expired"), "{error:?}");
     reference.storage.secret = with("second-token");
     storages.open(&reference, true).await.unwrap();
-    storages.limit(&reference.storage);
+    storages.set_limits(&reference.storage);
     storage.put(&label(), source(), &quiet()).await.unwrap();
 
     let mut without = server.reference("", PAGES);
-    let Place::S3(place) = &mut without.storage.place else { unreachable!() };
+    let StorageLocation::S3(place) = &mut without.storage.place else { unreachable!() };
     place.access_key = "ASIAEXAMPLE".into();
     let error = storages.open(&without, true).await.err().unwrap();
     assert!(error.message.contains("needs its session token"), "{error:?}");

@@ -103,19 +103,19 @@ async fn a_password_logs_in() {
     for asks in [false, true] {
         let port = front(decode_secret_key(server.key("host").reveal(), None).unwrap(), asks).await;
         let mut reference = server.reference(PAGES);
-        let Place::Sftp(place) = &mut reference.storage.place else { unreachable!() };
+        let StorageLocation::Sftp(place) = &mut reference.storage.place else { unreachable!() };
         (place.port, place.user) = (port, "u1".into());
         let storages = OpenStorages::new().with_patience(Duration::from_secs(10));
         reference.storage.secret = Some(Secret::new("password:another"));
         let error = storages.open(&reference, true).await.err().unwrap();
-        assert!(error.kind == Kind::Forbidden, "{error:?}");
+        assert!(error.kind == ErrorKind::Forbidden, "{error:?}");
         assert!(error.message.contains("rejected the password"), "{error:?}");
         assert!(!error.message.contains("another"), "{error:?}");
         reference.storage.secret = Some(Secret::new(format!("password:{PASSWORD}")));
         let storage = storages.open(&reference, true).await.unwrap();
         let stored =
             storage.put(&label(), list([file("a", noise(1, 100_000))]), &quiet()).await.unwrap();
-        storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+        storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
         let commands = storage.manual_commands(&stored.snapshot, "key", "out").join("\n");
         assert!(commands.contains("ssh -p "), "{commands}");
         assert!(!commands.contains("SSH_KEY_FILE"), "{commands}");

@@ -7,8 +7,8 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-fn place(spec: &mut StorageSpec) -> &mut SftpPlace {
-    let Place::Sftp(place) = &mut spec.place else { unreachable!() };
+fn place(spec: &mut StorageSpec) -> &mut SftpLocation {
+    let StorageLocation::Sftp(place) = &mut spec.place else { unreachable!() };
     place
 }
 
@@ -82,7 +82,7 @@ async fn a_slow_line_is_not_taken_for_a_dead_one() {
         "it was sent more than once: {:?}",
         begun.elapsed()
     );
-    storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
+    storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

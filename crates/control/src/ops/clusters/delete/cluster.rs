@@ -14,11 +14,11 @@ use crate::{
         },
         nodes::node_steps,
     },
-    state::{
-        backups::{self, wal_archive},
+    services::{
+        backups::{self, wal_catalogue},
         clusters::{
             preconditions,
-            routes::{self, Lead},
+            routes::{self, RoutingMode},
             topology,
         },
         nodes::destroy,
@@ -30,11 +30,11 @@ use crate::{
 };
 use mainstay_model::{
     ClusterId, Error, ErrorCode, NodeId, Result,
-    cluster::{Bin, ClusterStatus, Wanted},
-    log::Archive,
+    cluster::{ClusterStatus, DesiredState, RecycleBinEntry},
     output,
+    wal::WalArchiveState,
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -48,7 +48,7 @@ pub struct State {
     /// or for ever without one.
     #[serde(default)]
     pub bin_days: Option<i64>,
-    pub wanted_before: Option<Wanted>,
+    pub wanted_before: Option<DesiredState>,
     pub nodes: Vec<NodeId>,
     pub backup: Option<mainstay_model::BackupId>,
     /// Storages that refused the deletion, and why.
@@ -73,7 +73,7 @@ steps! {
 pub struct DeleteCluster;
 
 impl Operation for DeleteCluster {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "delete_cluster";
@@ -83,7 +83,7 @@ impl Operation for DeleteCluster {
         preconditions::require_hosts(app, &nodes).await
     }
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::FinalBackup => {
                 s.backup = Some(final_backup::make(cx, &s.cluster).await?);
@@ -95,7 +95,7 @@ impl Operation for DeleteCluster {
         }
     }
 
-    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             Db::Mark if s.final_backup && s.backup.is_none() => Err(Error::conflict(
                 ErrorCode::NoFinalBackup,
@@ -111,7 +111,7 @@ impl Operation for DeleteCluster {
                     .map(|n| n.id)
                     .collect();
                 s.wanted_before =
-                    Some(node_steps::set_wanted(tx, &s.cluster, Wanted::Deleted).await?);
+                    Some(node_steps::set_wanted(tx, &s.cluster, DesiredState::Deleted).await?);
                 node_steps::set_phase(
                     tx,
                     &s.cluster,
@@ -123,7 +123,7 @@ impl Operation for DeleteCluster {
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             // Where clients were disconnected for the final backup, its undo lets them in again.
             UndoEffect::CloseEndpoint if s.final_backup => Ok(()),
@@ -135,28 +135,39 @@ impl Operation for DeleteCluster {
     async fn undo_db(
         &self,
         UndoDb::Mark: UndoDb,
-        _cx: &Cx<App>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
-        node_steps::set_wanted(tx, &s.cluster, s.wanted_before.unwrap_or(Wanted::Running)).await?;
+        node_steps::set_wanted(tx, &s.cluster, s.wanted_before.unwrap_or(DesiredState::Running))
+            .await?;
         if s.final_backup { Ok(()) } else { node_steps::set_phase(tx, &s.cluster, None).await }
     }
 
     /// A cluster stays if its deletion is abandoned before anything was deleted.
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if end == End::Abandoned
-            && cx.has_begun(Steps::Mark)
-            && !cx.has_begun(Steps::RemoveNodes)
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        if end == OperationOutcome::Abandoned
+            && cx.may_have_run(Steps::Mark)
+            && !cx.may_have_run(Steps::RemoveNodes)
             && !cx.has_passed(Steps::RemoveNodes)
         {
-            node_steps::set_wanted(tx, &s.cluster, s.wanted_before.unwrap_or(Wanted::Running))
-                .await?;
+            node_steps::set_wanted(
+                tx,
+                &s.cluster,
+                s.wanted_before.unwrap_or(DesiredState::Running),
+            )
+            .await?;
         }
         Ok(())
     }
 
-    fn needs(&self, step: Steps, s: &State) -> bool {
+    fn needs_step(&self, step: Steps, s: &State) -> bool {
         match step {
             Steps::FinalBackup => s.final_backup,
             Steps::RemoveBackups => !s.keep_backups,
@@ -176,21 +187,22 @@ impl Operation for DeleteCluster {
 }
 
 /// The endpoint of a stopped cluster stays closed.
-async fn reopen(cx: &Cx<App>, s: &State) -> Result<()> {
+async fn reopen(cx: &StepContext<App>, s: &State) -> Result<()> {
     match s.wanted_before {
-        Some(Wanted::Stopped) => {
-            routes::lead(cx, &topology::load(&cx.world, &s.cluster).await?, &Lead::Closed).await
+        Some(DesiredState::Stopped) => {
+            routes::set_mode(cx, &topology::load(&cx.app, &s.cluster).await?, &RoutingMode::Closed)
+                .await
         }
-        _ => routes::lead_by_role(cx, &s.cluster).await,
+        _ => routes::route_by_role(cx, &s.cluster).await,
     }
 }
 
-async fn remove_nodes(cx: &Cx<App>, s: &State) -> Result<()> {
-    let cluster = store::clusters::get(&mut *cx.world.store.read().await?, &s.cluster).await?;
+async fn remove_nodes(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let cluster = store::clusters::get(&mut *cx.app.store.read().await?, &s.cluster).await?;
     destroy::remove_cluster_nodes(cx, &cluster, &s.nodes).await
 }
 
-async fn remove_backups(cx: &Cx<App>, s: &mut State) -> Result<()> {
+async fn remove_backups(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     if s.keep_backups {
         return Ok(());
     }
@@ -201,8 +213,8 @@ async fn remove_backups(cx: &Cx<App>, s: &mut State) -> Result<()> {
 }
 
 /// Removes the earlier backups and the WAL archive from the list.
-async fn forget_backups(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
-    let now = cx.world.now();
+async fn forget_backups(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
+    let now = cx.app.now();
     let mut earlier = store::backups::of_cluster(tx, &s.cluster).await?;
     earlier.retain(|b| Some(&b.id) != s.backup.as_ref());
     for backup in &earlier {
@@ -217,25 +229,29 @@ async fn forget_backups(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
         if !undeletable::forget_all(tx, &s.cluster, name, &s.stays, now).await? {
             store::secrets::delete_owner(tx, &repositories::keys_owner(&s.cluster)).await?;
         }
-        return store::log::delete_of_cluster(tx, &s.cluster).await;
+        return store::wal::delete_of_cluster(tx, &s.cluster).await;
     }
-    for part in store::log::parts(tx, &s.cluster).await? {
+    for part in store::wal::parts(tx, &s.cluster).await? {
         if let Some(why) = s.stays.get(&part.storage) {
-            store::left_behind::put(tx, &undeletable::of_part(&part, name, why, now)).await?;
+            store::undeletable_objects::put(tx, &undeletable::of_part(&part, name, why, now))
+                .await?;
         }
     }
-    store::log::delete_of_cluster(tx, &s.cluster).await?;
-    if cluster.log.is_some() {
+    store::wal::delete_of_cluster(tx, &s.cluster).await?;
+    if cluster.pitr.is_some() {
         // If the cluster is restored from the recycle bin, WAL archiving starts again.
-        let archive = Archive { line: Some(wal_archive::new_line(now)), ..Archive::default() };
-        store::log::put_archive(tx, &s.cluster, &archive).await?;
+        let archive = WalArchiveState {
+            chain: Some(wal_catalogue::new_chain(now)),
+            ..WalArchiveState::default()
+        };
+        store::wal::put_archive_state(tx, &s.cluster, &archive).await?;
     }
     Ok(())
 }
 
-async fn forget(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+async fn forget(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
     if s.keep_backups {
-        wal_archive::end_line(tx, &s.cluster, cx.world.now(), "the cluster was deleted").await?;
+        wal_catalogue::end_chain(tx, &s.cluster, cx.app.now(), "the cluster was deleted").await?;
     } else {
         forget_backups(cx, tx, s).await?;
     }
@@ -243,7 +259,7 @@ async fn forget(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
         store::nodes::delete(tx, node).await?;
     }
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    (cluster.primary, cluster.deleted_at) = (None, Some(cx.world.now()));
+    (cluster.primary, cluster.deleted_at) = (None, Some(cx.app.now()));
     cluster.bin = into_bin(cx, tx, s).await?;
     // A cluster in the recycle bin keeps the addresses of its endpoints, so that clients find it
     // again.
@@ -260,9 +276,13 @@ async fn forget(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
 
 /// Puts the cluster into the recycle bin and pauses its schedules. `None` if there is no backup to
 /// restore it from.
-async fn into_bin(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<Option<Bin>> {
+async fn into_bin(
+    cx: &StepContext<App>,
+    tx: &mut Tx,
+    s: &State,
+) -> Result<Option<RecycleBinEntry>> {
     if store::backups::of_cluster(tx, &s.cluster).await?.is_empty()
-        && store::log::parts(tx, &s.cluster).await?.is_empty()
+        && store::wal::parts(tx, &s.cluster).await?.is_empty()
     {
         forget_backup_settings(tx, &s.cluster).await?;
         store::secrets::delete_owner(tx, s.cluster.as_str()).await?;
@@ -272,8 +292,8 @@ async fn into_bin(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<Option<Bin>> {
         schedule.next_at = None;
         store::schedules::update(tx, &schedule).await?;
     }
-    let days = s.bin_days.or(s.final_backup.then_some(cx.world.options.final_backup_days));
-    let until = days.map(|days| cx.world.now().plus_days(days));
+    let days = s.bin_days.or(s.final_backup.then_some(cx.app.options.final_backup_days));
+    let until = days.map(|days| cx.app.now().plus_days(days));
     if let Some(id) = &s.backup {
         let mut last = store::backups::get(tx, id).await?;
         last.expires_at = until;
@@ -281,5 +301,5 @@ async fn into_bin(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<Option<Bin>> {
     }
     let shards = Some(store::clusters::get(tx, &s.cluster).await?.setup.shards.len() as u32)
         .filter(|shards| *shards > 0);
-    Ok(Some(Bin { until, nodes: u32::try_from(s.nodes.len()).unwrap_or(1), shards }))
+    Ok(Some(RecycleBinEntry { until, nodes: u32::try_from(s.nodes.len()).unwrap_or(1), shards }))
 }

@@ -3,15 +3,15 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::{
         backups::{child_backup, source_node},
         nodes::{cold_start::start_primary, node_steps},
     },
-    state::{
+    services::{
         backups::{cluster_storages, copies},
         clusters::{
-            routes::{self, Lead},
+            routes::{self, RoutingMode},
             topology::Topology,
         },
         monitoring::probe,
@@ -20,24 +20,24 @@ use crate::{
 };
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, Result,
-    backup::{BackupKind, ReadFrom},
+    backup::{BackupKind, ReadPreference},
     cluster::ClusterStatus,
-    node::{EngineState, Node, Observed},
+    node::{EngineState, Node, NodeObservation},
 };
-use mainstay_operations::Cx;
+use mainstay_operations::StepContext;
 use mainstay_rpc::verbs::{EnsureAccounts, RefuseClients};
 use mainstay_store as store;
 
 const WAY_OUT: &str = "or delete the cluster without a final backup (`--skip-final-backup`)";
 
-pub(super) async fn make(cx: &Cx<App>, cluster: &ClusterId) -> Result<BackupId> {
-    let topology = shards::load(&cx.world, cluster).await?;
+pub(super) async fn make(cx: &StepContext<App>, cluster: &ClusterId) -> Result<BackupId> {
+    let topology = shards::load(&cx.app, cluster).await?;
     if topology.cluster.has_own_failover() {
         // After a power failure nobody else does, as it is being deleted.
         start_primary(cx, &topology).await?;
     }
     source_node::wait_for_primary(cx, &topology).await?;
-    may_make(&cx.world, &topology)?;
+    may_make(&cx.app, &topology)?;
     close(cx, &topology).await?;
     let name = &topology.cluster.name;
     let failed = |e: Error| Error {
@@ -52,7 +52,8 @@ pub(super) async fn make(cx: &Cx<App>, cluster: &ClusterId) -> Result<BackupId> 
 
 /// An error unless the primary can be read, by its last probe.
 fn may_make(app: &App, topology: &Topology) -> Result<()> {
-    let is_down = |seen: &Observed| !seen.serves() && seen.state != EngineState::Starting;
+    let is_down =
+        |seen: &NodeObservation| !seen.is_serving() && seen.state != EngineState::Starting;
     let Some((primary, seen)) = topology
         .primaries()
         .map(|node| (node, app.observed(&node.id)))
@@ -70,18 +71,18 @@ fn may_make(app: &App, topology: &Topology) -> Result<()> {
 /// Also checks it, before the deletion is submitted.
 pub async fn check(app: &App, cluster: &ClusterId) -> Result<()> {
     let topology = shards::load(app, cluster).await?;
-    probe::look(app, &topology).await?;
+    probe::probe_cluster(app, &topology).await?;
     may_make(app, &topology)
 }
 
 /// Into all usual storages. If one of them fails, nothing is deleted, unless it is an off-site
 /// storage of the cluster's list.
-async fn back_up(cx: &Cx<App>, cluster: &ClusterId) -> Result<BackupId> {
-    let days = cx.world.options.final_backup_days;
+async fn back_up(cx: &StepContext<App>, cluster: &ClusterId) -> Result<BackupId> {
+    let days = cx.app.options.final_backup_days;
     let description = "final backup before the cluster was deleted".to_string();
-    let storages = copies::all_places(&cx.world, cluster).await?;
-    let row = store::clusters::get(&mut *cx.world.store.read().await?, cluster).await?;
-    let optional = cluster_storages::offsite(&mut *cx.world.store.read().await?, &row).await?;
+    let storages = copies::all_places(&cx.app, cluster).await?;
+    let row = store::clusters::get(&mut *cx.app.store.read().await?, cluster).await?;
+    let optional = cluster_storages::offsite(&mut *cx.app.store.read().await?, &row).await?;
     let new = child_backup::Child {
         kind: BackupKind::Final,
         description,
@@ -90,44 +91,44 @@ async fn back_up(cx: &Cx<App>, cluster: &ClusterId) -> Result<BackupId> {
         optional,
     };
     // Not "final": earlier versions started that one while clients could still write.
-    child_backup::child_into(cx, cluster, "closed", new, ReadFrom::Primary).await
+    child_backup::child_into(cx, cluster, "closed", new, ReadPreference::Primary).await
 }
 
 /// The phase comes first: it tells [`open`] that there is something to undo.
-async fn close(cx: &Cx<App>, topology: &Topology) -> Result<()> {
+async fn close(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     let sentence = "being deleted: clients are disconnected, and the final backup is being made";
     set_phase(cx, &topology.cluster.id, Some((ClusterStatus::Deleting, sentence))).await?;
-    routes::lead(cx, topology, &Lead::Closed).await?;
+    routes::set_mode(cx, topology, &RoutingMode::Closed).await?;
     for node in topology.writable().filter(|n| is_needed(cx, topology, n)) {
-        act(cx, RefuseClients { plan: topology.plan(node)? }).await?;
+        call_agent(cx, RefuseClients { plan: topology.plan(node)? }).await?;
     }
     Ok(())
 }
 
-pub(super) async fn open(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
-    let topology = shards::load(&cx.world, cluster).await?;
+pub(super) async fn open(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
+    let topology = shards::load(&cx.app, cluster).await?;
     if topology.cluster.phase.is_none() {
         return Ok(());
     }
     start_primary(cx, &topology).await?;
     for node in topology.writable().filter(|n| is_needed(cx, &topology, n)) {
-        act(cx, EnsureAccounts { plan: topology.plan(node)? }).await?;
+        call_agent(cx, EnsureAccounts { plan: topology.plan(node)? }).await?;
     }
-    routes::lead_as_wanted(cx, &topology).await?;
+    routes::route_as_desired(cx, &topology).await?;
     set_phase(cx, cluster, None).await
 }
 
 /// Where all nodes are primaries, one that does not run has no clients either.
-fn is_needed(cx: &Cx<App>, topology: &Topology, node: &Node) -> bool {
-    topology.is_primary(node) || multi_primary::serves(&cx.world, node)
+fn is_needed(cx: &StepContext<App>, topology: &Topology, node: &Node) -> bool {
+    topology.is_primary(node) || multi_primary::serves(&cx.app, node)
 }
 
 async fn set_phase(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     cluster: &ClusterId,
     phase: Option<(ClusterStatus, &str)>,
 ) -> Result<()> {
-    let mut tx = cx.world.store.begin_write().await?;
+    let mut tx = cx.app.store.begin_write().await?;
     node_steps::set_phase(&mut tx, cluster, phase).await?;
     store::commit(tx).await
 }

@@ -7,7 +7,7 @@ use crate::{
         backups::delete_snapshots,
         clusters::{addresses, delete::forget_backup_settings},
     },
-    state::{
+    services::{
         backups,
         storages::{
             repositories,
@@ -17,10 +17,10 @@ use crate::{
 };
 use mainstay_model::{
     ClusterId, Error, ErrorCode, Result,
-    cluster::{Bin, Cluster},
+    cluster::{Cluster, RecycleBinEntry},
     output,
 };
-use mainstay_operations::{Cx, Operation, Tx, steps};
+use mainstay_operations::{Operation, StepContext, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +31,7 @@ pub struct State {
     pub due_only: bool,
     /// Its entry in the recycle bin, for an undo.
     #[serde(default)]
-    pub bin: Option<Bin>,
+    pub bin: Option<RecycleBinEntry>,
     /// Storages that refused the deletion, and why.
     #[serde(default)]
     pub stays: Refusals,
@@ -48,7 +48,7 @@ steps! {
 pub struct PurgeCluster;
 
 impl Operation for PurgeCluster {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "purge_cluster";
@@ -56,13 +56,13 @@ impl Operation for PurgeCluster {
     async fn effect(
         &self,
         Effect::RemoveBackups: Effect,
-        cx: &Cx<App>,
+        cx: &StepContext<App>,
         s: &mut State,
     ) -> Result<()> {
         delete_snapshots::delete_repositories(cx, &s.cluster, &mut s.stays).await
     }
 
-    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             Db::Take => take(cx, tx, s).await,
             Db::Forget => forget(cx, tx, s).await,
@@ -72,7 +72,7 @@ impl Operation for PurgeCluster {
     async fn undo_db(
         &self,
         UndoDb::Take: UndoDb,
-        _cx: &Cx<App>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
@@ -86,9 +86,9 @@ impl Operation for PurgeCluster {
     }
 }
 
-async fn take(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+async fn take(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    let over = |b: &Bin| b.until.is_some_and(|t| t <= cx.world.now());
+    let over = |b: &RecycleBinEntry| b.until.is_some_and(|t| t <= cx.app.now());
     let pinned = store::backups::of_cluster(tx, &s.cluster).await?.iter().any(|b| b.pinned);
     if s.due_only && pinned {
         return Err(Error::conflict(
@@ -114,7 +114,7 @@ pub(crate) fn not_in_bin(cluster: &Cluster) -> Error {
     )
 }
 
-async fn forget(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+async fn forget(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
     for backup in store::backups::of_cluster(tx, &s.cluster).await? {
         store::backups::delete(tx, &backup.id).await?;
     }
@@ -122,7 +122,7 @@ async fn forget(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     store::secrets::delete_owner(tx, s.cluster.as_str()).await?;
     addresses::release(tx, &s.cluster, &[], &["rw", "ro"]).await?;
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    if !undeletable::forget_all(tx, &s.cluster, cluster.name.as_str(), &s.stays, cx.world.now())
+    if !undeletable::forget_all(tx, &s.cluster, cluster.name.as_str(), &s.stays, cx.app.now())
         .await?
     {
         store::secrets::delete_owner(tx, &repositories::keys_owner(&s.cluster)).await?;

@@ -12,7 +12,7 @@ use crate::{
         nodes::{node_steps, promote, shards::promote as in_shard},
         submit::child,
     },
-    state::{
+    services::{
         clusters::{
             preconditions, rolling_update, slots,
             topology::{self, Topology},
@@ -22,8 +22,8 @@ use crate::{
     },
 };
 use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, output};
-use mainstay_operations::{Cx, Operation, Tx, steps};
-use mainstay_rpc::verbs::WaitFor;
+use mainstay_operations::{Operation, StepContext, Tx, steps};
+use mainstay_rpc::verbs::WaitForPosition;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -67,17 +67,17 @@ steps! {
 pub struct RestartCluster;
 
 impl Operation for RestartCluster {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "restart_cluster";
-    const GIVES_WAY: bool = true;
+    const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
         preconditions::require_all_hosts(app, &s.cluster).await
     }
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Replicas => replicas(cx, s).await,
             Effect::HandOver => hand_over(cx, s).await,
@@ -88,14 +88,14 @@ impl Operation for RestartCluster {
     async fn db(
         &self,
         Db::NotePrimary: Db,
-        cx: &Cx<App>,
+        cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
         let cluster = store::clusters::get(tx, &s.cluster).await?;
         if cluster.is_sharded() {
             let shards =
-                crate::state::nodes::shards::as_seen(&cx.world, cluster).setup.shards.into_iter();
+                crate::services::nodes::shards::as_seen(&cx.app, cluster).setup.shards.into_iter();
             s.shards = shards
                 .map(|shard| {
                     (shard.primary.clone(), shard.nodes.into_iter().find(|n| *n != shard.primary))
@@ -118,30 +118,30 @@ impl Operation for RestartCluster {
     async fn undo(
         &self,
         UndoEffect::HandOver: UndoEffect,
-        cx: &Cx<App>,
+        cx: &StepContext<App>,
         s: &mut State,
     ) -> Result<()> {
         hand_back(cx, s).await
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::OfCluster { cluster: s.cluster.clone() }
+        output::ClusterOutput { cluster: s.cluster.clone() }
     }
 }
 
-async fn restart(cx: &Cx<App>, s: &State, why: &str, node: &NodeId) -> Result<()> {
+async fn restart(cx: &StepContext<App>, s: &State, why: &str, node: &NodeId) -> Result<()> {
     let state =
         restart_node::State { takes_own_user: true, ..restart_node::State::new(&s.cluster, node) };
     child::<restart_node::RestartNode>(cx, &format!("{why}-{node}"), &state).await.map(drop)
 }
 
-async fn replicas(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
-    let looks = probe::look(&cx.world, &topology).await?;
+async fn replicas(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
+    let looks = probe::probe_cluster(&cx.app, &topology).await?;
     let primary =
         topology.nodes.iter().zip(&looks).find(|(n, _)| Some(&n.id) == s.primary.as_ref());
     s.primary_first = s.next.is_some()
-        && primary.is_some_and(|(_, seen)| seen.waiting.iter().any(|w| w.primary_first));
+        && primary.is_some_and(|(_, seen)| seen.pending_settings.iter().any(|w| w.primary_first));
     restart_replicas(cx, s, &topology, "restart").await?;
     keep_unlogged_rows(cx, s, &topology).await;
     if let Some(next) = s.next.as_ref().filter(|_| !s.primary_first)
@@ -153,7 +153,12 @@ async fn replicas(cx: &Cx<App>, s: &mut State) -> Result<()> {
     Ok(())
 }
 
-async fn restart_replicas(cx: &Cx<App>, s: &State, topology: &Topology, why: &str) -> Result<()> {
+async fn restart_replicas(
+    cx: &StepContext<App>,
+    s: &State,
+    topology: &Topology,
+    why: &str,
+) -> Result<()> {
     let is_primary = |id: &NodeId| {
         Some(id) == s.primary.as_ref() || s.shards.iter().any(|(primary, _)| primary == id)
     };
@@ -165,11 +170,11 @@ async fn restart_replicas(cx: &Cx<App>, s: &State, topology: &Topology, why: &st
 
 /// Unlogged tables are empty on a replica, but survive a clean restart of the primary: then no
 /// replica takes over.
-async fn keep_unlogged_rows(cx: &Cx<App>, s: &mut State, topology: &Topology) {
+async fn keep_unlogged_rows(cx: &StepContext<App>, s: &mut State, topology: &Topology) {
     if s.next.is_none() {
         return;
     }
-    let why = match unlogged::find(&cx.world, topology).await {
+    let why = match unlogged::find(&cx.app, topology).await {
         Ok(tables) if tables.is_empty() => return,
         Ok(_) => "its unlogged tables would be empty".into(),
         Err(e) => format!("it is unknown whether the primary has unlogged tables: {e}"),
@@ -179,21 +184,21 @@ async fn keep_unlogged_rows(cx: &Cx<App>, s: &mut State, topology: &Topology) {
 }
 
 /// Why a promotion would cost a consumer its replication slot.
-async fn slots_stay(cx: &Cx<App>, topology: &Topology, next: &NodeId) -> Option<String> {
-    match slots::wait_for_copies(&cx.world, topology, next).await {
-        Ok(()) => slots::lost_by_promotion(&cx.world, topology).await,
+async fn slots_stay(cx: &StepContext<App>, topology: &Topology, next: &NodeId) -> Option<String> {
+    match slots::wait_for_copies(&cx.app, topology, next).await {
+        Ok(()) => slots::lost_by_promotion(&cx.app, topology).await,
         Err(e) => Some(e.message),
     }
 }
 
-async fn hand_over(cx: &Cx<App>, s: &State) -> Result<()> {
+async fn hand_over(cx: &StepContext<App>, s: &State) -> Result<()> {
     match (&s.next, &s.primary) {
         (Some(next), Some(old)) if !s.primary_first => {
             promote(cx, s, "hand-over", next, old).await?
         }
         _ => return Ok(()),
     }
-    if rolling_update::has_turned_back(&cx.world, &s.cluster).await? {
+    if rolling_update::has_turned_back(&cx.app, &s.cluster).await? {
         let why = "the old primary did not start with the new version after the promotion; its log says why";
         return Err(Error::failed(ErrorCode::StartFailed, why));
     }
@@ -201,8 +206,8 @@ async fn hand_over(cx: &Cx<App>, s: &State) -> Result<()> {
 }
 
 /// Promotes the first primary again.
-pub(crate) async fn hand_back(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
+pub(crate) async fn hand_back(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
     let current = &topology.primary()?.id;
     match &s.primary {
         Some(first) if first != current && !topology.cluster.is_sharded() => {
@@ -214,12 +219,18 @@ pub(crate) async fn hand_back(cx: &Cx<App>, s: &State) -> Result<()> {
     }
 }
 
-async fn promote(cx: &Cx<App>, s: &State, key: &str, node: &NodeId, old: &NodeId) -> Result<()> {
+async fn promote(
+    cx: &StepContext<App>,
+    s: &State,
+    key: &str,
+    node: &NodeId,
+    old: &NodeId,
+) -> Result<()> {
     let state = promote::State::new(&s.cluster, node, old);
     child::<promote::Promote>(cx, key, &state).await.map(drop)
 }
 
-async fn primary(cx: &Cx<App>, s: &State) -> Result<()> {
+async fn primary(cx: &StepContext<App>, s: &State) -> Result<()> {
     for (primary, next) in &s.shards {
         if let Some(next) = next {
             in_shard::as_child(cx, &s.cluster, next).await?;
@@ -239,9 +250,9 @@ async fn primary(cx: &Cx<App>, s: &State) -> Result<()> {
 const REPLAY_MS: u64 = 60_000;
 
 /// Restarts the replicas once more, after they have replayed the primary's lower limit.
-async fn lower_replicas(cx: &Cx<App>, s: &State, primary: &NodeId) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
-    let looks = probe::look(&cx.world, &topology).await?;
+async fn lower_replicas(cx: &StepContext<App>, s: &State, primary: &NodeId) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
+    let looks = probe::probe_cluster(&cx.app, &topology).await?;
     let position = topology
         .nodes
         .iter()
@@ -253,9 +264,9 @@ async fn lower_replicas(cx: &Cx<App>, s: &State, primary: &NodeId) -> Result<()>
             let plan = topology.plan(replica)?;
             // As a read, not as a change: the restarts above have a newer generation than this
             // operation, so the agent would refuse a change.
-            cx.world
+            cx.app
                 .agent
-                .look(&WaitFor { plan, position: position.clone(), timeout_ms: REPLAY_MS })
+                .call(&WaitForPosition { plan, position: position.clone(), timeout_ms: REPLAY_MS })
                 .await?;
         }
     }

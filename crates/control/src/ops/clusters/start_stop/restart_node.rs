@@ -2,9 +2,9 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::nodes::{cold_start, node_steps},
-    state::{
+    services::{
         clusters::{
             preconditions, rolling_update, routes, settings,
             topology::{self, Topology},
@@ -12,12 +12,12 @@ use crate::{
         monitoring::probe,
     },
 };
-use mainstay_drivers::multi_primary::StopFor;
-use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, node::Observed, output};
-use mainstay_operations::{Cx, Operation, steps};
+use mainstay_drivers::multi_primary::StopReason;
+use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, node::NodeObservation, output};
+use mainstay_operations::{Operation, StepContext, steps};
 use mainstay_rpc::{
     Verb,
-    verbs::{Follow, StopNode, TakeOwnUser, since},
+    verbs::{FollowPrimary, StopNode, SwitchOsUser, min_protocol},
 };
 use serde::{Deserialize, Serialize};
 
@@ -57,11 +57,11 @@ steps! {
 pub struct RestartNode;
 
 impl Operation for RestartNode {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "restart_node";
-    const GIVES_WAY: bool = true;
+    const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
         let topology = topology::load(app, &s.cluster).await?;
@@ -69,49 +69,49 @@ impl Operation for RestartNode {
         preconditions::require_hosts(app, [topology.node(&s.node)?]).await
     }
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Drain => {
-                cold_start::may_stop(cx, &s.cluster, &s.node, StopFor::Restart).await?;
+                cold_start::may_stop(cx, &s.cluster, &s.node, StopReason::Restart).await?;
                 // If the user cannot be created, the restart ends before the node is stopped.
                 take_own_user(cx, s).await?;
                 node_steps::lead_past(cx, &s.cluster, &s.node).await
             }
-            Effect::Stop => act(cx, StopNode { node: s.node.clone() }).await.map(drop),
+            Effect::Stop => call_agent(cx, StopNode { node: s.node.clone() }).await.map(drop),
             Effect::Start => {
                 take_own_user(cx, s).await?;
-                rolling_update::note_start(&cx.world, &s.cluster, &s.node).await?;
+                rolling_update::note_start(&cx.app, &s.cluster, &s.node).await?;
                 start(cx, s).await?;
                 check_settings(cx, s).await
             }
             Effect::WaitRunning => wait_running(cx, s).await,
-            Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
+            Effect::OpenEndpoint => routes::route_by_role(cx, &s.cluster).await,
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
-            UndoEffect::Drain => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::Drain => routes::route_by_role(cx, &s.cluster).await,
             UndoEffect::Stop => start_as_before(cx, s).await,
         }
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::OfNode { cluster: s.cluster.clone(), node: s.node.clone() }
+        output::NodeOutput { cluster: s.cluster.clone(), node: s.node.clone() }
     }
 }
 
 /// Clients of a primary do not wait until its replicas have connected again.
-async fn wait_running(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
-    let is_primary = topology.cluster.depends_on(&s.node) && !topology.cluster.is_sharded();
+async fn wait_running(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
+    let is_primary = topology.cluster.is_sole_primary(&s.node) && !topology.cluster.is_sharded();
     if is_primary {
         node_steps::wait_for(cx, &s.cluster, &|node, _| node.id == s.node).await?;
-        routes::lead_by_role(cx, &s.cluster).await?;
+        routes::route_by_role(cx, &s.cluster).await?;
         reconnect_replicas(cx, &topology, &s.node).await?;
     }
-    let can_follow = |seen: &Observed| {
-        is_primary && seen.serves() && seen.apply_error.is_none() && !seen.is_ahead
+    let can_follow = |seen: &NodeObservation| {
+        is_primary && seen.is_serving() && seen.apply_error.is_none() && !seen.is_ahead
     };
     node_steps::wait_for(cx, &s.cluster, &|node, seen| {
         !s.is_alone || node.id == s.node || can_follow(seen)
@@ -121,18 +121,28 @@ async fn wait_running(cx: &Cx<App>, s: &State) -> Result<()> {
 
 /// Some engines begin a new history at each start, which their replicas do not follow by
 /// themselves. After a crash, such a replica may have more than the primary, and is left alone.
-async fn reconnect_replicas(cx: &Cx<App>, topology: &Topology, primary: &NodeId) -> Result<()> {
-    let seen_primary = cx.world.observed(primary);
+async fn reconnect_replicas(
+    cx: &StepContext<App>,
+    topology: &Topology,
+    primary: &NodeId,
+) -> Result<()> {
+    let seen_primary = cx.app.observed(primary);
     let Some(position) = &seen_primary.position else { return Ok(()) };
     for replica in topology.replicas() {
-        let seen = cx.world.observed(&replica.id);
+        let seen = cx.app.observed(&replica.id);
         let has_other_history =
             seen.position.as_ref().is_some_and(|own| own.history != position.history);
         let has_crashed_since = seen_primary.crash.as_ref().map(|crash| crash.at)
-            > cx.world.probes.connected_at(&replica.id);
+            > cx.app.probes.connected_at(&replica.id);
         if seen.link_up == Some(false) && has_other_history && !has_crashed_since {
-            act(cx, Follow { plan: topology.plan(replica)?, upstream: topology.peer_of(primary)? })
-                .await?;
+            call_agent(
+                cx,
+                FollowPrimary {
+                    plan: topology.plan(replica)?,
+                    upstream: topology.peer_of(primary)?,
+                },
+            )
+            .await?;
         }
     }
     Ok(())
@@ -140,9 +150,9 @@ async fn reconnect_replicas(cx: &Cx<App>, topology: &Topology, primary: &NodeId)
 
 /// An error if the node did not start with its new settings and runs with the previous ones. The
 /// task `settings` then makes the previous ones the cluster's settings again.
-async fn check_settings(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
-    let looks = probe::look(&cx.world, &topology).await?;
+async fn check_settings(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
+    let looks = probe::probe_cluster(&cx.app, &topology).await?;
     let seen = topology.nodes.iter().zip(looks).find(|(n, _)| n.id == s.node);
     let refused = seen
         .and_then(|(_, seen)| seen.refused)
@@ -156,26 +166,26 @@ async fn check_settings(cx: &Cx<App>, s: &State) -> Result<()> {
     }
 }
 
-async fn take_own_user(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
+async fn take_own_user(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
     let node = topology.node(&s.node)?;
-    let protocol = since(TakeOwnUser::NAME);
-    if s.takes_own_user && cx.world.agent.require(node.host.as_ref(), protocol).is_ok() {
-        act(cx, TakeOwnUser { plan: topology.plan(node)? }).await?;
+    let protocol = min_protocol(SwitchOsUser::NAME);
+    if s.takes_own_user && cx.app.agent.require_protocol(node.host.as_ref(), protocol).is_ok() {
+        call_agent(cx, SwitchOsUser { plan: topology.plan(node)? }).await?;
     }
     Ok(())
 }
 
 /// During an update, that is with the old version: the new one may be why the restart failed.
-async fn start_as_before(cx: &Cx<App>, s: &State) -> Result<()> {
-    if rolling_update::turn_back(&cx.world, &s.cluster, &s.node).await? {
-        act(cx, StopNode { node: s.node.clone() }).await?;
-        rolling_update::note_return(&cx.world, &s.cluster, &s.node).await?;
+async fn start_as_before(cx: &StepContext<App>, s: &State) -> Result<()> {
+    if rolling_update::turn_back(&cx.app, &s.cluster, &s.node).await? {
+        call_agent(cx, StopNode { node: s.node.clone() }).await?;
+        rolling_update::note_return(&cx.app, &s.cluster, &s.node).await?;
     }
     start(cx, s).await
 }
 
-async fn start(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
+async fn start(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
     cold_start::start(cx, &topology, topology.node(&s.node)?).await
 }

@@ -7,12 +7,12 @@
 pub use super::State;
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::nodes::{cold_start, node_steps},
-    state::{
+    services::{
         clusters::{
             preconditions,
-            routes::{self, Lead},
+            routes::{self, RoutingMode},
             topology::{self, Topology},
         },
         monitoring::probe,
@@ -21,11 +21,11 @@ use crate::{
 };
 use mainstay_model::{
     ErrorCode, Result,
-    cluster::Wanted,
+    cluster::DesiredState,
     node::{Node, NodeRole},
     output,
 };
-use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
 use mainstay_rpc::verbs::{EnsureAccounts, FenceNode, ReleaseFence, StartNode};
 use mainstay_store as store;
 use serde::Serialize;
@@ -51,12 +51,12 @@ steps! {
 pub struct StartCluster;
 
 impl Operation for StartCluster {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "start_cluster";
-    const LOCK: Lock = Lock::Joining;
-    const GIVES_WAY: bool = true;
+    const LOCK: LockMode = LockMode::ExclusiveWithShared;
+    const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
         let topology = topology::load(app, &s.cluster).await?;
@@ -64,8 +64,8 @@ impl Operation for StartCluster {
         preconditions::require_hosts(app, needed_nodes(app, &topology).await?).await
     }
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.world, &s.cluster).await?;
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &s.cluster).await?;
         match step {
             Effect::StartPrimary => start_primary(cx, &topology, s).await,
             Effect::OpenEndpoint => open_endpoint(cx, &topology).await,
@@ -74,29 +74,35 @@ impl Operation for StartCluster {
         }
     }
 
-    async fn db(&self, Db::Want: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        s.set_wanted(tx, Wanted::Running).await
+    async fn db(
+        &self,
+        Db::Want: Db,
+        _cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        s.set_wanted(tx, DesiredState::Running).await
     }
 
     /// A cluster that was already meant to run keeps serving with the nodes that run.
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        if s.wanted_before == Some(Wanted::Running) {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+        if s.wanted_before == Some(DesiredState::Running) {
             return Ok(());
         }
-        let topology = topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.app, &s.cluster).await?;
         match step {
             UndoEffect::StartPrimary if topology.cluster.is_sharded() => {
                 node_steps::stop_nodes(cx, topology.replicas_first()).await
             }
             UndoEffect::StartPrimary => node_steps::stop_nodes(cx, topology.writable()).await,
-            UndoEffect::OpenEndpoint => routes::lead(cx, &topology, &Lead::Closed).await,
+            UndoEffect::OpenEndpoint => routes::set_mode(cx, &topology, &RoutingMode::Closed).await,
         }
     }
 
     async fn undo_db(
         &self,
         UndoDb::Want: UndoDb,
-        _cx: &Cx<App>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
@@ -104,7 +110,7 @@ impl Operation for StartCluster {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::OfCluster { cluster: s.cluster.clone() }
+        output::ClusterOutput { cluster: s.cluster.clone() }
     }
 }
 
@@ -123,7 +129,7 @@ async fn needed_nodes<'a>(app: &App, topology: &'a Topology) -> Result<Vec<&'a N
 
 /// If the primary cannot start, the cluster stays wanted and its replicas are started, so that one
 /// of them can take over.
-async fn start_primary(cx: &Cx<App>, topology: &Topology, s: &mut State) -> Result<()> {
+async fn start_primary(cx: &StepContext<App>, topology: &Topology, s: &mut State) -> Result<()> {
     if topology.cluster.setup.is_start_due {
         align_fences(cx, topology).await?;
     }
@@ -133,23 +139,25 @@ async fn start_primary(cx: &Cx<App>, topology: &Topology, s: &mut State) -> Resu
     if started.as_ref().is_err_and(|e| {
         e.code == ErrorCode::HeldBack || has_successor && IS_BROKEN.contains(&e.code)
     }) {
-        s.wanted_before = Some(Wanted::Running);
+        s.wanted_before = Some(DesiredState::Running);
         cold_start::start_replicas_if_possible(cx, topology).await?;
     }
     started
 }
 
 /// After an abandoned operation, the agents fence exactly the nodes that are recorded as fenced.
-async fn align_fences(cx: &Cx<App>, topology: &Topology) -> Result<()> {
-    let to_release = leaders::stored(&cx.world).await?.to_release.clone();
-    for node in topology.nodes.iter().filter(|node| !cx.world.agent.is_silent(node.host.as_ref())) {
+async fn align_fences(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
+    let to_release = leaders::stored(&cx.app).await?.to_unfence.clone();
+    for node in
+        topology.nodes.iter().filter(|node| !cx.app.agent.is_unreachable(node.host.as_ref()))
+    {
         if node.is_fenced() {
-            act(cx, FenceNode { node: node.id.clone() }).await?;
+            call_agent(cx, FenceNode { node: node.id.clone() }).await?;
         } else if to_release.contains(&node.id) {
-            act(cx, ReleaseFence { node: node.id.clone() }).await?;
+            call_agent(cx, ReleaseFence { node: node.id.clone() }).await?;
         }
         if to_release.contains(&node.id) {
-            leaders::change(&cx.world, |stored| _ = stored.to_release.remove(&node.id)).await?;
+            leaders::change(&cx.app, |stored| _ = stored.to_unfence.remove(&node.id)).await?;
         }
     }
     Ok(())
@@ -157,35 +165,35 @@ async fn align_fences(cx: &Cx<App>, topology: &Topology) -> Result<()> {
 
 /// An abandoned operation may have left the servers refusing logins, or without the stored
 /// accounts.
-async fn open_endpoint(cx: &Cx<App>, topology: &Topology) -> Result<()> {
+async fn open_endpoint(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     let id = &topology.cluster.id;
     if !topology.cluster.setup.is_start_due {
-        return routes::lead_by_role(cx, id).await;
+        return routes::route_by_role(cx, id).await;
     }
-    let looks = probe::look(&cx.world, topology).await?;
+    let looks = probe::probe_cluster(&cx.app, topology).await?;
     let serving = topology
         .nodes
         .iter()
         .zip(looks)
-        .filter(|(node, seen)| node.phase.is_none() && seen.serves());
+        .filter(|(node, seen)| node.phase.is_none() && seen.is_serving());
     let (primaries, replicas): (Vec<_>, Vec<_>) =
         serving.partition(|(node, _)| topology.cluster.role_of(&node.id) == NodeRole::Primary);
     // The rules of a replica must limit a user before the primary creates it. A replica that fails
     // must not keep clients out.
     for (node, _) in replicas {
-        if let Err(e) = act(cx, EnsureAccounts { plan: topology.plan(node)? }).await {
+        if let Err(e) = call_agent(cx, EnsureAccounts { plan: topology.plan(node)? }).await {
             tracing::warn!(
-                inside = e.inside,
+                inside = e.internal_detail,
                 "{} may not have the current accounts: {e}",
                 node.name
             );
         }
     }
     for (node, _) in primaries {
-        act(cx, EnsureAccounts { plan: topology.plan(node)? }).await?;
+        call_agent(cx, EnsureAccounts { plan: topology.plan(node)? }).await?;
     }
-    routes::lead_by_role(cx, id).await?;
-    let mut tx = cx.world.store.begin_write().await?;
+    routes::route_by_role(cx, id).await?;
+    let mut tx = cx.app.store.begin_write().await?;
     let mut cluster = store::clusters::get(&mut tx, id).await?;
     cluster.setup.is_start_due = false;
     store::clusters::update(&mut tx, &cluster).await?;
@@ -194,7 +202,7 @@ async fn open_endpoint(cx: &Cx<App>, topology: &Topology) -> Result<()> {
 
 /// Starts all replicas at once; one whose host does not answer is started when that is back. Where
 /// all nodes are primaries, one after the other joins.
-async fn start_replicas(cx: &Cx<App>, topology: &Topology) -> Result<()> {
+async fn start_replicas(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     if topology.cluster.has_own_failover() {
         // The first too: where nodes vote, the others may have started without it.
         return node_steps::start_nodes(
@@ -206,10 +214,10 @@ async fn start_replicas(cx: &Cx<App>, topology: &Topology) -> Result<()> {
     }
     let plans = topology
         .replicas()
-        .filter(|n| !cx.world.agent.is_silent(n.host.as_ref()))
+        .filter(|n| !cx.app.agent.is_unreachable(n.host.as_ref()))
         .map(|n| topology.plan(n))
         .collect::<Result<Vec<_>>>()?;
-    futures::future::try_join_all(plans.into_iter().map(|plan| act(cx, StartNode { plan })))
+    futures::future::try_join_all(plans.into_iter().map(|plan| call_agent(cx, StartNode { plan })))
         .await
         .map(drop)
 }

@@ -5,10 +5,10 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::{clusters::create_cluster, nodes::node_steps, submit::label},
-    state::{
-        backups::wal_archive,
+    services::{
+        backups::wal_catalogue,
         clusters::{
             routes,
             topology::{self, Topology},
@@ -20,10 +20,10 @@ use crate::{
 };
 use mainstay_model::{
     ClusterId, Error, ErrorCode, Result,
-    cluster::{ClusterStatus, Wanted},
+    cluster::{ClusterStatus, DesiredState},
     output,
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_rpc::verbs::{ReclaimNode, SwapData};
 use serde::{Deserialize, Serialize};
 
@@ -48,33 +48,33 @@ steps! {
 pub struct StartEmpty;
 
 impl Operation for StartEmpty {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "start_empty";
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Check => {
-                refuse_with_data(&cx.world, &topology::load(&cx.world, &s.cluster).await?).await
+                refuse_with_data(&cx.app, &topology::load(&cx.app, &s.cluster).await?).await
             }
             Effect::Prepare => prepare(cx, &s.cluster).await,
             Effect::StartPrimary => create_cluster::start_primary(cx, &s.cluster).await,
             Effect::SeedReplicas => create_cluster::seed_replicas(cx, &s.cluster).await,
             Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
-            Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
+            Effect::OpenEndpoint => routes::route_by_role(cx, &s.cluster).await,
         }
     }
 
-    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             Db::Mark => {
-                node_steps::set_wanted(tx, &s.cluster, Wanted::Running).await?;
+                node_steps::set_wanted(tx, &s.cluster, DesiredState::Running).await?;
                 node_steps::end_interruption(tx, &s.cluster).await?;
-                wal_archive::end_line(
+                wal_catalogue::end_chain(
                     tx,
                     &s.cluster,
-                    cx.world.now(),
+                    cx.app.now(),
                     "the cluster was started without its data",
                 )
                 .await?;
@@ -91,12 +91,12 @@ impl Operation for StartEmpty {
 
     async fn finished(
         &self,
-        end: End<'_>,
-        _cx: &Cx<App>,
+        end: OperationOutcome<'_>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
-        if end == End::Abandoned {
+        if end == OperationOutcome::Abandoned {
             node_steps::set_phase(tx, &s.cluster, None).await
         } else {
             Ok(())
@@ -104,21 +104,21 @@ impl Operation for StartEmpty {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::OfCluster { cluster: s.cluster.clone() }
+        output::ClusterOutput { cluster: s.cluster.clone() }
     }
 }
 
-async fn prepare(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
-    let topology = topology::load(&cx.world, cluster).await?;
-    placement::place_anew(&cx.world, &topology, |_| true).await?;
-    probe::look(&cx.world, &topology).await?;
-    for plan in topology::load(&cx.world, cluster).await?.plans()? {
-        act(cx, ReclaimNode { plan: plan.clone() }).await?;
-        if cx.world.observed(&plan.id).is_data_lost {
+async fn prepare(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
+    let topology = topology::load(&cx.app, cluster).await?;
+    placement::place_anew(&cx.app, &topology, |_| true).await?;
+    probe::probe_cluster(&cx.app, &topology).await?;
+    for plan in topology::load(&cx.app, cluster).await?.plans()? {
+        call_agent(cx, ReclaimNode { plan: plan.clone() }).await?;
+        if cx.app.observed(&plan.id).is_data_lost {
             let node = topology.node(&plan.id)?;
             let aside = label("remains", &cx.operation);
             destroy::dispose(cx, node, aside.clone(), &Coverage::GivenUp).await?;
-            act(cx, SwapData { plan, label: String::new(), aside }).await?;
+            call_agent(cx, SwapData { plan, label: String::new(), aside }).await?;
         }
     }
     create_cluster::prepare(cx, cluster).await
@@ -126,11 +126,11 @@ async fn prepare(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
 
 /// An error unless the hosts of all nodes confirm that they have no data.
 pub(crate) async fn refuse_with_data(app: &App, topology: &Topology) -> Result<()> {
-    probe::look(app, topology).await?;
-    let Some(node) = topology.nodes.iter().find(|node| !app.observed(&node.id).lacks_data()) else {
+    probe::probe_cluster(app, topology).await?;
+    let Some(node) = topology.nodes.iter().find(|node| !app.observed(&node.id).needs_data()) else {
         return Ok(());
     };
-    let why = match app.agent.is_silent(node.host.as_ref()) {
+    let why = match app.agent.is_unreachable(node.host.as_ref()) {
         true => format!("{} may have data, as its host does not answer", node.name),
         false => format!(
             "{} has data; only a cluster whose data is lost can be started empty",

@@ -4,14 +4,14 @@ pub use super::State;
 use crate::{
     App,
     ops::nodes::{cold_start, node_steps},
-    state::clusters::{
+    services::clusters::{
         preconditions,
-        routes::{self, Lead},
+        routes::{self, RoutingMode},
         topology,
     },
 };
-use mainstay_model::{Result, cluster::Wanted, output};
-use mainstay_operations::{Cx, Operation, Tx, steps};
+use mainstay_model::{Result, cluster::DesiredState, output};
+use mainstay_operations::{Operation, StepContext, Tx, steps};
 use serde::Serialize;
 
 steps! {
@@ -24,37 +24,43 @@ steps! {
 pub struct StopCluster;
 
 impl Operation for StopCluster {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "stop_cluster";
-    const GIVES_WAY: bool = true;
+    const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
         preconditions::require_all_hosts(app, &s.cluster).await
     }
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.world, &s.cluster).await?;
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &s.cluster).await?;
         match step {
-            Effect::CloseEndpoint => routes::lead(cx, &topology, &Lead::Closed).await,
+            Effect::CloseEndpoint => routes::set_mode(cx, &topology, &RoutingMode::Closed).await,
             Effect::StopReplicas => node_steps::stop_nodes(cx, topology.replicas()).await,
             Effect::StopPrimary => node_steps::stop_nodes(cx, topology.primaries()).await,
         }
     }
 
-    async fn db(&self, Db::Want: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        s.set_wanted(tx, Wanted::Stopped).await
+    async fn db(
+        &self,
+        Db::Want: Db,
+        _cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        s.set_wanted(tx, DesiredState::Stopped).await
     }
 
     /// A cluster that was stopped before stays stopped.
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        if s.wanted_before == Some(Wanted::Stopped) {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+        if s.wanted_before == Some(DesiredState::Stopped) {
             return Ok(());
         }
-        let topology = topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.app, &s.cluster).await?;
         match step {
-            UndoEffect::CloseEndpoint => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::CloseEndpoint => routes::route_by_role(cx, &s.cluster).await,
             UndoEffect::StopReplicas => cold_start::start_replicas_if_possible(cx, &topology).await,
             UndoEffect::StopPrimary => cold_start::start_primary(cx, &topology).await,
         }
@@ -63,7 +69,7 @@ impl Operation for StopCluster {
     async fn undo_db(
         &self,
         UndoDb::Want: UndoDb,
-        _cx: &Cx<App>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
@@ -71,6 +77,6 @@ impl Operation for StopCluster {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::OfCluster { cluster: s.cluster.clone() }
+        output::ClusterOutput { cluster: s.cluster.clone() }
     }
 }

@@ -5,10 +5,10 @@
 //! The rehearsal may take hours, so the cluster is locked after it. Until clients can connect
 //! again, everything can be undone by renaming the old data back.
 
-use super::{Replaced, keep, plan_with, record, rehearse, release_of};
+use super::{PreUpgradeData, keep, plan_with, record, rehearse, release_of};
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::{
         backups::child_backup,
         nodes::{cold_start, node_steps},
@@ -18,10 +18,10 @@ use crate::{
         },
         submit::{child, label},
     },
-    state::{
+    services::{
         clusters::{
             preconditions,
-            routes::{self, Lead},
+            routes::{self, RoutingMode},
             running,
             topology::{self, Topology},
         },
@@ -30,11 +30,11 @@ use crate::{
 };
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, NodeId, OptionalExtension, Result, Time,
-    cluster::{ClusterStatus, Release},
+    cluster::{ClusterStatus, VersionConfig},
     output,
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
-use mainstay_rpc::verbs::{PlanUpgrade, StopNode, SwapBack, SwapData, UpgradeBeside};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_rpc::verbs::{PlanUpgrade, StageUpgrade, StopNode, SwapBack, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -43,8 +43,8 @@ pub struct State {
     pub cluster: ClusterId,
     /// The node whose data is upgraded: the primary when the operation began.
     pub node: NodeId,
-    pub from: Release,
-    pub to: Release,
+    pub from: VersionConfig,
+    pub to: VersionConfig,
     /// `None`: it was rehearsed before, and waited for its window.
     pub rehearsal: Option<rehearse::State>,
     pub away_from: Option<Time>,
@@ -85,34 +85,34 @@ steps! {
 pub struct UpgradeCluster;
 
 impl Operation for UpgradeCluster {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "upgrade_cluster";
-    const GIVES_WAY: bool = true;
+    const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
         preconditions::require_all_hosts(app, &s.cluster).await
     }
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.world, &s.cluster).await?;
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &s.cluster).await?;
         match step {
             Effect::Rehearse => rehearse(cx, s).await,
             Effect::Lock => {
-                let _aside = cx.aside();
-                cx.lock_alone().await
+                let _aside = cx.release_slot();
+                cx.lock_exclusive().await
             }
             Effect::Check => check(cx, s, &topology).await,
             Effect::Hold => {
-                s.away_from.get_or_insert(cx.world.now());
+                s.away_from.get_or_insert(cx.app.now());
                 replace_steps::hold(cx, &topology).await
             }
             Effect::Stop => replace_steps::stop(cx, &topology, &mut s.coverages).await,
             Effect::Upgrade => upgrade(cx, s, &topology).await,
             Effect::Swap => {
                 let plan = plan_with(topology.plan_of(&s.node)?, &s.to);
-                act(
+                call_agent(
                     cx,
                     SwapData {
                         plan,
@@ -125,13 +125,13 @@ impl Operation for UpgradeCluster {
             }
             Effect::Start => replace_steps::start_restored(cx, topology.plan_of(&s.node)?).await,
             Effect::Serve => {
-                routes::lead(cx, &topology, &Lead::PrimaryOnly).await?;
-                s.away_until.get_or_insert(cx.world.now());
+                routes::set_mode(cx, &topology, &RoutingMode::PrimaryOnly).await?;
+                s.away_until.get_or_insert(cx.app.now());
                 Ok(())
             }
             Effect::Reseed => replicas::reseed(cx, &topology, &s.coverages).await,
             Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
-            Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
+            Effect::OpenEndpoint => routes::route_by_role(cx, &s.cluster).await,
             Effect::DropOlder => drop_older(cx, &topology).await,
             Effect::BackUp => {
                 let why = format!("after the upgrade to version {}", s.to.version);
@@ -141,7 +141,7 @@ impl Operation for UpgradeCluster {
         }
     }
 
-    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             Db::Mark => {
                 node_steps::set_phase(
@@ -156,24 +156,33 @@ impl Operation for UpgradeCluster {
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.world, &s.cluster).await?;
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &s.cluster).await?;
         let upgraded = label("upgraded", &cx.operation);
         match step {
-            UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::Hold => routes::route_by_role(cx, &s.cluster).await,
             UndoEffect::Stop => cold_start::start_all(cx, &topology).await,
             UndoEffect::Upgrade => destroy::drop_own(cx, &s.node, upgraded).await,
             UndoEffect::Swap => {
                 let plan = plan_with(topology.plan_of(&s.node)?, &s.from);
-                act(cx, SwapBack { plan, label: upgraded, aside: label("previous", &cx.operation) })
-                    .await
-                    .map(drop)
+                call_agent(
+                    cx,
+                    SwapBack { plan, label: upgraded, aside: label("previous", &cx.operation) },
+                )
+                .await
+                .map(drop)
             }
-            UndoEffect::Start => act(cx, StopNode { node: s.node.clone() }).await.map(drop),
+            UndoEffect::Start => call_agent(cx, StopNode { node: s.node.clone() }).await.map(drop),
         }
     }
 
-    async fn undo_db(&self, step: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        step: UndoDb,
+        _cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         match step {
             UndoDb::Mark => node_steps::set_phase(tx, &s.cluster, None).await,
             UndoDb::Record => record(tx, &s.cluster, &s.from).await,
@@ -182,11 +191,20 @@ impl Operation for UpgradeCluster {
 
     /// An upgrade that waited for its window is tried once. One that is abandoned after clients
     /// returned leaves the new version, and the old one can still be brought back.
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         let Some(now) = store::clusters::get(tx, &s.cluster).await.optional()? else {
             return Ok(());
         };
-        if end == End::Abandoned && cx.has_begun(Steps::Upgrade) && !cx.has_passed(Steps::Finish) {
+        if end == OperationOutcome::Abandoned
+            && cx.may_have_run(Steps::Upgrade)
+            && !cx.has_passed(Steps::Finish)
+        {
             abandon(cx, tx, s, now.version == s.to.version).await?;
         }
         let mut row = store::clusters::get(tx, &s.cluster).await?;
@@ -194,7 +212,7 @@ impl Operation for UpgradeCluster {
         store::clusters::update(tx, &row).await
     }
 
-    fn needs(&self, step: Steps, s: &State) -> bool {
+    fn needs_step(&self, step: Steps, s: &State) -> bool {
         step != Steps::Rehearse || s.rehearsal.is_some()
     }
 
@@ -212,25 +230,25 @@ impl Operation for UpgradeCluster {
 }
 
 /// Records what was moved aside so far.
-async fn abandon(cx: &Cx<App>, tx: &mut Tx, s: &State, is_recorded: bool) -> Result<()> {
+async fn abandon(cx: &StepContext<App>, tx: &mut Tx, s: &State, is_recorded: bool) -> Result<()> {
     let node = store::nodes::get(tx, &s.node).await?;
-    destroy::keep_aside(&cx.world, tx, &node, label("upgraded", &cx.operation), &Coverage::Covered)
+    destroy::keep_aside(&cx.app, tx, &node, label("upgraded", &cx.operation), &Coverage::Covered)
         .await?;
     if cx.has_passed(Steps::Start) && !cx.has_passed(Steps::Reseed) {
         s.coverages.fence_unrebuilt(cx, tx, &s.cluster).await?;
     }
     if is_recorded {
         keep(cx, tx, &s.cluster, replaced(cx, s)).await
-    } else if cx.has_begun(Steps::Swap) {
+    } else if cx.may_have_run(Steps::Swap) {
         let coverage = Coverage::Unknown("an upgrade was abandoned halfway".into());
-        destroy::keep_aside(&cx.world, tx, &node, label("previous", &cx.operation), &coverage).await
+        destroy::keep_aside(&cx.app, tx, &node, label("previous", &cx.operation), &coverage).await
     } else {
         Ok(())
     }
 }
 
-fn replaced<'a>(cx: &Cx<App>, s: &'a State) -> Replaced<'a> {
-    Replaced {
+fn replaced<'a>(cx: &StepContext<App>, s: &'a State) -> PreUpgradeData<'a> {
+    PreUpgradeData {
         release: &s.from,
         node: &s.node,
         label: label("previous", &cx.operation),
@@ -242,7 +260,7 @@ fn sentence(s: &State) -> String {
     format!("being upgraded to version {}; client connections are paused", s.to.version)
 }
 
-async fn rehearse(cx: &Cx<App>, s: &mut State) -> Result<()> {
+async fn rehearse(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     let Some(rehearsal) = &s.rehearsal else { return Ok(()) };
     let done = child::<rehearse::RehearseUpgrade>(cx, "rehearsal", rehearsal).await?;
     // Its other warnings are about the temporary instance, or come again.
@@ -253,11 +271,11 @@ async fn rehearse(cx: &Cx<App>, s: &mut State) -> Result<()> {
 
 /// The primary, its version and its settings may have changed until this operation locked the
 /// cluster.
-async fn check(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
+async fn check(cx: &StepContext<App>, s: &mut State, topology: &Topology) -> Result<()> {
     running(&topology.cluster)?;
     let node = topology.primary()?.id.clone();
     let verb = PlanUpgrade { plan: topology.plan_of(&node)?, version: Some(s.to.version.clone()) };
-    let found = cx.world.agent.look(&verb).await?;
+    let found = cx.app.agent.call(&verb).await?;
     if found.restart_only {
         let sentence = format!(
             "cluster {} has version {} by now",
@@ -266,21 +284,21 @@ async fn check(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
         return Err(Error::conflict(ErrorCode::ClusterChanged, sentence));
     }
     (s.node, s.from) = (node, release_of(&topology.cluster));
-    s.to = Release { version: found.version, settings: found.settings };
+    s.to = VersionConfig { version: found.version, settings: found.settings };
     Ok(())
 }
 
-async fn upgrade(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
+async fn upgrade(cx: &StepContext<App>, s: &mut State, topology: &Topology) -> Result<()> {
     let plan = plan_with(topology.plan_of(&s.node)?, &s.from);
     let to = plan_with(plan.clone(), &s.to);
-    let verb = UpgradeBeside {
+    let verb = StageUpgrade {
         plan,
         to,
         source: String::new(),
         label: label("upgraded", &cx.operation),
         drill: None,
     };
-    let done = act(cx, verb).await?;
+    let done = call_agent(cx, verb).await?;
     s.warnings = rehearse::warnings(&done.checks)
         .into_iter()
         .map(String::from)
@@ -289,9 +307,9 @@ async fn upgrade(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()>
     Ok(())
 }
 
-async fn drop_older(cx: &Cx<App>, topology: &Topology) -> Result<()> {
+async fn drop_older(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     match &topology.cluster.setup.previous_version {
-        Some(older) => destroy::drop_expired(&cx.world, Some(cx), &older.node, &older.label).await,
+        Some(older) => destroy::drop_expired(&cx.app, Some(cx), &older.node, &older.label).await,
         None => Ok(()),
     }
 }

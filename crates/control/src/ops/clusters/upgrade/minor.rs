@@ -16,17 +16,17 @@ use crate::{
         submit::child,
     },
     plan::clusters::updates::is_patch,
-    state::clusters::preconditions,
-    state::{clusters::topology, hosts::engines},
+    services::clusters::preconditions,
+    services::{clusters::topology, hosts::engines},
 };
 use mainstay_model::{
     ClusterId, Error, ErrorCode, NodeId, Result,
     build::is_pinned,
-    cluster::{Cluster, Release},
+    cluster::{Cluster, VersionConfig},
     maintenance::RollingUpdate,
     output,
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -34,15 +34,15 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
-    pub from: Release,
-    pub to: Release,
+    pub from: VersionConfig,
+    pub to: VersionConfig,
     /// Whether the nodes return to `from` after a failure.
     #[serde(default)]
     pub goes_back: bool,
 }
 
 impl State {
-    pub async fn new(app: &App, cluster: &Cluster, to: Release) -> Result<State> {
+    pub async fn new(app: &App, cluster: &Cluster, to: VersionConfig) -> Result<State> {
         let patch_numbers =
             engines::facts(app, &cluster.engine).await?.and_then(|facts| facts.patch_numbers);
         let goes_back =
@@ -59,22 +59,33 @@ steps! {
 pub struct UpdateCluster;
 
 impl Operation for UpdateCluster {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "update_cluster";
-    const GIVES_WAY: bool = true;
+    const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
         preconditions::require_all_hosts(app, &s.cluster).await
     }
 
-    async fn effect(&self, Effect::Restart: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(
+        &self,
+        Effect::Restart: Effect,
+        cx: &StepContext<App>,
+        s: &mut State,
+    ) -> Result<()> {
         let state = restart::State::new(&s.cluster);
         child::<restart::RestartCluster>(cx, "restart", &state).await.map(drop)
     }
 
-    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        Db::Record: Db,
+        _cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         let cluster = store::clusters::get(tx, &s.cluster).await?;
         if release_of(&cluster) != s.from {
             return Err(Error::conflict(
@@ -95,7 +106,7 @@ impl Operation for UpdateCluster {
     async fn undo(
         &self,
         UndoEffect::Restart: UndoEffect,
-        cx: &Cx<App>,
+        cx: &StepContext<App>,
         s: &mut State,
     ) -> Result<()> {
         if s.goes_back { go_back(cx, s).await } else { Ok(()) }
@@ -104,15 +115,21 @@ impl Operation for UpdateCluster {
     async fn undo_db(
         &self,
         UndoDb::Record: UndoDb,
-        _cx: &Cx<App>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
         record(tx, &s.cluster, &s.from).await
     }
 
-    async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if matches!(end, End::Stuck(_)) {
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        _: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        if matches!(end, OperationOutcome::Stuck(_)) {
             Ok(())
         } else {
             change(tx, &s.cluster, |setup| setup.rolling_update = None).await
@@ -125,11 +142,11 @@ impl Operation for UpdateCluster {
 }
 
 /// Restarts the nodes that run the new version, as replicas where that is possible.
-async fn go_back(cx: &Cx<App>, s: &State) -> Result<()> {
-    let mut tx = cx.world.store.begin_write().await?;
+async fn go_back(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let mut tx = cx.app.store.begin_write().await?;
     record(&mut tx, &s.cluster, &s.from).await?;
     store::commit(tx).await?;
-    let topology = topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.app, &s.cluster).await?;
     let Some(update) = &topology.cluster.setup.rolling_update else { return Ok(()) };
     let started = topology
         .nodes
@@ -137,7 +154,7 @@ async fn go_back(cx: &Cx<App>, s: &State) -> Result<()> {
         .filter(|node| update.started.contains(&node.id) && !node.is_fenced())
         .map(|node| &node.id);
     let (primaries, replicas): (Vec<&NodeId>, Vec<&NodeId>) =
-        started.partition(|node| topology.cluster.depends_on(node));
+        started.partition(|node| topology.cluster.is_sole_primary(node));
     restart_all(cx, s, &replicas).await?;
     if !topology.cluster.is_multi_primary() {
         restart::hand_back(
@@ -153,7 +170,7 @@ async fn go_back(cx: &Cx<App>, s: &State) -> Result<()> {
     child::<start::StartCluster>(cx, "start-back", &state).await.map(drop)
 }
 
-async fn restart_all(cx: &Cx<App>, s: &State, nodes: &[&NodeId]) -> Result<()> {
+async fn restart_all(cx: &StepContext<App>, s: &State, nodes: &[&NodeId]) -> Result<()> {
     for &node in nodes {
         let state = restart_node::State::new(&s.cluster, node);
         child::<restart_node::RestartNode>(cx, &format!("restart-back-{node}"), &state).await?;

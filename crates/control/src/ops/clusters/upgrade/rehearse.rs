@@ -5,21 +5,21 @@
 use super::plan_with;
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::backups::restore_test::{first_failure, temporary_node},
-    state::nodes::destroy,
-    state::{backups, clusters::topology},
+    services::nodes::destroy,
+    services::{backups, clusters::topology},
 };
-use mainstay_drivers::upgrade::BROKEN;
+use mainstay_drivers::upgrade::BROKEN_BY_UPGRADE;
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, NodeId, OptionalExtension, Result,
     backup::Check,
-    cluster::{PlannedUpgrade, Release},
+    cluster::{PlannedUpgrade, VersionConfig},
     output,
-    schedule::Window,
+    schedule::RecurringWindow,
 };
-use mainstay_operations::{Cx, End, Lock, Operation, Tx, steps};
-use mainstay_rpc::verbs::{Drill, PrepareNode, RestoreBeside, UpgradeBeside};
+use mainstay_operations::{LockMode, Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_rpc::verbs::{PrepareNode, RestoreTestOptions, StageRestore, StageUpgrade};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -29,15 +29,15 @@ pub struct State {
     pub backup: BackupId,
     /// The temporary node.
     pub node: NodeId,
-    pub to: Release,
+    pub to: VersionConfig,
     pub seconds: Option<f64>,
     pub checks: Vec<Check>,
     /// When the cluster is to be upgraded, if the rehearsal succeeds.
-    pub window: Option<Window>,
+    pub window: Option<RecurringWindow>,
 }
 
 impl State {
-    pub fn new(cluster: &ClusterId, backup: &BackupId, to: &Release) -> State {
+    pub fn new(cluster: &ClusterId, backup: &BackupId, to: &VersionConfig) -> State {
         State {
             cluster: cluster.clone(),
             backup: backup.clone(),
@@ -58,14 +58,14 @@ steps! {
 pub struct RehearseUpgrade;
 
 impl Operation for RehearseUpgrade {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "rehearse_upgrade";
     /// Nothing of the cluster is touched, so backups and promotions go on.
-    const LOCK: Lock = Lock::None;
+    const LOCK: LockMode = LockMode::None;
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Upgrade => upgrade(cx, s).await,
             Effect::Remove => destroy::remove_own_node(cx, &s.node).await,
@@ -75,14 +75,20 @@ impl Operation for RehearseUpgrade {
     async fn undo(
         &self,
         UndoEffect::Upgrade: UndoEffect,
-        cx: &Cx<App>,
+        cx: &StepContext<App>,
         s: &mut State,
     ) -> Result<()> {
         destroy::remove_own_node(cx, &s.node).await
     }
 
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        let Some(window) = s.window.clone().filter(|_| end == End::Succeeded) else {
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        let Some(window) = s.window.clone().filter(|_| end == OperationOutcome::Succeeded) else {
             return Ok(());
         };
         let version = s.to.version.clone();
@@ -97,8 +103,12 @@ impl Operation for RehearseUpgrade {
 
     fn output(&self, s: &State) -> impl Serialize {
         let warnings = warnings(&s.checks).into_iter().map(String::from).collect();
-        let broken =
-            s.checks.iter().filter(|c| c.name == BROKEN).map(|c| c.detail.clone()).collect();
+        let broken = s
+            .checks
+            .iter()
+            .filter(|c| c.name == BROKEN_BY_UPGRADE)
+            .map(|c| c.detail.clone())
+            .collect();
         output::UpgradeRehearsal {
             cluster: s.cluster.clone(),
             version: s.to.version.clone(),
@@ -114,19 +124,19 @@ pub(super) fn warnings(checks: &[Check]) -> Vec<&str> {
     checks.iter().filter(|c| !c.ok && c.optional).map(|c| c.detail.as_str()).collect()
 }
 
-async fn upgrade(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let backup = backups::get(&cx.world, &s.backup).await?;
-    let (repository, snapshot) = backups::good_copy(&cx.world, &backup, None).await?;
+async fn upgrade(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let backup = backups::get(&cx.app, &s.backup).await?;
+    let (repository, snapshot) = backups::good_copy(&cx.app, &backup, None).await?;
     let plan = temporary_node(
-        &topology::load(&cx.world, &s.cluster).await?,
+        &topology::load(&cx.app, &s.cluster).await?,
         &s.node,
         &backup.engine_version,
         "upgrade",
     );
     let assertions =
-        store::assertions::of_cluster(&mut *cx.world.store.read().await?, &s.cluster).await?;
-    act(cx, PrepareNode { plan: plan.clone() }).await?;
-    let restore = RestoreBeside {
+        store::assertions::of_cluster(&mut *cx.app.store.read().await?, &s.cluster).await?;
+    call_agent(cx, PrepareNode { plan: plan.clone() }).await?;
+    let restore = StageRestore {
         plan: plan.clone(),
         repository,
         snapshot,
@@ -136,16 +146,16 @@ async fn upgrade(cx: &Cx<App>, s: &mut State) -> Result<()> {
         accept_differences: false,
         slots: None,
     };
-    act(cx, restore).await?;
+    call_agent(cx, restore).await?;
     let to = plan_with(plan.clone(), &s.to);
-    let drill = Some(Drill { assertions });
-    let done = act(
+    let drill = Some(RestoreTestOptions { assertions });
+    let done = call_agent(
         cx,
-        UpgradeBeside { plan, to, source: "restored".into(), label: "upgraded".into(), drill },
+        StageUpgrade { plan, to, source: "restored".into(), label: "upgraded".into(), drill },
     )
     .await?;
     s.seconds = Some(done.seconds);
-    s.checks = [done.checks, done.proof].concat();
+    s.checks = [done.checks, done.test_checks].concat();
     first_failure(&s.checks)?;
     match &s.window {
         Some(window) => refuse_short(window, done.seconds),
@@ -153,7 +163,7 @@ async fn upgrade(cx: &Cx<App>, s: &mut State) -> Result<()> {
     }
 }
 
-fn refuse_short(window: &Window, seconds: f64) -> Result<()> {
+fn refuse_short(window: &RecurringWindow, seconds: f64) -> Result<()> {
     if seconds <= (window.minutes * 60) as f64 {
         return Ok(());
     }

@@ -1,10 +1,10 @@
 //! Undo an upgrade: return to the old version with the data of that moment. The newer version's
 //! data is kept as well, so that the undo can be undone.
 
-use super::{Replaced, keep, plan_with, record};
+use super::{PreUpgradeData, keep, plan_with, record};
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::{
         backups::child_backup,
         nodes::{cold_start, node_steps},
@@ -14,18 +14,18 @@ use crate::{
         },
         submit::label,
     },
-    state::{
+    services::{
         clusters::{preconditions, routes, topology},
         nodes::destroy::{self, Coverage},
     },
 };
 use mainstay_model::{
     BackupId, ClusterId, Result, Time,
-    cluster::{ClusterStatus, PreviousVersion, Release},
+    cluster::{ClusterStatus, PreviousVersion, VersionConfig},
     db_user::DbUser,
     output,
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_rpc::verbs::{StopNode, SwapBack, SwapData};
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +35,7 @@ pub struct State {
     /// What returns.
     pub old: PreviousVersion,
     /// What it replaces.
-    pub new: Release,
+    pub new: VersionConfig,
     #[serde(default)]
     pub away_from: Option<Time>,
     pub backup: Option<BackupId>,
@@ -67,30 +67,30 @@ steps! {
 pub struct UndoUpgrade;
 
 impl Operation for UndoUpgrade {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "undo_upgrade";
-    const GIVES_WAY: bool = true;
+    const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
         preconditions::require_hosts(app, topology::load(app, &s.cluster).await?.primary_first())
             .await
     }
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.world, &s.cluster).await?;
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &s.cluster).await?;
         let plan = topology.plan_of(&s.old.node)?;
         match step {
             Effect::Hold => {
-                s.away_from.get_or_insert(cx.world.now());
+                s.away_from.get_or_insert(cx.app.now());
                 replace_steps::hold(cx, &topology).await
             }
             Effect::Stop => replace_steps::stop(cx, &topology, &mut s.coverages).await,
             Effect::Swap => {
                 let plan = plan_with(plan, &s.old.release);
                 let aside = s.old.label.clone();
-                act(cx, SwapBack { plan, label: label("undone", &cx.operation), aside })
+                call_agent(cx, SwapBack { plan, label: label("undone", &cx.operation), aside })
                     .await
                     .map(drop)
             }
@@ -98,7 +98,7 @@ impl Operation for UndoUpgrade {
             Effect::Serve => replace_steps::serve_replaced_data(cx, &s.cluster).await,
             Effect::Reseed => replicas::reseed(cx, &topology, &s.coverages).await,
             Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
-            Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
+            Effect::OpenEndpoint => routes::route_by_role(cx, &s.cluster).await,
             Effect::BackUp => {
                 let why = format!("after the return to version {}", s.old.release.version);
                 s.backup = child_backup::of_new_data(cx, &s.cluster, why, &mut s.warnings).await;
@@ -107,7 +107,7 @@ impl Operation for UndoUpgrade {
         }
     }
 
-    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             Db::Mark => {
                 let sentence = format!(
@@ -128,38 +128,55 @@ impl Operation for UndoUpgrade {
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.world, &s.cluster).await?;
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &s.cluster).await?;
         match step {
-            UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::Hold => routes::route_by_role(cx, &s.cluster).await,
             UndoEffect::Stop => cold_start::start_all(cx, &topology).await,
             UndoEffect::Swap => {
                 let plan = plan_with(topology.plan_of(&s.old.node)?, &s.new);
                 let aside = s.old.label.clone();
-                act(cx, SwapData { plan, label: label("undone", &cx.operation), aside })
+                call_agent(cx, SwapData { plan, label: label("undone", &cx.operation), aside })
                     .await
                     .map(drop)
             }
-            UndoEffect::Start => act(cx, StopNode { node: s.old.node.clone() }).await.map(drop),
+            UndoEffect::Start => {
+                call_agent(cx, StopNode { node: s.old.node.clone() }).await.map(drop)
+            }
         }
     }
 
-    async fn undo_db(&self, step: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        step: UndoDb,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         match step {
             UndoDb::Mark => replace_steps::unmark(cx, tx, &s.cluster, &s.returning).await,
             UndoDb::Record => record(tx, &s.cluster, &s.new).await,
         }
     }
 
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if end != End::Abandoned || !cx.has_begun(Steps::Swap) || cx.has_passed(Steps::Finish) {
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        if end != OperationOutcome::Abandoned
+            || !cx.may_have_run(Steps::Swap)
+            || cx.has_passed(Steps::Finish)
+        {
             return Ok(());
         }
         if !cx.has_passed(Steps::Start) {
             let node = mainstay_store::nodes::get(tx, &s.old.node).await?;
             let coverage = Coverage::Unknown("the undo of an upgrade was abandoned halfway".into());
             return destroy::keep_aside(
-                &cx.world,
+                &cx.app,
                 tx,
                 &node,
                 label("undone", &cx.operation),
@@ -184,8 +201,8 @@ impl Operation for UndoUpgrade {
     }
 }
 
-fn replaced<'a>(cx: &Cx<App>, s: &'a State) -> Replaced<'a> {
-    Replaced {
+fn replaced<'a>(cx: &StepContext<App>, s: &'a State) -> PreUpgradeData<'a> {
+    PreUpgradeData {
         release: &s.new,
         node: &s.old.node,
         label: label("undone", &cx.operation),

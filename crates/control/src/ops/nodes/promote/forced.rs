@@ -15,20 +15,20 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::nodes::{node_steps, promote::new_primary},
     plan::{
         backups::damage,
         nodes::{
-            candidate::{self, Loss},
+            candidate::{self, DataLoss},
             failover,
         },
     },
-    state::{
-        backups::wal_archive,
+    services::{
+        backups::wal_catalogue,
         clusters::{
             preconditions,
-            routes::{self, Lead},
+            routes::{self, RoutingMode},
             topology::{self, Topology},
             unlogged,
         },
@@ -39,13 +39,13 @@ use crate::{
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, NodeId, Result, Time,
     audit::AuditEntry,
-    cluster::{Cluster, Failover},
+    cluster::{Cluster, LastFailover},
     node::{EngineState, Node},
     output,
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_rpc::verbs::{
-    EnsureAccounts, FenceNode, Promote as PromoteVerb, ReleaseFence, StartNode, TakeLog,
+    EnsureAccounts, FenceNode, PromoteReplica as PromoteVerb, ReleaseFence, SalvageWal, StartNode,
 };
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -56,9 +56,9 @@ pub struct State {
     pub node: NodeId,
     pub old: NodeId,
     /// What may be lost, as estimated before the promotion.
-    pub expected: Loss,
+    pub expected: DataLoss,
     /// What is lost, measured after the old primary was fenced.
-    pub lost: Option<Loss>,
+    pub lost: Option<DataLoss>,
     /// Whether the old primary was running.
     pub ran: bool,
     /// Replicas that have more data than the new primary.
@@ -91,7 +91,7 @@ impl State {
             cluster: cluster.clone(),
             node: node.clone(),
             old: old.clone(),
-            expected: Loss::default(),
+            expected: DataLoss::default(),
             lost: None,
             ran: false,
             ahead: vec![],
@@ -130,18 +130,18 @@ steps! {
 pub struct ForcePromote;
 
 impl Operation for ForcePromote {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "force_promote";
-    const GIVES_WAY: bool = true;
+    const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
         preconditions::require_hosts(app, [topology::load(app, &s.cluster).await?.node(&s.node)?])
             .await
     }
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Check => check(cx, s).await,
             Effect::Hold => hold(cx, s).await,
@@ -164,27 +164,42 @@ impl Operation for ForcePromote {
         }
     }
 
-    async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        Db::Record: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         record(cx, tx, s).await
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
-            UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::Hold => routes::route_by_role(cx, &s.cluster).await,
             UndoEffect::Fence => unfence(cx, s).await,
         }
     }
 
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if end == End::Abandoned && cx.has_begun(Steps::Fence) && !cx.has_begun(Steps::Promote) {
-            leaders::change_in(tx, |stored| stored.to_release.extend(s.fenced().cloned())).await?;
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        if end == OperationOutcome::Abandoned
+            && cx.may_have_run(Steps::Fence)
+            && !cx.may_have_run(Steps::Promote)
+        {
+            leaders::change_in(tx, |stored| stored.to_unfence.extend(s.fenced().cloned())).await?;
         }
         Ok(())
     }
 
     fn output(&self, s: &State) -> impl Serialize {
         let fenced = s.fenced().cloned().collect();
-        output::Promoted {
+        output::NodePromoted {
             cluster: s.cluster.clone(),
             node: s.node.clone(),
             gap_seconds: new_primary::gap_seconds(s.held_at, s.opened_at),
@@ -202,7 +217,7 @@ impl Operation for ForcePromote {
 
 /// Estimates what would be lost. An error if the node cannot take over, or another replica would
 /// lose less. Also called before the operation is submitted.
-pub async fn may_force(app: &App, topology: &Topology, node: &NodeId) -> Result<Loss> {
+pub async fn may_force(app: &App, topology: &Topology, node: &NodeId) -> Result<DataLoss> {
     let loss = estimate(app, topology, node).await?;
     let observed: Vec<_> =
         topology.replicas().map(|replica| (replica, app.observed(&replica.id))).collect();
@@ -215,13 +230,13 @@ pub async fn may_force(app: &App, topology: &Topology, node: &NodeId) -> Result<
 
 /// Whether the node can be reinstated, by the latest probes.
 pub fn may_reinstate(app: &App, topology: &Topology, node: &Node) -> bool {
-    candidate::may_reinstate(&topology.cluster, node, &shards::looks(app, &topology.nodes))
+    candidate::may_reinstate(&topology.cluster, node, &shards::latest_probes(app, &topology.nodes))
 }
 
-async fn estimate(app: &App, topology: &Topology, node: &NodeId) -> Result<Loss> {
-    probe::look(app, topology).await?;
+async fn estimate(app: &App, topology: &Topology, node: &NodeId) -> Result<DataLoss> {
+    probe::probe_cluster(app, topology).await?;
     let candidate = topology.node(node)?;
-    crate::state::hosts::shutdowns::refuse_promotion(app, candidate)?;
+    crate::services::hosts::shutdowns::refuse_promotion(app, candidate)?;
     candidate::may_force(
         candidate,
         &app.observed(node),
@@ -230,10 +245,10 @@ async fn estimate(app: &App, topology: &Topology, node: &NodeId) -> Result<Loss>
     )
 }
 
-async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
+async fn check(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
     if s.reinstates {
-        probe::look(&cx.world, &topology).await?;
+        probe::probe_cluster(&cx.app, &topology).await?;
         s.ahead = topology.replicas().map(|node| node.id.clone()).collect();
         let changed = || {
             Error::conflict(
@@ -241,54 +256,54 @@ async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
                 "the state of the nodes has changed; check the cluster and try again",
             )
         };
-        return may_reinstate(&cx.world, &topology, topology.node(&s.node)?)
+        return may_reinstate(&cx.app, &topology, topology.node(&s.node)?)
             .then_some(())
             .ok_or_else(changed);
     }
     // An automatic promotion has chosen the best replica that can take over, which may not be the
     // one with the most data.
     s.expected = match s.automatic {
-        true => estimate(&cx.world, &topology, &s.node).await?,
-        false => may_force(&cx.world, &topology, &s.node).await?,
+        true => estimate(&cx.app, &topology, &s.node).await?,
+        false => may_force(&cx.app, &topology, &s.node).await?,
     };
     s.emptied =
-        unlogged::find(&cx.world, &topology).await.ok().and_then(|tables| damage::emptied(&tables));
-    let old = cx.world.observed(&s.old).state;
-    if s.automatic && cx.world.observed(&s.old).serves() {
+        unlogged::find(&cx.app, &topology).await.ok().and_then(|tables| damage::emptied(&tables));
+    let old = cx.app.observed(&s.old).state;
+    if s.automatic && cx.app.observed(&s.old).is_serving() {
         return Err(Error::conflict(
             ErrorCode::PrimaryBack,
             "the old primary answers again, so no other node is promoted",
         ));
     }
-    s.was_held_back = cx.world.observed(&s.old).is_held_back();
+    s.was_held_back = cx.app.observed(&s.old).is_held_back();
     s.ran = !s.automatic && !matches!(old, EngineState::Stopped | EngineState::Crashed);
     Ok(())
 }
 
-async fn hold(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
-    s.held_at.get_or_insert(cx.world.now());
-    leaders::pause(&cx.world, &topology, !s.automatic).await?;
-    routes::lead(cx, &topology, &Lead::HoldAndCutWriters).await
+async fn hold(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
+    s.held_at.get_or_insert(cx.app.now());
+    leaders::pause(&cx.app, &topology, !s.automatic).await?;
+    routes::set_mode(cx, &topology, &RoutingMode::HoldAndCutWriters).await
 }
 
 /// Probes the old primary once more before it is killed: if it answers, its last position is known.
-async fn fence(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
-    probe::look(&cx.world, &topology).await?;
+async fn fence(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
+    probe::probe_cluster(&cx.app, &topology).await?;
     for id in s.fenced() {
         fence_node(cx, topology.node(id)?, s).await?;
     }
     if s.reinstates {
-        act(cx, ReleaseFence { node: s.node.clone() }).await?;
+        call_agent(cx, ReleaseFence { node: s.node.clone() }).await?;
     }
     Ok(())
 }
 
 /// A node whose host does not answer is fenced when that is back. Until then no endpoint leads to
 /// it, and no replica follows it.
-async fn fence_node(cx: &Cx<App>, node: &Node, s: &State) -> Result<()> {
-    match act(cx, FenceNode { node: node.id.clone() }).await {
+async fn fence_node(cx: &StepContext<App>, node: &Node, s: &State) -> Result<()> {
+    match call_agent(cx, FenceNode { node: node.id.clone() }).await {
         Err(e)
             if e.code == ErrorCode::AgentUnreachable
                 && node.host.is_some()
@@ -301,34 +316,36 @@ async fn fence_node(cx: &Cx<App>, node: &Node, s: &State) -> Result<()> {
 }
 
 /// Starts the old primary again if it was running.
-async fn unfence(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
+async fn unfence(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
     if topology.node(&s.node)?.is_fenced() {
-        act(cx, FenceNode { node: s.node.clone() }).await?;
+        call_agent(cx, FenceNode { node: s.node.clone() }).await?;
     }
     for id in s.fenced() {
-        if s.automatic || !cx.world.agent.is_silent(topology.node(id)?.host.as_ref()) {
-            act(cx, ReleaseFence { node: id.clone() }).await?;
+        if s.automatic || !cx.app.agent.is_unreachable(topology.node(id)?.host.as_ref()) {
+            call_agent(cx, ReleaseFence { node: id.clone() }).await?;
         }
     }
-    if s.ran && !cx.world.agent.is_silent(topology.node(&s.old)?.host.as_ref()) {
-        act(cx, StartNode { plan: topology.plan_of(&s.old)? }).await?;
+    if s.ran && !cx.app.agent.is_unreachable(topology.node(&s.old)?.host.as_ref()) {
+        call_agent(cx, StartNode { plan: topology.plan_of(&s.old)? }).await?;
     }
     Ok(())
 }
 
 /// The old primary takes no more writes: what it had at its last probe and the node does not have
 /// now is lost.
-async fn measure(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
+async fn measure(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
     if s.reinstates {
-        return act(cx, StartNode { plan: topology.plan_of(&s.node)? }).await.map(drop);
+        return call_agent(cx, StartNode { plan: topology.plan_of(&s.node)? }).await.map(drop);
     }
     let taken =
-        match act(cx, TakeLog { plan: topology.plan_of(&s.node)?, lost: s.old.clone() }).await {
+        match call_agent(cx, SalvageWal { plan: topology.plan_of(&s.node)?, lost: s.old.clone() })
+            .await
+        {
             Err(e) if !e.is_transient() => {
                 tracing::warn!(
-                    inside = e.inside,
+                    inside = e.internal_detail,
                     "the remaining changes of the old primary could not be copied: {e}"
                 );
                 None
@@ -336,20 +353,20 @@ async fn measure(cx: &Cx<App>, s: &mut State) -> Result<()> {
             // A transient error is retried: the last writes may exist only there.
             taken => taken?,
         };
-    let lost = estimate(&cx.world, &topology, &s.node).await?;
+    let lost = estimate(&cx.app, &topology, &s.node).await?;
     s.lost = Some(match taken.filter(|_| !s.was_held_back) {
-        Some(log) => lost.with_log(log.unreadable),
+        Some(log) => lost.with_recovered_wal(log.unreadable),
         None => lost,
     });
-    let here = cx.world.observed(&s.node).position;
+    let here = cx.app.observed(&s.node).position;
     let ahead = |n: &&Node| {
-        let seen = cx.world.observed(&n.id);
+        let seen = cx.app.observed(&n.id);
         // One that cannot be asked may have more.
-        !seen.lacks_data()
+        !seen.needs_data()
             && here
                 .as_ref()
                 .zip(seen.position.as_ref())
-                .and_then(|(here, theirs)| here.behind(theirs))
+                .and_then(|(here, theirs)| here.bytes_behind(theirs))
                 != Some(0)
     };
     s.ahead = topology
@@ -361,24 +378,24 @@ async fn measure(cx: &Cx<App>, s: &mut State) -> Result<()> {
     Ok(())
 }
 
-async fn promote(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
+async fn promote(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
     let plan = topology.plan_of(&s.node)?;
     // The old primary is among them, as its rewind needs the log from now on.
     let follow = |n: &NodeId| !s.ahead.contains(n);
     let replicas =
         topology.others(&s.node)?.into_iter().filter(|peer| follow(&peer.node)).collect();
-    act(cx, PromoteVerb { plan, replicas }).await.map(drop)
+    call_agent(cx, PromoteVerb { plan, replicas }).await.map(drop)
 }
 
-async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
-    let now = cx.world.now();
+async fn record(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
+    let now = cx.app.now();
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
     cluster.primary = Some(s.node.clone());
     if s.automatic {
         let old = store::nodes::get(tx, &s.old).await?;
         let new = store::nodes::get(tx, &s.node).await?;
-        let lost = s.lost.as_ref().unwrap_or(&s.expected).outcome();
+        let lost = s.lost.as_ref().unwrap_or(&s.expected).outcome_message();
         let cause = if s.was_held_back {
             "came back with less data than its replica"
         } else {
@@ -387,7 +404,7 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
         let outcome =
             failover::outcome(cluster.name.as_str(), (&old.name, cause), &new.name, &lost);
         store::audit::append(tx, &event(now, &cluster, s, &outcome)).await?;
-        cluster.failover = Some(Failover { at: now, from: old.id, outcome: Some(outcome) });
+        cluster.failover = Some(LastFailover { at: now, from: old.id, outcome: Some(outcome) });
     }
     store::clusters::update(tx, &cluster).await?;
     for id in s.fenced() {
@@ -397,8 +414,13 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     if s.reinstates {
         let node = store::nodes::get(tx, &s.node).await?;
         store::nodes::update(tx, &Node { phase: None, ..node }).await?;
-        wal_archive::end_line(tx, &s.cluster, now, "a node with older or other data was promoted")
-            .await?;
+        wal_catalogue::end_chain(
+            tx,
+            &s.cluster,
+            now,
+            "a node with older or other data was promoted",
+        )
+        .await?;
         node_steps::end_interruption(tx, &s.cluster).await?;
         node_steps::set_phase(tx, &s.cluster, None).await?;
     }
@@ -413,17 +435,17 @@ fn event(at: Time, cluster: &Cluster, s: &State, outcome: &str) -> AuditEntry {
     )
 }
 
-async fn open(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
+async fn open(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
     if s.reinstates {
-        act(cx, EnsureAccounts { plan: topology.plan_of(&s.node)? }).await?;
+        call_agent(cx, EnsureAccounts { plan: topology.plan_of(&s.node)? }).await?;
     }
     let replicas = topology.replicas().map(|n| n.id.clone()).collect();
     new_primary::open(cx, &topology, replicas, &mut s.opened_at).await
 }
 
-async fn follow(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.world, &s.cluster).await?;
+async fn follow(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &s.cluster).await?;
     for node in s.fenced().filter(|id| **id != s.old) {
         fence_node(cx, topology.node(node)?, s).await?;
     }

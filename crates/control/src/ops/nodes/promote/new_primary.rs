@@ -2,13 +2,13 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::backups::child_backup,
     plan::nodes::leader::spans_hosts,
-    state::{
-        backups::{self, archive_wal},
+    services::{
+        backups::{self, wal_archiver},
         clusters::{
-            routes::{self, Lead},
+            routes::{self, RoutingMode},
             topology::{self, Topology},
         },
         nodes::leaders,
@@ -16,11 +16,11 @@ use crate::{
 };
 use mainstay_model::{
     BackupId, ClusterId, ErrorCode, NodeId, Result, Time,
-    backup::{BackupKind, ReadFrom},
-    leader::Replication,
+    backup::{BackupKind, ReadPreference},
+    leader::ReplicationMode,
 };
-use mainstay_operations::Cx;
-use mainstay_rpc::verbs::Follow;
+use mainstay_operations::StepContext;
+use mainstay_rpc::verbs::FollowPrimary;
 use std::time::Duration;
 
 /// How often the WAL archive is asked whether it has caught up. Each time the engine waits a little
@@ -33,48 +33,52 @@ const FOLLOW_EARLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Sends clients to the new primary. `not_following` are the nodes that do not replicate from it
 /// yet: they get no read-only traffic. `opened_at` is set the first time.
 pub(super) async fn open(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     topology: &Topology,
     not_following: Vec<NodeId>,
     opened_at: &mut Option<Time>,
 ) -> Result<()> {
-    routes::lead(cx, topology, &Lead::Roles { without: not_following }).await?;
-    opened_at.get_or_insert(cx.world.now());
+    routes::set_mode(cx, topology, &RoutingMode::ByRole { without: not_following }).await?;
+    opened_at.get_or_insert(cx.app.now());
     Ok(())
 }
 
 /// A synchronous primary acknowledges no write before a replica follows it, so those that run
 /// connect while the endpoint opens. [`follow`] repeats this, and reports the failures.
-pub(super) async fn follow_early(cx: &Cx<App>, topology: &Topology, old: &NodeId) -> Result<()> {
+pub(super) async fn follow_early(
+    cx: &StepContext<App>,
+    topology: &Topology,
+    old: &NodeId,
+) -> Result<()> {
     if !spans_hosts(&topology.nodes)
-        || leaders::replication(&cx.world, &topology.cluster).await? == Replication::Async
+        || leaders::replication(&cx.app, &topology.cluster).await? == ReplicationMode::Async
     {
         return Ok(());
     }
     let calls = follows(topology)?
         .into_iter()
         .filter(|verb| verb.plan.id != *old)
-        .map(|verb| act(cx, verb));
+        .map(|verb| call_agent(cx, verb));
     let _ = tokio::time::timeout(FOLLOW_EARLY_TIMEOUT, futures::future::join_all(calls)).await;
     Ok(())
 }
 
-fn follows(topology: &Topology) -> Result<Vec<Follow>> {
+fn follows(topology: &Topology) -> Result<Vec<FollowPrimary>> {
     let upstream = topology.peer(topology.primary()?)?;
     topology
         .replicas()
-        .map(|node| Ok(Follow { plan: topology.plan(node)?, upstream: upstream.clone() }))
+        .map(|node| Ok(FollowPrimary { plan: topology.plan(node)?, upstream: upstream.clone() }))
         .collect()
 }
 
 /// Makes the other nodes replicate from the new primary, and sends read-only traffic to them again.
-pub(super) async fn follow(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
-    let topology = topology::load(&cx.world, cluster).await?;
+pub(super) async fn follow(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
+    let topology = topology::load(&cx.app, cluster).await?;
     // One that fails must not keep the others from following.
     let followed =
-        futures::future::join_all(follows(&topology)?.into_iter().map(|f| act(cx, f))).await;
+        futures::future::join_all(follows(&topology)?.into_iter().map(|f| call_agent(cx, f))).await;
     followed.into_iter().try_for_each(|followed| followed.map(drop))?;
-    routes::lead_by_role(cx, cluster).await
+    routes::route_by_role(cx, cluster).await
 }
 
 /// The archive must read from the new primary before the next promotion: a primary keeps WAL for it
@@ -82,8 +86,8 @@ pub(super) async fn follow(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
 /// reports that.
 async fn follow_with_archive(app: &App, cluster: &ClusterId) -> Result<()> {
     let cluster = topology::load(app, cluster).await?.cluster;
-    for _ in 0..if cluster.log.is_some() { ARCHIVE_LOOKS } else { 0 } {
-        match archive_wal::keep(app, &cluster).await {
+    for _ in 0..if cluster.pitr.is_some() { ARCHIVE_LOOKS } else { 0 } {
+        match wal_archiver::ensure_archiving(app, &cluster).await {
             Ok((_, kept)) if kept.at.is_none() && kept.broken.is_none() => {
                 tokio::time::sleep(Duration::from_millis(100)).await
             }
@@ -96,12 +100,12 @@ async fn follow_with_archive(app: &App, cluster: &ClusterId) -> Result<()> {
 /// Tables that no backup can have are no reason to hold the cluster's lock: that is a sentence in
 /// `warning`, and there is no backup.
 pub(super) async fn back_up(
-    cx: &Cx<App>,
+    cx: &StepContext<App>,
     cluster: &ClusterId,
     description: &str,
     warning: &mut Option<String>,
 ) -> Result<Option<BackupId>> {
-    follow_with_archive(&cx.world, cluster).await?;
+    follow_with_archive(&cx.app, cluster).await?;
     let days = Some(backups::DEFAULT_RETENTION_DAYS);
     let made = child_backup::child(
         cx,
@@ -110,7 +114,7 @@ pub(super) async fn back_up(
         BackupKind::Promotion,
         description.into(),
         days,
-        ReadFrom::Primary,
+        ReadPreference::Primary,
     )
     .await;
     match made.map_err(|e| {

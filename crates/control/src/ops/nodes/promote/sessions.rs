@@ -8,28 +8,28 @@ use futures::future::join_all;
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
     ClusterId, HostId, Result,
-    route::{MovedSessions, Verifiers},
+    route::{MovedSessions, PasswordVerifiers},
 };
-use mainstay_rpc::verbs::{CountSessions, PauseSessions, SessionVerifiers};
+use mainstay_rpc::verbs::{CountMovedSessions, GetSessionVerifiers, PauseSessions};
 
 /// How long transactions under way are waited for. All other clients wait meanwhile.
 const FOR_TRANSACTIONS_MS: u64 = 3_000;
 
 /// `None` if the sessions cannot be kept.
-pub(super) async fn verifiers(app: &App, primary: NodePlan) -> Option<Verifiers> {
-    logged(&primary.cluster.clone(), app.agent.look(&SessionVerifiers { plan: primary }).await)?
+pub(super) async fn verifiers(app: &App, primary: NodePlan) -> Option<PasswordVerifiers> {
+    logged(&primary.cluster.clone(), app.agent.call(&GetSessionVerifiers { plan: primary }).await)?
 }
 
 /// Returns the hosts that will count their sessions: all that answer, or none.
 pub(super) async fn pause(
     app: &App,
     cluster: &ClusterId,
-    verifiers: Verifiers,
+    verifiers: PasswordVerifiers,
 ) -> Vec<Option<HostId>> {
-    let hosts = app.agent.answering();
+    let hosts = app.agent.reachable_hosts();
     let verb =
         PauseSessions { cluster: cluster.clone(), verifiers, within_ms: FOR_TRANSACTIONS_MS };
-    let answers = join_all(hosts.iter().map(|host| app.agent.on(host.as_ref()).look(&verb))).await;
+    let answers = join_all(hosts.iter().map(|host| app.agent.on(host.as_ref()).call(&verb))).await;
     logged(cluster, answers.into_iter().collect::<Result<Vec<_>>>()).map_or(vec![], |_| hosts)
 }
 
@@ -39,11 +39,11 @@ pub(super) async fn count(
     cluster: &ClusterId,
     hosts: &[Option<HostId>],
 ) -> Option<MovedSessions> {
-    let verb = CountSessions { cluster: cluster.clone() };
-    let answers = join_all(hosts.iter().map(|host| app.agent.on(host.as_ref()).look(&verb))).await;
+    let verb = CountMovedSessions { cluster: cluster.clone() };
+    let answers = join_all(hosts.iter().map(|host| app.agent.on(host.as_ref()).call(&verb))).await;
     let counts: Option<Vec<_>> =
         answers.into_iter().map(|answer| logged(cluster, answer).flatten()).collect();
-    counts?.into_iter().reduce(MovedSessions::plus)
+    counts?.into_iter().reduce(MovedSessions::merge)
 }
 
 fn logged<T>(cluster: &ClusterId, answer: Result<T>) -> Option<T> {

@@ -6,7 +6,7 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::{
         clusters::{addresses, configure},
         nodes::{cold_start, node_steps, shard_steps, shards::reshard},
@@ -16,10 +16,10 @@ use crate::{
         },
         submit::child,
     },
-    state::{
+    services::{
         clusters::{
             preconditions,
-            routes::{self, Lead},
+            routes::{self, RoutingMode},
             settings, topology,
         },
         hosts::tunnels,
@@ -27,13 +27,13 @@ use crate::{
 };
 use mainstay_model::{
     Error, Result,
-    cluster::{ClusterStatus, Mode, SocketAddress},
+    cluster::{ClusterMode, ClusterStatus, SocketAddress},
     engine::RecommendedSetting,
     node::Node,
     output,
     shard::{HashSlots, Shard},
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_rpc::verbs::{CheckConversion, EnsureAccounts, PrepareConversion, StopNode};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -41,7 +41,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub reshard: reshard::State,
-    pub before: Option<Before>,
+    pub before: Option<UnshardedState>,
     /// Settings that suit a node when all new nodes are there.
     #[serde(default)]
     pub lower_sizes: Vec<RecommendedSetting>,
@@ -50,8 +50,8 @@ pub struct State {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Before {
-    mode: Mode,
+pub struct UnshardedState {
+    mode: ClusterMode,
     read_only: Option<SocketAddress>,
     nodes: Vec<Node>,
 }
@@ -76,29 +76,29 @@ steps! {
 pub struct ConvertToShards;
 
 impl Operation for ConvertToShards {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "convert_to_shards";
-    const GIVES_WAY: bool = true;
+    const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
         preconditions::require_all_hosts(app, &s.reshard.cluster).await
     }
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         let id = s.reshard.cluster.clone();
-        let topology = topology::load(&cx.world, &id).await?;
+        let topology = topology::load(&cx.app, &id).await?;
         match step {
             Effect::Check => {
-                act(cx, CheckConversion { plan: topology.primary_plan()? }).await.map(drop)
+                call_agent(cx, CheckConversion { plan: topology.primary_plan()? }).await.map(drop)
             }
             Effect::SafetyBackup => {
                 reshard::safety_backup(cx, &id).await.map(|backup| s.reshard.safety = Some(backup))
             }
             Effect::Hold => replace_steps::hold(cx, &topology).await,
             Effect::Prepare => {
-                act(cx, PrepareConversion { plan: topology.primary_plan()? }).await.map(drop)
+                call_agent(cx, PrepareConversion { plan: topology.primary_plan()? }).await.map(drop)
             }
             Effect::Stop => {
                 s.coverages.judge(cx, &topology).await?;
@@ -106,8 +106,8 @@ impl Operation for ConvertToShards {
             }
             Effect::Start => {
                 addresses::node_endpoints(cx, &id).await?;
-                tunnels::connect(&cx.world, &id).await?;
-                let topology = topology::load(&cx.world, &id).await?;
+                tunnels::connect(&cx.app, &id).await?;
+                let topology = topology::load(&cx.app, &id).await?;
                 shard_steps::form(
                     cx,
                     &topology,
@@ -115,11 +115,11 @@ impl Operation for ConvertToShards {
                 )
                 .await
             }
-            Effect::Serve => routes::lead(cx, &topology, &Lead::PrimaryOnly).await,
+            Effect::Serve => routes::set_mode(cx, &topology, &RoutingMode::PrimaryOnly).await,
             Effect::Reseed => {
                 replicas::reseed(cx, &topology, &s.coverages).await?;
                 node_steps::wait_running(cx, &id).await?;
-                routes::lead_by_role(cx, &id).await
+                routes::route_by_role(cx, &id).await
             }
             Effect::Reshard => {
                 child::<reshard::Reshard>(cx, "reshard", &s.reshard).await?;
@@ -128,7 +128,7 @@ impl Operation for ConvertToShards {
         }
     }
 
-    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         let id = s.reshard.cluster.clone();
         match step {
             Db::Mark => {
@@ -151,9 +151,9 @@ impl Operation for ConvertToShards {
                     primary,
                     nodes: nodes.iter().map(|node| node.id.clone()).collect(),
                 }]);
-                cluster.setup.converted_at = Some(cx.world.now());
-                s.before = Some(Before {
-                    mode: std::mem::replace(&mut cluster.mode, Mode::Sharded),
+                cluster.setup.converted_at = Some(cx.app.now());
+                s.before = Some(UnshardedState {
+                    mode: std::mem::replace(&mut cluster.mode, ClusterMode::Sharded),
                     read_only: cluster.read_only.take(),
                     nodes,
                 });
@@ -166,25 +166,31 @@ impl Operation for ConvertToShards {
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.world, &s.reshard.cluster).await?;
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &s.reshard.cluster).await?;
         match step {
-            UndoEffect::Hold => routes::lead_by_role(cx, &s.reshard.cluster).await,
+            UndoEffect::Hold => routes::route_by_role(cx, &s.reshard.cluster).await,
             UndoEffect::Prepare => {
-                act(cx, EnsureAccounts { plan: topology.primary_plan()? }).await.map(drop)
+                call_agent(cx, EnsureAccounts { plan: topology.primary_plan()? }).await.map(drop)
             }
             UndoEffect::Stop => {
-                tunnels::connect(&cx.world, &s.reshard.cluster).await?;
+                tunnels::connect(&cx.app, &s.reshard.cluster).await?;
                 cold_start::start_all(cx, &topology).await
             }
             UndoEffect::Start => {
-                act(cx, StopNode { node: topology.primary()?.id.clone() }).await.map(drop)
+                call_agent(cx, StopNode { node: topology.primary()?.id.clone() }).await.map(drop)
             }
         }
     }
 
-    async fn undo_db(&self, step: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        let Before { mode, read_only, nodes } = match (step, s.before.clone()) {
+    async fn undo_db(
+        &self,
+        step: UndoDb,
+        _cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        let UnshardedState { mode, read_only, nodes } = match (step, s.before.clone()) {
             (UndoDb::Record, Some(before)) => before,
             (UndoDb::Record, None) | (UndoDb::Mark, _) => {
                 return node_steps::set_phase(tx, &s.reshard.cluster, None).await;
@@ -200,8 +206,17 @@ impl Operation for ConvertToShards {
         store::clusters::update(tx, &cluster).await
     }
 
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if end == End::Abandoned && cx.has_passed(Steps::Start) && !cx.has_passed(Steps::Reseed) {
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        if end == OperationOutcome::Abandoned
+            && cx.has_passed(Steps::Start)
+            && !cx.has_passed(Steps::Reseed)
+        {
             s.coverages.fence_unrebuilt(cx, tx, &s.reshard.cluster).await?;
         }
         Ok(())
@@ -209,7 +224,7 @@ impl Operation for ConvertToShards {
 
     fn output(&self, s: &State) -> impl Serialize {
         let reshard::State { cluster, numbers, safety, .. } = &s.reshard;
-        output::Resharded {
+        output::ClusterResharded {
             cluster: cluster.clone(),
             shards: numbers.len(),
             slots_moved: None,
@@ -220,16 +235,16 @@ impl Operation for ConvertToShards {
 
 /// What a user chose stays. So does everything if the data of a shard would not fit, as no key may
 /// be evicted.
-async fn lower_sizes(cx: &Cx<App>, s: &State) -> Result<()> {
-    let cluster = topology::load(&cx.world, &s.reshard.cluster).await?.cluster;
+async fn lower_sizes(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let cluster = topology::load(&cx.app, &s.reshard.cluster).await?.cluster;
     let mut wanted = configure::State::of(&cluster);
     let mut reasons = cluster.setup.reasons.clone();
-    for setting in s.lower_sizes.iter().filter(|setting| !cluster.is_chosen(&setting.name)) {
+    for setting in s.lower_sizes.iter().filter(|setting| !cluster.is_set_by_user(&setting.name)) {
         wanted.settings.insert(setting.name.clone(), setting.value.clone());
         reasons.insert(setting.name.clone(), setting.reason.clone());
     }
     if wanted.settings == cluster.settings
-        || !settings::data_warnings(&cx.world, &cluster.id, &wanted.settings).await?.is_empty()
+        || !settings::data_warnings(&cx.app, &cluster.id, &wanted.settings).await?.is_empty()
     {
         return Ok(());
     }

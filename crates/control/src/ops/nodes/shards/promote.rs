@@ -3,10 +3,10 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::{nodes::shard_steps, submit::child},
     plan::nodes::{candidate, shards},
-    state::{
+    services::{
         self,
         clusters::{
             preconditions,
@@ -15,7 +15,7 @@ use crate::{
     },
 };
 use mainstay_model::{ClusterId, NodeId, Result, output};
-use mainstay_operations::{Cx, Operation, steps};
+use mainstay_operations::{Operation, StepContext, steps};
 use mainstay_rpc::verbs::TakeOverShard;
 use serde::{Deserialize, Serialize};
 
@@ -38,28 +38,28 @@ steps! {
 pub struct PromoteInShard;
 
 impl Operation for PromoteInShard {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "promote_in_shard";
-    const GIVES_WAY: bool = true;
+    const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
         preconditions::refuse_interrupted(&topology::load(app, &s.cluster).await?.cluster)
     }
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = state::nodes::shards::load(&cx.world, &s.cluster).await?;
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+        let topology = services::nodes::shards::load(&cx.app, &s.cluster).await?;
         let is_done = topology.is_primary(topology.node(&s.node)?);
         match step {
             Effect::Check | Effect::Promote if is_done => Ok(()),
-            Effect::Check => check(&cx.world, &topology, &s.node, s.force).map(drop),
+            Effect::Check => check(&cx.app, &topology, &s.node, s.force).map(drop),
             Effect::Promote => {
                 if s.force {
                     // This step may run long after the check.
-                    check(&cx.world, &topology, &s.node, true)?;
+                    check(&cx.app, &topology, &s.node, true)?;
                 }
-                act(cx, TakeOverShard { plan: topology.plan_of(&s.node)?, force: s.force })
+                call_agent(cx, TakeOverShard { plan: topology.plan_of(&s.node)?, force: s.force })
                     .await
                     .map(drop)
             }
@@ -68,13 +68,13 @@ impl Operation for PromoteInShard {
                 if !s.force {
                     shard_steps::settled(cx, &s.cluster).await?;
                 }
-                state::nodes::shards::record(&cx.world, &s.cluster, true).await
+                services::nodes::shards::record(&cx.app, &s.cluster, true).await
             }
         }
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::OfNode { cluster: s.cluster.clone(), node: s.node.clone() }
+        output::NodeOutput { cluster: s.cluster.clone(), node: s.node.clone() }
     }
 }
 
@@ -82,12 +82,12 @@ impl Operation for PromoteInShard {
 pub fn check(app: &App, topology: &Topology, node: &NodeId, force: bool) -> Result<u64> {
     let candidate = topology.node(node)?;
     let primary = topology.primary_of(node)?;
-    state::hosts::shutdowns::refuse_promotion(app, candidate)?;
+    services::hosts::shutdowns::refuse_promotion(app, candidate)?;
     match force {
         true => shards::may_force(
             &topology.cluster,
             candidate,
-            &state::nodes::shards::looks(app, &topology.nodes),
+            &services::nodes::shards::latest_probes(app, &topology.nodes),
         )
         .map(|()| 0),
         false => candidate::may_promote(
@@ -100,7 +100,11 @@ pub fn check(app: &App, topology: &Topology, node: &NodeId, force: bool) -> Resu
 }
 
 /// A planned promotion as part of another operation.
-pub(crate) async fn as_child(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId) -> Result<()> {
+pub(crate) async fn as_child(
+    cx: &StepContext<App>,
+    cluster: &ClusterId,
+    node: &NodeId,
+) -> Result<()> {
     let state = State { cluster: cluster.clone(), node: node.clone(), force: false };
     child::<PromoteInShard>(cx, &format!("promote-{node}"), &state).await.map(drop)
 }

@@ -6,17 +6,17 @@
 
 use crate::{
     App,
-    app::act,
+    app::call_agent,
     ops::{
         backups::child_backup,
-        clusters::addresses::{self, Placing},
+        clusters::addresses::{self, AddressAssignment},
         nodes::{node_steps, shard_steps},
     },
     plan::nodes::{
         shards,
         slot_map::{self, Move, SlotMap},
     },
-    state::{
+    services::{
         self,
         clusters::{
             preconditions, routes,
@@ -30,16 +30,16 @@ use crate::{
 use futures::future::try_join_all;
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, HostId, NodeId, Result,
-    alert::{AlertKind, Condition},
-    backup::{BackupKind, ReadFrom},
+    alert::{AlertCondition, AlertKind},
+    backup::{BackupKind, ReadPreference},
     cluster::Cluster,
     node::{Node, NodeStatus},
     output,
     shard::Shard,
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_rpc::verbs::{
-    BootstrapNode, CloseSlots, EndMove, IncomingSlots, MeetNodes, MoveSlots, PrepareNode,
+    BootstrapNode, CloseSlots, EndMove, ListIncomingSlots, MeetNodes, MoveSlots, PrepareNode,
 };
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -53,7 +53,7 @@ pub struct State {
     /// The nodes of the new shards with their hosts, the primary first.
     pub new: BTreeMap<u32, Vec<(NodeId, Option<HostId>)>>,
     pub default_port: u16,
-    pub placing: Placing,
+    pub placing: AddressAssignment,
     /// Set beforehand if the caller has made it.
     pub safety: Option<BackupId>,
     pub before: SlotMap,
@@ -88,22 +88,22 @@ steps! {
 pub struct Reshard;
 
 impl Operation for Reshard {
-    type World = App;
+    type AppState = App;
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "reshard";
-    const GIVES_WAY: bool = true;
+    const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
         preconditions::require_all_hosts(app, &s.cluster).await
     }
 
-    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::FinishMoves => finish_moves(cx, &s.cluster).await,
             Effect::Plan => {
-                let states = state::nodes::shards::states(
-                    &cx.world,
+                let states = services::nodes::shards::states(
+                    &cx.app,
                     &shard_steps::settled(cx, &s.cluster).await?,
                 )?;
                 s.before = slot_map::of(&states);
@@ -120,14 +120,14 @@ impl Operation for Reshard {
                 remove(cx, &s.cluster, |shard| !s.numbers.contains(&shard.number)).await
             }
             Effect::OpenEndpoint => {
-                routes::lead_by_role(cx, &s.cluster).await?;
+                routes::route_by_role(cx, &s.cluster).await?;
                 node_steps::wait_running(cx, &s.cluster).await
             }
             Effect::SafetyBackup => Ok(()),
         }
     }
 
-    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             Db::Reserve => reserve(cx, tx, s).await,
             Db::Ready => set_phase(tx, s, None).await,
@@ -139,14 +139,14 @@ impl Operation for Reshard {
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             UndoEffect::Move => move_to(cx, &s.cluster, &s.before).await,
             UndoEffect::AddNodes => {
                 remove(cx, &s.cluster, |shard| s.new.contains_key(&shard.number)).await?;
-                let mut topology = topology::load(&cx.world, &s.cluster).await?;
+                let mut topology = topology::load(&cx.app, &s.cluster).await?;
                 topology.nodes.retain(|node| !s.is_new(&node.id));
-                routes::lead_as_wanted(cx, &topology).await
+                routes::route_as_desired(cx, &topology).await
             }
         }
     }
@@ -154,7 +154,7 @@ impl Operation for Reshard {
     async fn undo_db(
         &self,
         UndoDb::Ready: UndoDb,
-        _cx: &Cx<App>,
+        _cx: &StepContext<App>,
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
@@ -162,8 +162,14 @@ impl Operation for Reshard {
     }
 
     /// New nodes that were marked as running may have slots, and stay.
-    async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if matches!(end, End::Succeeded | End::Stuck(_)) {
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        _: &StepContext<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        if matches!(end, OperationOutcome::Succeeded | OperationOutcome::Stuck(_)) {
             return Ok(());
         }
         let unborn = store::nodes::of_cluster(tx, &s.cluster)
@@ -173,7 +179,7 @@ impl Operation for Reshard {
         forget(tx, &s.cluster, unborn.map(|node| node.id).collect()).await
     }
 
-    fn needs(&self, step: Steps, s: &State) -> bool {
+    fn needs_step(&self, step: Steps, s: &State) -> bool {
         match step {
             Steps::Reserve | Steps::AddNodes | Steps::Ready => !s.new.is_empty(),
             _ => true,
@@ -183,7 +189,7 @@ impl Operation for Reshard {
     fn output(&self, s: &State) -> impl Serialize {
         let moved: usize =
             slot_map::moves(&s.before, &s.wanted).iter().map(|one| one.slots.len()).sum();
-        output::Resharded {
+        output::ClusterResharded {
             cluster: s.cluster.clone(),
             shards: s.numbers.len(),
             slots_moved: Some(moved),
@@ -192,9 +198,9 @@ impl Operation for Reshard {
     }
 }
 
-pub(super) async fn safety_backup(cx: &Cx<App>, cluster: &ClusterId) -> Result<BackupId> {
+pub(super) async fn safety_backup(cx: &StepContext<App>, cluster: &ClusterId) -> Result<BackupId> {
     let description = "before the number of shards was changed".into();
-    let days = Some(cx.world.options.final_backup_days);
+    let days = Some(cx.app.options.final_backup_days);
     child_backup::child(
         cx,
         cluster,
@@ -202,12 +208,12 @@ pub(super) async fn safety_backup(cx: &Cx<App>, cluster: &ClusterId) -> Result<B
         BackupKind::PreRestore,
         description,
         days,
-        ReadFrom::Primary,
+        ReadPreference::Primary,
     )
     .await
 }
 
-async fn reserve(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+async fn reserve(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     s.placing.nodes = s.new.values().flatten().map(|(node, _)| (node.clone(), None)).collect();
     s.placing.take(cx, tx, &s.cluster, s.default_port, &[]).await?;
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
@@ -217,7 +223,7 @@ async fn reserve(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
             let address = s.placing.address_of(&id)?;
             let phase = Some(NodeStatus::Seeding);
             let name = format!("{}-{number}", cluster.name);
-            let created_at = cx.world.now();
+            let created_at = cx.app.now();
             store::nodes::insert(
                 tx,
                 &Node {
@@ -240,22 +246,22 @@ async fn reserve(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     store::clusters::update(tx, &cluster).await
 }
 
-async fn add_nodes(cx: &Cx<App>, s: &State) -> Result<()> {
+async fn add_nodes(cx: &StepContext<App>, s: &State) -> Result<()> {
     addresses::node_endpoints(cx, &s.cluster).await?;
-    tunnels::connect(&cx.world, &s.cluster).await?;
-    let topology = topology::load(&cx.world, &s.cluster).await?;
+    tunnels::connect(&cx.app, &s.cluster).await?;
+    let topology = topology::load(&cx.app, &s.cluster).await?;
     for node in topology.nodes.iter().filter(|node| s.is_new(&node.id)) {
-        act(cx, PrepareNode { plan: topology.plan(node)? }).await?;
+        call_agent(cx, PrepareNode { plan: topology.plan(node)? }).await?;
     }
     // Clients hear of a node as soon as it joins.
-    routes::lead_by_role(cx, &s.cluster).await?;
+    routes::route_by_role(cx, &s.cluster).await?;
     for node in topology.primaries().filter(|node| s.is_new(&node.id)) {
-        act(cx, BootstrapNode { plan: topology.plan(node)? }).await?;
-        act(cx, MeetNodes { plan: topology.plan(node)? }).await?;
+        call_agent(cx, BootstrapNode { plan: topology.plan(node)? }).await?;
+        call_agent(cx, MeetNodes { plan: topology.plan(node)? }).await?;
     }
     let mut joins = vec![];
     for node in topology.replicas().filter(|node| s.is_new(&node.id)) {
-        joins.push(act(cx, hosts::joining(&cx.world, &topology, node).await?));
+        joins.push(call_agent(cx, hosts::joining(&cx.app, &topology, node).await?));
     }
     try_join_all(joins).await.map(drop)
 }
@@ -271,15 +277,19 @@ async fn set_phase(tx: &mut Tx, s: &State, phase: Option<NodeStatus>) -> Result<
     Ok(())
 }
 
-async fn perform(cx: &Cx<App>, topology: &Topology, Move { from, to, slots }: Move) -> Result<()> {
+async fn perform(
+    cx: &StepContext<App>,
+    topology: &Topology,
+    Move { from, to, slots }: Move,
+) -> Result<()> {
     let plan = topology.plan(topology.shard_primary(from)?)?;
     let target = topology.peer(topology.shard_primary(to)?)?;
     let verb = MoveSlots { plan, target, slots };
     // Each report is about other keys, so the loop ends.
     loop {
-        match act(cx, verb.clone()).await {
+        match call_agent(cx, verb.clone()).await {
             Err(e) if e.code == ErrorCode::KeysInDoubt => {
-                report_keys(&cx.world, &topology.cluster, e.message).await?
+                report_keys(&cx.app, &topology.cluster, e.message).await?
             }
             moved => return moved.map(drop),
         }
@@ -299,7 +309,7 @@ async fn report_keys(app: &App, cluster: &Cluster, report: String) -> Result<()>
     alerts::hold(
         &mut tx,
         app.now(),
-        &Condition::of_cluster(cluster, AlertKind::KeysInDoubt, sentence),
+        &AlertCondition::for_cluster(cluster, AlertKind::KeysInDoubt, sentence),
     )
     .await?;
     store::commit(tx).await
@@ -307,12 +317,15 @@ async fn report_keys(app: &App, cluster: &Cluster, report: String) -> Result<()>
 
 /// Each slot that has begun to move goes on in that direction, as some of its keys may be at the
 /// target.
-async fn finish_moves(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
+async fn finish_moves(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
     let topology = shard_steps::until(cx, cluster, shards::down).await?;
-    let states = state::nodes::shards::states(&cx.world, &topology)?;
+    let states = services::nodes::shards::states(&cx.app, &topology)?;
     for (to, target) in &states {
-        let incoming =
-            act(cx, IncomingSlots { plan: topology.plan(topology.shard_primary(*to)?)? }).await?;
+        let incoming = call_agent(
+            cx,
+            ListIncomingSlots { plan: topology.plan(topology.shard_primary(*to)?)? },
+        )
+        .await?;
         for (from, source) in states.iter().filter(|(from, _)| *from != to) {
             let begun = incoming.intersection(&source.slots);
             let arrived = source.open.intersection(&target.slots);
@@ -331,25 +344,25 @@ async fn finish_moves(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
         }
     }
     for (number, _) in states.iter().filter(|(_, state)| !state.open.is_empty()) {
-        act(cx, CloseSlots { plan: topology.plan(topology.shard_primary(*number)?)? }).await?;
+        call_agent(cx, CloseSlots { plan: topology.plan(topology.shard_primary(*number)?)? })
+            .await?;
     }
-    let has_move_settings = |node: &&Node| {
-        cx.world.observed(&node.id).shard.is_some_and(|state| state.has_move_settings)
-    };
+    let has_move_settings =
+        |node: &&Node| cx.app.observed(&node.id).shard.is_some_and(|state| state.has_move_settings);
     if let Some(node) = topology.nodes.iter().find(has_move_settings) {
-        act(cx, EndMove { plan: topology.plan(node)? }).await?;
+        call_agent(cx, EndMove { plan: topology.plan(node)? }).await?;
     }
     Ok(())
 }
 
 /// Until the primaries have these slots, and all nodes know it.
-async fn move_to(cx: &Cx<App>, cluster: &ClusterId, wanted: &SlotMap) -> Result<()> {
+async fn move_to(cx: &StepContext<App>, cluster: &ClusterId, wanted: &SlotMap) -> Result<()> {
     finish_moves(cx, cluster).await?;
     // Once more than is needed to find nothing left.
     for _ in 0..3 {
         let topology = shard_steps::settled(cx, cluster).await?;
         let moves = slot_map::moves(
-            &slot_map::of(&state::nodes::shards::states(&cx.world, &topology)?),
+            &slot_map::of(&services::nodes::shards::states(&cx.app, &topology)?),
             wanted,
         );
         if moves.is_empty() {
@@ -366,8 +379,12 @@ async fn move_to(cx: &Cx<App>, cluster: &ClusterId, wanted: &SlotMap) -> Result<
 }
 
 /// Deletes the nodes of these shards. Replicas go first, so that none takes over.
-async fn remove(cx: &Cx<App>, cluster: &ClusterId, goes: impl Fn(&Shard) -> bool) -> Result<()> {
-    let topology = state::nodes::shards::load(&cx.world, cluster).await?;
+async fn remove(
+    cx: &StepContext<App>,
+    cluster: &ClusterId,
+    goes: impl Fn(&Shard) -> bool,
+) -> Result<()> {
+    let topology = services::nodes::shards::load(&cx.app, cluster).await?;
     let leaving: Vec<&Node> = topology
         .replicas_first()
         .filter(|node| topology.cluster.shard_of(&node.id).is_some_and(&goes))

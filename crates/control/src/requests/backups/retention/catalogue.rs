@@ -5,18 +5,18 @@ use crate::{
     plan::backups::{
         pitr,
         retention::{
-            self, Asked, Bin, Class, Clock, CopyItem, CopyPlan, Hold, Item, Kept, Lane, Pins, Plan,
-            Policy, Rules, ScheduleFacts,
+            self, Bin, Class, Clock, CopyItem, CopyPlan, Hold, KeepReason, Pins, Policy,
+            RetentionInput, RetentionItem, RetentionPlan, RetentionStatus, Rules, ScheduleFacts,
         },
         test_schedule::frozen,
     },
-    state::backups::group_backups,
+    services::backups::group_backups,
 };
-use mainstay_drivers::storage::SNAPSHOT;
+use mainstay_drivers::storage::REFLINK_KIND;
 use mainstay_model::{
     BackupId, ClusterId, GroupBackupId, OptionalExtension, Result, StorageId, Time,
-    backup::{Backup, BackupKind, BackupStatus, Copy, Proof},
-    cluster::{Cluster, Wanted},
+    backup::{Backup, BackupKind, BackupStatus, StoredCopy, Verification},
+    cluster::{Cluster, DesiredState},
     retention::BackupPolicy,
     schedule::Schedule,
 };
@@ -75,16 +75,17 @@ impl Catalogue {
         let copied = |b: &&Backup| b.copies.iter().any(|c| c.status == BackupStatus::Running);
         held.extend(backups.iter().filter(copied).map(|b| (b.id.clone(), Hold::InUse)));
         held.extend(backups.iter().filter(|b| b.pinned).map(|b| (b.id.clone(), Hold::Pinned)));
-        let parts = if cluster.log.is_some() { store::log::parts(conn, id).await? } else { vec![] };
+        let parts =
+            if cluster.pitr.is_some() { store::wal::parts(conn, id).await? } else { vec![] };
         let facts = Policy {
             min_keep: policy.min_keep,
             schedules: schedules(conn, id, &backups).await?,
             window_from: None,
             first_bases: pitr::first_bases(&backups, &parts),
-            log_storages: cluster.log.iter().flat_map(|k| k.storages.iter().cloned()).collect(),
+            log_storages: cluster.pitr.iter().flat_map(|k| k.storages.iter().cloned()).collect(),
             bin: cluster.bin.as_ref().and_then(|b| b.until).map(|until| Bin(Some(until))),
         };
-        let failed = store::drills::failed_since(conn, id).await?;
+        let failed = store::restore_test_results::failed_since(conn, id).await?;
         let pins = Pins { held, frozen: failed.is_some(), ..Pins::default() };
         let frozen = failed.as_ref().map(frozen);
         Ok(Catalogue {
@@ -109,7 +110,7 @@ impl Catalogue {
 
     /// Whether retention may delete backups. Not while the whole cluster is being deleted.
     pub fn is_settled(&self) -> bool {
-        self.cluster.wanted != Wanted::Deleted || self.cluster.deleted_at.is_some()
+        self.cluster.desired_state != DesiredState::Deleted || self.cluster.deleted_at.is_some()
     }
 
     /// Whether a backup is pinned or in use.
@@ -131,7 +132,7 @@ impl Catalogue {
         self.pins.silent.extend(silent);
     }
 
-    pub fn plan(&self, clock: Clock) -> Plan {
+    pub fn plan(&self, clock: Clock) -> RetentionPlan {
         self.plan_under(&self.policy, clock)
     }
 
@@ -141,28 +142,28 @@ impl Catalogue {
             self.planned(&self.policy, Clock { now, last: Some(now) }, false, true).swap_remove(0);
         plan.keep
             .into_iter()
-            .filter(|(_, why)| !matches!(why, Kept::Leaving))
+            .filter(|(_, why)| !matches!(why, KeepReason::Leaving))
             .map(|(id, _)| id)
             .collect()
     }
 
     /// The plan after a user has confirmed the deletions.
-    pub fn plan_confirmed(&self, clock: Clock) -> Plan {
+    pub fn plan_confirmed(&self, clock: Clock) -> RetentionPlan {
         self.plans(&self.policy, clock, true).swap_remove(0)
     }
 
-    pub fn plan_under(&self, policy: &BackupPolicy, clock: Clock) -> Plan {
+    pub fn plan_under(&self, policy: &BackupPolicy, clock: Clock) -> RetentionPlan {
         self.plans(policy, clock, false).swap_remove(0)
     }
 
     /// Single copies to delete. `plan` has the backups that are deleted completely.
-    pub fn copies(&self, policy: &BackupPolicy, plan: &Plan, clock: Clock) -> CopyPlan {
+    pub fn copies(&self, policy: &BackupPolicy, plan: &RetentionPlan, clock: Clock) -> CopyPlan {
         let (facts, items, pins) = self.question(policy, clock);
         retention::copies(&facts, &items, &pins, plan, clock)
     }
 
     /// The cluster's plan, then those of the clusters that share group backups with it.
-    fn plans(&self, policy: &BackupPolicy, clock: Clock, confirmed: bool) -> Vec<Plan> {
+    fn plans(&self, policy: &BackupPolicy, clock: Clock, confirmed: bool) -> Vec<RetentionPlan> {
         self.planned(policy, clock, confirmed, false)
     }
 
@@ -172,7 +173,7 @@ impl Catalogue {
         clock: Clock,
         confirmed: bool,
         without_locks: bool,
-    ) -> Vec<Plan> {
+    ) -> Vec<RetentionPlan> {
         let mut questions = vec![self.question(policy, clock)];
         questions.extend(self.others.iter().map(|other| other.question(&other.policy, clock)));
         for (.., pins) in questions.iter_mut().filter(|_| without_locks) {
@@ -186,21 +187,21 @@ impl Catalogue {
         let unsettled =
             self.others.iter().filter(|o| !o.is_settled()).flat_map(|o| o.groups.values().cloned());
         questions[0].2.groups.extend(unsettled);
-        let asked: Vec<Asked> = questions
+        let asked: Vec<RetentionInput> = questions
             .iter()
-            .map(|(policy, catalogue, pins)| Asked { policy, catalogue, pins, confirmed })
+            .map(|(policy, catalogue, pins)| RetentionInput { policy, catalogue, pins, confirmed })
             .collect();
         retention::together(&asked, clock)
     }
 
     /// What the planning of this cluster needs.
-    fn question(&self, policy: &BackupPolicy, clock: Clock) -> (Policy, Vec<Item>, Pins) {
+    fn question(&self, policy: &BackupPolicy, clock: Clock) -> (Policy, Vec<RetentionItem>, Pins) {
         let items = self
             .backups
             .iter()
-            .map(|b| Item { group: self.groups.get(&b.id).cloned(), ..item(b, policy) })
+            .map(|b| RetentionItem { group: self.groups.get(&b.id).cloned(), ..item(b, policy) })
             .collect();
-        let window_from = self.cluster.log.as_ref().map(|k| clock.now.plus_days(-k.keep_days));
+        let window_from = self.cluster.pitr.as_ref().map(|k| clock.now.plus_days(-k.keep_days));
         (
             Policy { min_keep: policy.min_keep, window_from, ..self.facts.clone() },
             items,
@@ -239,7 +240,7 @@ impl Catalogue {
     }
 
     /// The other clusters that lose backups with this plan.
-    pub fn touched(&self, plan: &Plan) -> Vec<&Catalogue> {
+    pub fn touched(&self, plan: &RetentionPlan) -> Vec<&Catalogue> {
         let groups: BTreeSet<&GroupBackupId> =
             plan.delete.iter().filter_map(|(id, _)| self.groups.get(id)).collect();
         self.others.iter().filter(|o| o.groups.values().any(|g| groups.contains(g))).collect()
@@ -262,11 +263,11 @@ impl Catalogue {
 
     /// WAL before this time is not needed by any backup that is kept or whose deletion can be
     /// cancelled. Without a good backup, WAL is kept for the length of the recovery window.
-    pub fn log_from(&self, now: Time) -> Option<Time> {
+    pub fn wal_needed_from(&self, now: Time) -> Option<Time> {
         let kept = self.plan(Clock { now, last: Some(now) }).log_from;
         let leaving =
             self.backups.iter().filter(|b| b.deleting.is_some()).map(|b| b.created_at).min();
-        let days = self.cluster.log.as_ref().map(|k| k.keep_days);
+        let days = self.cluster.pitr.as_ref().map(|k| k.keep_days);
         match (kept, leaving) {
             (Some(kept), Some(leaving)) => Some(kept.min(leaving)),
             (Some(from), None) | (None, Some(from)) => Some(from),
@@ -312,17 +313,18 @@ async fn schedules(
 
 /// Whether this backup may keep the other members' backups.
 fn counts(part: &Backup) -> bool {
-    let was = part.deleting.as_ref().map_or(part.status, |d| d.was);
+    let was = part.deleting.as_ref().map_or(part.status, |d| d.previous_status);
     matches!(was, BackupStatus::Completed | BackupStatus::Partial)
-        && part.copies.iter().any(Copy::is_good)
+        && part.copies.iter().any(StoredCopy::is_good)
 }
 
-fn item(b: &Backup, policy: &BackupPolicy) -> Item {
-    Item {
+fn item(b: &Backup, policy: &BackupPolicy) -> RetentionItem {
+    RetentionItem {
         id: b.id.clone(),
         class: Class::of(b.kind, b.schedule.as_ref()),
         lane: lane(b),
-        drilled: b.proof == Proof::Drilled || b.drill.as_ref().is_some_and(|d| d.ok),
+        drilled: b.verification == Verification::Drilled
+            || b.restore_test.as_ref().is_some_and(|d| d.ok),
         created_at: b.created_at,
         bytes: b.data_bytes.unwrap_or(0),
         parent: None,
@@ -343,24 +345,24 @@ fn item(b: &Backup, policy: &BackupPolicy) -> Item {
     }
 }
 
-fn place(c: &Copy) -> CopyItem {
+fn place(c: &StoredCopy) -> CopyItem {
     CopyItem {
         storage: c.storage.clone(),
         good: c.snapshot.is_some() && c.verified_at.is_some(),
         leaving: c.deleting_until,
         until: c.expires_at,
         locked: c.lock.as_ref().and_then(|l| l.until),
-        beside: c.kind == SNAPSHOT,
+        beside: c.kind == REFLINK_KIND,
     }
 }
 
-fn lane(b: &Backup) -> Lane {
+fn lane(b: &Backup) -> RetentionStatus {
     match b.status {
-        BackupStatus::Running => Lane::Running,
-        BackupStatus::Deleting | BackupStatus::Expired => Lane::Leaving,
-        BackupStatus::Completed if b.is_good() => Lane::Good,
-        _ if b.is_restorable() => Lane::Doubtful,
-        _ => Lane::Failed,
+        BackupStatus::Running => RetentionStatus::Running,
+        BackupStatus::Deleting | BackupStatus::Expired => RetentionStatus::Leaving,
+        BackupStatus::Completed if b.is_good() => RetentionStatus::Good,
+        _ if b.is_restorable() => RetentionStatus::Doubtful,
+        _ => RetentionStatus::Failed,
     }
 }
 

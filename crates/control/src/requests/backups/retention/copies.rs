@@ -5,11 +5,11 @@ use crate::{
     App,
     plan::backups::retention::{Clock, CopyId, CopyPlan, DeletionLimit},
     requests::backups::retention::catalogue::{Catalogue, GRACE_SECONDS},
-    state::backups,
+    services::backups,
 };
 use mainstay_model::{
     Result, StorageId,
-    backup::{Backup, BackupStatus, Copy},
+    backup::{Backup, BackupStatus, StoredCopy},
 };
 use mainstay_operations::Tx;
 use mainstay_store as store;
@@ -72,7 +72,7 @@ pub(crate) fn explained(backup: &Backup, plan: Option<&CopyPlan>) -> BTreeMap<St
         .collect()
 }
 
-fn words(backup: &Backup, copy: &Copy, plan: Option<&CopyPlan>) -> Option<String> {
+fn words(backup: &Backup, copy: &StoredCopy, plan: Option<&CopyPlan>) -> Option<String> {
     let is_this = |(id, storage): &CopyId| *id == backup.id && *storage == copy.storage;
     let kept = plan.and_then(|p| p.keep.iter().find(|(id, _)| is_this(id))).map(|(_, why)| why);
     Some(match (copy.status, copy.deleting_until, copy.expires_at) {

@@ -10,7 +10,7 @@ use crate::{
 };
 use mainstay_model::{
     ClusterId, Result, StorageId,
-    backup::{BackupStatus, Deleting},
+    backup::{BackupStatus, PendingDeletion},
 };
 use mainstay_store::{self as store, retention::Notes};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How many deletions were announced for a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Marked {
+pub struct MarkedCounts {
     pub backups: usize,
     /// Single copies of backups that stay.
     pub copies: usize,
@@ -31,7 +31,7 @@ pub struct Marked {
 
 /// Problems with storages that affect retention.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Doubts {
+pub(crate) struct StorageProblems {
     /// By cluster.
     pub suspended: BTreeMap<ClusterId, BTreeMap<StorageId, String>>,
     pub silent: BTreeSet<StorageId>,
@@ -42,31 +42,33 @@ pub(crate) struct Doubts {
 pub(crate) async fn mark(
     app: &App,
     cluster: &ClusterId,
-    doubts: &Doubts,
+    doubts: &StorageProblems,
     clock: Clock,
     confirmed: bool,
-) -> Result<Marked> {
+) -> Result<MarkedCounts> {
     let mut tx = app.store.begin_write().await?;
     let mut catalogue = Catalogue::load(&mut tx, cluster, app.now()).await?;
     catalogue.suspend(&doubts.suspended);
     catalogue.silence(doubts.silent.iter().cloned());
     if !catalogue.is_settled() {
-        return Ok(Marked::default());
+        return Ok(MarkedCounts::default());
     }
     let going = match catalogue.going(clock, confirmed) {
         Ok(going) => going,
-        Err(limit) => return Ok(Marked { to_confirm: Some(limit), ..Marked::default() }),
+        Err(limit) => {
+            return Ok(MarkedCounts { to_confirm: Some(limit), ..MarkedCounts::default() });
+        }
     };
     let (copies, copies_to_confirm) = copies::mark(&mut tx, &catalogue, clock, confirmed).await?;
     let own = going.iter().filter(|(b, _)| &b.cluster == cluster).count();
     for (mut backup, reason) in going {
         let until = clock.now.plus_seconds(GRACE_SECONDS);
-        backup.deleting = Some(Deleting { until, reason, was: backup.status });
+        backup.deleting = Some(PendingDeletion { until, reason, previous_status: backup.status });
         backup.status = BackupStatus::Deleting;
         store::backups::update(&mut tx, &backup).await?;
     }
     store::commit(tx).await?;
-    Ok(Marked { backups: own, copies, to_confirm: None, copies_to_confirm })
+    Ok(MarkedCounts { backups: own, copies, to_confirm: None, copies_to_confirm })
 }
 
 /// Replaces the retention warnings of a cluster.

@@ -9,25 +9,25 @@ use crate::{
         submit,
     },
     plan::{
-        backups::retention::{Clock, CopyId, Plan},
+        backups::retention::{Clock, CopyId, RetentionPlan},
         storages::drift::{Drift, Held, drift},
     },
     requests::backups::retention::{
         catalogue::Catalogue,
-        marks::{self, Doubts, Marked},
+        marks::{self, MarkedCounts, StorageProblems},
     },
-    state::{
+    services::{
         backups,
         storages::{repositories, undeletable},
     },
 };
-use mainstay_drivers::{storage::LOG, tested::TESTS};
+use mainstay_drivers::{storage::WAL_KIND, test_results::TEST_RESULTS_KIND};
 use mainstay_model::{
-    BackupId, ClusterId, Error, Kind, OptionalExtension, Result, StorageId, Time,
-    backup::{Backup, BackupStatus, Copy},
+    BackupId, ClusterId, Error, ErrorKind, OptionalExtension, Result, StorageId, Time,
+    backup::{Backup, BackupStatus, StoredCopy},
     cluster::Cluster,
 };
-use mainstay_operations::{Lock, Operation, Status};
+use mainstay_operations::{ExecutionStatus, LockMode, Operation};
 use mainstay_rpc::verbs::ListSnapshots;
 use mainstay_store::{self as store, retention::Notes};
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,7 +44,7 @@ pub(crate) fn is_due(last: &Notes, now: Time) -> bool {
 
 /// Runs retention after a user has confirmed it: without the limit on deletions, and without doubts
 /// about the clock.
-pub(crate) async fn confirmed(app: &App, cluster: &ClusterId) -> Result<Marked> {
+pub(crate) async fn confirmed(app: &App, cluster: &ClusterId) -> Result<MarkedCounts> {
     let now = app.now();
     run(app, cluster, Clock { now, last: Some(now) }, true).await
 }
@@ -55,30 +55,30 @@ pub(crate) async fn run(
     id: &ClusterId,
     clock: Clock,
     confirmed: bool,
-) -> Result<Marked> {
+) -> Result<MarkedCounts> {
     let (catalogue, last_notes) = {
         let mut conn = app.store.read().await?;
         let Some(catalogue) = Catalogue::load(&mut conn, id, app.now()).await.optional()? else {
-            return Ok(Marked::default());
+            return Ok(MarkedCounts::default());
         };
         (catalogue, store::retention::notes(&mut conn, id).await?)
     };
     if !catalogue.is_settled() {
-        return Ok(Marked::default());
+        return Ok(MarkedCounts::default());
     }
     let plan = if confirmed { catalogue.plan_confirmed(clock) } else { catalogue.plan(clock) };
     let copies = catalogue.copies(&catalogue.policy, &plan, clock);
     let stands = clock.doubt().is_some() || catalogue.frozen.is_some();
-    let due = if stands { Due::default() } else { due(&catalogue, copies.due, clock.now) };
+    let due = if stands { DueDeletions::default() } else { due(&catalogue, copies.due, clock.now) };
     let compare = is_due(&last_notes, clock.now);
     let quiet = last_notes.warnings.is_empty() && catalogue.frozen.is_none();
     if plan.delete.is_empty() && copies.delete.is_empty() && due.is_empty() && !compare && quiet {
-        return Ok(Marked::default());
+        return Ok(MarkedCounts::default());
     }
     let found = survey(app, &catalogue).await?;
     record_missing(app, &found).await?;
     let suspended = suspended(app, &catalogue, &plan, &found).await?;
-    let doubts = Doubts { suspended, silent: found.silent.keys().cloned().collect() };
+    let doubts = StorageProblems { suspended, silent: found.silent.keys().cloned().collect() };
     let marked = marks::mark(app, id, &doubts, clock, confirmed).await?;
     let gone = remove(app, &catalogue.cluster, due, &found).await?;
     let told = found.warnings(&marked, &catalogue);
@@ -89,19 +89,19 @@ pub(crate) async fn run(
 
 /// Backups whose deletion is due and can no longer be cancelled.
 #[derive(Default)]
-struct Due {
+struct DueDeletions {
     backups: Vec<Backup>,
     /// Single copies of backups that stay.
     copies: Vec<(Backup, StorageId)>,
 }
 
-impl Due {
+impl DueDeletions {
     fn is_empty(&self) -> bool {
         self.backups.is_empty() && self.copies.is_empty()
     }
 }
 
-fn due(catalogue: &Catalogue, copies: Vec<CopyId>, now: Time) -> Due {
+fn due(catalogue: &Catalogue, copies: Vec<CopyId>, now: Time) -> DueDeletions {
     let over = |b: &&Backup| {
         b.status == BackupStatus::Deleting && b.deleting.as_ref().is_some_and(|d| d.until <= now)
     };
@@ -109,15 +109,15 @@ fn due(catalogue: &Catalogue, copies: Vec<CopyId>, now: Time) -> Due {
         |b: &&Backup| !catalogue.pins.held.contains_key(&b.id) && catalogue.others_let_go(&b.id);
     let backups = catalogue.backups.iter().filter(over).filter(free).take(BATCH).cloned().collect();
     let copy = |(id, storage): CopyId| Some((catalogue.get(&id)?.clone(), storage));
-    Due { backups, copies: copies.into_iter().take(BATCH).filter_map(copy).collect() }
+    DueDeletions { backups, copies: copies.into_iter().take(BATCH).filter_map(copy).collect() }
 }
 
 /// Storages with differences, for this cluster and those that lose backups with it.
 async fn suspended(
     app: &App,
     own: &Catalogue,
-    plan: &Plan,
-    found: &Survey,
+    plan: &RetentionPlan,
+    found: &StorageSurvey,
 ) -> Result<BTreeMap<ClusterId, BTreeMap<StorageId, String>>> {
     let mut all = BTreeMap::from([(own.cluster.id.clone(), found.suspended.clone())]);
     for other in own.touched(plan) {
@@ -128,14 +128,14 @@ async fn suspended(
 
 /// What the cluster's storages contain.
 #[derive(Default)]
-struct Survey {
+struct StorageSurvey {
     suspended: BTreeMap<StorageId, String>,
     silent: BTreeMap<StorageId, String>,
     missing: Vec<(BackupId, StorageId)>,
 }
 
-impl Survey {
-    fn warnings(&self, marked: &Marked, of: &Catalogue) -> Vec<String> {
+impl StorageSurvey {
+    fn warnings(&self, marked: &MarkedCounts, of: &Catalogue) -> Vec<String> {
         let until = format!(
             "until you confirm it with `mainstay cluster backup-policy {} --apply`",
             of.cluster.name
@@ -162,18 +162,18 @@ impl Survey {
 }
 
 /// Lists the content of all storages that should have data of the cluster.
-async fn survey(app: &App, catalogue: &Catalogue) -> Result<Survey> {
-    let mut survey = Survey::default();
+async fn survey(app: &App, catalogue: &Catalogue) -> Result<StorageSurvey> {
+    let mut survey = StorageSurvey::default();
     for (storage, (name, expected)) in expected(&catalogue.backups) {
         let Some(repository) =
             repositories::repository_there(app, &catalogue.cluster, &storage).await?
         else {
             continue;
         };
-        let listed = match app.agent.look(&ListSnapshots { repository }).await {
+        let listed = match app.agent.call(&ListSnapshots { repository }).await {
             Ok(listed) => listed,
             Err(e) => {
-                let why = if e.kind == Kind::NotFound {
+                let why = if e.kind == ErrorKind::NotFound {
                     "the repository was not found; is the storage mounted?".into()
                 } else {
                     e.message
@@ -185,7 +185,9 @@ async fn survey(app: &App, catalogue: &Catalogue) -> Result<Survey> {
                 continue;
             }
         };
-        let backups = listed.into_iter().filter(|s| !matches!(s.label.kind.as_str(), LOG | TESTS));
+        let backups = listed
+            .into_iter()
+            .filter(|s| !matches!(s.label.kind.as_str(), WAL_KIND | TEST_RESULTS_KIND));
         let found: Vec<Held> = backups.map(|s| (s.id, s.label.backup)).collect();
         let known = known(app, &catalogue.cluster.id).await?;
         survey.note(storage, &name, drift(&expected, &found, &known));
@@ -200,7 +202,7 @@ async fn known(app: &App, cluster: &ClusterId) -> Result<BTreeSet<BackupId>> {
     Ok(living.chain(undeletable::backups(&mut conn, cluster).await?).collect())
 }
 
-impl Survey {
+impl StorageSurvey {
     fn note(&mut self, storage: StorageId, name: &str, drift: Drift) {
         if drift.is_none() {
             return;
@@ -238,7 +240,7 @@ fn count(n: usize) -> String {
 fn expected(backups: &[Backup]) -> BTreeMap<StorageId, (String, Vec<Held>)> {
     let mut places: BTreeMap<StorageId, (String, Vec<Held>)> = BTreeMap::new();
     // A copy that is being deleted may or may not exist.
-    let removed = |c: &Copy| c.status == BackupStatus::Deleting && c.deleting_until.is_none();
+    let removed = |c: &StoredCopy| c.status == BackupStatus::Deleting && c.deleting_until.is_none();
     for backup in
         backups.iter().filter(|b| b.status != BackupStatus::Deleting || b.deleting.is_some())
     {
@@ -256,7 +258,7 @@ fn expected(backups: &[Backup]) -> BTreeMap<StorageId, (String, Vec<Held>)> {
 }
 
 /// Marks missing copies as failed.
-async fn record_missing(app: &App, found: &Survey) -> Result<()> {
+async fn record_missing(app: &App, found: &StorageSurvey) -> Result<()> {
     if found.missing.is_empty() {
         return Ok(());
     }
@@ -281,7 +283,12 @@ async fn record_missing(app: &App, found: &Survey) -> Result<()> {
 }
 
 /// Submits the deletion of everything that is due. Returns why the rest has to wait.
-async fn remove(app: &App, cluster: &Cluster, due: Due, found: &Survey) -> Result<Vec<String>> {
+async fn remove(
+    app: &App,
+    cluster: &Cluster,
+    due: DueDeletions,
+    found: &StorageSurvey,
+) -> Result<Vec<String>> {
     let (waiting, going): (Vec<Backup>, Vec<Backup>) =
         due.backups.into_iter().partition(|b| found.stands_back(b));
     let (copies_waiting, copies): (Vec<_>, Vec<_>) =
@@ -324,12 +331,12 @@ async fn submit<O: Operation>(
     let subject = submit::subject_of(&cluster.project, cluster.name.as_str(), key);
     match app
         .runner
-        .submit(submit::submission::<O>(state, Some(subject), Lock::Exclusive, "retention")?)
+        .submit(submit::submission::<O>(state, Some(subject), LockMode::Exclusive, "retention")?)
         .await
     {
         Ok(_) => Ok(()),
-        Err(Error { kind: Kind::Conflict, .. }) => match app.runner.holder(key).await? {
-            Some(held) if held.kind == O::KIND && held.status == Status::Stuck => {
+        Err(Error { kind: ErrorKind::Conflict, .. }) => match app.runner.lock_holder(key).await? {
+            Some(held) if held.kind == O::KIND && held.status == ExecutionStatus::Stuck => {
                 app.runner.retry(&held.id, "retention").await.map(drop)
             }
             _ => Ok(()),

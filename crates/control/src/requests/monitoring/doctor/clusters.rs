@@ -3,7 +3,7 @@
 
 use crate::{
     App,
-    app::census::Census,
+    app::cluster_cache::ClusterCache,
     plan::{
         clusters::topology::Topology,
         monitoring::doctor::facts::{
@@ -11,37 +11,40 @@ use crate::{
         },
         nodes::{leader::spans_hosts, survival},
     },
-    state::{
+    services::{
         backups::offsite,
         clusters::updates,
-        nodes::leaders::{self, Stored},
+        nodes::leaders::{self, StoredFailover},
     },
 };
 use mainstay_model::{
     BackupId, ClusterId, ProjectId, Result, Time,
     cluster::ClusterStatus,
-    drill::DrillResult,
-    schedule::{Owner, Schedule},
+    restore_test::RestoreTestOutcome,
+    schedule::{Schedule, ScheduleOwner},
 };
-use mainstay_rpc::verbs::{Description, EngineFacts};
+use mainstay_rpc::verbs::{AgentDescription, EngineProperties};
 use mainstay_store as store;
 use std::collections::HashMap;
 
 /// Clusters that are being created or deleted are left out.
 pub(super) async fn gather<'a>(
     app: &App,
-    census: &'a Census,
+    census: &'a ClusterCache,
     projects: &'a HashMap<ProjectId, ProjectFacts>,
-    description: &'a Description,
+    description: &'a AgentDescription,
 ) -> Result<Vec<ClusterFacts<'a>>> {
     let mut schedules = schedules(app, projects).await?;
     let backups = store::backups::last_good_ids(&mut *app.store.read().await?).await?;
     let backups: HashMap<ClusterId, BackupId> = backups.into_iter().collect();
-    let tested =
-        store::drills::newest_of_all(&mut *app.store.read().await?, DrillResult::Passed).await?;
+    let tested = store::restore_test_results::newest_of_all(
+        &mut *app.store.read().await?,
+        RestoreTestOutcome::Passed,
+    )
+    .await?;
     let tested: HashMap<ClusterId, Time> = tested.into_iter().collect();
     let stored = leaders::stored(app).await?;
-    let topologies: Vec<&Topology> = census.staying().map(|topology| &**topology).collect();
+    let topologies: Vec<&Topology> = census.not_deleting().map(|topology| &**topology).collect();
     let visible = topologies
         .iter()
         .map(|topology| &topology.cluster)
@@ -58,7 +61,8 @@ pub(super) async fn gather<'a>(
         let engine = description.facts.get(&cluster.engine);
         let host_loss = host_loss(app, &stored, topology, engine).await?;
         let limits = app.limit_problems.get(&cluster.id);
-        let has_plan = topology.nodes.iter().any(|node| cluster.setup.size_of(&node.id).is_some());
+        let has_plan =
+            topology.nodes.iter().any(|node| cluster.setup.plan_for_node(&node.id).is_some());
         all.push(ClusterFacts {
             cluster,
             project: &project.name,
@@ -96,8 +100,8 @@ async fn schedules(
     let mut all: HashMap<ClusterId, Vec<ScheduleFacts>> = HashMap::new();
     for schedule in rows.into_iter().filter(|schedule| projects.contains_key(&schedule.project)) {
         let clusters = match &schedule.owner {
-            Owner::Cluster { cluster, .. } => vec![cluster.clone()],
-            Owner::Group { group, .. } => members.get(group).cloned().unwrap_or_default(),
+            ScheduleOwner::Cluster { cluster, .. } => vec![cluster.clone()],
+            ScheduleOwner::Group { group, .. } => members.get(group).cloned().unwrap_or_default(),
         };
         for cluster in clusters {
             all.entry(cluster).or_default().push(schedule_facts(&schedule));
@@ -116,11 +120,11 @@ fn schedule_facts(schedule: &Schedule) -> ScheduleFacts {
 
 async fn host_loss(
     app: &App,
-    stored: &Stored,
+    stored: &StoredFailover,
     topology: &Topology,
-    engine: Option<&EngineFacts>,
+    engine: Option<&EngineProperties>,
 ) -> Result<HostLoss> {
-    if app.agent.is_alone() {
+    if app.agent.is_single_host() {
         return Ok(HostLoss::OnlyHost);
     }
     if !spans_hosts(&topology.nodes) {
@@ -149,7 +153,7 @@ async fn host_loss(
 fn certificates<'a>(
     app: &App,
     topology: &'a Topology,
-    engine: Option<&EngineFacts>,
+    engine: Option<&EngineProperties>,
 ) -> Vec<(&'a str, NodeCertificate)> {
     if topology.cluster.setup.attached || !engine.is_some_and(|engine| engine.has_node_certificates)
     {

@@ -4,7 +4,7 @@ use crate::{
     App,
     plan::monitoring::doctor::facts::{HostFacts, InstallationFacts, KitFacts},
     requests::{monitoring::doctor::projects, people::second_factors},
-    state::{
+    services::{
         self,
         backups::{control_plane_key, self_backup},
         hosts::gateways,
@@ -12,7 +12,7 @@ use crate::{
     },
 };
 use futures::future::{join, join_all};
-use mainstay_model::{Result, cluster::SocketAddress, fleet::Host, host};
+use mainstay_model::{Result, cluster::SocketAddress, fleet::Host, host_name};
 use mainstay_rpc::verbs::ExamineHost;
 use mainstay_store as store;
 use std::time::Duration;
@@ -22,7 +22,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 /// All hosts are asked at once.
 pub(super) async fn hosts(app: &App) -> Result<Vec<HostFacts>> {
-    let hosts = state::hosts::all(app).await?;
+    let hosts = services::hosts::all(app).await?;
     let mut asked = Vec::new();
     for host in &hosts {
         asked.push(ask(app, host));
@@ -31,9 +31,9 @@ pub(super) async fn hosts(app: &App) -> Result<Vec<HostFacts>> {
 }
 
 async fn ask(app: &App, host: &Host) -> HostFacts {
-    let key = host.key();
+    let key = host.id_unless_first();
     let verb = ExamineHost {};
-    let setup = timeout(ANSWER_WITHIN, app.agent.on(key.as_ref()).look(&verb));
+    let setup = timeout(ANSWER_WITHIN, app.agent.on(key.as_ref()).call(&verb));
     let (setup, gateway) = join(setup, gateways::describe(app, host)).await;
     let setup = setup.ok().and_then(Result::ok);
     let has_answered = setup.is_some();
@@ -62,7 +62,7 @@ pub(super) async fn gather(app: &App) -> Result<InstallationFacts> {
 }
 
 async fn kit(app: &App) -> Result<Option<KitFacts>> {
-    if app.options.control_plane_copies.is_none() {
+    if app.options.self_backup_dir.is_none() {
         return Ok(None);
     }
     let saved_at = control_plane_key::saved_at(app).await?;
@@ -73,11 +73,9 @@ async fn kit(app: &App) -> Result<Option<KitFacts>> {
 /// A public URL counts too: behind a proxy, Mainstay itself listens on loopback.
 fn is_on_network(app: &App) -> bool {
     let listens = app.options.own_addresses.iter().any(|address| !address.ip().is_loopback());
-    let public = app
-        .options
-        .dashboard_url
-        .as_deref()
-        .and_then(|url| host::with_port("public_url", host::of_url(url)).ok());
+    let public = app.options.dashboard_url.as_deref().and_then(|url| {
+        host_name::parse_with_port("public_url", host_name::url_authority(url)).ok()
+    });
     listens || public.is_some_and(|(host, _)| !SocketAddress { host, port: 0 }.is_local())
 }
 

@@ -2,16 +2,16 @@
 
 use crate::{
     App,
-    app::census::Census,
+    app::cluster_cache::ClusterCache,
     plan::{
         monitoring::doctor::facts::{KitFacts, ProjectFacts},
-        storages::place,
+        storages::location,
     },
-    state::restores::{kits, recovery_keys},
+    services::restores::{kits, recovery_keys},
 };
 use mainstay_model::{
     ProjectId, Result, Time,
-    notice::NoticeKind,
+    notification::NotificationKind,
     project::{self, Project},
 };
 use mainstay_operations::Tx;
@@ -22,15 +22,15 @@ use std::collections::{HashMap, HashSet};
 /// holds Mainstay's own backups.
 pub(super) async fn gather(
     app: &App,
-    census: &Census,
+    census: &ClusterCache,
     projects: Vec<Project>,
 ) -> Result<HashMap<ProjectId, ProjectFacts>> {
     let in_use: HashSet<&ProjectId> =
-        census.staying().map(|topology| &topology.cluster.project).collect();
+        census.not_deleting().map(|topology| &topology.cluster.project).collect();
     let mut conn = app.store.read().await?;
     let mut all = HashMap::new();
     for project in projects {
-        if !in_use.contains(&project.id) && project.name.as_str() != project::DEFAULT {
+        if !in_use.contains(&project.id) && project.name.as_str() != project::DEFAULT_NAME {
             continue;
         }
         let storages = store::storages::list(&mut conn, &project.id).await?;
@@ -41,10 +41,10 @@ pub(super) async fn gather(
             name: project.name.to_string(),
             has_off_site_storage: storages
                 .iter()
-                .any(|row| place::takes_backups(row) && place::is_offsite(row)),
-            has_notifier: notifiers
-                .iter()
-                .any(|notifier| notifier.enabled && notifier.events.wants(NoticeKind::AlertRaised)),
+                .any(|row| location::takes_backups(row) && location::is_offsite(row)),
+            has_notifier: notifiers.iter().any(|notifier| {
+                notifier.enabled && notifier.events.includes_kind(NotificationKind::AlertRaised)
+            }),
             kit: kit(&mut conn, saved_at, &storages).await?,
         };
         all.insert(project.id, facts);
@@ -58,7 +58,7 @@ pub(super) async fn kit(
     rows: &[StorageRow],
 ) -> Result<KitFacts> {
     let mut storages = vec![];
-    for row in rows.iter().filter(|row| place::takes_backups(row)) {
+    for row in rows.iter().filter(|row| location::takes_backups(row)) {
         storages.push((row.name.to_string(), kits::changed_at(conn, row, rows).await?));
     }
     Ok(KitFacts { saved_at, storages })

@@ -4,13 +4,13 @@ use super::{Options, Watcher, finish};
 use crate::{
     Actor, App,
     requests::hosts::builds,
-    state::hosts::{engines, found_builds},
+    services::hosts::{engines, found_builds},
 };
 use mainstay_model::{
     Result,
     backup::Backup,
-    build::plain,
-    cluster::{Cluster, Mode},
+    build::plain_version,
+    cluster::{Cluster, ClusterMode},
 };
 use mainstay_rpc::verbs::CheckEngine;
 
@@ -23,9 +23,10 @@ pub(super) async fn provide(
     options: &Options,
     watcher: &dyn Watcher,
 ) -> Result<String> {
-    let is_pinned = engines::facts(app, &cluster.engine).await?.is_some_and(|facts| facts.pinned);
-    let own = plain(&cluster.version);
-    let made = plain(&backup.engine_version);
+    let is_pinned =
+        engines::facts(app, &cluster.engine).await?.is_some_and(|facts| facts.needs_exact_version);
+    let own = plain_version(&cluster.version);
+    let made = plain_version(&backup.engine_version);
     let reads_it =
         if is_pinned { own == made } else { own.split('.').next() == made.split('.').next() };
     if reads_it && cluster.version != backup.engine_version {
@@ -37,7 +38,7 @@ pub(super) async fn provide(
             )),
         }
     }
-    if let Some(facts) = backup.facts.as_ref().filter(|_| !options.use_installed) {
+    if let Some(facts) = backup.metadata.as_ref().filter(|_| !options.use_installed) {
         found_builds::learn_from_backup(app, facts).await?;
     }
     install(app, cluster, &backup.engine_version, options, watcher).await
@@ -52,7 +53,13 @@ async fn install(
     watcher: &dyn Watcher,
 ) -> Result<String> {
     let choose = || {
-        engines::choose_for_data(app, &cluster.engine, version, Mode::Single, options.use_installed)
+        engines::choose_for_data(
+            app,
+            &cluster.engine,
+            version,
+            ClusterMode::Single,
+            options.use_installed,
+        )
     };
     let (_, chosen) = match choose().await {
         Err(e) if !options.use_installed && e.install.is_some() => {
@@ -74,10 +81,11 @@ async fn install(
         }
         chosen => chosen?,
     };
-    let is_there = mainstay_model::build::ids(version) == mainstay_model::build::ids(&chosen)
+    let is_there = mainstay_model::build::build_ids(version)
+        == mainstay_model::build::build_ids(&chosen)
         && app
             .agent
-            .look(&CheckEngine { engine: cluster.engine.clone(), version: version.into() })
+            .call(&CheckEngine { engine: cluster.engine.clone(), version: version.into() })
             .await
             .is_ok();
     Ok(if is_there { version.into() } else { chosen })

@@ -6,8 +6,8 @@ use crate::{
         damage::emptied_by_restore,
         restore_points::{self, Inventory, RestorePoint},
     },
-    requests::restores::reconcile::{RECOVERED_AT, found::Gaps},
-    state::backups::offsite,
+    requests::restores::reconcile::{RECOVERED_AT, findings::Gaps},
+    services::backups::offsite,
 };
 use mainstay_model::{
     ClusterId, OptionalExtension, Result, StorageId, Time, backup::Backup, cluster::Cluster,
@@ -79,7 +79,7 @@ pub async fn plan(
     is_lost: &(dyn Fn(&Node) -> bool + Sync),
 ) -> Result<Vec<ClusterPlan>> {
     let conn = &mut *opened.read().await?;
-    let mut known = Known {
+    let mut known = RecoveryContext {
         gaps: Gaps::load(conn).await?,
         storages: store::storages::all(conn).await?,
         options,
@@ -137,13 +137,13 @@ pub async fn plan(
     Ok(all)
 }
 
-struct Known<'a> {
+struct RecoveryContext<'a> {
     gaps: Gaps,
     storages: Vec<StorageRow>,
     options: &'a Options,
 }
 
-impl Known<'_> {
+impl RecoveryContext<'_> {
     /// Why a storage of the cluster could not be read, with its name.
     async fn unread(
         &self,
@@ -152,7 +152,7 @@ impl Known<'_> {
         inventory: &Inventory,
     ) -> Result<Option<(String, String)>> {
         let mut used: Vec<StorageId> = cluster.setup.storages.clone();
-        used.extend(cluster.log.iter().flat_map(|pitr| pitr.storages.clone()));
+        used.extend(cluster.pitr.iter().flat_map(|pitr| pitr.storages.clone()));
         used.extend(
             store::schedules::of_cluster(conn, &cluster.id)
                 .await?
@@ -184,8 +184,9 @@ impl Known<'_> {
             damage.cluster == plan.cluster.id && (damage.at.is_none() || damage.at >= since)
         });
         plan.damage = damage.map(|damage| damage.sentence.clone()).collect();
-        plan.notes
-            .extend(plan.best().and_then(|(_, backup)| emptied_by_restore(backup.facts.as_ref()?)));
+        plan.notes.extend(
+            plan.best().and_then(|(_, backup)| emptied_by_restore(backup.metadata.as_ref()?)),
+        );
         if self.options.until.is_none() {
             plan.notes.extend(plan.inventory.unusable());
         }

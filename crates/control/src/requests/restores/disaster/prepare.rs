@@ -2,13 +2,13 @@
 //! repeated.
 
 use crate::{
-    plan::storages::place,
-    state::{
+    plan::storages::location,
+    services::{
         restores::kits,
         storages::{self, DEFAULT, retire},
     },
 };
-use mainstay_drivers::storage::Place;
+use mainstay_drivers::storage::StorageLocation;
 use mainstay_model::{OptionalExtension, Result, StorageId, Time, cluster::Cluster};
 use mainstay_operations::Tx;
 use mainstay_store::{self as store, Store, storages::StorageRow};
@@ -22,7 +22,7 @@ pub async fn note_lost_storages(opened: &Store) -> Result<()> {
     let mut tx = opened.begin_write().await?;
     let rows = store::storages::all(&mut tx).await?;
     let local =
-        rows.iter().find(|row| row.name.as_str() == DEFAULT).map(place::place_of).transpose()?;
+        rows.iter().find(|row| row.name.as_str() == DEFAULT).map(location::place_of).transpose()?;
     if let Some(root) = local.as_ref().and_then(|local| local.directory()?.parent()) {
         store::kv::put(&mut tx, OLD_ROOT, &root.to_string_lossy()).await?;
     }
@@ -37,8 +37,9 @@ pub async fn retire_lost_storages(opened: &Store, local: &Path, now: Time) -> Re
     let Some(old_root) = store::kv::get(&mut tx, OLD_ROOT).await? else { return Ok(vec![]) };
     store::kv::delete(&mut tx, OLD_ROOT).await?;
     let mut sentences = BTreeSet::new();
-    for row in store::storages::all(&mut tx).await?.iter().filter(|row| !place::is_offsite(row)) {
-        let place = place::place_of(row)?;
+    for row in store::storages::all(&mut tx).await?.iter().filter(|row| !location::is_offsite(row))
+    {
+        let place = location::place_of(row)?;
         let Some(dir) = place.directory() else { continue };
         if !dir.starts_with(&old_root) {
             let advice = format!(
@@ -80,8 +81,13 @@ async fn ensure_local(
     if let Some(known) = store::storages::by_name(tx, &beside.project, DEFAULT).await.optional()? {
         return Ok(known.id);
     }
-    let row =
-        storages::row(&beside.project, DEFAULT, &Place::Local { path: dir.into() }, None, now)?;
+    let row = storages::row(
+        &beside.project,
+        DEFAULT,
+        &StorageLocation::Local { path: dir.into() },
+        None,
+        now,
+    )?;
     store::storages::insert(tx, &row).await.map(|()| row.id)
 }
 
@@ -145,7 +151,8 @@ fn endpoint_hosts(cluster: &mut Cluster) -> impl Iterator<Item = &mut String> {
 /// database is reconciled.
 pub async fn isolate(opened: &Store) -> Result<()> {
     let mut tx = opened.begin_write().await?;
-    for row in store::storages::all(&mut tx).await?.iter().filter(|row| !place::is_offsite(row)) {
+    for row in store::storages::all(&mut tx).await?.iter().filter(|row| !location::is_offsite(row))
+    {
         retire::forget_contents(&mut tx, row).await?;
         retire::delete(&mut tx, &row.id).await?;
     }

@@ -9,7 +9,7 @@ use crate::{
     Actor, App,
     ops::{backups::restore_test, submit},
     plan::backups::restore_points::RestorePoint,
-    state::backups::archive_wal,
+    services::backups::wal_archiver,
 };
 use mainstay_model::{
     Error, NodeId, Result, Time,
@@ -17,7 +17,7 @@ use mainstay_model::{
     cluster::Cluster,
     rehearsal::{RehearsalResult, RehearsedCluster},
 };
-use mainstay_operations::Lock;
+use mainstay_operations::LockMode;
 use mainstay_store::{self as store, Paging};
 use std::time::Instant;
 
@@ -41,7 +41,7 @@ pub async fn all(
             let began = Instant::now();
             let tested = test(app, &plan.cluster, (point, backup), options, watcher).await;
             result.seconds = Some(began.elapsed().as_secs_f64());
-            let tests = store::drills::list(
+            let tests = store::restore_test_results::list(
                 &mut *app.store.read().await?,
                 &plan.cluster.id,
                 &Paging::default(),
@@ -123,20 +123,21 @@ async fn leave_out_growing_wal(app: &App) -> Result<Vec<mainstay_model::ClusterI
     let mut tx = app.store.begin_write().await?;
     let mut clusters = vec![];
     for row in store::storages::all(&mut tx).await?.iter().filter(|row| row.kind == "borg") {
-        for cluster in store::log::clusters_in(&mut tx, &row.id).await? {
-            let mut parts = store::log::parts(&mut tx, &cluster).await?;
+        for cluster in store::wal::clusters_in(&mut tx, &row.id).await? {
+            let mut parts = store::wal::parts(&mut tx, &cluster).await?;
             parts.retain(|part| part.storage == row.id);
             let Some(newest) = parts
                 .iter()
                 .max_by_key(|part| part.until)
-                .filter(|part| !archive_wal::is_grown(part, app.now()))
+                .filter(|part| !wal_archiver::is_final(part, app.now()))
             else {
                 continue;
             };
-            for part in
-                parts.iter().filter(|part| part.line == newest.line && part.from == newest.from)
+            for part in parts
+                .iter()
+                .filter(|part| part.chain_id == newest.chain_id && part.from == newest.from)
             {
-                store::log::remove_part(&mut tx, &part.id).await?;
+                store::wal::remove_part(&mut tx, &part.id).await?;
             }
             clusters.push(cluster);
         }
@@ -155,7 +156,7 @@ async fn test(
     let mut tx = app.store.begin_write().await?;
     let row = store::backups::get(&mut tx, &backup.id).await?;
     store::backups::update(&mut tx, &Backup { engine_version, ..row }).await?;
-    store::log::remove_archive(&mut tx, &cluster.id).await?;
+    store::wal::remove_archive_state(&mut tx, &cluster.id).await?;
     store::commit(tx).await?;
     let copy = backup
         .copies
@@ -175,7 +176,7 @@ async fn test(
     let submit = submit::submission::<restore_test::Drill>(
         &state,
         Some(subject),
-        Lock::Exclusive,
+        LockMode::Exclusive,
         &Actor::mainstay().name,
     )?;
     finish(app, watcher, &app.runner.submit(submit).await?).await

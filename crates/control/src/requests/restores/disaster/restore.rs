@@ -13,23 +13,23 @@ use crate::{
         self,
         restores::{self, RestoreRequest},
     },
-    state::{
+    services::{
         backups::{
-            damage::{Scrub, Which},
-            wal_archive,
+            damage::{Scrub, SnapshotFilter},
+            wal_catalogue,
         },
         clusters::topology,
         monitoring::probe,
     },
 };
-use mainstay_drivers::storage::Depth;
+use mainstay_drivers::storage::ScrubDepth;
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, Kind, Result, Time,
-    cluster::{Cluster, Wanted},
+    ClusterId, Error, ErrorCode, ErrorKind, Result, Time,
+    cluster::{Cluster, DesiredState},
     fleet::Host,
     node::Node,
 };
-use mainstay_operations::{Operation, Status};
+use mainstay_operations::{ExecutionStatus, Operation};
 use mainstay_store as store;
 use serde::Serialize;
 use std::time::Duration;
@@ -41,7 +41,7 @@ const POLL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Outcome {
+pub enum RecoveryOutcome {
     Restored,
     /// It still has its data.
     LeftAlone,
@@ -54,7 +54,7 @@ pub struct ClusterResult {
     pub project: String,
     pub cluster: String,
     pub engine: String,
-    pub result: Outcome,
+    pub result: RecoveryOutcome,
     /// Of a restored cluster: it has every write that was acknowledged until then.
     pub data_as_of: Option<Time>,
     pub endpoint: String,
@@ -89,8 +89,8 @@ pub async fn all(
     }
     let deadline = Instant::now() + SETTLE_WITHIN;
     let is_awaited = |node: &Node| {
-        app.agent.is_silent(node.host.as_ref())
-            && silent_hosts.iter().all(|host| host.key() != node.host)
+        app.agent.is_unreachable(node.host.as_ref())
+            && silent_hosts.iter().all(|host| host.id_unless_first() != node.host)
     };
     let mut plans = recovery.plan().await?;
     while plans.iter().flat_map(|plan| &plan.nodes).any(is_awaited) && Instant::now() < deadline {
@@ -110,12 +110,12 @@ impl Recovery<'_> {
     /// Finishes a restore that an earlier run began. If it fails, the cluster is restored anew, or
     /// reported as failed.
     async fn continue_restore(&self, cluster: &Cluster) -> Result<()> {
-        let holder = self.app.runner.holder(cluster.id.as_str()).await?;
+        let holder = self.app.runner.lock_holder(cluster.id.as_str()).await?;
         let Some(restore) = holder.filter(|holder| holder.kind == RestoreInPlace::KIND) else {
             return Ok(());
         };
         self.watcher.note(&format!("continuing the restore of {}", cluster.name));
-        if restore.status == Status::Stuck {
+        if restore.status == ExecutionStatus::Stuck {
             self.app.runner.retry(&restore.id, &Actor::mainstay().name).await?;
         }
         if let Err(e) = finish(self.app, self.watcher, &restore.id).await {
@@ -129,7 +129,7 @@ impl Recovery<'_> {
     async fn plan(&self) -> Result<Vec<ClusterPlan>> {
         let clusters = store::clusters::all_alive(&mut *self.app.store.read().await?).await?;
         for cluster in clusters {
-            probe::look(self.app, &topology::load(self.app, &cluster.id).await?).await?;
+            probe::probe_cluster(self.app, &topology::load(self.app, &cluster.id).await?).await?;
         }
         plan::plan(&self.app.store, self.options, &|node| self.app.observed(&node.id).has_no_data())
             .await
@@ -137,20 +137,22 @@ impl Recovery<'_> {
 
     async fn recover(&self, plan: &ClusterPlan) -> ClusterResult {
         let mut notes = [plan.damage.clone(), plan.notes.clone()].concat();
-        let failed = |e: Error| (Outcome::Failed, None, Some(e.to_string()));
+        let failed = |e: Error| (RecoveryOutcome::Failed, None, Some(e.to_string()));
         let (result, data_as_of, reason) = match &plan.action {
             Action::Restore(_) => self
                 .restore(plan, &mut notes)
                 .await
-                .map_or_else(failed, |at| (Outcome::Restored, Some(at), None)),
+                .map_or_else(failed, |at| (RecoveryOutcome::Restored, Some(at), None)),
             Action::Done(at) => survivors::check(self.app, plan, self.watcher, &mut notes)
                 .await
-                .map_or_else(failed, |()| (Outcome::Restored, Some(*at), None)),
+                .map_or_else(failed, |()| (RecoveryOutcome::Restored, Some(*at), None)),
             Action::Leave => survivors::check(self.app, plan, self.watcher, &mut notes)
                 .await
-                .map_or_else(failed, |()| (Outcome::LeftAlone, None, None)),
-            Action::Skip(why) => (Outcome::Skipped, None, Some(why.clone())),
-            Action::NoBackup(why) | Action::Wait(why) => (Outcome::Failed, None, Some(why.clone())),
+                .map_or_else(failed, |()| (RecoveryOutcome::LeftAlone, None, None)),
+            Action::Skip(why) => (RecoveryOutcome::Skipped, None, Some(why.clone())),
+            Action::NoBackup(why) | Action::Wait(why) => {
+                (RecoveryOutcome::Failed, None, Some(why.clone()))
+            }
         };
         let Cluster { name, engine, read_write, .. } = &plan.cluster;
         let project = plan.project.clone();
@@ -169,7 +171,7 @@ impl Recovery<'_> {
             plan.best().ok_or_else(|| Error::internal("the plan has no restore point"))?.0.clone();
         loop {
             let Err(e) = self.restore_to(&plan, &point).await else { break };
-            if !matches!(e.kind, Kind::Integrity | Kind::NotFound)
+            if !matches!(e.kind, ErrorKind::Integrity | ErrorKind::NotFound)
                 && !matches!(e.code, ErrorCode::NoReadableCopy | ErrorCode::LogMissing)
             {
                 return Err(e.with_hint("when that is mended, repeat this command"));
@@ -210,7 +212,7 @@ impl Recovery<'_> {
         let mut tx = app.store.begin_write().await?;
         let row = store::clusters::get(&mut tx, &cluster.id).await?;
         store::clusters::update(&mut tx, &Cluster { version, ..row }).await?;
-        wal_archive::end_line(&mut tx, &cluster.id, app.now(), "the machine was lost").await?;
+        wal_catalogue::end_chain(&mut tx, &cluster.id, app.now(), "the machine was lost").await?;
         store::commit(tx).await?;
         let request = RestoreRequest {
             backup: Some(point.backup.to_string()),
@@ -228,7 +230,9 @@ impl Recovery<'_> {
 
     /// Records what is damaged in the storage, so that the next plan avoids it.
     async fn scrub(&self, cluster: &ClusterId, point: &RestorePoint) -> Result<()> {
-        let scrub = Scrub::new(self.app, cluster, &point.storage, Which::Good, Depth::Data).await?;
+        let scrub =
+            Scrub::new(self.app, cluster, &point.storage, SnapshotFilter::Good, ScrubDepth::Data)
+                .await?;
         let id = mainstay_model::OperationId::new();
         let scrubbed = self
             .app
@@ -243,7 +247,7 @@ impl Recovery<'_> {
         let app = self.app;
         let by = Actor::mainstay();
         let cluster = store::clusters::get(&mut *app.store.read().await?, &before.id).await?;
-        if before.wanted == Wanted::Stopped {
+        if before.desired_state == DesiredState::Stopped {
             let stop = async {
                 finish(app, self.watcher, &requests::clusters::stop(app, &by, &cluster).await?)
                     .await
@@ -252,7 +256,7 @@ impl Recovery<'_> {
                 .await
                 .map_err(|e| e.context("it was stopped before the loss, and runs now"));
         }
-        if cluster.log.is_none() {
+        if cluster.pitr.is_none() {
             let mut tx = app.store.begin_write().await?;
             let backup = requests::clusters::storages::first_backup(
                 app,
@@ -287,7 +291,7 @@ fn what_is_left(
     let flag = if chosen == Some(next) {
         String::new()
     } else {
-        format!(" with --until {}", next.at.for_flag())
+        format!(" with --until {}", next.at.format_for_flag())
     };
     format!(
         "the best that is left is the data of {}; to restore it, repeat this command{flag}",

@@ -7,7 +7,7 @@ use crate::{
     requests::{self, clusters::ClusterView},
 };
 use mainstay_model::{
-    Error, ErrorCode, Kind, OperationId, Result,
+    Error, ErrorCode, ErrorKind, OperationId, Result,
     cluster::{Cluster, ClusterStatus},
     node::{Node, NodeRole},
 };
@@ -32,7 +32,8 @@ pub(super) async fn check(
     let view = loop {
         let row = store::clusters::get(&mut *app.store.read().await?, &plan.cluster.id).await?;
         let view = requests::clusters::show(app, &row).await?;
-        let lacks_primary = lost_nodes(app, &view).any(|node| view.cluster.depends_on(&node.id))
+        let lacks_primary = lost_nodes(app, &view)
+            .any(|node| view.cluster.is_sole_primary(&node.id))
             && !row.is_multi_primary();
         match view.status {
             ClusterStatus::Stopped => return Ok(()),
@@ -82,7 +83,7 @@ pub(super) async fn check(
             Ok(()) => format!("{listed} got a new copy of the data"),
             Err(e) => format!(
                 "{listed} could not be rebuilt ({e}); {}",
-                mainstay_model::remedy::hint(cluster.name.as_str())
+                mainstay_model::remedy::repair_hint(cluster.name.as_str())
             ),
         });
     }
@@ -115,7 +116,7 @@ fn best_candidate<'a>(app: &App, plan: &ClusterPlan, view: &'a ClusterView) -> O
         .map(|part| (part.until, &part.history, part.to));
     let backups =
         plan.inventory.backups.iter().filter_map(|backup| {
-            Some((backup.data_as_of(), backup.facts.as_ref()?.stop.as_ref()?))
+            Some((backup.data_as_of(), backup.metadata.as_ref()?.stop.as_ref()?))
         });
     let stored = backups.map(|(at, stop)| (at, &stop.history, stop.bytes)).chain(archived).max();
     stored
@@ -145,7 +146,9 @@ async fn run<F: Future<Output = Result<OperationId>>>(
     loop {
         wait_until_free(app, &cluster.id).await?;
         match submit().await {
-            Err(e) if e.kind == Kind::Conflict && Instant::now() < deadline => sleep(POLL).await,
+            Err(e) if e.kind == ErrorKind::Conflict && Instant::now() < deadline => {
+                sleep(POLL).await
+            }
             submitted => return finish(app, watcher, &submitted?).await,
         }
     }

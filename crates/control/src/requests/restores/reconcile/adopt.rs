@@ -3,25 +3,27 @@
 use crate::{
     ops::backups::back_up,
     plan::backups::suspicious,
-    requests::restores::reconcile::found::{Seen, Settled, open, path},
-    state::{backups, storages::undeletable},
+    requests::restores::reconcile::findings::{ReconcileReport, Seen, open, path},
+    services::{backups, storages::undeletable},
 };
 use mainstay_drivers::{
-    storage::{Described, FoundBackup, Listing, Snapshot, Storage, Storages},
-    tested::{self, Tested},
+    storage::{
+        DiscoveredBackup, Snapshot, SnapshotDescription, SnapshotListing, Storage, Storages,
+    },
+    test_results::{self, TestVerdict},
 };
 use mainstay_model::{
-    BackupId, ClusterId, Kind, OptionalExtension, Result, Time,
-    backup::{Backup, BackupKind, BackupStatus, Check, Copy, Proof},
+    BackupId, ClusterId, ErrorKind, OptionalExtension, Result, Time,
+    backup::{Backup, BackupKind, BackupStatus, Check, StoredCopy, Verification},
     cluster::Cluster,
-    error::shown,
+    error::sanitize,
 };
 use mainstay_operations::Tx;
 use mainstay_store::{self as store, Paging, Store, restores::RestoreFilter, storages::StorageRow};
 use std::collections::HashSet;
 
 /// Checks what a snapshot says about itself.
-pub type Believe = fn(&Snapshot, Result<Described>, &ClusterId, Time) -> FoundBackup;
+pub type Believe = fn(&Snapshot, Result<SnapshotDescription>, &ClusterId, Time) -> DiscoveredBackup;
 
 /// Searches every storage with data of a cluster. Storages that do not respond are named in the
 /// result.
@@ -31,7 +33,7 @@ pub(crate) async fn all(
     seen: &Seen,
     believe: Believe,
     now: Time,
-    settled: &mut Settled,
+    settled: &mut ReconcileReport,
 ) -> Result<()> {
     let clusters = store::clusters::all_alive(&mut *opened.read().await?).await?;
     for cluster in &clusters {
@@ -68,18 +70,19 @@ async fn unlisted(
     row: &StorageRow,
     believe: Believe,
     now: Time,
-    result: &mut Settled,
-) -> Result<Vec<(BackupKind, FoundBackup)>> {
+    result: &mut ReconcileReport,
+) -> Result<Vec<(BackupKind, DiscoveredBackup)>> {
     let mut tx = opened.begin_write().await?;
     let known = store::backups::of_cluster(&mut tx, &cluster.id).await?;
     let given_up: HashSet<BackupId> =
         undeletable::backups(&mut tx, &cluster.id).await?.into_iter().collect();
     drop(tx);
-    let settled =
-        |b: &Backup| b.copies.iter().any(|c| c.storage == row.id && (c.is_good() || c.is_let_go()));
+    let settled = |b: &Backup| {
+        b.copies.iter().any(|c| c.storage == row.id && (c.is_good() || c.is_discarded()))
+    };
     let gone = |b: &Backup| matches!(b.status, BackupStatus::Deleting | BackupStatus::Expired);
     let mut found = vec![];
-    let Listing { snapshots: listed, damaged } = storage.listing().await?;
+    let SnapshotListing { snapshots: listed, damaged } = storage.list_with_damage().await?;
     damaged.iter().for_each(|e| {
         result.note_damage(
             row,
@@ -89,7 +92,7 @@ async fn unlisted(
             &e.message,
         )
     });
-    let mut tests = tested::found_in(storage, &listed, &cluster.id).await;
+    let mut tests = test_results::load_test_results(storage, &listed, &cluster.id).await;
     for snapshot in listed {
         let Ok(kind) = serde_json::from_value::<BackupKind>(snapshot.label.kind.clone().into())
         else {
@@ -100,11 +103,11 @@ async fn unlisted(
             continue;
         }
         let backup = match storage.describe(&snapshot.id).await {
-            Err(e) if e.kind == Kind::Unavailable => return Err(e),
+            Err(e) if e.kind == ErrorKind::Unavailable => return Err(e),
             described => believe(&snapshot, described, &cluster.id, now),
         };
         match &backup.error {
-            None => found.push((kind, FoundBackup { tested: tests.remove(id), ..backup })),
+            None => found.push((kind, DiscoveredBackup { tested: tests.remove(id), ..backup })),
             Some(why) => result.note_damage(
                 row,
                 &cluster.id,
@@ -121,7 +124,7 @@ async fn take(
     opened: &Store,
     cluster: &Cluster,
     row: &StorageRow,
-    found: Vec<(BackupKind, FoundBackup)>,
+    found: Vec<(BackupKind, DiscoveredBackup)>,
     now: Time,
 ) -> Result<u64> {
     let mut new = 0;
@@ -136,11 +139,11 @@ async fn take(
         // Unless a copy in another storage has already completed it.
         new += u64::from(!backup.is_restorable() || !known);
         let was_good = known && backup.is_good();
-        backup.copies.retain(|c: &Copy| c.storage != row.id);
+        backup.copies.retain(|c: &StoredCopy| c.storage != row.id);
         backup.copies.extend(fresh.copies);
         if !was_good {
-            (backup.data_bytes, backup.facts, backup.engine_version) =
-                (fresh.data_bytes, fresh.facts, fresh.engine_version);
+            (backup.data_bytes, backup.metadata, backup.engine_version) =
+                (fresh.data_bytes, fresh.metadata, fresh.engine_version);
             backup.finished_at = Some(now);
             let why = "found in its storage when Mainstay's own database was recovered; it had been verified when it was made";
             backup.checks.retain(Check::failed);
@@ -148,8 +151,11 @@ async fn take(
                 let doubt = doubt(&mut tx, cluster, &backup, found.tested.as_ref()).await?;
                 backup.checks.extend(doubt);
             }
-            backup.proof =
-                if backup.checks.is_empty() { Proof::Verified } else { Proof::Suspicious };
+            backup.verification = if backup.checks.is_empty() {
+                Verification::Verified
+            } else {
+                Verification::Suspicious
+            };
             backup.checks.insert(0, Check::new(backups::ADOPTED, true, why));
         }
         back_up::settle(&mut backup);
@@ -169,12 +175,14 @@ async fn doubt(
     tx: &mut Tx,
     cluster: &Cluster,
     backup: &Backup,
-    tested: Option<&Tested>,
+    tested: Option<&TestVerdict>,
 ) -> Result<Option<Check>> {
-    let check = |why: String| Check::new(suspicious::PLAUSIBLE, false, why);
+    let check = |why: String| Check::new(suspicious::SIZE_CHECK, false, why);
     match tested {
-        Some(Tested::Passed) => return Ok(None),
-        Some(Tested::Damaged(why) | Tested::Doubtful(why)) => return Ok(Some(check(shown(why)))),
+        Some(TestVerdict::Passed) => return Ok(None),
+        Some(TestVerdict::Damaged(why) | TestVerdict::Doubtful(why)) => {
+            return Ok(Some(check(sanitize(why))));
+        }
         None => {}
     }
     let filter = RestoreFilter { target: Some(cluster.id.clone()), ..RestoreFilter::default() };
@@ -185,7 +193,7 @@ async fn doubt(
         .into_iter()
         .filter(|b| b.created_at < backup.created_at);
     let measure = backups::compared_with(tx, older.into_iter().find(was_good), &restores).await?;
-    let facts = backup.facts.clone().unwrap_or_default();
+    let facts = backup.metadata.clone().unwrap_or_default();
     let doubt =
         suspicious::suspicious(backup.data_bytes.unwrap_or_default(), &facts, measure.as_ref());
     Ok(doubt.map(check))
@@ -193,7 +201,7 @@ async fn doubt(
 
 /// Whether the backup was good before its copies were lost.
 fn was_good(backup: &Backup) -> bool {
-    backup.facts.is_some()
-        && backup.drill.as_ref().is_none_or(|d| d.ok)
+    backup.metadata.is_some()
+        && backup.restore_test.as_ref().is_none_or(|d| d.ok)
         && !backup.checks.iter().any(Check::failed)
 }

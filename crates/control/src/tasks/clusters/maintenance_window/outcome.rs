@@ -3,25 +3,25 @@
 
 use crate::{
     Actor, App,
-    app::census::Census,
+    app::cluster_cache::ClusterCache,
     plan::{
-        clusters::updates::{self, Pending, Work},
+        clusters::updates::{self, AwaitingUpdates, MaintenanceWork},
         monitoring::notices::Draft,
     },
-    state::monitoring::{alerts, notices},
+    services::monitoring::{alerts, notices},
 };
 use mainstay_model::{
     AuditEntry, AuditId, AuditResult, ErrorCode, Result, Time,
-    alert::{AlertKind, Condition},
-    build::plain,
+    alert::{AlertCondition, AlertKind},
+    build::plain_version,
     cluster::Cluster,
     maintenance::{BadBuild, LastMaintenance, MaintenanceResult, MaintenanceRun, MaintenanceStage},
-    notice::NoticeKind,
+    notification::NotificationKind,
 };
-use mainstay_operations::{Status, View};
+use mainstay_operations::{ExecutionStatus, OperationView};
 use mainstay_store as store;
 
-pub(super) struct Outcome {
+pub(super) struct WindowOutcome {
     result: MaintenanceResult,
     sentence: String,
     /// Whether work was left undone that nobody has called off.
@@ -29,85 +29,94 @@ pub(super) struct Outcome {
     bad_build: Option<BadBuild>,
 }
 
-impl Outcome {
-    fn new(result: MaintenanceResult, sentence: String) -> Outcome {
-        Outcome { result, sentence, needs_alert: false, bad_build: None }
+impl WindowOutcome {
+    fn new(result: MaintenanceResult, sentence: String) -> WindowOutcome {
+        WindowOutcome { result, sentence, needs_alert: false, bad_build: None }
     }
 
-    fn with_alert(self) -> Outcome {
-        Outcome { needs_alert: true, ..self }
+    fn with_alert(self) -> WindowOutcome {
+        WindowOutcome { needs_alert: true, ..self }
     }
 
-    pub(super) fn done(run: &MaintenanceRun, search_problem: Option<&str>) -> Outcome {
+    pub(super) fn done(run: &MaintenanceRun, search_problem: Option<&str>) -> WindowOutcome {
         let but = search_problem
             .map(|why| format!(", but the search for new builds failed: {why}"))
             .unwrap_or_default();
-        let done = Outcome::new(MaintenanceResult::Done, format!("{} succeeded{but}", run.what));
-        Outcome { needs_alert: search_problem.is_some(), ..done }
+        let done =
+            WindowOutcome::new(MaintenanceResult::Done, format!("{} succeeded{but}", run.what));
+        WindowOutcome { needs_alert: search_problem.is_some(), ..done }
     }
 
     pub(super) fn idle(
         cluster: &Cluster,
-        pending: &Pending,
+        pending: &AwaitingUpdates,
         search_problem: Option<&str>,
-    ) -> Outcome {
+    ) -> WindowOutcome {
         match (updates::bad_build(cluster, pending), search_problem) {
-            (_, Some(why)) => Outcome::new(
+            (_, Some(why)) => WindowOutcome::new(
                 MaintenanceResult::Skipped,
                 format!("the search for new builds failed: {why}"),
             )
             .with_alert(),
             (Some(bad), None) => {
                 let what = updates::update_to(&bad.from, &bad.to);
-                Outcome::new(
+                WindowOutcome::new(
                     MaintenanceResult::Skipped,
                     format!("{what} was not tried again, as a node did not start with it"),
                 )
             }
-            (None, None) => Outcome::new(
+            (None, None) => WindowOutcome::new(
                 MaintenanceResult::Idle,
                 "no update or restart was known to wait for the window".into(),
             ),
         }
     }
 
-    pub(super) fn skipped(cluster: &Cluster, work: Option<&Work>, why: &str) -> Outcome {
+    pub(super) fn skipped(
+        cluster: &Cluster,
+        work: Option<&MaintenanceWork>,
+        why: &str,
+    ) -> WindowOutcome {
         match work {
             Some(work) => {
                 let sentence = format!(
                     "{} did not start: {why}. The next window tries again",
                     work.in_words(&cluster.version)
                 );
-                Outcome::new(MaintenanceResult::Skipped, sentence).with_alert()
+                WindowOutcome::new(MaintenanceResult::Skipped, sentence).with_alert()
             }
-            None => Outcome::new(
+            None => WindowOutcome::new(
                 MaintenanceResult::Skipped,
                 format!("the window passed without a check for updates: {why}"),
             ),
         }
     }
 
-    pub(super) fn withdrawn() -> Outcome {
-        Outcome::new(
+    pub(super) fn withdrawn() -> WindowOutcome {
+        WindowOutcome::new(
             MaintenanceResult::Skipped,
             "the window was changed or turned off before the nodes restarted".into(),
         )
     }
 
-    pub(super) fn lost(run: &MaintenanceRun) -> Outcome {
+    pub(super) fn lost(run: &MaintenanceRun) -> WindowOutcome {
         let sentence = format!(
             "it is not known how {} ended, as operation {} is gone",
             run.what, run.operation
         );
-        Outcome::new(MaintenanceResult::Failed, sentence).with_alert()
+        WindowOutcome::new(MaintenanceResult::Failed, sentence).with_alert()
     }
 
     /// `operation` has failed, is stuck, or was cancelled.
-    pub(super) fn failed(cluster: &Cluster, run: &MaintenanceRun, operation: &View) -> Outcome {
+    pub(super) fn failed(
+        cluster: &Cluster,
+        run: &MaintenanceRun,
+        operation: &OperationView,
+    ) -> WindowOutcome {
         let what = &run.what;
         let id = &operation.id;
-        if operation.status == Status::Cancelled {
-            return Outcome::new(
+        if operation.status == ExecutionStatus::Cancelled {
+            return WindowOutcome::new(
                 MaintenanceResult::Skipped,
                 format!("{what} was cancelled ({id})"),
             );
@@ -121,7 +130,7 @@ impl Outcome {
             MaintenanceStage::Backup => {
                 format!("{what} did not start, as the backup before it failed ({id}): {why}")
             }
-            MaintenanceStage::Restart if operation.status == Status::Stuck => {
+            MaintenanceStage::Restart if operation.status == ExecutionStatus::Stuck => {
                 format!(
                     "{what} is stuck, and nodes may be down; see `mainstay operation show {id}`: {why}"
                 )
@@ -132,14 +141,17 @@ impl Outcome {
             .error
             .as_ref()
             .is_some_and(|e| matches!(e.code, ErrorCode::StartFailed | ErrorCode::EngineHangs));
-        let is_undone = operation.status == Status::Failed && cluster.version == run.from;
+        let is_undone = operation.status == ExecutionStatus::Failed && cluster.version == run.from;
         let is_bad = run.stage == MaintenanceStage::Restart && did_not_start && is_undone;
         let bad_build = run.to.clone().filter(|_| is_bad).map(|to| BadBuild {
             from: run.from.clone(),
             to,
             why,
         });
-        Outcome { bad_build, ..Outcome::new(MaintenanceResult::Failed, sentence).with_alert() }
+        WindowOutcome {
+            bad_build,
+            ..WindowOutcome::new(MaintenanceResult::Failed, sentence).with_alert()
+        }
     }
 }
 
@@ -147,7 +159,7 @@ impl Outcome {
 pub(super) async fn record(
     app: &App,
     cluster: &Cluster,
-    outcome: Outcome,
+    outcome: WindowOutcome,
     done_until: Time,
 ) -> Result<()> {
     let now = app.now();
@@ -159,7 +171,7 @@ pub(super) async fn record(
     {
         wanted.done_until = done_until.max(now);
     }
-    let Outcome { result, sentence, needs_alert, bad_build } = outcome;
+    let WindowOutcome { result, sentence, needs_alert, bad_build } = outcome;
     let alert_for = needs_alert.then(|| row.version.clone());
     let log = row.setup.maintenance_log.get_or_insert_default();
     let run = log.run.take();
@@ -210,7 +222,7 @@ fn audit_entry(
 fn draft(cluster: &Cluster, sentence: &str) -> Draft {
     let name = &cluster.name;
     Draft {
-        kind: NoticeKind::UpgradeDone,
+        kind: NotificationKind::UpgradeDone,
         cluster: Some(name.to_string()),
         object_kind: "cluster",
         object: cluster.id.to_string(),
@@ -220,15 +232,15 @@ fn draft(cluster: &Cluster, sentence: &str) -> Draft {
     }
 }
 
-pub(super) async fn settle_alerts(app: &App, census: &Census) -> Result<()> {
-    let holding: Vec<Condition> =
-        census.staying().flat_map(|topology| conditions(&topology.cluster)).collect();
+pub(super) async fn settle_alerts(app: &App, census: &ClusterCache) -> Result<()> {
+    let holding: Vec<AlertCondition> =
+        census.not_deleting().flat_map(|topology| conditions(&topology.cluster)).collect();
     alerts::settle(app, &[AlertKind::MaintenanceSkipped, AlertKind::MaintenanceFailed], &holding)
         .await
 }
 
 /// They end when the cluster gets another version.
-fn conditions(cluster: &Cluster) -> Vec<Condition> {
+fn conditions(cluster: &Cluster) -> Vec<AlertCondition> {
     let Some(log) = &cluster.setup.maintenance_log else { return vec![] };
     let name = &cluster.name;
     let last = |result: MaintenanceResult| {
@@ -238,13 +250,13 @@ fn conditions(cluster: &Cluster) -> Vec<Condition> {
         Some(format!("in the maintenance window of cluster {name}, {}", last.sentence))
     };
     let bad_build = log.bad_build.as_ref().filter(|bad| bad.from == cluster.version).map(|BadBuild { from, to, why }| {
-        let state = format!("{} of cluster {name} failed, and the cluster stays on {}", updates::update_to(from, to), plain(from));
+        let state = format!("{} of cluster {name} failed, and the cluster stays on {}", updates::update_to(from, to), plain_version(from));
         format!("{state}: {why}. No window tries this build again; to try it now: `mainstay cluster upgrade {name} --to {to}`")
     });
     let failed = bad_build.or(last(MaintenanceResult::Failed));
     let skipped = last(MaintenanceResult::Skipped).or(last(MaintenanceResult::Done));
     let both = [(AlertKind::MaintenanceFailed, failed), (AlertKind::MaintenanceSkipped, skipped)];
     both.into_iter()
-        .filter_map(|(kind, sentence)| Some(Condition::of_cluster(cluster, kind, sentence?)))
+        .filter_map(|(kind, sentence)| Some(AlertCondition::for_cluster(cluster, kind, sentence?)))
         .collect()
 }

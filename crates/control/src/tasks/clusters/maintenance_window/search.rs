@@ -5,10 +5,10 @@
 
 use crate::{
     Actor, App, plan::clusters::windows::Span, requests::hosts::build_updates,
-    state::people::projects,
+    services::people::projects,
 };
-use mainstay_model::{OperationId, Result, Time, build::ids, cluster::Cluster};
-use mainstay_operations::Status;
+use mainstay_model::{OperationId, Result, Time, build::build_ids, cluster::Cluster};
+use mainstay_operations::ExecutionStatus;
 use std::collections::HashMap;
 
 #[derive(Default)]
@@ -30,9 +30,9 @@ impl Searches {
         for search in self.all.values_mut() {
             let Some(id) = &search.operation else { continue };
             let operation = app.runner.get(id).await?;
-            if operation.status.is_final() || operation.status == Status::Stuck {
+            if operation.status.is_final() || operation.status == ExecutionStatus::Stuck {
                 search.operation = None;
-                search.problem = (operation.status != Status::Succeeded)
+                search.problem = (operation.status != ExecutionStatus::Succeeded)
                     .then(|| operation.error.map_or(operation.sentence, |e| e.message));
             }
         }
@@ -48,7 +48,7 @@ impl Searches {
         span: Span,
     ) -> Result<bool> {
         let wanted = cluster.setup.maintenance_window.as_ref().filter(|wanted| wanted.auto_upgrade);
-        let Some((wanted, build)) = wanted.zip(ids(&cluster.version).first().copied()) else {
+        let Some((wanted, build)) = wanted.zip(build_ids(&cluster.version).first().copied()) else {
             return Ok(true);
         };
         if let Some(search) =
@@ -74,6 +74,6 @@ impl Searches {
     /// Why the last search for a successor of this version failed, if the cluster wants one.
     pub(super) fn problem(&self, cluster: &Cluster, version: &str) -> Option<&str> {
         cluster.setup.maintenance_window.as_ref().filter(|wanted| wanted.auto_upgrade)?;
-        self.all.get(*ids(version).first()?)?.problem.as_deref()
+        self.all.get(*build_ids(version).first()?)?.problem.as_deref()
     }
 }

@@ -14,11 +14,11 @@ use crate::{
         submit::{subject, submission},
     },
     plan::clusters::{
-        updates::{self, Work},
+        updates::{self, MaintenanceWork},
         windows::Span,
     },
     requests,
-    state::{
+    services::{
         backups::{self, DEFAULT_RETENTION_DAYS, copies},
         clusters::{self, topology::Topology},
         hosts::{self, builds, engines, gateways},
@@ -27,19 +27,19 @@ use crate::{
 use mainstay_model::{
     Error, ErrorCode, HostId, Result, StorageId,
     backup::BackupKind,
-    build::{ids, is_pinned, order, plain},
-    cluster::{Cluster, ClusterStatus, Release},
+    build::{build_ids, compare_versions, is_pinned, plain_version},
+    cluster::{Cluster, ClusterStatus, VersionConfig},
     maintenance::{MaintenanceRun, MaintenanceStage},
     text::operation_title,
 };
-use mainstay_operations::{Lock, Operation, Submit};
+use mainstay_operations::{LockMode, Operation, Submission};
 use mainstay_rpc::verbs::PlanUpgrade;
 use mainstay_store as store;
 
-enum Next {
-    Install(Submit),
+enum WindowStage {
+    Install(Submission),
     Backup(Vec<StorageId>),
-    Restart(Submit),
+    Restart(Submission),
 }
 
 /// An error says why nothing can start now.
@@ -47,7 +47,7 @@ pub(super) async fn start_next(
     app: &App,
     topology: &Topology,
     span: Span,
-    work: &Work,
+    work: &MaintenanceWork,
 ) -> Result<MaintenanceStage> {
     let cluster = &topology.cluster;
     check_ready(app, cluster).await?;
@@ -58,7 +58,7 @@ pub(super) async fn start_next(
         .and_then(|log| log.run.as_ref())
         .map(|run| run.stage);
     let (next, to) = choose(app, topology, span, work, done).await?;
-    if matches!(next, Next::Restart(_)) {
+    if matches!(next, WindowStage::Restart(_)) {
         // The restart would leave the connections that survive a promotion with the old gateway.
         end_old_connections(app, cluster).await;
     }
@@ -75,13 +75,13 @@ pub(super) async fn start_next(
         ));
     }
     let (stage, operation) = match next {
-        Next::Install(submit) => {
+        WindowStage::Install(submit) => {
             (MaintenanceStage::Install, app.runner.submit_in(&mut tx, submit).await?)
         }
-        Next::Restart(submit) => {
+        WindowStage::Restart(submit) => {
             (MaintenanceStage::Restart, app.runner.submit_in(&mut tx, submit).await?)
         }
-        Next::Backup(storages) => {
+        WindowStage::Backup(storages) => {
             let copies = backups::copies_in(&mut tx, &storages).await?;
             let description = "before maintenance".to_string();
             let backup = backups::row(
@@ -134,7 +134,7 @@ pub(super) async fn end_old_connections(app: &App, cluster: &Cluster) {
 
 /// Also a stuck operation counts: it waits for a person, whose choice this must not take away.
 async fn check_ready(app: &App, cluster: &Cluster) -> Result<()> {
-    if let Some(other) = app.runner.blocker(cluster.id.as_str(), Lock::Exclusive).await? {
+    if let Some(other) = app.runner.blocker(cluster.id.as_str(), LockMode::Exclusive).await? {
         let why =
             format!("the cluster is busy with {} ({})", operation_title(&other.kind), other.id);
         return Err(Error::conflict(ErrorCode::OperationInProgress, why));
@@ -153,26 +153,33 @@ async fn choose(
     app: &App,
     topology: &Topology,
     span: Span,
-    work: &Work,
+    work: &MaintenanceWork,
     done: Option<MaintenanceStage>,
-) -> Result<(Next, Option<String>)> {
+) -> Result<(WindowStage, Option<String>)> {
     let cluster = &topology.cluster;
     let by = Actor::mainstay().name;
-    if let Work::NewBuild(version) = work {
+    if let MaintenanceWork::NewBuild(version) = work {
         let on: Vec<Option<HostId>> = topology.nodes.iter().map(|node| node.host.clone()).collect();
         match builds::require(app, version, &on).await {
             Err(e) if e.code == ErrorCode::EngineNotInstalled && done.is_none() => {
-                let others =
-                    hosts::all(app).await?.into_iter().filter(|host| on.contains(&host.key()));
-                let hosts = others.filter_map(|host| Some((host.key()?, host.name))).collect();
+                let others = hosts::all(app)
+                    .await?
+                    .into_iter()
+                    .filter(|host| on.contains(&host.id_unless_first()));
+                let hosts =
+                    others.filter_map(|host| Some((host.id_unless_first()?, host.name))).collect();
                 let state = install_engine::State {
-                    builds: ids(version).into_iter().map(String::from).collect(),
+                    builds: build_ids(version).into_iter().map(String::from).collect(),
                     hosts,
                     repaired: 0,
                 };
-                let submit =
-                    submission::<InstallEngine>(&state, Some(subject(cluster)), Lock::None, &by)?;
-                return Ok((Next::Install(submit), Some(version.clone())));
+                let submit = submission::<InstallEngine>(
+                    &state,
+                    Some(subject(cluster)),
+                    LockMode::None,
+                    &by,
+                )?;
+                return Ok((WindowStage::Install(submit), Some(version.clone())));
             }
             checked => checked?,
         }
@@ -186,7 +193,7 @@ async fn choose(
                 "the backup that was made first is not good",
             ));
         }
-        return Ok((Next::Backup(copies::all_places(app, &cluster.id).await?), to));
+        return Ok((WindowStage::Backup(copies::all_places(app, &cluster.id).await?), to));
     }
     let subject = Some(subject(cluster));
     let submit = match release {
@@ -203,7 +210,7 @@ async fn choose(
             &by,
         )?,
     };
-    Ok((Next::Restart(submit), to))
+    Ok((WindowStage::Restart(submit), to))
 }
 
 /// Any good backup that ended in the window will do, so that one which takes longer than the window
@@ -216,11 +223,15 @@ async fn is_backed_up(app: &App, cluster: &Cluster, span: Span) -> Result<bool> 
 /// The version that the nodes have after their restart; `None` if it is the same. Every restart
 /// starts the package that a host has now, so each host is asked, and none may have more than a
 /// patch.
-async fn target(app: &App, topology: &Topology, work: &Work) -> Result<Option<Release>> {
+async fn target(
+    app: &App,
+    topology: &Topology,
+    work: &MaintenanceWork,
+) -> Result<Option<VersionConfig>> {
     let name = &topology.cluster.name;
     let from = &topology.cluster.version;
     let version = match work {
-        Work::NewBuild(version) => version,
+        MaintenanceWork::NewBuild(version) => version,
         _ if is_pinned(from) => return Ok(None),
         _ => from,
     };
@@ -230,20 +241,20 @@ async fn target(app: &App, topology: &Topology, work: &Work) -> Result<Option<Re
     for node in &topology.nodes {
         let found = app
             .agent
-            .look(&PlanUpgrade { plan: topology.plan(node)?, version: Some(version.clone()) })
+            .call(&PlanUpgrade { plan: topology.plan(node)?, version: Some(version.clone()) })
             .await?;
         if !found.restart_only || !updates::is_patch(from, &found.version, patch_numbers) {
             let why = format!(
                 "{} would get version {}, which needs `mainstay cluster upgrade {name}`",
                 node.name,
-                plain(&found.version)
+                plain_version(&found.version)
             );
             return Err(Error::conflict(ErrorCode::NotSupported, why));
         }
-        releases.push(Release { version: found.version, settings: found.settings });
+        releases.push(VersionConfig { version: found.version, settings: found.settings });
     }
     Ok(releases
         .into_iter()
-        .min_by(|a, b| order(&a.version, &b.version))
+        .min_by(|a, b| compare_versions(&a.version, &b.version))
         .filter(|release| release.version != *from))
 }

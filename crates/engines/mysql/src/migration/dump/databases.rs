@@ -8,7 +8,7 @@ use super::{
     statement::Statement,
 };
 use crate::connect::ident;
-use mainstay_model::error::shown;
+use mainstay_model::error::sanitize;
 use std::collections::BTreeSet;
 
 const SYSTEM: [&str; 4] = ["mysql", "sys", "information_schema", "performance_schema"];
@@ -26,7 +26,7 @@ pub(super) struct Databases {
 }
 
 /// What happens to a statement.
-pub(super) enum Fate {
+pub(super) enum StatementAction {
     Stays,
     LeftOut,
     /// It stands between these others.
@@ -60,14 +60,14 @@ impl Databases {
         statement: &mut Statement<'_>,
         kind: Option<usize>,
         notes: &mut Notes,
-    ) -> Fate {
+    ) -> StatementAction {
         let fate = match kind.filter(|at| statement.token(*at).is_any(&["DATABASE", "SCHEMA"])) {
             Some(at) => self.definition(statement, at, notes),
             None if statement.has(0, &["USE"]) => self.change_to(statement.token(1).value(), notes),
-            None if statement.token(0).is_any(&OF_THE_SESSION) => Fate::Stays,
+            None if statement.token(0).is_any(&OF_THE_SESSION) => StatementAction::Stays,
             None => self.other(statement, kind, notes),
         };
-        if matches!(fate, Fate::LeftOut) {
+        if matches!(fate, StatementAction::LeftOut) {
             notes.add("the server's own databases, such as mysql with its accounts, are left out");
         }
         fate
@@ -77,21 +77,21 @@ impl Databases {
         name == self.home || self.created.contains(name)
     }
 
-    fn change_to(&mut self, name: String, notes: &mut Notes) -> Fate {
+    fn change_to(&mut self, name: String, notes: &mut Notes) -> StatementAction {
         self.current.clone_from(&name);
         if SYSTEM.contains(&name.as_str()) {
-            return Fate::LeftOut;
+            return StatementAction::LeftOut;
         }
         if self.exists(&name) {
-            return Fate::Stays;
+            return StatementAction::Stays;
         }
         notes.add(&format!(
             "the database {} is created with the default character set, as the dump only uses it",
-            shown(&name)
+            sanitize(&name)
         ));
         let create = format!("CREATE DATABASE IF NOT EXISTS {}", ident(&name));
         self.created.insert(name);
-        Fate::Between(Some(create), None)
+        StatementAction::Between(Some(create), None)
     }
 
     fn definition(
@@ -99,13 +99,13 @@ impl Databases {
         statement: &mut Statement<'_>,
         kind: usize,
         notes: &mut Notes,
-    ) -> Fate {
+    ) -> StatementAction {
         let at = (kind + 1..)
             .find(|at| !statement.token(*at).is_any(&["IF", "NOT", "EXISTS"]))
             .unwrap_or(kind);
         let name = statement.token(at).value();
         if SYSTEM.contains(&name.as_str()) {
-            return Fate::LeftOut;
+            return StatementAction::LeftOut;
         }
         let is_named = !statement.token(at).is_any(&[
             "DEFAULT",
@@ -125,9 +125,12 @@ impl Databases {
         {
             // Else the statement fails, or its character set is ignored.
             let back = (self.current == name).then(|| format!("USE {}", ident(&name)));
-            return Fate::Between(Some(format!("DROP DATABASE IF EXISTS {}", ident(&name))), back);
+            return StatementAction::Between(
+                Some(format!("DROP DATABASE IF EXISTS {}", ident(&name))),
+                back,
+            );
         }
-        Fate::Stays
+        StatementAction::Stays
     }
 
     fn other(
@@ -135,13 +138,13 @@ impl Databases {
         statement: &mut Statement<'_>,
         kind: Option<usize>,
         notes: &mut Notes,
-    ) -> Fate {
+    ) -> StatementAction {
         if SYSTEM.contains(&self.current.as_str()) {
             let is_qualified = |at: usize| {
                 statement.has(at + 1, &["."]) && self.exists(&statement.token(at).value())
             };
             if !(1..kind.unwrap_or(0) + 5).any(is_qualified) {
-                return Fate::LeftOut;
+                return StatementAction::LeftOut;
             }
         }
         if self.is_home_unused
@@ -150,7 +153,7 @@ impl Databases {
             self.is_home_unused = self.current != self.home
                 && statement.tokens.iter().all(|token| token.value() != self.home);
         }
-        let Some(kind) = kind.map(|at| statement.token(at)) else { return Fate::Stays };
+        let Some(kind) = kind.map(|at| statement.token(at)) else { return StatementAction::Stays };
         let is_defined_by_server = kind.is_any(&["TABLE", "VIEW"]);
         let mut places =
             if is_defined_by_server { databases_of_sequences(statement) } else { vec![] };
@@ -167,13 +170,13 @@ impl Databases {
                 qualifiers(statement, &old).into_iter().partition(|at| *at < code);
             places.extend(checked);
             if !unchecked.is_empty() {
-                let old = shown(&old);
+                let old = sanitize(&old);
                 let home = &self.home;
                 notes.add(&format!("stored code names the database {old}, which is called {home} here, and fails until you change that"));
             }
         }
         self.rename(statement, places, notes);
-        Fate::Stays
+        StatementAction::Stays
     }
 
     /// Whether this is the old name of what goes into the cluster's database. Without a comment,
@@ -188,7 +191,7 @@ impl Databases {
         for at in places {
             notes.add(&format!(
                 "the name of the database {} is replaced with {}",
-                shown(&statement.token(at).value()),
+                sanitize(&statement.token(at).value()),
                 self.home
             ));
             statement.replace(at..at + 1, &ident(&self.home));

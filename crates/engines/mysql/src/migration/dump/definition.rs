@@ -179,7 +179,7 @@ pub(super) fn qualifiers(statement: &Statement<'_>, database: &str) -> Vec<usize
     (1..statement.tokens.len()).filter(is_named).filter(is_database).collect()
 }
 
-/// `EXTRACT(YEAR FROM t.c)` and its like have a `FROM` without a `SELECT`.
+/// `EXTRACT(YEAR KEY_FROM t.c)` and its like have a `KEY_FROM` without a `SELECT`.
 fn is_in_function(statement: &Statement<'_>, at: usize) -> bool {
     let mut depth = 0;
     let opens = |at: &usize| {

@@ -36,7 +36,7 @@ const BINARY: &str = "it is not SQL, nor SQL compressed with gzip, or it is dama
 const CARRIAGE_RETURNS: &str = "its lines end with CR alone, so a comment hides all statements after it; convert it with tr '\\r' '\\n'";
 
 #[derive(Debug, PartialEq)]
-pub(super) enum Piece<'a> {
+pub(super) enum DumpFragment<'a> {
     /// Space, a comment or a change of the delimiter, between two statements.
     Between(&'a [u8]),
     /// Without its delimiter.
@@ -47,20 +47,20 @@ pub(super) enum Piece<'a> {
 pub(super) fn next<'a>(
     splitter: &mut Splitter,
     line: &mut &'a [u8],
-) -> Result<Option<Piece<'a>>, String> {
+) -> Result<Option<DumpFragment<'a>>, String> {
     if line.is_empty() {
         return Ok(None);
     }
     if !splitter.is_in_statement() {
         if let Some(length) = left_out(line).filter(|_| !splitter.is_in_comment()) {
             *line = &line[length..];
-            return Ok(Some(Piece::Between(b"")));
+            return Ok(Some(DumpFragment::Between(b"")));
         }
         if let Some(length) = between(splitter, line)? {
-            return Ok(line.split_off(..length).map(Piece::Between));
+            return Ok(line.split_off(..length).map(DumpFragment::Between));
         }
         if let Some(length) = bare_use(splitter, line) {
-            return Ok(line.split_off(..length).map(|text| Piece::Statement(text.to_vec())));
+            return Ok(line.split_off(..length).map(|text| DumpFragment::Statement(text.to_vec())));
         }
     }
     let (length, delimiter) = within(splitter, line)?;
@@ -69,7 +69,7 @@ pub(super) fn next<'a>(
     if splitter.len() as u64 > LONGEST {
         return Err("a statement is longer than 1 GB, which no server takes; dump again with --skip-extended-insert".into());
     }
-    Ok((delimiter > 0).then(|| Piece::Statement(splitter.take())))
+    Ok((delimiter > 0).then(|| DumpFragment::Statement(splitter.take())))
 }
 
 /// How many bytes come next that belong to no statement.

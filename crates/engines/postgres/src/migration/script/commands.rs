@@ -2,7 +2,7 @@
 //! program.
 
 use mainstay_drivers::Result;
-use mainstay_model::{Error, error::shown};
+use mainstay_model::{Error, error::sanitize};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Command<'a> {
@@ -44,7 +44,10 @@ pub(super) fn parse(line: &str) -> Result<Command<'_>> {
             "remove it, or run the script with psql on another server and load a dump of the result"
         }
     };
-    Err(Error::invalid("file", format!("the psql command {} is not allowed; {hint}", shown(word))))
+    Err(Error::invalid(
+        "file",
+        format!("the psql command {} is not allowed; {hint}", sanitize(word)),
+    ))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Reports the statements that were skipped while loading a dump, with one sentence for each
 //! reason.
 
-use mainstay_model::text::count;
+use mainstay_model::text::pluralize;
 
 /// Reasons beyond these share one sentence.
 const MOST: usize = 100;
@@ -27,7 +27,7 @@ impl Notes {
     pub fn sentences(self) -> Vec<String> {
         let sentence = |(why, first, more): (String, String, u64)| match more {
             0 => format!("left out: {first} ({why})"),
-            _ => format!("left out: {first}, and {} ({why})", count(more, "more statement")),
+            _ => format!("left out: {first}, and {} ({why})", pluralize(more, "more statement")),
         };
         self.others.into_iter().chain(self.left_out.into_iter().map(sentence)).collect()
     }

@@ -1,7 +1,7 @@
 //! Classifies a dump's statement by its keywords, and decides whether to run, skip or only try it.
 
 use crate::console::Splitter;
-use mainstay_model::error::shown;
+use mainstay_model::error::sanitize;
 use std::ops::Range;
 use tokio_postgres::error::SqlState;
 
@@ -37,16 +37,16 @@ const SKIPPED_KINDS: [(&str, &[&str]); 3] = [
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Treat {
+pub(super) enum DumpAction {
     Run,
     /// With the reason.
     Skip(&'static str),
     /// The load goes on, with a note, if the server refuses it for this reason.
-    Try(Excuse),
+    Try(ToleratedError),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Excuse {
+pub(super) enum ToleratedError {
     /// Only a superuser may do it, or this server lacks it.
     Unavailable,
     /// The object is an extension's, and only a superuser may change it.
@@ -57,26 +57,26 @@ pub(super) enum Excuse {
     Exists,
 }
 
-impl Excuse {
+impl ToleratedError {
     pub fn covers(self, code: &SqlState) -> bool {
         use SqlState as S;
         match self {
-            Excuse::Unavailable => [
+            ToleratedError::Unavailable => [
                 S::INSUFFICIENT_PRIVILEGE,
                 S::FEATURE_NOT_SUPPORTED,
                 S::UNDEFINED_FILE,
                 S::UNDEFINED_OBJECT,
             ]
             .contains(code),
-            Excuse::Foreign => *code == S::INSUFFICIENT_PRIVILEGE,
-            Excuse::Missing => [
+            ToleratedError::Foreign => *code == S::INSUFFICIENT_PRIVILEGE,
+            ToleratedError::Missing => [
                 S::UNDEFINED_TABLE,
                 S::UNDEFINED_OBJECT,
                 S::UNDEFINED_FUNCTION,
                 S::INVALID_SCHEMA_NAME,
             ]
             .contains(code),
-            Excuse::Exists => [S::DUPLICATE_SCHEMA, S::DUPLICATE_OBJECT].contains(code),
+            ToleratedError::Exists => [S::DUPLICATE_SCHEMA, S::DUPLICATE_OBJECT].contains(code),
         }
     }
 }
@@ -176,29 +176,31 @@ impl Statement {
             .split_whitespace()
             .take(40)
             .collect();
-        shown(&(words.join(" ") + if end < self.tokens.len() { " …" } else { "" }))
+        sanitize(&(words.join(" ") + if end < self.tokens.len() { " …" } else { "" }))
     }
 
     /// `is_first`: the dump has created nothing yet.
-    pub fn treat(&self, is_first: bool) -> Treat {
+    pub fn treat(&self, is_first: bool) -> DumpAction {
         let is_tried = |kinds: &[&str]| kinds.iter().any(|kind| self.about(kind).is_some());
         let only_drops = self.starts("ALTER") && self.has("DROP") && !self.has(",")
             || is_first && self.calls("lo_unlink");
         let languages =
             ["CREATE LANGUAGE", "CREATE PROCEDURAL LANGUAGE", "CREATE TRUSTED PROCEDURAL LANGUAGE"];
         match self.reason_to_skip() {
-            Some(why) => Treat::Skip(why),
+            Some(why) => DumpAction::Skip(why),
             None if is_tried(&["EXTENSION", "EVENT TRIGGER", "DATABASE"]) || self.starts("SET") => {
-                Treat::Try(Excuse::Unavailable)
+                DumpAction::Try(ToleratedError::Unavailable)
             }
-            None if self.starts("DROP") || only_drops => Treat::Try(Excuse::Missing),
+            None if self.starts("DROP") || only_drops => DumpAction::Try(ToleratedError::Missing),
             None if self.starts("CREATE SCHEMA") && self.tokens.len() <= 5
                 || self.starts_any(&languages) =>
             {
-                Treat::Try(Excuse::Exists)
+                DumpAction::Try(ToleratedError::Exists)
             }
-            None if self.starts("COMMENT") || self.calls("setval") => Treat::Try(Excuse::Foreign),
-            None => Treat::Run,
+            None if self.starts("COMMENT") || self.calls("setval") => {
+                DumpAction::Try(ToleratedError::Foreign)
+            }
+            None => DumpAction::Run,
         }
     }
 
@@ -392,7 +394,7 @@ mod tests {
             "ALTER DEFAULT PRIVILEGES FOR ROLE app GRANT SELECT ON TABLES TO reader;",
             "ALTER USER shop PASSWORD 'other';",
         ] {
-            assert_eq!(read(skipped).treat(false), Treat::Skip(ACCOUNTS), "{skipped}");
+            assert_eq!(read(skipped).treat(false), DumpAction::Skip(ACCOUNTS), "{skipped}");
         }
         for run in [
             "ALTER TABLE public.a ADD CONSTRAINT c CHECK (t <> ' OWNER TO app');",
@@ -402,7 +404,7 @@ mod tests {
             "CREATE TABLE public.grant_log (id int);",
             "SELECT pg_catalog.set_config('search_path', '', false);",
         ] {
-            assert_eq!(read(run).treat(false), Treat::Run, "{run}");
+            assert_eq!(read(run).treat(false), DumpAction::Run, "{run}");
         }
     }
 

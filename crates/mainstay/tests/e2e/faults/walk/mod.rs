@@ -17,7 +17,7 @@ use crate::support::{
 use client::{Client, Engine, Writer};
 use commands::{COMMANDS, Command, Needs};
 use deck::Deck;
-use mainstay_model::amount::write_size;
+use mainstay_model::amount::format_size;
 use model::Model;
 use rand::{SeedableRng, rngs::StdRng, seq::SliceRandom};
 use serde_json::Value;
@@ -117,7 +117,7 @@ fn engine_flags(engine: Engine) -> Option<Vec<String>> {
 /// start, as tests often run in memory.
 fn offer_plans(m: &Mainstay) -> Vec<String> {
     let section = |plan: &Value| {
-        let memory = write_size(plan["memory_bytes"].as_u64().unwrap());
+        let memory = format_size(plan["memory_bytes"].as_u64().unwrap());
         format!(
             "[{}]\ncpus = {}\nmemory = \"{memory}\"\ndisk = \"5GB\"\n",
             text(&plan["name"]),

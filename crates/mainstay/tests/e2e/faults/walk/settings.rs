@@ -4,8 +4,8 @@
 use super::{Walk, deck::Deck};
 use crate::support::Mainstay;
 use mainstay_model::{
-    amount::{duration, size, switch, write_duration, write_size},
-    engine::{PRELOAD, Parameter, ParameterKind, WaitingSetting},
+    amount::{format_duration, format_size, parse_bool, parse_duration, parse_size},
+    engine::{PRELOAD_SETTING, Parameter, ParameterKind, PendingSetting},
 };
 use rand::{rngs::StdRng, seq::IndexedRandom};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -91,10 +91,10 @@ impl Settings {
         &self,
         in_force: &BTreeMap<String, String>,
         has_own_size: bool,
-        waiting: Option<&[WaitingSetting]>,
+        waiting: Option<&[PendingSetting]>,
     ) -> Result<(), String> {
         for Parameter { name, kind, default, .. } in &self.parameters {
-            let listed_as = if is_of_library(name) { PRELOAD } else { name };
+            let listed_as = if is_of_library(name) { PRELOAD_SETTING } else { name };
             let waits = self.pending.contains(name)
                 && waiting
                     .is_none_or(|waiting| waiting.iter().any(|setting| setting.name == listed_as));
@@ -201,11 +201,11 @@ fn other_value(Parameter { name, kind, default, .. }: &Parameter, rng: &mut StdR
         }
         ParameterKind::Size { min, max } => {
             near(f64::from(1 << 28), *min as f64, *max.min(&MAX_BYTES) as f64)
-                .map(|n| write_size(n as u64))
+                .map(|n| format_size(n as u64))
                 .into()
         }
         ParameterKind::Duration { min, max } => {
-            near(600_000.0, *min as f64, *max as f64).map(|n| write_duration(n as u64)).into()
+            near(600_000.0, *min as f64, *max as f64).map(|n| format_duration(n as u64)).into()
         }
         ParameterKind::Boolean => vec!["on".into(), "off".into()],
         ParameterKind::OneOf { values } => values.clone(),
@@ -226,14 +226,16 @@ fn other_value(Parameter { name, kind, default, .. }: &Parameter, rng: &mut StdR
 fn number(kind: &ParameterKind, value: &str) -> Option<f64> {
     match kind {
         ParameterKind::Integer { unit, .. } => {
-            value.parse().ok().or_else(|| Some(unit.as_ref()?.count(value)? as f64))
+            value.parse().ok().or_else(|| Some(unit.as_ref()?.parse_amount(value)? as f64))
         }
         ParameterKind::Decimal { .. } => value.parse().ok(),
-        ParameterKind::Size { .. } => size(value).map(|bytes| bytes as f64),
-        ParameterKind::Duration { .. } => duration(value).map(|milliseconds| milliseconds as f64),
+        ParameterKind::Size { .. } => parse_size(value).map(|bytes| bytes as f64),
+        ParameterKind::Duration { .. } => {
+            parse_duration(value).map(|milliseconds| milliseconds as f64)
+        }
         // PostgreSQL shows `wal_compression = on` as the name of its method.
         ParameterKind::Boolean => {
-            switch(value).or((value == "pglz").then_some(true)).map(f64::from)
+            parse_bool(value).or((value == "pglz").then_some(true)).map(f64::from)
         }
         ParameterKind::OneOf { .. } | ParameterKind::Text { .. } => None,
     }

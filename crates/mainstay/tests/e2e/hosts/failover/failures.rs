@@ -8,7 +8,7 @@ use crate::support::{
     fleet::{FIRST, Fleet, placed},
     lose, said,
 };
-use mainstay_checker::Verdict;
+use mainstay_checker::RunVerdict;
 use mainstay_testkit::until;
 use rustix::process::{Pid, Signal};
 use std::{io::Write, path::Path, process::Command, thread::sleep, time::Duration};
@@ -312,7 +312,7 @@ fn every_failure_keeps_the_promise() {
             let cluster = checked.cluster;
             let report = checked.report();
             let is_on_b = placed(&fleet.m, cluster).contains("@b*");
-            if report.verdict != Verdict::Pass || stays.is_some_and(|stays| stays != is_on_b) {
+            if report.verdict != RunVerdict::Pass || stays.is_some_and(|stays| stays != is_on_b) {
                 wrong.push(format!("{cluster}, {}: {report}", placed(&fleet.m, cluster)));
                 let _ = writeln!(std::io::stderr(), "wrong: {}", placed(&fleet.m, cluster));
             }

@@ -1,0 +1,52 @@
+//! Records in a backup which builds ran its server, and which users Mainstay managed.
+
+use mainstay_drivers::{
+    engine::NodePlan,
+    storage::{Reflinker, SnapshotSource, SourceEntry},
+};
+use mainstay_model::{Result, backup::BackupMetadata, build, db_user::DbUser};
+use std::{collections::BTreeMap, sync::Arc};
+
+struct AnnotatedSource {
+    source: Box<dyn SnapshotSource>,
+    builds: Vec<String>,
+    packages: BTreeMap<String, Vec<String>>,
+    users: Vec<DbUser>,
+}
+
+pub(crate) fn with_plan(
+    source: Box<dyn SnapshotSource>,
+    plan: &NodePlan,
+    packages: BTreeMap<String, Vec<String>>,
+) -> Box<dyn SnapshotSource> {
+    let users = plan.accounts.users.iter().map(|account| account.user.clone()).collect();
+    Box::new(AnnotatedSource {
+        source,
+        builds: build::build_ids(&plan.version).into_iter().map(String::from).collect(),
+        packages,
+        users,
+    })
+}
+
+impl SnapshotSource for AnnotatedSource {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
+        self.source.next()
+    }
+    fn finish(&mut self) -> Result<BackupMetadata> {
+        Ok(BackupMetadata {
+            builds: self.builds.clone(),
+            packages: self.packages.clone(),
+            users: self.users.clone(),
+            ..self.source.finish()?
+        })
+    }
+    fn expected_bytes(&self) -> Option<u64> {
+        self.source.expected_bytes()
+    }
+    fn offer_reflinker(&mut self, keeper: Arc<dyn Reflinker>) {
+        self.source.offer_reflinker(keeper);
+    }
+    fn base_snapshot(&self) -> Option<&str> {
+        self.source.base_snapshot()
+    }
+}

@@ -1,0 +1,50 @@
+//! Stores the results of restore tests next to the backups. They are encrypted, and only the latest
+//! record counts.
+
+use crate::{
+    agent::{Agent, CallContext},
+    backup::capture::{delete, deleted},
+};
+use mainstay_drivers::test_results::{TEST_RESULTS_KIND, TestResultsSource};
+use mainstay_model::{Error, Result};
+use mainstay_rpc::verbs::{Done, StoreTestResults};
+
+impl Agent {
+    pub(crate) async fn store_test_results(
+        &self,
+        verb: StoreTestResults,
+        act: &CallContext,
+    ) -> Result<Done> {
+        if verb.label.kind != TEST_RESULTS_KIND {
+            return Err(Error::invalid(
+                "kind",
+                format!("results of restore tests must have the kind {TEST_RESULTS_KIND}"),
+            ));
+        }
+        let _held = self
+            .locks
+            .hold(
+                format!("tests/{}/{}", verb.repository.cluster, verb.repository.storage.id),
+                &act.progress,
+            )
+            .await?;
+        let storage = self.opened(&verb.repository).await?;
+        let record = TestResultsSource::new(
+            &verb.tests,
+            &verb.engine,
+            &verb.engine_version,
+            verb.label.created_at,
+        )?;
+        let stored = storage.put(&verb.label, Box::new(record), &act.progress).await?;
+        let before = |s: &mainstay_drivers::storage::Snapshot| {
+            s.label.kind == TEST_RESULTS_KIND && s.id != stored.snapshot
+        };
+        let old: Vec<String> =
+            storage.list().await?.into_iter().filter(before).map(|s| s.id).collect();
+        if !old.is_empty() {
+            // Fails if the storage refuses deletions. The next pruning frees the space.
+            deleted(delete(storage.as_ref(), &old, false).await)?;
+        }
+        Ok(Done {})
+    }
+}

@@ -1,0 +1,291 @@
+//! Storage access on a joined host: requests are forwarded to the first host. So every kind of
+//! storage works for every host, only one process writes to each repository, and credentials and
+//! keys stay on one machine.
+
+use crate::{
+    backup::pipe::{CHUNK, TICK},
+    host::files::blocking,
+    node::locks::cancelled,
+    peers::{
+        dedup::{send::send_new_chunks, wire::WANTED},
+        relay::{self, Frame, Sender},
+    },
+};
+use async_trait::async_trait;
+use futures::StreamExt;
+use mainstay_checksums::chunker::Chunker;
+use mainstay_drivers::{
+    delta::ContentSelection,
+    progress::Progress,
+    storage::{
+        BaseSnapshot, BaseSnapshots, RepositoryRef, ScrubDepth, Snapshot, SnapshotEntry,
+        SnapshotLabel, SnapshotSink, SnapshotSource, Storage, StorageReport, StorageSpec,
+        StorageUsage, Storages, StoredSnapshot,
+    },
+};
+use mainstay_model::{Error, Result, Secret, backup::BackupMetadata};
+use mainstay_rpc::{
+    AgentClient, ChunkStream,
+    verbs::peers::{OpenReply, RepositoryCall, UseRepository},
+};
+use serde::de::DeserializeOwned;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+use tokio::sync::mpsc;
+
+/// The first host.
+pub struct BorrowedStorages(pub AgentClient);
+
+fn elsewhere<T>() -> Result<T> {
+    Err(Error::internal("only the first host does that in a storage"))
+}
+
+#[async_trait]
+impl Storages for BorrowedStorages {
+    fn kinds(&self) -> Vec<&'static str> {
+        vec![]
+    }
+
+    async fn check(&self, _: &StorageSpec) -> Result<StorageReport> {
+        elsewhere()
+    }
+
+    async fn open(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
+        let first = self.0.clone();
+        let ticket = repository.keys.own.clone();
+        let borrowed = RemoteStorage {
+            first,
+            ticket,
+            opened: OpenReply::Plain(false),
+            moved: AtomicU64::new(0),
+            sent: Arc::default(),
+        };
+        Ok(Arc::new(RemoteStorage {
+            opened: borrowed.ask(RepositoryCall::Open { create, can_compress: true }).await?,
+            ..borrowed
+        }))
+    }
+
+    async fn remove(&self, _: &RepositoryRef) -> Result<()> {
+        elsewhere()
+    }
+}
+
+struct RemoteStorage {
+    first: AgentClient,
+    ticket: Secret,
+    opened: OpenReply,
+    moved: AtomicU64,
+    /// The bytes that the link has taken. On a slow link they are the only sign of life while a
+    /// batch of chunks is sent.
+    sent: Arc<AtomicU64>,
+}
+
+impl RemoteStorage {
+    async fn begin(
+        &self,
+        work: RepositoryCall,
+        input: Option<mpsc::Receiver<Vec<u8>>>,
+        progress: &Progress,
+    ) -> Result<ChunkStream> {
+        self.first
+            .call_with_input(
+                &UseRepository { ticket: self.ticket.clone(), work, compress_reply: true },
+                input,
+                progress,
+            )
+            .await
+    }
+
+    async fn ask<T: DeserializeOwned>(&self, work: RepositoryCall) -> Result<T> {
+        let progress = Progress::default();
+        self.reply(self.begin(work, None, &progress).await?, drop, &progress).await
+    }
+
+    fn chunker(&self) -> Option<Chunker> {
+        let OpenReply::Compressed { chunk_rule: Some(rule), .. } = self.opened else { return None };
+        Chunker::new(rule.min, rule.average, rule.max, rule.polynomial)
+    }
+
+    fn sender(&self, frames: mpsc::Sender<Vec<u8>>) -> Sender {
+        let sent = self.sent.clone();
+        let send: Sender = Arc::new(move |message| {
+            sent.fetch_add(message.len() as u64, Ordering::Relaxed);
+            frames.blocking_send(message).map_err(std::io::Error::other)
+        });
+        relay::compressing(send, matches!(self.opened, OpenReply::Compressed { .. }))
+    }
+
+    /// `on_wanted` gets the answers to offers of chunks.
+    async fn reply<T: DeserializeOwned>(
+        &self,
+        mut chunks: ChunkStream,
+        on_wanted: impl Fn(Vec<u8>),
+        progress: &Progress,
+    ) -> Result<T> {
+        let mut json = vec![];
+        while let Some(message) = next(&mut chunks, progress).await? {
+            match Frame::read(&message)? {
+                Frame::Moved(bytes) => self.moved.store(bytes, Ordering::Relaxed),
+                Frame::Bytes(WANTED, wanted) => on_wanted(wanted),
+                Frame::Bytes(_, bytes) => json.extend(bytes),
+                other => return Err(Error::internal(format!("the first host answered {other:?}"))),
+            }
+        }
+        serde_json::from_slice(&json).map_err(Error::internal)
+    }
+}
+
+async fn write_all(
+    mut chunks: ChunkStream,
+    sink: Arc<dyn SnapshotSink>,
+    progress: Progress,
+) -> Result<()> {
+    let runtime = tokio::runtime::Handle::current();
+    blocking(move || relay::write_all(|| runtime.block_on(next(&mut chunks, &progress)), &*sink))
+        .await
+}
+
+pub(crate) async fn next(chunks: &mut ChunkStream, progress: &Progress) -> Result<Option<Vec<u8>>> {
+    while !progress.is_cancelled() {
+        if let Ok(chunk) = tokio::time::timeout(TICK, chunks.next()).await {
+            return Ok(chunk.transpose()?.map(Vec::from));
+        }
+    }
+    Err(cancelled())
+}
+
+#[async_trait]
+impl Storage for RemoteStorage {
+    async fn put(
+        &self,
+        label: &SnapshotLabel,
+        source: Box<dyn SnapshotSource>,
+        progress: &Progress,
+    ) -> Result<StoredSnapshot> {
+        let chunker = self.chunker();
+        let work = RepositoryCall::Put {
+            label: label.clone(),
+            base: source.base_snapshot().map(Into::into),
+            expected_bytes: source.expected_bytes(),
+            deduplicate: chunker.is_some(),
+        };
+        let (frames, input) = mpsc::channel(4);
+        let chunks = self.begin(work, Some(input), progress).await?;
+        let send = self.sender(frames);
+        let (answered, answers) = std::sync::mpsc::channel();
+        // It ends at its next message once the call is over; what went wrong is in the reply.
+        std::thread::spawn(move || match chunker {
+            Some(chunker) => send_new_chunks(source, chunker, &send, &answers),
+            None => relay::send_source(source, &send),
+        });
+        self.reply(chunks, move |wanted| drop(answered.send(wanted)), progress).await
+    }
+
+    async fn entries(&self, snapshot: &str) -> Result<Vec<SnapshotEntry>> {
+        self.ask(RepositoryCall::Entries { snapshot: snapshot.into() }).await
+    }
+
+    async fn get(
+        &self,
+        snapshot: &str,
+        sink: Arc<dyn SnapshotSink>,
+        progress: &Progress,
+    ) -> Result<()> {
+        self.get_except(snapshot, vec![], sink, progress).await
+    }
+
+    async fn get_except(
+        &self,
+        snapshot: &str,
+        skipped: Vec<std::path::PathBuf>,
+        sink: Arc<dyn SnapshotSink>,
+        progress: &Progress,
+    ) -> Result<()> {
+        let chunks = self
+            .begin(
+                RepositoryCall::Get { snapshot: snapshot.into(), compress: true, skipped },
+                None,
+                progress,
+            )
+            .await?;
+        write_all(chunks, sink, progress.clone()).await
+    }
+
+    async fn get_selection(
+        &self,
+        snapshot: &str,
+        selection: ContentSelection,
+        sink: Arc<dyn SnapshotSink>,
+        progress: &Progress,
+    ) -> Result<()> {
+        let json = serde_json::to_vec(&selection).map_err(Error::internal)?;
+        let (parts, input) = mpsc::channel(json.len().div_ceil(CHUNK));
+        json.chunks(CHUNK)
+            .try_for_each(|part| parts.try_send(part.to_vec()))
+            .map_err(Error::internal)?;
+        drop(parts);
+        let chunks = self
+            .begin(
+                RepositoryCall::GetSelection { snapshot: snapshot.into() },
+                Some(input),
+                progress,
+            )
+            .await?;
+        write_all(chunks, sink, progress.clone()).await
+    }
+
+    async fn metadata(&self, snapshot: &str) -> Result<(SnapshotLabel, BackupMetadata)> {
+        self.ask(RepositoryCall::Facts { snapshot: snapshot.into() }).await
+    }
+
+    async fn list(&self) -> Result<Vec<Snapshot>> {
+        self.ask(RepositoryCall::List).await
+    }
+
+    async fn verify(&self, _: &str, _: ScrubDepth, _: &Progress) -> Result<u64> {
+        elsewhere()
+    }
+
+    async fn delete(&self, snapshots: &[String]) -> Result<()> {
+        self.ask(RepositoryCall::Delete { snapshots: snapshots.to_vec() }).await
+    }
+
+    async fn prune(&self) -> Result<u64> {
+        elsewhere()
+    }
+
+    async fn usage(&self) -> Result<StorageUsage> {
+        elsewhere()
+    }
+
+    async fn free_bytes(&self) -> Result<Option<u64>> {
+        self.ask(RepositoryCall::Free).await
+    }
+
+    fn transferred_bytes(&self) -> u64 {
+        self.moved.load(Ordering::Relaxed) + self.sent.load(Ordering::Relaxed)
+    }
+
+    fn manual_commands(&self, _: &str, _: &str, _: &str) -> Vec<String> {
+        vec![]
+    }
+
+    fn bases(&self) -> Option<&dyn BaseSnapshots> {
+        let (OpenReply::Plain(has_bases) | OpenReply::Compressed { has_bases, .. }) = self.opened;
+        has_bases.then_some(self)
+    }
+}
+
+#[async_trait]
+impl BaseSnapshots for RemoteStorage {
+    async fn load_base(&self, snapshot: &str, lists: &[&str]) -> Result<BaseSnapshot> {
+        self.ask(RepositoryCall::Base {
+            snapshot: snapshot.into(),
+            lists: lists.iter().map(ToString::to_string).collect(),
+        })
+        .await
+    }
+}

@@ -1,0 +1,247 @@
+//! Runs the repository requests of another host on the first host, as far as that host's ticket
+//! allows.
+
+use crate::{
+    agent::{Agent, CallContext},
+    backup::{
+        copies::{STORAGE_TIMEOUT, within},
+        pipe::CHUNK,
+    },
+    peers::{
+        dedup::receive::ReceivedChunks,
+        relay::{self, Frame, RelaySink, RelayedSource, Sender, bytes_frame, compressing},
+    },
+};
+use mainstay_drivers::storage::{SnapshotLabel, SnapshotSource, Storage, StoredSnapshot};
+use mainstay_model::{Error, ErrorCode, HostId, Result, Secret};
+use mainstay_rpc::{
+    CallStreams,
+    verbs::{
+        Done,
+        peers::{OpenReply, RepositoryCall, RepositoryRights, RepositoryTicket, UseRepository},
+    },
+};
+use serde::Serialize;
+use std::{sync::Arc, time::Duration};
+
+impl Agent {
+    pub(crate) async fn use_repository(
+        &self,
+        host: &HostId,
+        verb: UseRepository,
+        act: &CallContext,
+    ) -> Result<Done> {
+        let RepositoryTicket { repository, rights, .. } = self.ticket(host, &verb.ticket)?;
+        let create = rights.store.is_some()
+            && matches!(
+                verb.work,
+                RepositoryCall::Open { create: true, .. } | RepositoryCall::Put { .. }
+            );
+        let storages = &self.parts.storages;
+        let is_first = matches!(verb.work, RepositoryCall::Open { .. });
+        let storage = within(
+            STORAGE_TIMEOUT,
+            if is_first {
+                storages.open(&repository, create)
+            } else {
+                storages.reopen(&repository, create)
+            },
+        )
+        .await?;
+        let replies = Replies { out: &act.out, compress: verb.compress_reply };
+        let work = async {
+            match verb.work {
+                RepositoryCall::Open { can_compress, .. } => {
+                    let has_bases = storage.bases().is_some();
+                    let chunk_rule = storage.chunker_params();
+                    replies
+                        .send(&if can_compress {
+                            OpenReply::Compressed { has_bases, chunk_rule }
+                        } else {
+                            OpenReply::Plain(has_bases)
+                        })
+                        .await
+                }
+                RepositoryCall::List => replies.send(&storage.list().await?).await,
+                RepositoryCall::Free => replies.send(&storage.free_bytes().await?).await,
+                RepositoryCall::Facts { snapshot } => {
+                    replies.send(&storage.metadata(&snapshot).await?).await
+                }
+                RepositoryCall::Entries { snapshot } => {
+                    replies.send(&storage.entries(&snapshot).await?).await
+                }
+                RepositoryCall::Base { snapshot, lists } => {
+                    let lists: Vec<&str> = lists.iter().map(String::as_str).collect();
+                    replies
+                        .send(
+                            &storage
+                                .bases()
+                                .ok_or_else(refused)?
+                                .load_base(&snapshot, &lists)
+                                .await?,
+                        )
+                        .await
+                }
+                RepositoryCall::Get { snapshot, compress, skipped } => {
+                    let sending =
+                        RelaySink::new(compressing(sender(&act.out), compress)).except(skipped);
+                    storage.get(&snapshot, Arc::new(sending), &act.progress).await?;
+                    act.out.send_chunk(Frame::Whole.write()?).await
+                }
+                RepositoryCall::GetSelection { snapshot } => {
+                    get_selection(&*storage, &snapshot, act).await
+                }
+                RepositoryCall::Put { label, base, expected_bytes, deduplicate } => {
+                    if rights.store.as_ref() != Some(&label.backup)
+                        || label.cluster != repository.cluster
+                    {
+                        return Err(refused());
+                    }
+                    // An earlier call, whose connection was lost, may not have ended yet.
+                    let _held = self
+                        .locks
+                        .hold(
+                            format!("lent/{}/{}", label.backup, repository.storage.id),
+                            &act.progress,
+                        )
+                        .await?;
+                    let source = receive(base, expected_bytes, deduplicate, act);
+                    replies.send(&put(&*storage, &label, source, act).await?).await
+                }
+                RepositoryCall::Delete { snapshots } => {
+                    replies.send(&delete(&*storage, &snapshots, &rights).await?).await
+                }
+            }
+        };
+        let abandoned = async {
+            act.out.closed().await;
+            act.progress.cancel();
+            std::future::pending().await
+        };
+        let done = tokio::select! { done = work => done, never = abandoned => never };
+        // Ends the thread that takes the input.
+        act.progress.cancel();
+        done.map(|()| Done {})
+    }
+
+    fn ticket(&self, host: &HostId, sealed: &Secret) -> Result<RepositoryTicket> {
+        let opened = self
+            .parts
+            .sealer
+            .decrypt(host.as_str(), RepositoryTicket::KIND, sealed.reveal())
+            .map_err(|_| refused())?;
+        let ticket: RepositoryTicket = serde_json::from_slice(&opened).map_err(Error::internal)?;
+        if (self.parts.clock)() < ticket.until { Ok(ticket) } else { Err(refused()) }
+    }
+}
+
+fn refused() -> Error {
+    Error::conflict(
+        ErrorCode::NoTicket,
+        "this host was not given this work in the backup storage, or too long ago; start it again",
+    )
+}
+
+/// For threads that may block.
+pub(crate) fn sender(out: &CallStreams) -> Sender {
+    let out = out.clone();
+    Arc::new(move |message| {
+        out.blocking_send_chunk(message).map_err(|e| std::io::Error::other(e.message))
+    })
+}
+
+/// For threads that may block.
+pub(crate) fn input(out: &CallStreams) -> impl FnMut() -> Option<Vec<u8>> + Send + use<> {
+    let out = out.clone();
+    let runtime = tokio::runtime::Handle::current();
+    move || runtime.block_on(out.read_input())
+}
+
+struct Replies<'a> {
+    out: &'a CallStreams,
+    compress: bool,
+}
+
+impl Replies<'_> {
+    /// Sends it in parts, since the list of a snapshot's files may be longer than one message.
+    async fn send(&self, value: &(impl Serialize + Sync)) -> Result<()> {
+        for part in serde_json::to_vec(value).map_err(Error::internal)?.chunks(CHUNK) {
+            let frame = bytes_frame(0, part);
+            self.out
+                .send_chunk(if self.compress { relay::compress(frame)? } else { frame })
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+fn receive(
+    base: Option<String>,
+    expected_bytes: Option<u64>,
+    deduplicate: bool,
+    act: &CallContext,
+) -> Box<dyn SnapshotSource> {
+    let next = input(&act.out);
+    match deduplicate {
+        true => Box::new(ReceivedChunks::new(
+            next,
+            compressing(sender(&act.out), true),
+            base,
+            expected_bytes,
+            &act.progress,
+        )),
+        false => Box::new(RelayedSource::new(next, base, expected_bytes, &act.progress)),
+    }
+}
+
+async fn get_selection(storage: &dyn Storage, snapshot: &str, act: &CallContext) -> Result<()> {
+    /// This is enough if every second chunk of several terabytes differs.
+    const MOST_BYTES: usize = 1 << 30;
+    let mut json = vec![];
+    while let Some(part) = act.out.read_input().await {
+        json.extend(part);
+        if json.len() > MOST_BYTES {
+            return Err(Error::malformed("the list of the wanted parts of the backup is too long"));
+        }
+    }
+    let selection = serde_json::from_slice(&json).map_err(Error::internal)?;
+    storage
+        .get_selection(
+            snapshot,
+            selection,
+            Arc::new(RelaySink::new(compressing(sender(&act.out), true))),
+            &act.progress,
+        )
+        .await?;
+    act.out.send_chunk(Frame::Whole.write()?).await
+}
+
+async fn put(
+    storage: &dyn Storage,
+    label: &SnapshotLabel,
+    source: Box<dyn SnapshotSource>,
+    act: &CallContext,
+) -> Result<StoredSnapshot> {
+    let put = storage.put(label, source, &act.progress);
+    tokio::pin!(put);
+    loop {
+        tokio::select! {
+            stored = &mut put => return stored,
+            () = tokio::time::sleep(Duration::from_secs(1)) => drop(act.out.send_chunk(Frame::Moved(storage.transferred_bytes()).write()?).await),
+        }
+    }
+}
+
+/// What the ticket names, and earlier attempts at the backup that it is for.
+async fn delete(
+    storage: &dyn Storage,
+    snapshots: &[String],
+    rights: &RepositoryRights,
+) -> Result<()> {
+    for snapshot in snapshots.iter().filter(|snapshot| !rights.delete.contains(snapshot)) {
+        if rights.store.as_ref() != Some(&storage.metadata(snapshot).await?.0.backup) {
+            return Err(refused());
+        }
+    }
+    storage.delete(snapshots).await
+}

@@ -1,0 +1,71 @@
+//! Long responses, such as downloads and event streams, end when the caller loses access.
+
+use crate::{RouteAccess, audit::AuditedRequest};
+use axum::{
+    body::{Body, HttpBody},
+    http::header::CONTENT_TYPE,
+    response::Response,
+};
+use futures::StreamExt;
+use mainstay_control::{Actor, App, requests::people};
+use mainstay_model::{ProjectId, Role};
+use std::{io, sync::Arc, time::Duration};
+use tokio::time::{MissedTickBehavior, interval};
+
+/// Interval for checking access: short enough to end a response within two seconds.
+const LOOK: Duration = Duration::from_millis(1500);
+
+/// The caller and the access that the response requires.
+struct Listener {
+    app: Arc<App>,
+    actor: Actor,
+    project: ProjectId,
+    role: Role,
+}
+
+impl Listener {
+    /// If access cannot be checked, the response continues until the next check.
+    async fn may(&self) -> bool {
+        people::stays(&self.app, &self.actor, &self.project, self.role).await.unwrap_or(true)
+    }
+}
+
+/// Returns complete responses unchanged. Others are aborted when the session, token or role of the
+/// caller ends, so that a partial download is not mistaken for a complete one. Event streams are
+/// closed normally, as browsers would report an error.
+pub fn while_allowed(app: &Arc<App>, act: &AuditedRequest<'_>, response: Response) -> Response {
+    let (Some(actor), Some(project)) = (&act.actor, &act.project) else { return response };
+    if response.body().size_hint().exact().is_some() {
+        return response;
+    }
+    let are_events = response
+        .headers()
+        .get(CONTENT_TYPE)
+        .is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream"));
+    let role = if let RouteAccess::Role(role) = act.endpoint.need { role } else { Role::Owner };
+    let listener =
+        Listener { app: app.clone(), actor: actor.clone(), project: project.id.clone(), role };
+    let mut looks = interval(LOOK);
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    looks.reset();
+    response.map(|body| {
+        let start = Some((body.into_data_stream(), looks, listener));
+        Body::from_stream(futures::stream::unfold(start, move |going| async move {
+            let (mut pieces, mut looks, listener) = going?;
+            loop {
+                tokio::select! {
+                    // Checked first, so that a fast stream cannot prevent it.
+                    biased;
+                    _ = looks.tick() => if !listener.may().await {
+                        if are_events {
+                            return None;
+                        }
+                        let ended = io::Error::other("the session, API token or role of the request has ended");
+                        return Some((Err(axum::Error::new(ended)), None));
+                    },
+                    piece = pieces.next() => return Some((piece?, Some((pieces, looks, listener)))),
+                }
+            }
+        }))
+    })
+}

@@ -1,0 +1,51 @@
+//! Point-in-time recovery (PITR).
+
+use crate::{
+    auth::Caller,
+    body::Json as Body,
+    problem::Answer,
+    routes::{
+        answers::with_etag,
+        on_cluster::{OnCluster, find, tag},
+    },
+    shared::ApiState,
+    views,
+};
+use axum::{
+    Extension, Json,
+    extract::{Path, State},
+};
+use mainstay_api_types as dto;
+use mainstay_control::{ops::backups::set_pitr, requests::backups::pitr};
+use mainstay_model::cluster::Cluster;
+
+pub(crate) fn wish(b: dto::SetPointInTime) -> pitr::Wanted {
+    pitr::Wanted { on: b.on, storages: b.storages, keep_days: b.keep_days }
+}
+
+pub(crate) async fn show(
+    State(s): State<ApiState>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
+    let cluster = find(&s, &c, &id).await?;
+    Ok(with_etag(&tag(&cluster), Json(views::point_in_time(pitr::view(&s.app, &cluster).await?))))
+}
+
+pub(crate) async fn set(on: OnCluster, Body(b): Body<dto::SetPointInTime>) -> Answer {
+    let summary = match b.on {
+        true => {
+            "point-in-time recovery (PITR) will be enabled; the recovery window will start with the next backup"
+        }
+        false => {
+            "point-in-time recovery (PITR) will be disabled; from then on, only backups can be restored"
+        }
+    };
+    let wanted = wish(b);
+    let check =
+        async |cluster: &Cluster| pitr::wanted(&on.shared.app, cluster, &wanted).await.map(drop);
+    let act = async |cluster: &Cluster| {
+        pitr::set(&on.shared.app, &on.caller.actor, cluster, &wanted).await
+    };
+    on.run::<set_pitr::SetPitr, _, _>(summary, check, act).await
+}

@@ -1,0 +1,265 @@
+//! The state of failover between hosts, and the configuration last sent to each host.
+
+use super::cluster_locks::ClusterLocks;
+use crate::plan::{clusters::topology::Topology, nodes::leader::Takeover};
+use mainstay_model::{
+    ClusterId, HostId, NodeId, Time,
+    fleet::Host,
+    leader::{ClusterMembers, CoordinationConfig, LeaderRecord, VersionedRecord},
+    route::ClusterRoute,
+};
+use mainstay_rpc::verbs::{EtcdHealth, Polled};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    net::IpAddr,
+    sync::Arc,
+};
+
+/// The persistent state of failover. A cluster's *key* is its leader record in etcd. A *life* lasts
+/// from one rebuild of etcd to the next.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StoredFailover {
+    /// The etcd configuration. Its `hosts` has only the etcd members, as all hosts have rows of
+    /// their own.
+    pub coordination: CoordinationConfig,
+    /// Whether a rebuild of etcd is requested or in progress.
+    pub is_rebuilding: bool,
+    /// The lease to use after the next rebuild of etcd, if a user has chosen one.
+    pub next_lease_ms: Option<u64>,
+    /// The public keys of removed hosts, each with the expiry of its last certificate.
+    pub removed: BTreeMap<String, Time>,
+    /// Nodes whose host was removed. They count as nodes of the first host until they get data
+    /// again.
+    #[serde(rename = "homeless")]
+    pub hostless_nodes: BTreeSet<NodeId>,
+    /// The primaries at the last rebuild of etcd.
+    pub primaries: Vec<NodeId>,
+    /// Clusters whose key may be active (not paused), so that the agents may be deciding their
+    /// roles.
+    #[serde(rename = "led")]
+    pub agent_managed: BTreeSet<ClusterId>,
+    /// Clusters that had a failover during an operation, each with the ID of that operation, which
+    /// does not know of it.
+    #[serde(rename = "overtaken")]
+    pub failed_over_during: Vec<(ClusterId, String)>,
+    /// Clusters whose new primary was not backed up yet.
+    pub to_back_up: BTreeSet<ClusterId>,
+    /// The clusters in `to_back_up` whose new primary came from a planned promotion, not from a
+    /// failover.
+    pub handed_over: BTreeSet<ClusterId>,
+    /// Former primaries that are to become replicas, each with the time of the next attempt.
+    #[serde(rename = "to_bring_back")]
+    pub to_rejoin: BTreeMap<NodeId, Time>,
+    /// The old data of rebuilt nodes that is still kept.
+    #[serde(rename = "asides")]
+    pub replaced_data: Vec<ReplacedNodeData>,
+    /// Nodes that an abandoned promotion fenced before it promoted any node. The next start of
+    /// their cluster unfences them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    #[serde(rename = "to_release")]
+    pub to_unfence: BTreeSet<NodeId>,
+    /// The last failover of each cluster by the agents.
+    pub takeovers: BTreeMap<ClusterId, Takeover>,
+}
+
+/// The data that a node had before it was rebuilt.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ReplacedNodeData {
+    pub cluster: ClusterId,
+    pub node: NodeId,
+    pub label: String,
+    pub since: Time,
+    /// The alert's text if the data may have writes that exist nowhere else, and nobody was told
+    /// that they are lost.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub risk: Option<String>,
+}
+
+/// The in-memory state of failover between hosts.
+#[derive(Default)]
+pub struct FailoverState {
+    /// A cache of the persistent state, with the version at which it was read.
+    pub(crate) stored: Mutex<Option<(Option<String>, Arc<StoredFailover>)>>,
+    pub(crate) synced: Mutex<SyncedClusters>,
+    records: Mutex<LeaderRecords>,
+    /// Held while control of a cluster's roles passes between the agents and the control plane, and
+    /// while a failover is recorded.
+    pub(crate) locks: ClusterLocks,
+    /// The configuration that each host has confirmed. A host's entry is removed when it does not
+    /// answer.
+    pub(crate) last_sent: Mutex<HashMap<HostId, LastSent>>,
+    /// The health of etcd as seen by each host that answers.
+    pub(crate) etcd: Mutex<HashMap<HostId, EtcdHealth>>,
+}
+
+#[derive(Default)]
+struct LeaderRecords {
+    /// The newest known key of each cluster, without its `position`, as lease renewals are not
+    /// tracked.
+    newest: HashMap<ClusterId, VersionedRecord>,
+    /// The digests of the hosts whose keys all equal the newest ones. Any other host has to send
+    /// its keys again: a key can return to an earlier value, and then only its revision tells that
+    /// it is new.
+    digests: HashMap<HostId, u64>,
+}
+
+impl LeaderRecords {
+    /// Stores the value if its revision is newer. Returns whether it equals the newest one
+    /// afterwards.
+    fn update(&mut self, cluster: ClusterId, mut value: VersionedRecord) -> bool {
+        value.record.position = None;
+        let known = self.newest.get(&cluster);
+        let is_same = known.is_some_and(|known| known.record == value.record);
+        if known.is_some_and(|known| known.revision >= value.revision) {
+            return is_same;
+        }
+        if !is_same {
+            self.digests.clear();
+        }
+        self.newest.insert(cluster, value);
+        true
+    }
+}
+
+/// The clusters that the task `leaders` found up to date, with the inputs of that decision. It
+/// skips them until an input changes.
+#[derive(Default)]
+pub(crate) struct SyncedClusters {
+    pub hosts: Vec<Host>,
+    /// The hosts that have the configuration of all these clusters.
+    pub synced_hosts: Vec<HostId>,
+    pub clusters: HashMap<ClusterId, SyncedCluster>,
+    /// Counts the task's rounds, so that hosts are polled in turn.
+    pub round: usize,
+}
+
+/// The state of a cluster when it was found up to date.
+#[derive(Clone)]
+pub(crate) struct SyncedCluster {
+    pub topology: Arc<Topology>,
+    pub record: Option<LeaderRecord>,
+    /// The generation of the route, and whether it pauses clients.
+    pub route: Option<(i64, bool)>,
+    /// Replicas that get no reads.
+    pub outdated: Vec<NodeId>,
+    /// Nodes whose host is shutting down.
+    pub leaving: BTreeSet<NodeId>,
+}
+
+impl PartialEq for SyncedCluster {
+    fn eq(&self, other: &SyncedCluster) -> bool {
+        Arc::ptr_eq(&self.topology, &other.topology)
+            && self.record == other.record
+            && self.route == other.route
+            && self.outdated == other.outdated
+            && self.leaving == other.leaving
+    }
+}
+
+/// The configuration that one host has confirmed.
+#[derive(Default, Clone)]
+pub(crate) struct LastSent {
+    pub coordination: Option<CoordinationConfig>,
+    /// Shared by all hosts. A route is that of the first host, and comes with the address of the
+    /// host that got it.
+    pub members: HashMap<ClusterId, Arc<ClusterMembers>>,
+    pub routes: HashMap<ClusterId, (Arc<ClusterRoute>, Option<IpAddr>)>,
+}
+
+impl FailoverState {
+    /// The newest known leader record of the cluster, with its etcd revision.
+    pub fn leader_record(&self, cluster: &ClusterId) -> Option<VersionedRecord> {
+        self.records.lock().newest.get(cluster).cloned()
+    }
+
+    /// Stores a leader record, unless a newer revision is known.
+    pub(crate) fn cache_record(&self, cluster: &ClusterId, value: VersionedRecord) {
+        self.records.lock().update(cluster.clone(), value);
+    }
+
+    /// Stores the leader records polled from a host, and their digest if all of them are the newest
+    /// ones.
+    pub(crate) fn cache_polled(&self, host: &HostId, polled: Polled<VersionedRecord>) {
+        let mut keys = self.records.lock();
+        let mut agrees = true;
+        for (cluster, value) in polled.clusters {
+            agrees &= keys.update(cluster, value);
+        }
+        if agrees {
+            keys.digests.insert(host.clone(), polled.digest);
+        }
+    }
+
+    /// The digest of the host's keys when they last equalled the newest ones. While it is
+    /// unchanged, the host need not send them.
+    pub(crate) fn digest(&self, host: &HostId) -> Option<u64> {
+        self.records.lock().digests.get(host).copied()
+    }
+
+    /// Forgets all keys and what the hosts have confirmed. Call it after etcd was rebuilt.
+    pub(crate) fn clear_records(&self) {
+        *self.records.lock() = LeaderRecords::default();
+        self.last_sent.lock().clear();
+        self.synced.lock().clusters.clear();
+    }
+
+    /// Makes the task `leaders` send the cluster's route to all hosts again. Call it when an
+    /// operation changes the route.
+    pub(crate) fn invalidate_route(&self, cluster: &ClusterId) {
+        self.last_sent.lock().values_mut().for_each(|told| _ = told.routes.remove(cluster));
+        self.synced.lock().clusters.remove(cluster);
+    }
+
+    /// Whether any host gets an answer from this member of etcd; `None` before it was checked.
+    pub fn is_member_reachable(&self, member: &str) -> Option<bool> {
+        self.etcd.lock().values().filter_map(|health| health.members.get(member).copied()).max()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mainstay_model::{leader::ReplicationMode, node::WalPosition};
+
+    #[test]
+    fn polls_skip_renewals_and_miss_no_change() {
+        let leaders = FailoverState::default();
+        let cluster = ClusterId::new();
+        let first = LeaderRecord::led_by(&NodeId::new(), 1, ReplicationMode::Sync);
+        let hosts = [HostId::new(), HostId::new()];
+        // Each row has the host, its revision and value, whether it sends them, and the value that
+        // counts afterwards.
+        for (host, revision, confirmed, is_sent, counts) in [
+            (0, 1, false, true, false),
+            (0, 2, false, false, false),
+            (1, 3, true, true, true),
+            (0, 2, false, true, true),
+            (0, 4, false, true, false),
+            (0, 5, false, false, false),
+            (1, 6, true, true, true),
+        ] {
+            let record = LeaderRecord {
+                confirmed,
+                position: Some(WalPosition::from_bytes("h", "", revision as u64)),
+                ..first.clone()
+            };
+            let polled = Polled::from_leaders(BTreeMap::from([(
+                cluster.clone(),
+                VersionedRecord { revision, record },
+            )]));
+            let reply = polled.unless_known(leaders.digest(&hosts[host]));
+            assert_eq!(reply.is_some(), is_sent, "revision {revision}");
+            reply.into_iter().for_each(|polled| leaders.cache_polled(&hosts[host], polled));
+            assert_eq!(
+                leaders.leader_record(&cluster).unwrap().record.confirmed,
+                counts,
+                "revision {revision}"
+            );
+        }
+        leaders.clear_records();
+        assert_eq!(leaders.digest(&hosts[1]), None);
+    }
+}

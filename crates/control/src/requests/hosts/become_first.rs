@@ -1,0 +1,129 @@
+//! Makes this host the first host, the one that runs the active control plane. It runs before the
+//! control plane is opened.
+
+use crate::services::journal;
+use mainstay_model::{
+    AuditId, Error, HostId, Result, Time,
+    audit::{AuditEntry, AuditResult},
+    fleet::{Host, HostIdentity},
+};
+use mainstay_operations::Tx;
+use mainstay_store::{self as store, Store};
+use std::net::IpAddr;
+
+/// Of the first host. It needs it when it is no longer the first.
+const PUBLIC_KEY: &str = "first_host_key";
+
+/// Copies an installation from its file to an empty store that several control planes can use, and
+/// returns its first host.
+pub async fn share(
+    file: &Store,
+    shared: &Store,
+    address: Option<IpAddr>,
+    now: Time,
+) -> Result<Host> {
+    let known = store::hosts::all(&mut *file.read().await?)
+        .await?
+        .into_iter()
+        .find(|host| host.member.is_none());
+    let known = known.unwrap_or_else(|| crate::services::hosts::row_at(now, String::new()));
+    let missing = || {
+        Error::invalid(
+            "host_address",
+            "a database in PostgreSQL is for several hosts; add --host-address",
+        )
+    };
+    let first = Host {
+        address: Some(address.or(known.address).ok_or_else(missing)?),
+        standby: true,
+        ..known
+    };
+    journal::transfer(file, shared).await?;
+    let mut tx = shared.begin_write().await?;
+    store::hosts::put(&mut tx, &first).await?;
+    store::commit(tx).await.map(|()| first)
+}
+
+/// Makes this host the first one, if it is not.
+pub async fn become_first(
+    shared: &Store,
+    id: &HostId,
+    (name, public_key): (&str, &str),
+    now: Time,
+) -> Result<()> {
+    let mut tx = shared.begin_write().await?;
+    let new = store::hosts::get(&mut tx, id).await?;
+    let old = store::hosts::all(&mut tx)
+        .await?
+        .into_iter()
+        .find(|host| host.member.is_none() && host.id != *id);
+    for mut node in store::nodes::all(&mut tx).await? {
+        let host =
+            node.host.clone().or(old.as_ref().map(|old| old.id.clone())).filter(|host| host != id);
+        if std::mem::replace(&mut node.host, host) != node.host {
+            store::nodes::update(&mut tx, &node).await?;
+        }
+    }
+    if let Some(old) = old {
+        // Its certificate is renewed at once, for a host that is not the first.
+        let member = HostIdentity {
+            public_key: store::kv::get(&mut tx, PUBLIC_KEY).await?.unwrap_or_default(),
+            certificate_until: now,
+        };
+        move_endpoints(&mut tx, &new).await?;
+        // This host may not reach what the other one did. Storages without a check are checked at
+        // once.
+        for storage in store::storages::all(&mut tx).await? {
+            store::storages::update(
+                &mut tx,
+                &store::storages::StorageRow { last_check: None, ..storage },
+            )
+            .await?;
+        }
+        store::audit::append(&mut tx, &entry(&old, &new, now)).await?;
+        store::hosts::put(&mut tx, &Host { member: Some(member), ..old }).await?;
+    }
+    // Until now it may have had the name of the machine that the control plane ran on.
+    let name = if new.name.is_empty() { name.into() } else { new.name.clone() };
+    store::hosts::put(&mut tx, &Host { member: None, name, ..new }).await?;
+    store::kv::put(&mut tx, PUBLIC_KEY, public_key).await?;
+    store::commit(tx).await
+}
+
+/// A cluster's row names its endpoints as they are on the first host.
+async fn move_endpoints(tx: &mut Tx, first: &Host) -> Result<()> {
+    for mut cluster in
+        store::clusters::all_alive(tx).await?.into_iter().filter(|cluster| !cluster.setup.attached)
+    {
+        let pooled = cluster.setup.pooling.iter_mut().map(|pooling| &mut pooling.route.listen);
+        for address in std::iter::once(&mut cluster.read_write)
+            .chain(&mut cluster.read_only)
+            .chain(pooled)
+            .chain(cluster.setup.node_endpoints.values_mut())
+        {
+            *address = crate::services::clusters::routes::address_on(address, first);
+        }
+        store::clusters::update(tx, &cluster).await?;
+    }
+    Ok(())
+}
+
+fn entry(old: &Host, new: &Host, at: Time) -> AuditEntry {
+    let sentence = format!(
+        "the control plane on host {} stopped leading; host {} is now the first host",
+        old.name, new.name
+    );
+    AuditEntry {
+        id: AuditId::new(),
+        at,
+        actor: "mainstay".into(),
+        action: "firstHostChanged".into(),
+        project: None,
+        object_kind: "host".into(),
+        object_id: Some(new.id.to_string()),
+        object_name: Some(new.name.clone()),
+        result: AuditResult::Done,
+        from: None,
+        detail: serde_json::json!({ "sentence": sentence }),
+    }
+}

@@ -1,0 +1,91 @@
+//! Updates the lists of the WAL archives from the storages, as archiving continued after the backup
+//! of Mainstay's database.
+
+use crate::{
+    requests::restores::reconcile::findings::{self, ReconcileReport, Seen},
+    services::backups::wal_catalogue,
+};
+use mainstay_drivers::{storage::Storages, wal_archive::scan_wal_parts};
+use mainstay_model::{
+    ClusterId, OptionalExtension, Result, StorageId, cluster::Cluster, wal::WalPart,
+};
+use mainstay_store::{self as store, Store, storages::StorageRow};
+use std::collections::BTreeSet;
+
+/// Archiving may also have been enabled since, so all clusters are searched.
+pub(super) async fn all(
+    opened: &Store,
+    storages: &dyn Storages,
+    seen: &Seen,
+    settled: &mut ReconcileReport,
+) -> Result<()> {
+    let mut ids: BTreeSet<ClusterId> =
+        store::wal::clusters_with_parts(&mut *opened.read().await?).await?.into_iter().collect();
+    ids.extend(
+        store::clusters::all_alive(&mut *opened.read().await?)
+            .await?
+            .into_iter()
+            .map(|cluster| cluster.id),
+    );
+    for id in ids {
+        let Some(cluster) =
+            store::clusters::get(&mut *opened.read().await?, &id).await.optional()?
+        else {
+            continue;
+        };
+        let at =
+            (findings::path(&mut *opened.read().await?, &cluster.project, &id).await?, id.clone());
+        for (storage, lying) in seen {
+            if !lying.contains(&at) {
+                mark_lost(opened, &id, storage).await?;
+                continue;
+            }
+            let row = store::storages::get(&mut *opened.read().await?, storage).await?;
+            if let Err(e) = search(opened, storages, &cluster, &row, settled).await {
+                settled.note_unread(&row, Some(&cluster), e);
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn search(
+    opened: &Store,
+    storages: &dyn Storages,
+    cluster: &Cluster,
+    row: &StorageRow,
+    settled: &mut ReconcileReport,
+) -> Result<()> {
+    let (found, damaged) = match findings::open(opened, storages, &cluster.id, row).await? {
+        Some(storage) => scan_wal_parts(storage.as_ref(), &cluster.id).await?,
+        None => Default::default(),
+    };
+    damaged.iter().for_each(|(at, why)| {
+        settled.note_damage(row, &cluster.id, Some(*at), "a part of the WAL archive", why)
+    });
+    let mut tx = opened.begin_write().await?;
+    settled.log_parts += wal_catalogue::sync_parts(&mut tx, &cluster.id, &row.id, found).await?;
+    store::commit(tx).await
+}
+
+/// The parts stay listed, as their disk may only not be mounted.
+async fn mark_lost(opened: &Store, cluster: &ClusterId, storage: &StorageId) -> Result<()> {
+    let why = "not found when Mainstay's own database was recovered; if the storage is available again, run `storage repair`";
+    let mut parts = store::wal::parts(&mut *opened.read().await?, cluster).await?;
+    parts.retain(|part| part.storage == *storage);
+    if parts.is_empty() {
+        return Ok(());
+    }
+    let mut tx = opened.begin_write().await?;
+    let is_emptied = store::storages::get(&mut tx, storage).await?.name.as_str()
+        == crate::services::storages::DEFAULT;
+    for part in parts {
+        match is_emptied {
+            true => store::wal::remove_part(&mut tx, &part.id).await?,
+            false => {
+                store::wal::put_part(&mut tx, &WalPart { damage: Some(why.into()), ..part }).await?
+            }
+        }
+    }
+    store::commit(tx).await
+}

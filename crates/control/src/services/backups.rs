@@ -1,0 +1,340 @@
+//! Rows of backups and their copies.
+
+pub mod cluster_storages;
+pub mod control_plane_key;
+pub mod copies;
+pub mod copy_queue;
+pub mod damage;
+pub mod group_backups;
+pub mod groups;
+pub mod new_backup;
+pub mod offsite;
+pub mod restore_tests;
+pub mod schedules;
+pub mod self_backup;
+pub mod wal_archiver;
+pub mod wal_catalogue;
+
+use crate::{App, plan::backups::suspicious, services::storages::repositories};
+use mainstay_drivers::storage::{DiscoveredBackup, RepositoryRef, SnapshotLabel};
+use mainstay_model::{
+    BackupId, ClusterId, Error, ErrorCode, OptionalExtension, Result, StorageId, Time,
+    backup::{Backup, BackupKind, BackupStatus, StoredCopy, Verification},
+    cluster::Cluster,
+    restore::{Restore, RestoreStatus},
+};
+use mainstay_operations::Tx;
+use mainstay_store as store;
+use mainstay_store::{Paging, restores::RestoreFilter};
+
+/// Default retention of manual backups in days.
+pub const DEFAULT_RETENTION_DAYS: i64 = 7;
+
+/// An error while a restore reads this backup.
+pub(crate) async fn unread(tx: &mut Tx, backup: &BackupId) -> Result<()> {
+    running_restores(tx)
+        .await?
+        .iter()
+        .find(|restore| restore.backup == *backup)
+        .map_or(Ok(()), |restore| Err(being_read(restore)))
+}
+
+/// An error while a restore to another cluster reads a backup of this one.
+pub(crate) async fn all_unread(tx: &mut Tx, cluster: &ClusterId) -> Result<()> {
+    for restore in running_restores(tx).await?.iter().filter(|restore| restore.target != *cluster) {
+        if store::backups::get(tx, &restore.backup)
+            .await
+            .optional()?
+            .is_some_and(|backup| backup.cluster == *cluster)
+        {
+            return Err(being_read(restore));
+        }
+    }
+    Ok(())
+}
+
+async fn running_restores(tx: &mut Tx) -> Result<Vec<Restore>> {
+    let running =
+        RestoreFilter { status: Some(RestoreStatus::Running), ..RestoreFilter::default() };
+    Ok(store::restores::list(tx, &running, &Paging::new(Some(500), None)?).await?.items)
+}
+
+fn being_read(Restore { backup, target_name, .. }: &Restore) -> Error {
+    let sentence = format!(
+        "backup {backup} is being restored to {target_name}; wait for that restore, or cancel its operation"
+    );
+    Error::conflict(ErrorCode::BackupInUse, sentence)
+}
+
+pub(crate) fn copy(row: &store::storages::StorageRow) -> StoredCopy {
+    StoredCopy {
+        storage: row.id.clone(),
+        storage_name: row.name.to_string(),
+        kind: row.kind.clone(),
+        status: BackupStatus::Running,
+        snapshot: None,
+        added_bytes: None,
+        verified_at: None,
+        error: None,
+        tries: 0,
+        tried_at: None,
+        lock: None,
+        expires_at: None,
+        deleting_until: None,
+    }
+}
+
+pub(crate) fn row(
+    app: &App,
+    cluster: &Cluster,
+    kind: BackupKind,
+    description: String,
+    days: Option<i64>,
+    copies: Vec<StoredCopy>,
+) -> Backup {
+    row_at(app.now(), cluster, kind, description, days, copies)
+}
+
+fn row_at(
+    now: Time,
+    cluster: &Cluster,
+    kind: BackupKind,
+    description: String,
+    days: Option<i64>,
+    copies: Vec<StoredCopy>,
+) -> Backup {
+    Backup {
+        id: BackupId::new(),
+        project: cluster.project.clone(),
+        cluster: cluster.id.clone(),
+        cluster_name: cluster.name.clone(),
+        kind,
+        schedule: None,
+        part_of: None,
+        status: BackupStatus::Running,
+        verification: Verification::None,
+        description,
+        engine: cluster.engine.clone(),
+        engine_version: cluster.version.clone(),
+        created_at: now,
+        finished_at: None,
+        expires_at: days.map(|d| now.plus_days(d)),
+        retention: None,
+        pinned: false,
+        deleting: None,
+        data_bytes: None,
+        metadata: None,
+        checks: vec![],
+        restore_test: None,
+        error: None,
+        copies,
+    }
+}
+
+/// The name of the check that says in which storage a backup was found.
+pub(crate) const ADOPTED: &str = "adopted";
+
+/// The row for a backup that was found in a storage. Only its structure was checked, not its data,
+/// so it is not verified.
+pub(crate) fn adopted(
+    now: Time,
+    source: &Cluster,
+    kind: BackupKind,
+    found: &DiscoveredBackup,
+    storage: &store::storages::StorageRow,
+) -> Backup {
+    let looked = format!(
+        "found in storage {}: all its files are there; `backup verify` reads and checks all its data",
+        storage.name
+    );
+    let copy = StoredCopy {
+        status: BackupStatus::Completed,
+        snapshot: Some(found.snapshot.clone()),
+        verified_at: Some(now),
+        ..copy(storage)
+    };
+    Backup {
+        id: found.backup.clone(),
+        status: BackupStatus::Completed,
+        engine: found.facts.engine.clone(),
+        engine_version: found.facts.pinned_version(),
+        created_at: found.created_at,
+        finished_at: Some(found.created_at),
+        data_bytes: Some(found.data_bytes),
+        metadata: Some(found.facts.clone()),
+        checks: vec![mainstay_model::backup::Check::new(ADOPTED, true, looked)],
+        ..row_at(now, source, kind, found.description.clone(), None, vec![copy])
+    }
+}
+
+pub(crate) async fn copies_in(tx: &mut Tx, storages: &[StorageId]) -> Result<Vec<StoredCopy>> {
+    let mut copies = Vec::new();
+    for id in storages {
+        let mut row = store::storages::get(tx, id).await?;
+        // The storage's encryption key was changed since: its successor gets the copy.
+        while let Some(next) = row.followed_by.clone() {
+            let Some(found) = store::storages::get(tx, &next).await.optional()? else { break };
+            row = found;
+        }
+        copies.push(copy(&row));
+    }
+    Ok(copies)
+}
+
+pub async fn get(app: &App, id: &BackupId) -> Result<Backup> {
+    store::backups::get(&mut *app.store.read().await?, id).await
+}
+
+/// Saves a backup, and updates the group backup that it is part of.
+/// The backup that a new one is compared with: the last good one or, if a restore has replaced the
+/// data since, the one that was restored. That may be of another version.
+pub(crate) async fn compared_with(
+    tx: &mut Tx,
+    last_good: Option<Backup>,
+    restores: &[Restore],
+) -> Result<Option<Backup>> {
+    if let Some(last) = suspicious::measure(last_good, restores) {
+        return Ok(Some(last));
+    }
+    let Some(restore) = suspicious::source(restores) else { return Ok(None) };
+    let mut restored = store::backups::get(tx, &restore.backup).await.optional()?;
+    if let Some(facts) = restored.as_mut().and_then(|b| b.metadata.as_mut()) {
+        facts.engine_version.clear();
+    }
+    Ok(restored)
+}
+
+pub(crate) async fn update(tx: &mut Tx, backup: &Backup) -> Result<()> {
+    store::backups::update(tx, backup).await?;
+    group_backups::part_changed(tx, backup).await
+}
+
+/// Sets the backup's status from its copies.
+///
+/// A backup that is being deleted stays so. One that failed its restore test stays failed until a
+/// restore test passes. Expired copies are ignored; but if no other copy is good any more,
+/// announced deletions of copies are cancelled.
+pub(crate) fn settle(backup: &mut Backup) {
+    if !backup.copies.iter().any(StoredCopy::is_good) {
+        backup.undelete_copies();
+    }
+    let good = backup.copies.iter().filter(|c| c.is_good()).count();
+    let counted = backup.copies.iter().filter(|c| !c.is_discarded()).count();
+    let condemned = backup.restore_test.as_ref().is_some_and(|d| !d.ok);
+    let status = match good {
+        _ if condemned => BackupStatus::Failed,
+        0 => BackupStatus::Failed,
+        n if n == counted => BackupStatus::Completed,
+        _ => BackupStatus::Partial,
+    };
+    match (backup.status, &mut backup.deleting) {
+        (BackupStatus::Deleting, Some(deleting)) => deleting.previous_status = status,
+        (BackupStatus::Deleting, None) => {}
+        _ => backup.status = status,
+    }
+    if !condemned {
+        backup.error = backup
+            .copies
+            .iter()
+            .find_map(|c| c.error.as_ref().map(|e| format!("{}: {e}", c.storage_name)));
+    }
+    if good == 0 || condemned {
+        backup.verification = Verification::None;
+    }
+}
+
+pub(crate) async fn pin_in(tx: &mut Tx, mut row: Backup, pinned: bool) -> Result<Backup> {
+    staying(&row)?;
+    row.pinned = pinned;
+    if pinned {
+        row.undelete_copies();
+    }
+    store::backups::update(tx, &row).await?;
+    Ok(row)
+}
+
+/// An error if the backup is being deleted.
+pub(crate) fn staying(backup: &Backup) -> Result<()> {
+    if backup.status != BackupStatus::Deleting {
+        return Ok(());
+    }
+    let mend =
+        if backup.deleting.is_some() { "; cancel the deletion with `backup undelete`" } else { "" };
+    Err(Error::conflict(
+        ErrorCode::BackupDeleting,
+        format!("backup {} is being deleted{mend}", backup.id),
+    ))
+}
+
+pub(crate) fn restorable_or_failed(backup: &Backup) -> Result<()> {
+    if backup.copies.iter().any(|c| c.snapshot.is_some()) {
+        return Ok(());
+    }
+    Err(not_restorable(backup))
+}
+
+/// Known damage has a code of its own, by which clients tell it from a wrong request. The kind is
+/// not `Integrity`: an operation would take that for damage that it has just found.
+pub(crate) fn not_restorable(backup: &Backup) -> Error {
+    let why =
+        backup.error.clone().unwrap_or_else(|| format!("it is {:?}", backup.status).to_lowercase());
+    let was_found_bad = backup.restore_test.as_ref().is_some_and(|test| !test.ok)
+        || backup.copies.iter().any(StoredCopy::is_damaged);
+    let is_damaged = backup.status == BackupStatus::Failed && was_found_bad;
+    let code = if is_damaged { ErrorCode::BackupDamaged } else { ErrorCode::BackupNotRestorable };
+    Error::invalid("backup", format!("backup {} cannot be restored: {why}", backup.id))
+        .with_code(code)
+}
+
+// ---- repositories ----
+
+/// The copy to restore from: that in the given storage, or the first good one.
+pub async fn good_copy(
+    app: &App,
+    backup: &Backup,
+    storage: Option<&StorageId>,
+) -> Result<(RepositoryRef, String)> {
+    let fits = |c: &&StoredCopy| c.is_good() && storage.is_none_or(|s| &c.storage == s);
+    let copy = backup.copies.iter().find(fits).ok_or_else(|| not_restorable(backup))?;
+    let snapshot = copy.snapshot.clone().ok_or_else(|| not_restorable(backup))?;
+    Ok((repositories::repository_of(app, backup, &copy.storage).await?, snapshot))
+}
+
+/// Storages that have, or had, copies of the cluster's backups or parts of its WAL archive.
+pub(crate) async fn storages_used(app: &App, cluster: &ClusterId) -> Result<Vec<StorageId>> {
+    let mut conn = app.store.read().await?;
+    let backups = store::backups::of_cluster(&mut conn, cluster).await?;
+    let mut used: Vec<StorageId> =
+        backups.into_iter().flat_map(|b| b.copies).map(|c| c.storage).collect();
+    used.extend(store::wal::parts(&mut conn, cluster).await?.into_iter().map(|p| p.storage));
+    used.extend(
+        store::wal::archive_state(&mut conn, cluster)
+            .await?
+            .into_iter()
+            .flat_map(|a| a.storages.into_keys()),
+    );
+    used.extend(
+        store::undeletable_objects::of_cluster(&mut conn, cluster)
+            .await?
+            .into_iter()
+            .map(|l| l.storage),
+    );
+    used.sort();
+    used.dedup();
+    Ok(used)
+}
+
+pub(crate) fn label(backup: &Backup) -> SnapshotLabel {
+    let kind = serde_json::to_value(backup.kind)
+        .ok()
+        .and_then(|v| v.as_str().map(String::from))
+        .unwrap_or_default();
+    SnapshotLabel {
+        backup: backup.id.clone(),
+        cluster: backup.cluster.clone(),
+        cluster_name: backup.cluster_name.to_string(),
+        kind,
+        description: backup.description.clone(),
+        created_at: backup.created_at,
+    }
+}

@@ -1,0 +1,143 @@
+//! The keys of Mainstay's own backups, and whether an administrator has saved the control-plane
+//! key.
+//!
+//! They are not stored with the keys of clusters. A recovery adds those to any repository that has
+//! the cluster's ID, and the owner of a project could offer it a repository whose master key is
+//! known.
+
+use crate::{App, app};
+use mainstay_drivers::storage::RepositoryKeys;
+use mainstay_model::{ClusterId, Error, Result, Secret, Time, control_plane_key};
+use mainstay_operations::Tx;
+use mainstay_store::{self as store, Store};
+
+const OWNER: &str = "installation";
+const OWN_KEY: &str = "control_plane_repository_key";
+const KEY: &str = "control_plane_key";
+const RECOVERED_WITH: &str = "control_plane_key_of_recovery";
+const REPOSITORY: &str = "control_plane_key_repository";
+const SAVED_AT: &str = "control_plane_key_saved_at";
+
+/// The object of the alert about a key that is not saved.
+pub(crate) const ALERT_OBJECT: &str = "control_plane_key";
+
+pub(crate) struct Keys {
+    /// The backups are in repositories like those of clusters, under this ID.
+    pub(crate) repository: ClusterId,
+    /// It never leaves Mainstay.
+    own: Secret,
+    pub(crate) key: Secret,
+}
+
+impl Keys {
+    pub(crate) fn of_repository(&self) -> RepositoryKeys {
+        RepositoryKeys { own: self.own.clone(), recovery: vec![self.key.clone()] }
+    }
+}
+
+/// They are generated when they are first needed.
+pub(crate) async fn keys(app: &App) -> Result<Keys> {
+    let kept = read(app, &mut *app.store.read().await?).await?;
+    if let Some(keys) = kept {
+        return Ok(keys);
+    }
+    let mut tx = app.store.begin_write().await?;
+    let keys = keys_in(app, &mut tx).await?;
+    store::commit(tx).await.map(|()| keys)
+}
+
+pub(crate) async fn keys_in(app: &App, tx: &mut Tx) -> Result<Keys> {
+    if let Some(keys) = read(app, tx).await? {
+        return Ok(keys);
+    }
+    let keys = Keys {
+        repository: control_plane_key::new_repository_id()?,
+        own: app::new_password(),
+        key: new_key(),
+    };
+    store::kv::put(tx, REPOSITORY, keys.repository.as_str()).await?;
+    store::secrets::put(tx, app.store.sealer(), OWNER, OWN_KEY, &keys.own).await?;
+    store::secrets::put(tx, app.store.sealer(), OWNER, KEY, &keys.key).await?;
+    Ok(keys)
+}
+
+async fn read(app: &App, conn: &mut sqlx::AnyConnection) -> Result<Option<Keys>> {
+    let Some(id) = store::kv::get(conn, REPOSITORY).await? else { return Ok(None) };
+    let own = store::secrets::get(conn, app.store.sealer(), OWNER, OWN_KEY).await?;
+    let key = store::secrets::get(conn, app.store.sealer(), OWNER, KEY).await?;
+    match (ClusterId::parse(&id), own, key) {
+        (Some(repository), Some(own), Some(key)) => Ok(Some(Keys { repository, own, key })),
+        _ => Err(Error::internal("the keys of Mainstay's own backups are incomplete")),
+    }
+}
+
+fn new_key() -> Secret {
+    control_plane_key::new_key(&Secret::generate(48, rand::random::<u8>))
+}
+
+/// The repositories do not have the new key yet, and nobody has saved it.
+pub(crate) async fn replace(app: &App, tx: &mut Tx) -> Result<()> {
+    keys_in(app, tx).await?;
+    store::secrets::put(tx, app.store.sealer(), OWNER, KEY, &new_key()).await?;
+    store::kv::delete(tx, SAVED_AT).await
+}
+
+pub async fn saved_at(app: &App) -> Result<Option<Time>> {
+    let kept = store::kv::get(&mut *app.store.read().await?, SAVED_AT).await?;
+    Ok(kept.as_deref().and_then(Time::parse))
+}
+
+pub(crate) async fn note_saved(tx: &mut Tx, now: Time) -> Result<()> {
+    store::kv::put(tx, SAVED_AT, &now.to_string()).await
+}
+
+/// The key that opened the backup of Mainstay's database.
+pub struct UsedKey<'a> {
+    pub key: &'a Secret,
+    /// When its kit was made. `None` for a key without a kit.
+    pub kit_made_at: Option<Time>,
+    /// Whether another storage has own backups that this key no longer opens.
+    pub is_refused_elsewhere: bool,
+}
+
+/// The key that opened the backup goes on, as the administrator has it, unless it was replaced
+/// since. Returns a warning if it was.
+pub async fn keep_after_recovery(
+    recovered: &Store,
+    used: &UsedKey<'_>,
+    backup_at: Time,
+    now: Time,
+) -> Result<Option<String>> {
+    if !control_plane_key::is_key(used.key) {
+        return Ok(None);
+    }
+    let mut tx = recovered.begin_write().await?;
+    let sealer = recovered.sealer();
+    store::secrets::put(&mut tx, sealer, OWNER, RECOVERED_WITH, used.key).await?;
+    let is_another =
+        store::secrets::get(&mut tx, sealer, OWNER, KEY).await?.is_some_and(|key| key != *used.key);
+    let warning = if is_another && used.kit_made_at.is_some_and(|at| at < backup_at) {
+        Some("the control-plane key was replaced after this kit was made; the newer key stays in force, so keep its kit".into())
+    } else if used.is_refused_elsewhere {
+        store::secrets::put(&mut tx, sealer, OWNER, KEY, &new_key()).await?;
+        store::kv::delete(&mut tx, SAVED_AT).await?;
+        let warning = "the key of this kit was replaced: another storage has backups of Mainstay that it does not open, and they may be \
+                       newer. Use the newest kit if you have it. Otherwise Mainstay gets a new key; save it with `mainstay backup \
+                       control-plane --save-kit FILE`";
+        Some(warning.into())
+    } else {
+        store::secrets::put(&mut tx, sealer, OWNER, KEY, used.key).await?;
+        note_saved(&mut tx, used.kit_made_at.unwrap_or(now)).await?;
+        None
+    };
+    store::commit(tx).await.map(|()| warning)
+}
+
+/// Whether this database was recovered, and the key is the one that opened its backup, or its
+/// current one.
+pub async fn was_recovered_with(opened: &Store, key: &Secret) -> Result<bool> {
+    let mut conn = opened.read().await?;
+    let used = store::secrets::get(&mut conn, opened.sealer(), OWNER, RECOVERED_WITH).await?;
+    let current = store::secrets::get(&mut conn, opened.sealer(), OWNER, KEY).await?;
+    Ok(used.is_some_and(|used| used == *key || current.as_ref() == Some(key)))
+}

@@ -1,0 +1,224 @@
+//! Chooses the storages of a backup, and how long each copy is kept.
+
+use crate::{
+    App,
+    plan::storages::{location, regions},
+    services::{
+        backups::{self, cluster_storages},
+        storages,
+    },
+};
+use mainstay_drivers::storage::REFLINK_KIND;
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, OptionalExtension, ProjectId, Result, StorageId,
+    backup::{Backup, BackupStatus},
+    cluster::Cluster,
+    retention::Retention,
+    text::pluralize,
+};
+use mainstay_operations::Tx;
+use mainstay_store as store;
+use mainstay_store::storages::StorageRow;
+use std::collections::BTreeMap;
+
+/// The named storages, or else those of the cluster.
+pub(crate) async fn named_or_usual(
+    app: &App,
+    cluster: &Cluster,
+    named: &[String],
+) -> Result<Vec<String>> {
+    if !named.is_empty() {
+        return Ok(named.to_vec());
+    }
+    Ok(cluster_storages::ids(&mut *app.store.read().await?, cluster)
+        .await?
+        .iter()
+        .map(ToString::to_string)
+        .collect())
+}
+
+/// The named storages, which must be in two regions. Without names, two such storages are chosen.
+pub async fn in_two_regions(
+    app: &App,
+    project: &ProjectId,
+    named: &[String],
+) -> Result<Vec<String>> {
+    let mut rows = vec![];
+    for name in named {
+        rows.push(
+            storages::resolve(app, project, name).await.map_err(|e| e.with_field("storage"))?,
+        );
+    }
+    let all = if named.is_empty() { storages::list(app, project).await? } else { rows };
+    // Snapshots are on the same host as the data, whatever region the storage names.
+    let regions: Vec<regions::StorageRegion<'_>> = all
+        .iter()
+        .filter(|row| row.kind != REFLINK_KIND && location::takes_backups(row))
+        .map(|row| {
+            let is_here = location::place_of(row)?.directory().is_some();
+            Ok(regions::StorageRegion {
+                name: row.name.as_str(),
+                region: row.region.as_deref(),
+                is_here,
+            })
+        })
+        .collect::<Result<_>>()?;
+    let (one, other) = regions::two(&regions)?;
+    Ok(if named.is_empty() { vec![one.into(), other.into()] } else { named.to_vec() })
+}
+
+/// The storages of the schedules of a cluster or group, enabled ones first. Without snapshots on
+/// this host: they would be lost together with the data.
+pub(crate) async fn scheduled_places(tx: &mut Tx, owner: &str) -> Result<Vec<StorageRow>> {
+    let mut schedules = store::schedules::of(tx, owner).await?;
+    schedules.sort_by_key(|s| !s.enabled);
+    let mut rows: Vec<StorageRow> = vec![];
+    for id in schedules.iter().flat_map(|s| &s.storages) {
+        if rows.iter().any(|row| row.id == *id) {
+            continue;
+        }
+        rows.extend(
+            store::storages::get(tx, id).await.optional()?.filter(|row| row.kind != REFLINK_KIND),
+        );
+    }
+    Ok(rows)
+}
+
+/// The storages of the cluster's schedules and of its list. Off-site ones of the list come last, as
+/// they are slow and may be down.
+async fn usual_places(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<StorageRow>> {
+    let mut rows = scheduled_places(conn, cluster.id.as_str()).await?;
+    if cluster.setup.storages.is_empty() {
+        return Ok(rows);
+    }
+    for row in cluster_storages::rows(conn, cluster)
+        .await?
+        .into_iter()
+        .filter(|row| row.kind != REFLINK_KIND)
+    {
+        if !rows.contains(&row) {
+            rows.push(row);
+        }
+    }
+    rows.sort_by_key(location::is_offsite);
+    Ok(rows)
+}
+
+/// The storages to try for a backup that an operation needs: the usual ones, then `local`.
+pub(crate) async fn first_places(app: &App, cluster: &ClusterId) -> Result<Vec<StorageRow>> {
+    let mut conn = app.store.read().await?;
+    let cluster = store::clusters::get(&mut conn, cluster).await?;
+    let mut rows = usual_places(&mut conn, &cluster).await?;
+    let local = store::storages::by_name(&mut conn, &cluster.project, storages::DEFAULT).await?;
+    if rows.iter().all(|row| row.id != local.id) {
+        rows.push(local);
+    }
+    Ok(rows)
+}
+
+/// All usual storages of the cluster, or `local` if it has none.
+pub(crate) async fn all_places(app: &App, cluster: &ClusterId) -> Result<Vec<StorageId>> {
+    let row = store::clusters::get(&mut *app.store.read().await?, cluster).await?;
+    let mut rows = usual_places(&mut *app.store.read().await?, &row).await?;
+    if rows.is_empty() {
+        rows = first_places(app, cluster).await?;
+    }
+    Ok(rows.into_iter().map(|row| row.id).collect())
+}
+
+/// The upper limit in days for a retention per storage; `None` if the backup's retention is not
+/// only in days.
+pub(crate) fn at_most(of: &Retention) -> Option<i64> {
+    (*of == Retention { days: of.days, ..Retention::default() }).then_some(of.days).flatten()
+}
+
+/// The retention of copies in days, by storage, where it is shorter than the retention `of` the
+/// backup. An error if it is longer.
+pub(crate) fn shorter(
+    places: &[&StorageRow],
+    named: &BTreeMap<String, i64>,
+    of: Option<&Retention>,
+) -> Result<BTreeMap<StorageId, i64>> {
+    let refuse = |why: String| Err(Error::invalid("copy_retention", why));
+    let most = of.and_then(at_most);
+    let mut days_of: BTreeMap<StorageId, i64> = BTreeMap::new();
+    for (name, days) in named {
+        let Some(row) = places.iter().find(|r| r.name.as_str() == name || r.id.as_str() == name)
+        else {
+            return refuse(format!(
+                "storage {} is not one of the storages of this backup",
+                mainstay_model::error::sanitize(name)
+            ));
+        };
+        if !(1..=36_500).contains(days) {
+            return refuse(format!("storage {}: must be 1 to 36500 days", row.name));
+        }
+        if most.is_some_and(|most| *days > most) {
+            let kept = most.unwrap_or_default();
+            return refuse(format!(
+                "storage {}: a copy cannot be kept longer than its backup, which is kept {}",
+                row.name,
+                pluralize(kept, "day")
+            ));
+        }
+        if days_of.insert(row.id.clone(), *days).is_some() {
+            return refuse(format!("storage {} is listed twice", row.name));
+        }
+    }
+    days_of.retain(|_, days| most != Some(*days));
+    let stays = |r: &&&StorageRow| r.kind != REFLINK_KIND && !days_of.contains_key(&r.id);
+    if !days_of.is_empty() && !places.iter().any(|r| stays(&r)) {
+        return refuse(
+            "at least one storage (other than snapshot storages) must keep its copies as long as the backup; set no days for it".into(),
+        );
+    }
+    Ok(days_of)
+}
+
+/// Sets when the copies in storages with a retention of their own expire.
+pub(crate) fn lapse(backup: &mut Backup, days_of: &BTreeMap<StorageId, i64>) {
+    let made = backup.created_at;
+    for copy in &mut backup.copies {
+        copy.expires_at = days_of.get(&copy.storage).map(|days| made.plus_days(*days));
+    }
+}
+
+/// The storage, if the backup can be copied to it.
+pub async fn wanted(app: &App, backup: &Backup, storage: &str) -> Result<StorageRow> {
+    let row = storages::resolve(app, &backup.project, storage)
+        .await
+        .map_err(|e| e.with_field("storage"))?;
+    may_add(backup, &row)?;
+    Ok(row)
+}
+
+/// An error unless the backup has a good copy, and none in this storage.
+pub(crate) fn may_add(backup: &Backup, row: &StorageRow) -> Result<()> {
+    storages::takes_backups(row)?;
+    if !backup.is_restorable() {
+        return Err(backups::not_restorable(backup));
+    }
+    match backup.copies.iter().find(|c| c.storage == row.id) {
+        Some(c) if c.is_good() => Err(Error::conflict(
+            ErrorCode::CopyExists,
+            format!("storage {} already has a good copy of backup {}", row.name, backup.id),
+        )),
+        Some(c) if c.status == BackupStatus::Running => Err(Error::conflict(
+            ErrorCode::CopyRunning,
+            format!("backup {} is already being copied to storage {}", backup.id, row.name),
+        )),
+        Some(c) if c.status == BackupStatus::Deleting => {
+            let why = format!(
+                "the copy of backup {} in storage {} has expired and is being deleted",
+                backup.id, row.name
+            );
+            Err(Error::conflict(
+                ErrorCode::CopyDeleting,
+                format!(
+                    "{why}; cancel the deletion with `backup undelete`, if it is still possible"
+                ),
+            ))
+        }
+        _ => Ok(()),
+    }
+}

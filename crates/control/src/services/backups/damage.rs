@@ -1,0 +1,281 @@
+//! Records which copies of backups and which parts of WAL archives are damaged.
+//!
+//! All of a cluster's snapshots in one storage share data. If some of it is damaged, all that use
+//! it are damaged; if it is stored again, all of them are good again.
+
+use crate::{
+    App,
+    services::{backups, storages::repositories},
+};
+use mainstay_drivers::storage::{ScrubDepth, ScrubReport};
+use mainstay_model::{
+    BackupId, ClusterId, OptionalExtension, Result, StorageId, Time,
+    backup::{Backup, BackupStatus, Check, SIZE_CHECK, StoredCopy, Verification},
+    restore_test::{RestoreTestOutcome, RestoreTestRecord},
+    text::pluralize,
+    wal::WalPart,
+};
+use mainstay_operations::Tx;
+use mainstay_rpc::verbs::ScrubRepository;
+use mainstay_store::{self as store, Paging, storages::StorageRow};
+use serde::{Deserialize, Serialize};
+
+/// The name of the row in a storage's check that reports damage.
+pub const ROW: &str = "data";
+
+/// The state of a backup's copy, or of a part of an archive.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct SnapshotHealth {
+    pub backup: BackupId,
+    pub storage: StorageId,
+    pub snapshot: String,
+    at: Time,
+    /// `None` if it is good.
+    pub damage: Option<String>,
+    /// The cluster, if `backup` is the ID of a part of its archive.
+    #[serde(default)]
+    pub part_of: Option<ClusterId>,
+}
+
+/// Which snapshots a check is about.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum SnapshotFilter {
+    Good,
+    Damaged,
+    All,
+}
+
+/// A check that is ready to run.
+pub struct Scrub {
+    pub verb: ScrubRepository,
+    /// What the catalogue says now.
+    pub before: Vec<SnapshotHealth>,
+}
+
+/// The cluster's copies and parts in a storage.
+pub async fn in_storage(
+    app: &App,
+    cluster: &ClusterId,
+    storage: &StorageId,
+    which: SnapshotFilter,
+) -> Result<Vec<SnapshotHealth>> {
+    let mut conn = app.store.read().await?;
+    let found = |backup, snapshot, damage, part_of| SnapshotHealth {
+        backup,
+        storage: storage.clone(),
+        snapshot,
+        at: app.now(),
+        damage,
+        part_of,
+    };
+    let mut all = vec![];
+    for backup in store::backups::of_cluster(&mut conn, cluster).await? {
+        let Some(copy) =
+            backup.copies.iter().find(|c| &c.storage == storage && (c.is_good() || c.is_damaged()))
+        else {
+            continue;
+        };
+        let damage = copy.is_damaged().then(|| copy.error.clone().unwrap_or_default());
+        all.extend(
+            copy.snapshot.clone().map(|snapshot| found(backup.id.clone(), snapshot, damage, None)),
+        );
+    }
+    let parts = store::wal::parts(&mut conn, cluster)
+        .await?
+        .into_iter()
+        .filter(|part| &part.storage == storage);
+    all.extend(parts.map(|part| found(part.id, part.snapshot, part.damage, Some(part.cluster))));
+    all.retain(|one| {
+        which == SnapshotFilter::All || one.damage.is_some() == (which == SnapshotFilter::Damaged)
+    });
+    Ok(all)
+}
+
+impl Scrub {
+    /// A snapshot is good again only if its data was read, so `ScrubDepth::Structure` is for
+    /// [`SnapshotFilter::Good`].
+    pub async fn new(
+        app: &App,
+        cluster: &ClusterId,
+        storage: &StorageId,
+        which: SnapshotFilter,
+        depth: ScrubDepth,
+    ) -> Result<Scrub> {
+        debug_assert!(depth != ScrubDepth::Structure || which == SnapshotFilter::Good);
+        let row = store::clusters::get(&mut *app.store.read().await?, cluster).await?;
+        let before = in_storage(app, cluster, storage, which).await?;
+        let snapshots = before.iter().map(|one| one.snapshot.clone()).collect();
+        Ok(Scrub {
+            verb: ScrubRepository {
+                repository: repositories::repository(app, &row, storage).await?,
+                snapshots,
+                depth,
+            },
+            before,
+        })
+    }
+
+    /// The snapshots whose state is different now.
+    pub fn changes(&self, scrubbed: &ScrubReport, at: Time) -> Vec<SnapshotHealth> {
+        let now = |one: &SnapshotHealth| SnapshotHealth {
+            damage: scrubbed.damaged.get(&one.snapshot).cloned(),
+            at,
+            ..one.clone()
+        };
+        self.before
+            .iter()
+            .filter(|one| one.damage.is_some() != scrubbed.damaged.contains_key(&one.snapshot))
+            .map(now)
+            .collect()
+    }
+
+    /// Records the result in a transaction of its own.
+    pub async fn record(&self, app: &App, scrubbed: &ScrubReport) -> Result<()> {
+        let changes = self.changes(scrubbed, app.now());
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let mut tx = app.store.begin_write().await?;
+        record(&mut tx, &changes).await?;
+        store::commit(tx).await?;
+        app.signals.backup_alerts_due.notify_one();
+        Ok(())
+    }
+}
+
+/// Copies and parts that were deleted or made again in the meantime are left alone.
+pub async fn record(tx: &mut Tx, found: &[SnapshotHealth]) -> Result<()> {
+    for one in found {
+        match &one.part_of {
+            Some(cluster) => record_part(tx, cluster, one).await?,
+            None => record_copy(tx, one).await?,
+        }
+    }
+    let mut storages: Vec<&StorageId> = found.iter().map(|one| &one.storage).collect();
+    storages.dedup();
+    for storage in storages {
+        update_health(tx, storage).await?;
+    }
+    Ok(())
+}
+
+async fn record_part(tx: &mut Tx, cluster: &ClusterId, found: &SnapshotHealth) -> Result<()> {
+    let mut parts = store::wal::parts(tx, cluster).await?.into_iter();
+    let Some(part) = parts.find(|part| part.id == found.backup && part.snapshot == found.snapshot)
+    else {
+        return Ok(());
+    };
+    store::wal::put_part(tx, &WalPart { damage: found.damage.clone(), ..part }).await
+}
+
+async fn record_copy(tx: &mut Tx, found: &SnapshotHealth) -> Result<()> {
+    let Some(mut backup) = store::backups::get(tx, &found.backup).await.optional()? else {
+        return Ok(());
+    };
+    let is_same = |c: &&mut StoredCopy| {
+        c.storage == found.storage
+            && c.snapshot.as_ref() == Some(&found.snapshot)
+            && !c.is_discarded()
+    };
+    let Some(copy) = backup.copies.iter_mut().find(is_same) else { return Ok(()) };
+    let name = copy.storage_name.clone();
+    let (status, detail) = match &found.damage {
+        Some(why) => (
+            BackupStatus::Failed,
+            format!("{name}: it uses data that is damaged in this storage: {why}"),
+        ),
+        None => (
+            BackupStatus::Completed,
+            format!("{name}: the data it uses was damaged and is good again"),
+        ),
+    };
+    (copy.status, copy.verified_at, copy.error) =
+        (status, found.damage.is_none().then_some(found.at), found.damage.clone());
+    backup.checks.retain(|c| c.name != "verify" || c.storage_name() != Some(&name));
+    backup.checks.push(Check::new("verify", found.damage.is_none(), detail).with_storage(&name));
+    backups::settle(&mut backup);
+    if found.damage.is_none() {
+        restore_proof(&mut backup);
+    } else if backup.copies.iter().any(StoredCopy::is_good) {
+        acquit(tx, &mut backup, &found.storage).await?;
+    }
+    backups::update(tx, &backup).await
+}
+
+/// Restores and tests that failed on the damaged copy in this storage say nothing against the
+/// backup itself.
+pub async fn acquit(tx: &mut Tx, backup: &mut Backup, damaged: &StorageId) -> Result<()> {
+    if backup.restore_test.as_ref().is_none_or(|drill| drill.ok) {
+        return Ok(());
+    }
+    let mut tests =
+        store::restore_test_results::list(tx, &backup.cluster, &Paging::new(Some(500), None)?)
+            .await?
+            .items;
+    tests.retain(|test| test.backup == backup.id && test.result == RestoreTestOutcome::Failed);
+    let read_it =
+        |test: &RestoreTestRecord| test.storage.as_ref().is_some_and(|(id, _)| id == damaged);
+    if !tests.is_empty()
+        && tests.iter().all(|test| read_it(test) && !test.checks.iter().any(Check::failed))
+    {
+        backup.restore_test = None;
+        backups::settle(backup);
+        restore_proof(backup);
+    }
+    Ok(())
+}
+
+/// Gives a backup whose data was read and is good the proof that it had after it was made.
+fn restore_proof(backup: &mut Backup) {
+    if backup.verification == Verification::None && backup.is_restorable() {
+        let is_doubted = backup
+            .checks
+            .iter()
+            .any(|c| c.failed() && [SIZE_CHECK, "base"].contains(&c.name.as_str()));
+        backup.verification =
+            if is_doubted { Verification::Suspicious } else { Verification::Verified };
+    }
+}
+
+/// The row for a storage's check; `None` if no damage is known.
+pub async fn row(conn: &mut Tx, storage: &StorageRow) -> Result<Option<Check>> {
+    let failed = store::backups::with_failed_copy(conn, &storage.id).await?;
+    let backups = failed
+        .iter()
+        .filter(|b| {
+            b.status != BackupStatus::Deleting
+                && b.copies.iter().any(|c| c.storage == storage.id && c.is_damaged())
+        })
+        .count();
+    let mut parts = 0;
+    for cluster in store::wal::clusters_in(conn, &storage.id).await? {
+        parts += store::wal::parts(conn, &cluster)
+            .await?
+            .iter()
+            .filter(|p| p.storage == storage.id && p.damage.is_some())
+            .count();
+    }
+    let counts = [
+        (backups > 0).then(|| pluralize(backups, "backup")),
+        (parts > 0).then(|| format!("{} of WAL archives", pluralize(parts, "part"))),
+    ];
+    let what = counts.into_iter().flatten().collect::<Vec<_>>().join(" and ");
+    let detail = format!(
+        "damaged or missing data affects {what}; check the storage, then run `mainstay storage repair {}`",
+        storage.name
+    );
+    Ok((!what.is_empty()).then(|| Check::new(ROW, false, detail)))
+}
+
+/// Updates that row in the storage's last check.
+pub async fn update_health(tx: &mut Tx, storage: &StorageId) -> Result<()> {
+    let Some(before) = store::storages::get(tx, storage).await.optional()? else { return Ok(()) };
+    let Some(mut check) = before.last_check.clone() else { return Ok(()) };
+    check.rows.retain(|row| row.name != ROW);
+    check.rows.extend(row(tx, &before).await?);
+    check.ok = !check.rows.iter().any(Check::failed);
+    if before.last_check.as_ref() == Some(&check) {
+        return Ok(());
+    }
+    store::storages::update(tx, &StorageRow { last_check: Some(check), ..before }).await
+}

@@ -1,0 +1,77 @@
+//! The members of a group, and the rows for their backups.
+
+use crate::{
+    App,
+    services::{
+        backups::{
+            copies,
+            new_backup::{self, NewBackup},
+        },
+        clusters,
+    },
+};
+use mainstay_model::{
+    Result,
+    backup::Backup,
+    cluster::Cluster,
+    group::{Group, GroupBackup},
+};
+use mainstay_operations::Tx;
+use mainstay_store as store;
+
+/// The longest time that writes are stopped for a group backup. Normally it takes milliseconds.
+pub(crate) const HOLD_MS: u64 = 10_000;
+
+/// The backup row of each member.
+pub(crate) async fn rows(
+    app: &App,
+    group: &Group,
+    whole: &GroupBackup,
+) -> Result<Vec<(Cluster, Backup)>> {
+    let mut new = NewBackup {
+        description: whole.description.clone(),
+        retention_days: whole.retention_days,
+        ..NewBackup::default()
+    };
+    // For a schedule, this was checked when the schedule was saved.
+    if whole.schedule.is_none() {
+        new.copy_retention.clone_from(&whole.copy_retention);
+    }
+    let members = members(&mut *app.store.read().await?, group).await?;
+    let mut rows = vec![];
+    for cluster in members {
+        new.storages = match whole.storages.is_empty() {
+            true => places(app, group, &cluster).await?,
+            false => whole.storages.clone(),
+        };
+        let backup = new_backup::wanted(app, &cluster, &new).await?;
+        rows.push((cluster, backup));
+    }
+    Ok(rows)
+}
+
+/// Where a member's backup goes if no storage is named: where the group's schedules say, else where
+/// its own do.
+async fn places(app: &App, group: &Group, member: &Cluster) -> Result<Vec<String>> {
+    let of_group =
+        copies::scheduled_places(&mut *app.store.read().await?, group.id.as_str()).await?;
+    let ids = match of_group.is_empty() {
+        true => copies::all_places(app, &member.id).await?,
+        false => of_group.into_iter().map(|row| row.id).collect(),
+    };
+    Ok(ids.iter().map(ToString::to_string).collect())
+}
+
+/// An error unless all members run.
+pub(crate) async fn members(conn: &mut Tx, group: &Group) -> Result<Vec<Cluster>> {
+    let mut members = vec![];
+    for id in &group.members {
+        let cluster = store::clusters::get(conn, id).await?;
+        clusters::running(&cluster).map_err(|e| e.context(format!("group {}", group.name)))?;
+        members.push(cluster);
+    }
+    Ok(members)
+}
+
+/// How many group backups the alerts look back to find one that can be restored.
+pub(crate) const LOOKS_BACK: u32 = 50;

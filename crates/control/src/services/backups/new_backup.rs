@@ -1,0 +1,116 @@
+//! A requested backup: its checks, its copies and its retention.
+
+use crate::{
+    App,
+    services::{
+        backups::{self, copies},
+        storages,
+    },
+};
+use mainstay_model::{
+    Error, ErrorCode, ErrorKind, Result,
+    backup::{Backup, BackupKind, StoredCopy},
+    cluster::Cluster,
+    retention::Retention,
+    text::pluralize,
+};
+use mainstay_operations::Tx;
+use mainstay_store as store;
+use std::collections::BTreeMap;
+
+/// The options of `backup create`.
+#[derive(Debug, Clone, Default)]
+pub struct NewBackup {
+    pub description: String,
+    /// `None` keeps the backup until a user deletes it.
+    pub retention_days: Option<i64>,
+    /// Whether `retention_days` is only the default, which the cluster's backup policy may change.
+    pub by_policy: bool,
+    /// Names or IDs. Empty: the cluster's storages.
+    pub storages: Vec<String>,
+    /// Whether the storages must be in at least two regions.
+    pub dual_region: bool,
+    /// Retention in days of the copies in some storages, by name or ID.
+    pub copy_retention: BTreeMap<String, i64>,
+}
+
+impl NewBackup {
+    fn check(&self) -> Result<()> {
+        if self.description.chars().count() > 500 || self.description.chars().any(char::is_control)
+        {
+            return Err(Error::invalid(
+                "description",
+                "a description can have at most 500 characters, and no control characters",
+            ));
+        }
+        if self.retention_days.is_some_and(|d| !(1..=36_500).contains(&d)) {
+            return Err(Error::invalid(
+                "retention_days",
+                "the retention must be 1 to 36500 days, or \"keep\"",
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// The row of the requested backup, with a copy for each storage.
+pub(crate) async fn wanted(app: &App, cluster: &Cluster, new: &NewBackup) -> Result<Backup> {
+    new.check()?;
+    let mut copies = Vec::new();
+    let mut rows = Vec::new();
+    let names = match new.dual_region {
+        true => copies::in_two_regions(app, &cluster.project, &new.storages).await?,
+        false => copies::named_or_usual(app, cluster, &new.storages).await?,
+    };
+    for name in &names {
+        let row = storages::resolve(app, &cluster.project, name)
+            .await
+            .map_err(|e| e.with_field("storage"))?;
+        storages::takes_backups(&row)?;
+        if copies.iter().any(|c: &StoredCopy| c.storage == row.id) {
+            return Err(Error::invalid("storage", format!("storage {} is listed twice", row.name)));
+        }
+        copies.push(backups::copy(&row));
+        rows.push(row);
+    }
+    let mut backup = backups::row(
+        app,
+        cluster,
+        BackupKind::Manual,
+        new.description.clone(),
+        new.retention_days,
+        copies,
+    );
+    backup.retention =
+        (!new.by_policy).then(|| Retention { days: new.retention_days, ..Retention::default() });
+    let shorter = copies::shorter(
+        &rows.iter().collect::<Vec<_>>(),
+        &new.copy_retention,
+        backup.retention.as_ref(),
+    )?;
+    copies::lapse(&mut backup, &shorter);
+    Ok(backup)
+}
+
+/// An error if the cluster's policy allows no second manual backup within an hour.
+pub(crate) async fn within_limit(app: &App, tx: &mut Tx, cluster: &Cluster) -> Result<()> {
+    const HOUR: i64 = 3600;
+    if !store::retention::policy(tx, &cluster.id).await?.manual_limit {
+        return Ok(());
+    }
+    let now = app.now();
+    let Some(last) = store::backups::manual_since(tx, &cluster.id, now.plus_seconds(-HOUR)).await?
+    else {
+        return Ok(());
+    };
+    let wait =
+        last.created_at.plus_seconds(HOUR).seconds_since(now).ceil().clamp(1.0, HOUR as f64) as u64;
+    let why = format!(
+        "cluster {} allows one manual backup an hour, and {} was made at {}; try again in {}, or delete that backup first",
+        cluster.name,
+        last.id,
+        last.created_at,
+        pluralize(wait.div_ceil(60), "minute")
+    );
+    Err(Error::new(ErrorKind::TooMany, ErrorCode::ManualLimit, why).with_retry_after(wait))
+}

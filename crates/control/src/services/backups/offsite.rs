@@ -1,0 +1,326 @@
+//! Reads the inputs of the off-site restore points: completed copies and archived WAL, in storages
+//! that a saved kit can access.
+
+use crate::{
+    App,
+    plan::{
+        backups::{
+            offsite::{Assessment, Obstacle, Offsite, OffsitePoint},
+            overdue::Intervals,
+            restore_points::{self, Inventory, RestorePoint},
+        },
+        storages::{health, location},
+    },
+    services::{
+        backups::{cluster_storages, control_plane_key, groups::LOOKS_BACK, self_backup},
+        restores::{kits, recovery_keys},
+    },
+};
+use mainstay_model::{
+    ClusterId, ProjectId, Result, StorageId, Time,
+    backup::{Backup, BackupKind},
+    cluster::Cluster,
+    group::{Group, GroupBackup},
+    schedule::{Schedule, ScheduleOwner, Timing},
+};
+use mainstay_operations::Tx;
+use mainstay_store::{self as store, Paging, storages::StorageRow};
+use std::collections::{BTreeMap, HashMap};
+
+/// What a recovery can read of one project.
+pub struct RecoveryScope {
+    offsite: Vec<StorageRow>,
+    /// Those of `offsite` that a recovery finds and can log in to.
+    reachable: Vec<StorageId>,
+    /// Those that a recovery finds, but that Mainstay could not reach or log in to at their last
+    /// check.
+    unreachable: Vec<StorageId>,
+    kit: Kit,
+    groups: Vec<Group>,
+}
+
+/// The kit that a recovery would use.
+#[derive(Clone, Copy)]
+enum Kit {
+    /// A recovery knows what Mainstay knew at its newest off-site backup, if there is one.
+    /// `is_unreachable` says that none of the kit's storages could be reached at its last check.
+    ControlPlane { own_backup_at: Option<Time>, is_unreachable: bool },
+    /// The project's kit, if it is saved.
+    Project,
+}
+
+impl RecoveryScope {
+    pub async fn load(app: &App, project: &ProjectId) -> Result<RecoveryScope> {
+        let mut offsite = store::storages::list(&mut *app.store.read().await?, project).await?;
+        offsite.retain(location::is_offsite);
+        if offsite.is_empty() {
+            return Ok(RecoveryScope {
+                offsite,
+                reachable: vec![],
+                unreachable: vec![],
+                kit: Kit::Project,
+                groups: vec![],
+            });
+        }
+        let kit = kit(app).await?;
+        let mut conn = app.store.read().await?;
+        let known_at = match kit {
+            Kit::ControlPlane { own_backup_at, .. } => own_backup_at,
+            Kit::Project => recovery_keys::kit_exported_at(&mut conn, project).await?,
+        };
+        let mut reachable = vec![];
+        let mut unreachable = vec![];
+        for row in &offsite {
+            if Some(kits::changed_at(&mut conn, row, &offsite).await?) <= known_at {
+                let list = if is_unreachable(row) { &mut unreachable } else { &mut reachable };
+                list.push(row.id.clone());
+            }
+        }
+        Ok(RecoveryScope {
+            offsite,
+            reachable,
+            unreachable,
+            kit,
+            groups: store::groups::list(&mut conn, project).await?,
+        })
+    }
+
+    /// The cluster's off-site restore point. `last_good` saves a query if the caller has read the
+    /// cluster's last good backup.
+    pub async fn restore_point(
+        &self,
+        app: &App,
+        cluster: &Cluster,
+        last_good: Option<&Backup>,
+    ) -> Result<Offsite> {
+        if self.offsite.is_empty() {
+            return Ok(Err(Obstacle::NoStorage));
+        }
+        let conn = &mut *app.store.read().await?;
+        if self.knows(cluster.created_at) {
+            let group = self.groups.iter().find(|group| group.members.contains(&cluster.id));
+            if let Some(group) = group.filter(|group| {
+                matches!(self.kit, Kit::ControlPlane { .. }) && self.knows(group.created_at)
+            }) && let Some(point) = self.of_member(conn, group, &cluster.id).await?
+            {
+                return Ok(Ok(self.shown(point, Some(group))));
+            }
+            if let Some(point) = newest(conn, cluster, last_good, &self.reachable).await? {
+                return Ok(Ok(self.shown(point, None)));
+            }
+        }
+        let is_own_backup_unreachable =
+            matches!(self.kit, Kit::ControlPlane { is_unreachable: true, .. });
+        if is_own_backup_unreachable
+            || newest(conn, cluster, last_good, &self.unreachable).await?.is_some()
+        {
+            return Ok(Err(Obstacle::StorageUnreachable));
+        }
+        let all: Vec<StorageId> = self.offsite.iter().map(|row| row.id.clone()).collect();
+        Ok(Err(match (newest(conn, cluster, last_good, &all).await?, self.kit) {
+            (None, _) => Obstacle::NoBackup,
+            (Some(_), Kit::ControlPlane { .. }) => Obstacle::OwnBackupMissing,
+            (Some(_), Kit::Project) => Obstacle::KitNotSaved,
+        }))
+    }
+
+    /// Whether a recovery knows of something that was created then. A project's kit finds every
+    /// cluster by its repository.
+    fn knows(&self, created_at: Time) -> bool {
+        match self.kit {
+            Kit::ControlPlane { own_backup_at, .. } => {
+                own_backup_at.is_some_and(|at| at > created_at)
+            }
+            Kit::Project => true,
+        }
+    }
+
+    async fn of_member(
+        &self,
+        conn: &mut Tx,
+        group: &Group,
+        cluster: &ClusterId,
+    ) -> Result<Option<RestorePoint>> {
+        let mut members = BTreeMap::new();
+        for member in cluster_storages::members(conn, group).await? {
+            members.insert(
+                member.id.clone(),
+                inventory(conn, &member.id).await?.within(&self.reachable),
+            );
+        }
+        let mut backups = group_backups(conn, group).await?;
+        backups.retain(|whole| whole.finished_at.is_some_and(|at| self.knows(at)));
+        let points = restore_points::consistent(&members, &backups, None)
+            .and_then(|mut all| all.remove(cluster));
+        Ok(points.and_then(|points| points.into_iter().next()))
+    }
+
+    fn shown(&self, point: RestorePoint, group: Option<&Group>) -> OffsitePoint {
+        let storage = self
+            .offsite
+            .iter()
+            .find(|row| row.id == point.storage)
+            .map(|row| row.name.to_string())
+            .unwrap_or_default();
+        OffsitePoint {
+            at: point.at,
+            storage,
+            replays_wal: point.replays_wal,
+            group: group.map(|group| group.name.to_string()),
+        }
+    }
+}
+
+/// The control-plane kit, if it is saved and reaches an off-site storage.
+async fn kit(app: &App) -> Result<Kit> {
+    let saved_at = control_plane_key::saved_at(app).await?;
+    let mut rows = self_backup::all_storages(app).await?;
+    rows.retain(location::is_offsite);
+    let mut backups = vec![];
+    let mut is_any_reached = false;
+    for row in &rows {
+        let changed_at = kits::changed_at(&mut *app.store.read().await?, row, &rows).await?;
+        if Some(changed_at) <= saved_at {
+            let last = self_backup::standing(app, row).await?.last;
+            backups.push(
+                last.filter(|last| last.repository.is_some() && !is_unreachable(row))
+                    .map(|last| last.at),
+            );
+            is_any_reached |= !is_unreachable(row);
+        }
+    }
+    Ok(backups.into_iter().max().map_or(Kit::Project, |own_backup_at| Kit::ControlPlane {
+        own_backup_at,
+        is_unreachable: !is_any_reached,
+    }))
+}
+
+fn is_unreachable(row: &StorageRow) -> bool {
+    row.last_check.as_ref().is_some_and(|check| health::is_unreachable(&check.rows))
+}
+
+/// Whether a control-plane kit was saved that reaches an off-site storage as it is now.
+pub(crate) async fn is_kit_current(app: &App) -> Result<bool> {
+    kit(app).await.map(|kit| matches!(kit, Kit::ControlPlane { .. }))
+}
+
+/// How often the WAL of an idle cluster is stored again, if [`needs_stored_time`].
+pub(crate) const STORED_TIME_SECONDS: f64 = 30.0;
+
+/// Whether the storage itself must know that the cluster had no writes lately. Otherwise only
+/// Mainstay's database knows it, and after the loss of that, a group would come back at the last
+/// write of its most idle member.
+pub(crate) async fn needs_stored_time(
+    app: &App,
+    cluster: &Cluster,
+    storage: &StorageId,
+) -> Result<bool> {
+    let mut conn = app.store.read().await?;
+    let is_member = store::groups::list(&mut conn, &cluster.project)
+        .await?
+        .iter()
+        .any(|group| group.members.contains(&cluster.id));
+    Ok(is_member && location::is_offsite(&store::storages::get(&mut conn, storage).await?))
+}
+
+pub(crate) async fn inventory(conn: &mut Tx, cluster: &ClusterId) -> Result<Inventory> {
+    Ok(Inventory {
+        backups: store::backups::of_cluster(conn, cluster).await?,
+        parts: store::wal::parts(conn, cluster).await?,
+    })
+}
+
+pub(crate) async fn group_backups(conn: &mut Tx, group: &Group) -> Result<Vec<GroupBackup>> {
+    let newest = Paging { limit: LOOKS_BACK, ..Paging::default() };
+    Ok(store::groups::backups(conn, &group.project, Some(&group.id), &newest).await?.items)
+}
+
+/// Without a WAL archive, the newest backup in each storage is enough, so that lists of clusters do
+/// not read all backups.
+async fn newest(
+    conn: &mut Tx,
+    cluster: &Cluster,
+    last_good: Option<&Backup>,
+    storages: &[StorageId],
+) -> Result<Option<RestorePoint>> {
+    if cluster.pitr.is_none() {
+        let mut backups = Vec::from_iter(last_good.cloned());
+        for storage in storages {
+            if !last_good.is_some_and(|backup| {
+                backup.copies.iter().any(|copy| copy.storage == *storage && copy.is_good())
+            }) {
+                backups.extend(store::backups::last_good_in(conn, &cluster.id, storage).await?);
+            }
+        }
+        if backups.iter().all(|backup| backup.kind != BackupKind::PreRestore) {
+            return Ok(Inventory { backups, parts: vec![] }.within(storages).newest());
+        }
+    }
+    Ok(inventory(conn, &cluster.id).await?.within(storages).newest())
+}
+
+/// Assesses the clusters whose project has an off-site storage. Copies are left out, as their data
+/// comes from another cluster.
+pub(crate) async fn assess(
+    app: &App,
+    clusters: &[&Cluster],
+) -> Result<HashMap<ClusterId, Assessment>> {
+    let mut by_project: BTreeMap<&ProjectId, Vec<&Cluster>> = BTreeMap::new();
+    for cluster in clusters.iter().filter(|cluster| cluster.setup.copy.is_none()) {
+        by_project.entry(&cluster.project).or_default().push(cluster);
+    }
+    let mut intervals = Intervals::default();
+    let mut all = HashMap::new();
+    for (project, clusters) in by_project {
+        let reach = RecoveryScope::load(app, project).await?;
+        let writable: Vec<&StorageRow> =
+            reach.offsite.iter().filter(|row| location::takes_backups(row)).collect();
+        let Some(first) = writable.first() else { continue };
+        let mut schedules: Vec<Schedule> = vec![];
+        for row in &writable {
+            let found =
+                store::schedules::of_storage(&mut *app.store.read().await?, project, &row.id)
+                    .await?;
+            schedules.extend(found.into_iter().filter(|schedule| schedule.enabled));
+        }
+        let timings = timings_by_cluster(&schedules, &reach.groups);
+        for cluster in clusters {
+            let storage = writable
+                .iter()
+                .find(|row| cluster.setup.storages.contains(&row.id))
+                .unwrap_or(first);
+            let timings = timings.get(&cluster.id).map_or(&[][..], Vec::as_slice);
+            let assessment = Assessment {
+                offsite: reach.restore_point(app, cluster, None).await?,
+                storage: storage.name.to_string(),
+                storage_added_at: storage.created_at,
+                // A schedule with an invalid time zone has an alert of its own.
+                interval_seconds: intervals.of(timings, app.now()).ok().flatten(),
+                archives_offsite: cluster
+                    .pitr
+                    .iter()
+                    .any(|pitr| writable.iter().any(|row| pitr.storages.contains(&row.id))),
+            };
+            all.insert(cluster.id.clone(), assessment);
+        }
+    }
+    Ok(all)
+}
+
+fn timings_by_cluster<'a>(
+    schedules: &'a [Schedule],
+    groups: &'a [Group],
+) -> HashMap<&'a ClusterId, Vec<&'a Timing>> {
+    let mut all: HashMap<&ClusterId, Vec<&Timing>> = HashMap::new();
+    for schedule in schedules {
+        let clusters = match &schedule.owner {
+            ScheduleOwner::Cluster { cluster, .. } => std::slice::from_ref(cluster),
+            ScheduleOwner::Group { group, .. } => groups
+                .iter()
+                .find(|known| known.id == *group)
+                .map_or(&[][..], |group| &group.members),
+        };
+        clusters.iter().for_each(|cluster| all.entry(cluster).or_default().push(&schedule.timing));
+    }
+    all
+}

@@ -1,0 +1,131 @@
+//! Where the backups of Mainstay's own database are stored.
+
+use crate::{
+    App,
+    plan::storages::location,
+    services::{
+        backups::control_plane_key,
+        people::projects,
+        restores::recovery_keys,
+        storages::{self, repositories},
+    },
+};
+use mainstay_drivers::{
+    engine::Chunking,
+    storage::{REFLINK_KIND, RepositoryKeys, RepositoryRef, StorageSpec},
+};
+use mainstay_model::{ClusterId, ProjectId, Result, Time};
+use mainstay_store::{self as store, storages::StorageRow};
+use serde::{Deserialize, Serialize};
+
+/// How many copies each storage keeps.
+pub(crate) const KEEP: u64 = 14;
+pub(crate) const EARLIER_REPOSITORY: &str = "control_plane_repository";
+
+/// The copies in one storage.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct SelfBackupStatus {
+    pub(crate) last: Option<LastSelfBackup>,
+    pub(crate) tried_at: Option<Time>,
+    pub(crate) error: Option<String>,
+    /// Why the storage refused to delete older copies.
+    #[serde(default)]
+    pub(crate) stays: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct LastSelfBackup {
+    pub at: Time,
+    pub snapshot: String,
+    pub data_bytes: u64,
+    /// Identifies the state that the copy contains.
+    pub(crate) covers: String,
+    /// `None` if an earlier version made the copy, for the recovery keys of the project `default`.
+    #[serde(default)]
+    pub(crate) repository: Option<ClusterId>,
+}
+
+pub(crate) async fn all_storages(app: &App) -> Result<Vec<StorageRow>> {
+    let project = projects::resolve(app, projects::DEFAULT).await?;
+    let mut rows = storages::list(app, &project.id).await?;
+    // The copy contains the key to all secrets, so it is stored only where it is encrypted.
+    rows.retain(|row| row.kind != REFLINK_KIND);
+    Ok(rows)
+}
+
+/// The off-site storages among them. One that has several editions is named once.
+pub async fn offsite_specs(app: &App) -> Result<Vec<StorageSpec>> {
+    let mut specs = vec![];
+    for row in all_storages(app)
+        .await?
+        .iter()
+        .filter(|row| location::is_offsite(row) && location::takes_backups(row))
+    {
+        specs.push(StorageSpec { holds_backups: false, ..storages::spec(&app.store, row).await? });
+    }
+    Ok(specs)
+}
+
+pub(crate) fn standing_key(row: &StorageRow) -> String {
+    format!("control_plane_backup/{}", row.id)
+}
+
+pub(crate) async fn standing(app: &App, row: &StorageRow) -> Result<SelfBackupStatus> {
+    let kept = store::kv::get(&mut *app.store.read().await?, &standing_key(row)).await?;
+    Ok(kept.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
+}
+
+/// Why the storage refused to delete older copies.
+pub(crate) async fn stays(app: &App, row: &StorageRow) -> Result<Option<String>> {
+    Ok(standing(app, row).await?.stays)
+}
+
+/// Where new copies go. No key of a project opens it.
+pub(crate) async fn repository(app: &App, row: &StorageRow) -> Result<RepositoryRef> {
+    let keys = control_plane_key::keys(app).await?;
+    reference(app, row, keys.repository.clone(), keys.of_repository()).await
+}
+
+/// Where earlier versions stored their copies. Nothing is written there, because owners of the
+/// project may know its master key.
+pub(crate) async fn earlier_repository(
+    app: &App,
+    row: &StorageRow,
+) -> Result<Option<RepositoryRef>> {
+    let kept = store::kv::get(&mut *app.store.read().await?, EARLIER_REPOSITORY).await?;
+    let Some(cluster) = kept.as_deref().and_then(ClusterId::parse) else { return Ok(None) };
+    let keys = RepositoryKeys {
+        own: repositories::own_key(app, &cluster).await?,
+        recovery: recovery_keys::recovery_keys(app, &row.project).await?,
+    };
+    reference(app, row, cluster, keys).await.map(Some)
+}
+
+async fn reference(
+    app: &App,
+    row: &StorageRow,
+    cluster: ClusterId,
+    keys: RepositoryKeys,
+) -> Result<RepositoryRef> {
+    let storage = storages::spec(&app.store, row).await?;
+    Ok(RepositoryRef {
+        storage,
+        project: row.project.clone(),
+        cluster,
+        chunking: Chunking::Fixed(65_536),
+        keys,
+    })
+}
+
+/// The repositories that may have copies in the storages of this project, each with exactly the
+/// keys that are to open it.
+pub(crate) async fn repositories(app: &App, project: &ProjectId) -> Result<Vec<RepositoryRef>> {
+    let mut all = Vec::new();
+    for row in all_storages(app).await?.iter().filter(|row| &row.project == project) {
+        if standing(app, row).await?.last.is_some() {
+            all.push(repository(app, row).await?);
+            all.extend(earlier_repository(app, row).await?);
+        }
+    }
+    Ok(all)
+}

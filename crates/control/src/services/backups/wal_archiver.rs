@@ -1,0 +1,441 @@
+//! Tells the agent which WAL to archive, and where the next part of the archive begins.
+
+use crate::{
+    App,
+    services::{
+        backups::wal_catalogue::{close_chain, new_chain},
+        clusters::topology::{self, Topology},
+        hosts,
+    },
+};
+use futures::StreamExt;
+use mainstay_drivers::{engine::NodePlan, progress::Progress, wal_archive::WalArchiveEnd};
+use mainstay_model::{
+    BackupId, ClusterId, Error, ErrorCode, HostId, Result, StorageId, Time,
+    cluster::Cluster,
+    node::WalPosition,
+    wal::{WalArchiveState, WalChain, WalPart},
+};
+use mainstay_rpc::verbs::{
+    ReceiveSpool, ReleaseWal, ResumeWalArchiving, RetainWal, SendSpool, SpoolStatus, SpoolWal,
+    StoredWalPart,
+};
+use mainstay_store as store;
+
+/// A part is stored again with newer WAL added, and each time all of it is read. These limits bound
+/// that work. The next part begins with the last piece of this one, so while there is only one
+/// piece, nothing is gained by ending it early.
+const MAX_SEGMENTS: u64 = 32;
+const MAX_AGE_SECONDS: i64 = 3600;
+const MULTI_SEGMENT_MAX_BYTES: u64 = 64 << 20;
+const MULTI_SEGMENT_MAX_AGE_SECONDS: i64 = 600;
+/// A host that has just failed must not delay the archive.
+const HOLD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
+
+/// Starts or continues archiving the WAL of the cluster's primary.
+pub(crate) async fn ensure_archiving(
+    app: &App,
+    cluster: &Cluster,
+) -> Result<(WalChain, SpoolStatus)> {
+    let _turn = app.archive_locks.acquire(&cluster.id).await;
+    let topology = topology::load(app, &cluster.id).await?;
+    follow_primary(app, &topology).await?;
+    resume_if_due(app, &topology).await?;
+    let (kept, ()) =
+        tokio::join!(ensure_receiver(app, cluster, &topology), hold_on_replicas(app, &topology));
+    let (line, kept) = kept?;
+    let primary = &topology.primary()?.id;
+    let before = load_state(app, &cluster.id).await?.node;
+    if before.as_ref() == Some(primary) {
+        return Ok((line, kept));
+    }
+    // The spool may have WAL of the old primary that the new one never got, and that was not
+    // archived either.
+    if let Some(why) = kept.broken.as_ref().filter(|_| before.is_some()) {
+        update_state(app, &cluster.id, |archive| archive.resuming = Some(why.clone())).await?;
+        resume_if_due(app, &topology).await?;
+        return ensure_receiver(app, cluster, &topology).await;
+    }
+    if kept.at.is_some() {
+        update_state(app, &cluster.id, |archive| archive.node = Some(primary.clone())).await?;
+    }
+    Ok((line, kept))
+}
+
+async fn load_state(app: &App, cluster: &ClusterId) -> Result<WalArchiveState> {
+    Ok(store::wal::archive_state(&mut *app.store.read().await?, cluster).await?.unwrap_or_default())
+}
+
+async fn update_state(
+    app: &App,
+    cluster: &ClusterId,
+    change: impl FnOnce(&mut WalArchiveState),
+) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    let mut archive = store::wal::archive_state(&mut tx, cluster).await?.unwrap_or_default();
+    change(&mut archive);
+    store::wal::put_archive_state(&mut tx, cluster, &archive).await?;
+    store::commit(tx).await
+}
+
+/// Replicas on other hosts hold what is not stored yet. Not for a storage that fails, as that could
+/// fill their disks.
+async fn hold_on_replicas(app: &App, topology: &Topology) {
+    let cluster = &topology.cluster;
+    let hold = async {
+        let primary = topology.primary()?;
+        let elsewhere = hosts::by_host(
+            topology.replicas().filter(|node| node.host != primary.host && node.phase.is_none()),
+        );
+        if elsewhere.is_empty() {
+            return Ok(());
+        }
+        let archive = load_state(app, &cluster.id).await?;
+        let parts = store::wal::parts(&mut *app.store.read().await?, &cluster.id).await?;
+        let works = |storage: &&StorageId| {
+            archive.storages.get(*storage).is_none_or(|place| place.last_error.is_none())
+        };
+        let stored = |storage: &StorageId| {
+            parts_of_chain(&parts, archive.chain.as_ref())
+                .filter(|p| p.storage == *storage)
+                .map(|p| p.to)
+                .max()
+        };
+        let least = cluster
+            .pitr
+            .iter()
+            .flat_map(|keeping| &keeping.storages)
+            .filter(works)
+            .map(|s| stored(s).unwrap_or(0))
+            .min();
+        let from = least.or(archive.received.as_ref().map(|reached| reached.bytes)).unwrap_or(0);
+        let mut asked = vec![];
+        for (host, nodes) in
+            elsewhere.into_iter().filter(|(host, _)| !app.agent.is_unreachable(host.as_ref()))
+        {
+            let verb = RetainWal {
+                cluster: cluster.id.clone(),
+                replicas: nodes.iter().map(|n| topology.plan(n)).collect::<Result<_>>()?,
+                from,
+            };
+            asked.push(async move { app.agent.on(host.as_ref()).call(&verb).await.map(drop) });
+        }
+        futures::future::join_all(asked).await.into_iter().collect::<Result<()>>()
+    };
+    if let Ok(Err(e)) = tokio::time::timeout(HOLD_TIMEOUT, hold).await {
+        tracing::debug!(
+            inside = e.internal_detail,
+            "a replica of {} does not hold WAL for the archive: {e}",
+            cluster.name
+        );
+    }
+}
+
+fn parts_of_chain<'a>(
+    parts: &'a [WalPart],
+    line: Option<&'a WalChain>,
+) -> impl Iterator<Item = &'a WalPart> {
+    parts.iter().filter(move |part| line.is_some_and(|line| line.id == part.chain_id))
+}
+
+/// Ends the line if the primary cannot continue it. After an error it is still due, as the spool
+/// may be half replaced.
+async fn resume_if_due(app: &App, topology: &Topology) -> Result<()> {
+    let WalArchiveState { chain: Some(line), resuming: Some(cause), .. } =
+        load_state(app, &topology.cluster.id).await?
+    else {
+        return Ok(());
+    };
+    let refusal = resume(app, topology, &line).await?;
+    let primary = topology.primary()?.id.clone();
+    let note = |archive: &mut WalArchiveState| {
+        (archive.node, archive.resuming) = (Some(primary), None);
+        // A part whose reply was lost may have WAL that the new primary lacks, so it is not asked
+        // for again.
+        archive.storages.values_mut().for_each(|place| place.pending = None);
+        if let Some(why) = refusal {
+            tracing::warn!(
+                "the WAL archive of cluster {} has a gap: {cause}, and {why}",
+                topology.cluster.name
+            );
+            close_chain(archive, app.now(), &format!("{cause}, and {why}"));
+        }
+    };
+    update_state(app, &topology.cluster.id, note).await
+}
+
+/// Begins the spool anew with the log of the new primary, after the last part that is stored. Says
+/// why if that is not possible.
+async fn resume(app: &App, topology: &Topology, line: &WalChain) -> Result<Option<String>> {
+    let cluster = &topology.cluster.id;
+    if app.wal_uploads.is_uploading(cluster) {
+        return Err(Error::unavailable(
+            ErrorCode::StillStoring,
+            "the last WAL of the previous primary is still being stored",
+        ));
+    }
+    let parts = store::wal::parts(&mut *app.store.read().await?, cluster).await?;
+    let Some(last) = parts_of_chain(&parts, Some(line)).max_by_key(|part| (part.to, &part.last))
+    else {
+        return Ok(Some("nothing was archived yet".into()));
+    };
+    let position = load_state(app, cluster).await?.stored.filter(|stored| stored.bytes == last.to);
+    let position = position
+        .unwrap_or_else(|| WalPosition::from_bytes(last.history.clone(), String::new(), last.to));
+    let verb = ResumeWalArchiving {
+        plan: topology.primary_plan()?,
+        line: line.id.clone(),
+        after: WalArchiveEnd { position, last: last.last.clone() },
+    };
+    match app.agent.call(&verb).await {
+        Err(e) if e.code == ErrorCode::HostOutdated => Ok(Some(e.message)),
+        answer => answer,
+    }
+}
+
+async fn ensure_receiver(
+    app: &App,
+    cluster: &Cluster,
+    topology: &Topology,
+) -> Result<(WalChain, SpoolStatus)> {
+    let primary = topology.primary()?.id.clone();
+    let others = topology.replicas().map(|n| topology.plan(n)).collect::<Result<Vec<_>>>()?;
+    let line = ensure_chain(app, &cluster.id).await?;
+    let mut trim_before = u64::MAX;
+    let parts = store::wal::parts(&mut *app.store.read().await?, &cluster.id).await?;
+    for storage in cluster.pitr.iter().flat_map(|k| &k.storages) {
+        trim_before = trim_before.min(next_part(&parts, storage, &line, app.now()).0);
+    }
+    let plan = topology.plan_of(&primary)?;
+    let verb = SpoolWal {
+        plan,
+        others,
+        line: line.id.clone(),
+        trim_before,
+        limit_bytes: app.options.wal_spool_bytes,
+    };
+    Ok((line, app.agent.call(&verb).await?))
+}
+
+/// Brings the spool to the host of the primary. If the host that has it does not answer, the new
+/// primary supplies what was not stored.
+async fn follow_primary(app: &App, topology: &Topology) -> Result<()> {
+    let cluster = &topology.cluster.id;
+    let to = &topology.primary()?.host;
+    let before = load_state(app, cluster).await?;
+    if before.host == *to {
+        return Ok(());
+    }
+    // A line that has not reached anything has no spool worth moving.
+    let moved = match before.chain.as_ref().filter(|_| before.received.is_some()) {
+        Some(line) => {
+            move_spool(app, before.host.as_ref(), to.as_ref(), topology.primary_plan()?, line)
+                .await?
+        }
+        None => Ok(()),
+    };
+    let lost = moved.err().map(|e| {
+        format!("the primary is on another host now, the latest WAL could not be fetched ({e})")
+    });
+    update_state(app, cluster, |archive| {
+        (archive.host, archive.resuming) = (to.clone(), lost.or(archive.resuming.take()))
+    })
+    .await?;
+    let nodes = topology.replicas().map(|n| topology.plan(n)).collect::<Result<_>>()?;
+    if let Err(e) = app
+        .agent
+        .on(before.host.as_ref())
+        .call(&ReleaseWal { cluster: cluster.clone(), nodes })
+        .await
+    {
+        tracing::warn!(
+            inside = e.internal_detail,
+            "the WAL of {} stays on the host of its previous primary: {e}",
+            topology.cluster.name
+        );
+    }
+    Ok(())
+}
+
+/// The inner error is that of the host that has the spool; after the outer one it can be tried
+/// again.
+async fn move_spool(
+    app: &App,
+    from: Option<&HostId>,
+    to: Option<&HostId>,
+    plan: NodePlan,
+    line: &WalChain,
+) -> Result<Result<()>> {
+    let send = SendSpool { cluster: plan.cluster.clone(), line: line.id.clone() };
+    let (frames, input) = tokio::sync::mpsc::channel(4);
+    let receive = ReceiveSpool { plan, line: line.id.clone() };
+    let mut received =
+        app.agent.client(to)?.call_with_input(&receive, Some(input), &Progress::default()).await?;
+    let sent = async move {
+        let mut chunks = app.agent.client(from)?.call_streaming(&send).await?;
+        while let Some(chunk) = chunks.next().await {
+            if frames.send(chunk?.into()).await.is_err() {
+                break;
+            }
+        }
+        Ok(())
+    };
+    match tokio::join!(sent, received.next()) {
+        (Ok(()), Some(Err(e))) => Err(e),
+        (sent, _) => Ok(sent),
+    }
+}
+
+/// No host that answers takes over the cluster's WAL any more. Nothing is released if the one with
+/// the spool does not answer.
+pub(crate) async fn stop_archiving(
+    app: &App,
+    cluster: &ClusterId,
+    nodes: Vec<NodePlan>,
+) -> Result<()> {
+    let silent = load_state(app, cluster).await?.host.filter(|host| {
+        app.agent.joined_host(host).is_some() && app.agent.is_unreachable(Some(host))
+    });
+    let verb = ReleaseWal { cluster: cluster.clone(), nodes };
+    for host in silent.map(Some).into_iter().chain(app.agent.reachable_hosts()) {
+        app.agent.on(host.as_ref()).call(&verb).await?;
+    }
+    app.archive_locks.remove(cluster);
+    Ok(())
+}
+
+/// The current line of the archive; a new one if the previous one has ended.
+async fn ensure_chain(app: &App, cluster: &ClusterId) -> Result<WalChain> {
+    let mut tx = app.store.begin_write().await?;
+    let mut archive = store::wal::archive_state(&mut tx, cluster).await?.unwrap_or_default();
+    if let Some(line) = archive.chain {
+        return Ok(line);
+    }
+    let line = new_chain(app.now());
+    archive.chain = Some(line.clone());
+    store::wal::put_archive_state(&mut tx, cluster, &archive).await?;
+    store::commit(tx).await?;
+    Ok(line)
+}
+
+/// Where the next part begins, and which existing part it replaces.
+pub(crate) fn next_part<'a>(
+    parts: &'a [WalPart],
+    storage: &StorageId,
+    line: &WalChain,
+    now: Time,
+) -> (u64, Option<&'a WalPart>) {
+    let ours = |p: &&WalPart| &p.storage == storage && p.chain_id == line.id;
+    let Some(last) = parts.iter().filter(ours).max_by_key(|p| (p.to, p.until)) else {
+        return (0, None);
+    };
+    match is_final(last, now) {
+        false => (last.from, Some(last)),
+        true => (last.to, None),
+    }
+}
+
+/// Whether the part is final and will not be replaced.
+pub(crate) fn is_final(part: &WalPart, now: Time) -> bool {
+    let is_older_than = |seconds| now >= part.stored_at.plus_seconds(seconds);
+    let is_costly =
+        part.bytes > MULTI_SEGMENT_MAX_BYTES || is_older_than(MULTI_SEGMENT_MAX_AGE_SECONDS);
+    part.segments >= MAX_SEGMENTS
+        || is_older_than(MAX_AGE_SECONDS)
+        || part.segments > 1 && is_costly
+}
+
+pub(crate) fn new_part(
+    app: &App,
+    cluster: &Cluster,
+    line: &WalChain,
+    storage: &StorageId,
+    id: &BackupId,
+    stored: StoredWalPart,
+) -> WalPart {
+    WalPart {
+        id: id.clone(),
+        cluster: cluster.id.clone(),
+        storage: storage.clone(),
+        snapshot: stored.stored.snapshot,
+        chain_id: line.id.clone(),
+        chain_started_at: line.started_at,
+        history: stored.to.history,
+        from: stored.from,
+        to: stored.to.bytes,
+        until: stored.until,
+        stored_at: app.now(),
+        first: stored.first,
+        last: stored.last,
+        segments: stored.segments,
+        bytes: stored.stored.data_bytes,
+        lock: None,
+        damage: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SEGMENT: u64 = 16 << 20;
+
+    /// Archives a day of WAL in files of this size. Returns the most that an upload read again, and
+    /// the number of parts.
+    fn archive_a_day(bytes_per_second: u64, file: u64) -> (u64, usize) {
+        let line = new_chain(Time(0));
+        let storage = StorageId::new();
+        let mut parts: Vec<WalPart> = vec![];
+        let mut most = 0;
+        for second in (10..86_400).step_by(10) {
+            let now = Time(0).plus_seconds(second);
+            let to = second.unsigned_abs() * bytes_per_second;
+            let (from, replaced) =
+                next_part(&parts[parts.len().saturating_sub(1)..], &storage, &line, now);
+            let from = from - from % file;
+            let stored_at = replaced.map(|part| part.stored_at);
+            parts.truncate(parts.len() - usize::from(stored_at.is_some()));
+            most = most.max(to - from - 10 * bytes_per_second);
+            let segments = (to - from).div_ceil(file);
+            parts.push(WalPart {
+                id: BackupId::new(),
+                cluster: ClusterId::new(),
+                storage: storage.clone(),
+                snapshot: String::new(),
+                chain_id: line.id.clone(),
+                chain_started_at: line.started_at,
+                history: String::new(),
+                from,
+                to,
+                until: now,
+                stored_at: stored_at.unwrap_or(now),
+                first: String::new(),
+                last: String::new(),
+                segments,
+                bytes: segments * file,
+                lock: None,
+                damage: None,
+            });
+        }
+        (most, parts.len())
+    }
+
+    #[test]
+    fn an_upload_reads_little_again_and_parts_are_few() {
+        for (bytes_per_second, most_segments, most_parts) in
+            [(300, 2, 26), (20_000, 2, 144), (200_000, 4, 260), (1_000_000, 4, 1300)]
+        {
+            let (read_again, parts) = archive_a_day(bytes_per_second, SEGMENT);
+            assert!(
+                read_again <= most_segments * SEGMENT,
+                "{read_again} bytes at {bytes_per_second} a second"
+            );
+            assert!(parts <= most_parts, "{parts} parts at {bytes_per_second} a second");
+        }
+    }
+
+    #[test]
+    fn one_large_file_does_not_make_a_part_of_every_upload() {
+        assert_eq!(archive_a_day(300, 1 << 30).1, 24);
+    }
+}

@@ -1,0 +1,329 @@
+//! Rows of clusters and nodes, and checks that most requests share.
+
+pub mod certificates;
+pub mod gateways;
+pub mod plans;
+pub mod pooling;
+pub mod preconditions;
+pub(crate) mod rolling_update;
+pub mod routes;
+pub mod settings;
+pub mod slots;
+pub mod topology;
+pub mod unlogged;
+pub mod updates;
+
+use crate::{App, app, plan::hosts::placement::Placement, services::hosts::placement};
+use mainstay_model::{
+    ClusterId, ClusterName, Error, ErrorCode, HostId, NodeId, Result,
+    cluster::{
+        Cluster, ClusterMode, ClusterSetup, ClusterStatus, CopyConfig, DesiredState, SocketAddress,
+    },
+    credentials::{Accounts, Credentials},
+    node::{Node, NodeStatus},
+    project::Project,
+    shard::{MAX_SHARDS, Shard},
+    size_plan::SizePlan,
+};
+use mainstay_rpc::verbs::NameAccounts;
+use mainstay_store as store;
+use std::collections::BTreeMap;
+
+pub const MAX_REPLICAS: u32 = 7;
+
+/// The cluster to create, as `--dry-run` shows it.
+#[derive(Debug, Clone)]
+pub struct Deployment {
+    /// Of its nodes, where that was planned already.
+    pub hosts: Vec<Option<mainstay_model::HostId>>,
+    pub name: ClusterName,
+    pub engine: String,
+    pub version: String,
+    pub mode: ClusterMode,
+    /// Of each shard, if there are any.
+    pub replicas: u32,
+    pub shards: Option<u32>,
+    pub port: u16,
+    /// The size of its nodes. `None`: they share the whole machine.
+    pub plan: Option<SizePlan>,
+    pub warnings: Vec<String>,
+}
+
+/// Also used by a restore to a new cluster.
+pub(crate) async fn insert_rows(
+    app: &App,
+    tx: &mut mainstay_operations::Tx,
+    cluster: &Cluster,
+    nodes: &[Node],
+    accounts: &Accounts,
+) -> Result<()> {
+    store::clusters::insert(tx, cluster).await?;
+    for node in nodes {
+        store::nodes::insert(tx, node).await?;
+    }
+    store::accounts::put(tx, app.store.sealer(), &cluster.id, accounts).await
+}
+
+pub(crate) fn cluster_row(app: &App, project: &Project, d: &Deployment) -> Cluster {
+    Cluster {
+        id: ClusterId::new(),
+        project: project.id.clone(),
+        name: d.name.clone(),
+        engine: d.engine.clone(),
+        version: d.version.clone(),
+        mode: d.mode,
+        desired_state: DesiredState::Running,
+        phase: Some(ClusterStatus::Creating),
+        phase_reason: Some("being created".into()),
+        primary: None,
+        protected: false,
+        auto_failover: true,
+        settings: BTreeMap::new(),
+        allow_list: vec![],
+        read_write: nowhere(d.port),
+        read_only: None,
+        next_node: 1,
+        generation: 0,
+        created_at: app.now(),
+        deleted_at: None,
+        bin: None,
+        setup: ClusterSetup {
+            server_defaults: true,
+            plan: d.plan.clone(),
+            ..ClusterSetup::default()
+        },
+        failover: None,
+        pitr: None,
+    }
+}
+
+fn nowhere(port: u16) -> SocketAddress {
+    SocketAddress { host: String::new(), port }
+}
+
+/// Where the nodes of a new cluster would be: `count` of them, or so many for each of `shards`.
+/// `hosts` are names, or none to have them chosen.
+pub(crate) async fn place(
+    app: &App,
+    cluster: &Cluster,
+    shards: Option<u32>,
+    count: u32,
+    hosts: &[String],
+) -> Result<Placement> {
+    let Some(shards) = shards else {
+        return placement::choose(app, cluster, count as usize, hosts, None).await;
+    };
+    check_shards(app, shards)?;
+    placement::choose_shards(app, cluster, shards as usize, count as usize, hosts).await
+}
+
+/// An error unless a cluster can have so many shards here.
+pub(crate) fn check_shards(app: &App, shards: u32) -> Result<()> {
+    if !(1..=MAX_SHARDS).contains(&shards) {
+        return Err(Error::invalid(
+            "shards",
+            format!(
+                "a cluster can have 1 to {MAX_SHARDS} shards; for none, restore a backup with `--new NAME --shards 0`"
+            ),
+        ));
+    }
+    super::nodes::shards::check_endpoint_address(app.options.endpoint_address)
+}
+
+/// As [`place`] has them. The first node of the cluster, and of each shard, is the primary.
+pub(crate) async fn node_rows(
+    app: &App,
+    cluster: &mut Cluster,
+    shards: Option<u32>,
+    count: u32,
+    hosts: &[String],
+) -> Result<Vec<Node>> {
+    cluster.mode = if shards.is_some() { ClusterMode::Sharded } else { cluster.mode };
+    let hosts = place(app, cluster, shards, count, hosts).await?.hosts;
+    Ok(node_rows_on(app, cluster, shards, count, hosts))
+}
+
+pub(crate) fn node_rows_on(
+    app: &App,
+    cluster: &mut Cluster,
+    shards: Option<u32>,
+    count: u32,
+    hosts: Vec<Option<HostId>>,
+) -> Vec<Node> {
+    let first = cluster.next_node;
+    let nodes: Vec<Node> = (0..)
+        .zip(hosts)
+        .map(|(i, host)| Node {
+            host,
+            id: NodeId::new(),
+            cluster: cluster.id.clone(),
+            name: format!("{}-{}", cluster.name, first + i),
+            number: first + i,
+            address: nowhere(cluster.read_write.port),
+            phase: Some(NodeStatus::Creating),
+            created_at: app.now(),
+        })
+        .collect();
+    cluster.next_node += nodes.len() as i64;
+    cluster.primary = nodes.first().map(|n| n.id.clone());
+    let shard = |(number, nodes): (u32, &[Node])| Shard {
+        number,
+        primary: nodes[0].id.clone(),
+        nodes: nodes.iter().map(|n| n.id.clone()).collect(),
+    };
+    cluster.set_shards(
+        (1..=shards.unwrap_or(0)).zip(nodes.chunks(count as usize)).map(shard).collect(),
+    );
+    nodes
+}
+
+pub(crate) async fn new_accounts(app: &App, cluster: &Cluster) -> Result<Accounts> {
+    let names = app
+        .agent
+        .call(&NameAccounts { engine: cluster.engine.clone(), cluster: cluster.name.clone() })
+        .await?;
+    let user =
+        Credentials { user: names.user, password: app::new_password(), database: names.database };
+    Ok(Accounts {
+        user,
+        users: vec![],
+        admin: app::new_password(),
+        replication: app::new_password(),
+    })
+}
+
+/// An error if the cluster was changed since it was read.
+pub(crate) async fn unchanged(tx: &mut mainstay_operations::Tx, cluster: &Cluster) -> Result<()> {
+    let now = store::clusters::get(tx, &cluster.id).await?;
+    let decisive = |c: &Cluster| (c.desired_state, c.primary.clone(), c.protected, c.expires_at());
+    if decisive(&now) == decisive(cluster) {
+        return Ok(());
+    }
+    Err(Error::conflict(
+        ErrorCode::ClusterChanged,
+        format!("cluster {} was changed by another request; reload and retry", cluster.name),
+    ))
+}
+
+/// An error if the cluster is deleted or being deleted.
+pub fn alive(cluster: &Cluster) -> Result<()> {
+    if cluster.desired_state == DesiredState::Deleted {
+        return Err(Error::conflict(
+            ErrorCode::ClusterDeleted,
+            format!("cluster {} was deleted", cluster.name),
+        ));
+    }
+    Ok(())
+}
+
+/// An error if the cluster runs without Mainstay.
+pub fn managed(cluster: &Cluster) -> Result<()> {
+    if cluster.setup.attached {
+        let why = format!(
+            "cluster {} is attached: Mainstay only backs it up. To change its addresses or login, run `mainstay cluster attach` again",
+            cluster.name
+        );
+        return Err(Error::conflict(ErrorCode::Attached, why));
+    }
+    Ok(())
+}
+
+/// An error unless Mainstay runs the cluster.
+pub fn running(cluster: &Cluster) -> Result<()> {
+    alive(cluster)?;
+    managed(cluster)?;
+    if cluster.desired_state == DesiredState::Stopped {
+        return Err(Error::conflict(
+            ErrorCode::ClusterStopped,
+            format!("cluster {} is stopped; start it first", cluster.name),
+        ));
+    }
+    Ok(())
+}
+
+/// The nodes of a cluster whose servers can be asked.
+pub(crate) async fn serving(app: &App, cluster: &Cluster) -> Result<topology::Topology> {
+    running(cluster)?;
+    let topology = topology::load(app, &cluster.id).await?;
+    match topology.primary_plan() {
+        Ok(_) if cluster.phase != Some(ClusterStatus::Creating) => Ok(topology),
+        _ => Err(Error::conflict(
+            ErrorCode::ClusterCreating,
+            format!("cluster {} is still being created", cluster.name),
+        )),
+    }
+}
+
+/// An error if the cluster has termination protection.
+pub fn unprotected(cluster: &Cluster, what: &str) -> Result<()> {
+    if cluster.protected {
+        let why = format!(
+            "cluster {} has termination protection and cannot be {what}; turn it off with `cluster protect {} off`",
+            cluster.name, cluster.name
+        );
+        return Err(Error::conflict(ErrorCode::DeletionProtected, why));
+    }
+    Ok(())
+}
+
+/// Refuses data that no script masks, if the cluster is a copy that a limited token can read.
+/// `from` is the cluster that had the data.
+pub(crate) fn accepts_unmasked(cluster: &Cluster, from: Option<&ClusterId>) -> Result<()> {
+    match cluster.setup.copy.as_ref().and_then(|copy| copy.token.as_ref()) {
+        Some(token) if from != Some(&cluster.id) => {
+            let why = format!(
+                "the limited token {token} can read {}, and this data would not be masked",
+                cluster.name
+            );
+            Err(Error::invalid("to", why).with_hint("choose another cluster"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a restore after which a disposable copy would have the data of another cluster than its
+/// source.
+pub(crate) fn accepts_backup_of(cluster: &Cluster, from: &ClusterId) -> Result<()> {
+    if *from == cluster.id || cluster.setup.copy.as_ref().is_none_or(|copy| copy.source == *from) {
+        return Ok(());
+    }
+    accepts_unmasked(cluster, Some(from))?;
+    accepts_other_data(cluster)
+}
+
+/// Refuses data that the expiry of a copy would delete, although its source does not have it.
+pub(crate) fn accepts_other_data(cluster: &Cluster) -> Result<()> {
+    let Some(at) = cluster.expires_at() else { return Ok(()) };
+    let name = &cluster.name;
+    let why = format!(
+        "{name} is a copy that will be deleted at {at}; choose another cluster, or run `mainstay cluster expire {name} never`"
+    );
+    Err(Error::invalid("to", why))
+}
+
+/// An error unless the cluster is a copy of another one.
+pub(crate) fn copy_of(cluster: &Cluster) -> Result<&CopyConfig> {
+    let name = &cluster.name;
+    let none = || {
+        Error::conflict(
+            ErrorCode::NoCopy,
+            format!("cluster {name} is not a copy; `mainstay cluster copy` makes one"),
+        )
+    };
+    cluster.setup.copy.as_ref().ok_or_else(none)
+}
+
+pub(crate) async fn change_copy(
+    app: &App,
+    cluster: &Cluster,
+    change: impl FnOnce(&mut CopyConfig),
+) -> Result<Cluster> {
+    let mut tx = app.store.begin_write().await?;
+    let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
+    if let Some(copy) = &mut row.setup.copy {
+        change(copy);
+    }
+    store::clusters::update(&mut tx, &row).await?;
+    store::commit(tx).await?;
+    Ok(row)
+}

@@ -1,0 +1,95 @@
+//! Asks the gateways of all hosts about the clients of a cluster, and whether they require TLS.
+
+use crate::{App, plan::monitoring::connections::HostConnections, services::hosts};
+use futures::future::join_all;
+use mainstay_model::{ClusterId, Error, ErrorCode, Result, cluster::Cluster};
+use mainstay_rpc::{
+    Verb,
+    verbs::{ListConnections, ListRouteStatuses},
+};
+
+/// The reply of each host, with its name.
+async fn ask_all<V: Verb>(app: &App, verb: &V) -> Result<Vec<(String, Result<V::Reply>)>> {
+    let hosts = hosts::all(app).await?;
+    let keys: Vec<_> = hosts.iter().map(|host| host.id_unless_first()).collect();
+    let replies = join_all(keys.iter().map(|key| app.agent.on(key.as_ref()).call(verb))).await;
+    Ok(hosts.into_iter().map(|host| host.name).zip(replies).collect())
+}
+
+/// The reports of the hosts that answer, and a sentence for each of the others.
+pub async fn connections(
+    app: &App,
+    cluster: &ClusterId,
+) -> Result<(Vec<HostConnections>, Vec<String>)> {
+    let mut reports = vec![];
+    let mut warnings = vec![];
+    for (host, reply) in ask_all(app, &ListConnections { cluster: cluster.clone() }).await? {
+        match reply {
+            Ok(report) => reports.push((host, report)),
+            Err(e) => warnings.push(format!(
+                "the clients that connect through host {host} are unknown: {}",
+                e.message
+            )),
+        }
+    }
+    Ok((reports, warnings))
+}
+
+/// An error if a host could not require TLS, or would then let nobody in. A host that does not
+/// answer is told when it is back.
+pub async fn check_can_require_tls(app: &App, cluster: &ClusterId) -> Result<()> {
+    for (host, reply) in ask_all(app, &ListConnections { cluster: cluster.clone() }).await? {
+        let problem = match reply {
+            Ok(report) if report.has_certificate => continue,
+            Ok(_) => Error::conflict(
+                ErrorCode::NoCertificate,
+                "its gateway has no certificate; agent/gateway.log in its data directory says why",
+            ),
+            Err(e) if e.code == ErrorCode::AgentUnreachable => continue,
+            Err(e) => e,
+        };
+        return Err(problem.context(format!("TLS cannot be required on host {host}")));
+    }
+    Ok(())
+}
+
+/// A sentence for each host that does not confirm that it refuses plain text. A host without the
+/// cluster's endpoints lets nobody in.
+pub async fn tls_gaps(app: &App, cluster: &Cluster) -> Result<Vec<String>> {
+    if !cluster.setup.require_tls || cluster.deleted_at.is_some() {
+        return Ok(vec![]);
+    }
+    let name = &cluster.name;
+    let mut gaps = vec![];
+    let all = hosts::all(app).await?;
+    let replies =
+        join_all(all.iter().map(|host| hosts::polling::routes(app, host.id_unless_first()))).await;
+    for (host, reply) in all.iter().map(|host| &host.name).zip(replies) {
+        match reply {
+            Ok(routes) if routes.clusters.get(&cluster.id).is_none_or(|status| status.require_tls) => {}
+            Ok(_) => gaps.push(format!("host {host} still accepts clients without TLS; run `mainstay cluster tls {name} require` again")),
+            Err(e) => gaps.push(format!("it is unknown whether host {host} refuses clients without TLS: {}", e.message)),
+        }
+    }
+    Ok(gaps)
+}
+
+/// An error if a host that answers accepts plain text. An agent or a gateway of an older version
+/// takes the route and ignores that part.
+pub async fn confirm_tls_required(app: &App, cluster: &ClusterId) -> Result<()> {
+    for (host, reply) in ask_all(app, &ListRouteStatuses {}).await? {
+        match reply {
+            Ok(statuses)
+                if statuses.get(cluster.as_str()).is_some_and(|status| !status.require_tls) =>
+            {
+                let sentence = format!(
+                    "host {host} runs an older version that cannot require TLS; see `mainstay host show {host}`"
+                );
+                return Err(Error::conflict(ErrorCode::OldGateway, sentence));
+            }
+            Err(e) if e.code != ErrorCode::AgentUnreachable => return Err(e),
+            _ => {}
+        }
+    }
+    Ok(())
+}

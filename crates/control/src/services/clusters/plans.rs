@@ -1,0 +1,91 @@
+//! The plans that new clusters can have.
+
+use crate::{
+    App,
+    plan::clusters::{plans_file, sizes},
+};
+use mainstay_model::{Error, Result, size_plan::SizePlan, text};
+use mainstay_store as store;
+use std::io::ErrorKind;
+
+/// Where the plans are kept that were in use last.
+const IN_USE: &str = "plans";
+
+pub struct OfferedPlans {
+    /// The whole machine first, then those of the operator or the defaults.
+    pub plans: Vec<SizePlan>,
+    /// Why the operator's file is not used, with the line at fault.
+    pub warning: Option<String>,
+}
+
+/// The file is read each time: it is small, and a change of it applies at once.
+pub async fn offered(app: &App) -> Result<OfferedPlans> {
+    let host = app.first_host_description().await?.host;
+    let last = store::kv::get(&mut *app.store.read().await?, IN_USE).await?;
+    let (plans, warning) = match read(app).await {
+        Ok(plans) => {
+            keep(app, last, &plans).await?;
+            (plans, None)
+        }
+        Err(why) => {
+            let previous = last
+                .and_then(|text| serde_json::from_str(&text).ok())
+                .unwrap_or_else(sizes::defaults);
+            (
+                previous,
+                Some(format!(
+                    "{} is not used: {why}; the previous plans stay in use",
+                    plans_file::NAME
+                )),
+            )
+        }
+    };
+    let others: Vec<_> = app
+        .agent
+        .joined_hosts()
+        .into_iter()
+        .filter(|known| !known.host.drained)
+        .filter_map(|known| known.last_seen.facts)
+        .collect();
+    let sized = plans
+        .into_iter()
+        .map(|plan| SizePlan { unavailable: sizes::all_lack(&plan, &host, &others), ..plan });
+    Ok(OfferedPlans {
+        plans: std::iter::once(sizes::machine(&host)).chain(sized).collect(),
+        warning,
+    })
+}
+
+/// The plan of that name. `None` where nodes share the whole machine.
+pub async fn choose(app: &App, name: Option<&str>) -> Result<Option<SizePlan>> {
+    let Some(name) = name else { return Ok(None) };
+    let OfferedPlans { plans, warning } = offered(app).await?;
+    let chosen = sizes::choose(plans, name).map_err(|e| match warning {
+        // It may be in the file that is not used.
+        Some(why) => e.with_hint(why),
+        None => e,
+    })?;
+    Ok(Some(chosen).filter(|plan| !plan.shared))
+}
+
+async fn read(app: &App) -> Result<Vec<SizePlan>, String> {
+    let Some(file) = &app.options.plans_file else { return Ok(sizes::defaults()) };
+    match tokio::fs::read(file).await {
+        Ok(bytes) => {
+            text::decode(&bytes).map_err(|e| e.message).and_then(|text| plans_file::read(&text))
+        }
+        Err(e) if e.kind() == ErrorKind::NotFound => Ok(sizes::defaults()),
+        Err(e) => Err(format!("it cannot be read: {e}")),
+    }
+}
+
+/// So that they stay in use when the file gets a mistake, also after a restart.
+async fn keep(app: &App, last: Option<String>, plans: &[SizePlan]) -> Result<()> {
+    let text = serde_json::to_string(plans).map_err(Error::internal)?;
+    if last.as_ref() == Some(&text) {
+        return Ok(());
+    }
+    let mut tx = app.store.begin_write().await?;
+    store::kv::put(&mut tx, IN_USE, &text).await?;
+    store::commit(tx).await
+}

@@ -1,0 +1,223 @@
+//! Sets the gateway's routes from a cluster's endpoints to its nodes.
+
+pub use crate::plan::clusters::topology::{address_on, listen_on};
+use crate::{
+    App,
+    app::{call_agent, call_agent_on},
+    services::{
+        clusters::topology::{self, Topology},
+        nodes::{leaders, replication},
+    },
+};
+use mainstay_model::{
+    Error, ErrorCode, NodeId, Result,
+    cluster::{ClusterMode, DesiredState, SocketAddress},
+    fleet::Host,
+    node::Node,
+    route::{ClusterRoute, Route, RouteTarget},
+};
+use mainstay_operations::StepContext;
+use mainstay_rpc::verbs::{ListRouteStatuses, RemoveRoute, SetRoute};
+
+/// Where a cluster's endpoints lead right now.
+#[derive(Debug, Clone, PartialEq)]
+pub enum RoutingMode {
+    /// `read_write` leads to the primary, `read_only` to the replicas except `without`. Where all
+    /// nodes are primaries, `read_write` leads to one of them, and to the next one as soon as that
+    /// does not answer.
+    ByRole {
+        without: Vec<NodeId>,
+    },
+    /// New connections to `read_write` wait, open ones stay. `read_only` is not affected.
+    Hold,
+    /// Like `Hold`, and open connections to `read_write` are closed.
+    HoldAndCutWriters,
+    /// On both endpoints, new connections wait and open ones are closed.
+    HoldAndCut,
+    /// Only `read_write` works, while the replicas are rebuilt.
+    PrimaryOnly,
+    Closed,
+}
+
+pub fn route(
+    topology: &Topology,
+    lead: &RoutingMode,
+    generation: i64,
+    hold_ms: u64,
+) -> ClusterRoute {
+    let cluster = &topology.cluster;
+    let primary: Vec<SocketAddress> =
+        topology.primary().ok().map(|n| n.address.clone()).into_iter().collect();
+    let replicas = |without: &[NodeId]| -> Vec<SocketAddress> {
+        topology
+            .replicas()
+            .filter(|n| serves(n) && !without.contains(&n.id))
+            .map(|n| n.address.clone())
+            .collect()
+    };
+    let any_of = |nodes: &mut dyn Iterator<Item = &Node>, without: &[NodeId]| {
+        to_or_hold(
+            nodes
+                .filter(|n| serves(n) && !without.contains(&n.id))
+                .map(|n| n.address.clone())
+                .collect(),
+        )
+    };
+    let writers = |without: &[NodeId]| match cluster.mode {
+        ClusterMode::MultiPrimary => any_of(&mut topology.writable(), without),
+        // Every node tells clients where a key is.
+        ClusterMode::Sharded => any_of(&mut topology.nodes.iter(), without),
+        ClusterMode::Single | ClusterMode::PrimaryReplica => RouteTarget::To(primary.clone()),
+    };
+    let (read_write, read_only) = match lead {
+        RoutingMode::ByRole { without } => (writers(without), to_or_hold(replicas(without))),
+        RoutingMode::Hold => (RouteTarget::Hold, to_or_hold(replicas(&[]))),
+        RoutingMode::HoldAndCutWriters => (RouteTarget::HoldAndCut, to_or_hold(replicas(&[]))),
+        RoutingMode::HoldAndCut => (RouteTarget::HoldAndCut, RouteTarget::HoldAndCut),
+        RoutingMode::PrimaryOnly => (RouteTarget::To(primary.clone()), RouteTarget::HoldAndCut),
+        RoutingMode::Closed => (RouteTarget::Closed, RouteTarget::Closed),
+    };
+    let own = |node: &Node| {
+        let target = match lead {
+            RoutingMode::HoldAndCut => RouteTarget::HoldAndCut,
+            RoutingMode::Closed => RouteTarget::Closed,
+            _ => RouteTarget::To(vec![node.address.clone()]),
+        };
+        Some(Route { listen: cluster.setup.node_endpoints.get(&node.name)?.clone(), target })
+    };
+    ClusterRoute {
+        nodes: topology.nodes.iter().filter_map(own).collect(),
+        cluster: cluster.id.clone(),
+        generation,
+        allow_list: cluster.allow_list.clone(),
+        read_write: Route { listen: cluster.read_write.clone(), target: read_write },
+        read_only: cluster.read_only.clone().map(|listen| Route { listen, target: read_only }),
+        in_order: cluster.has_own_failover(),
+        hold_ms,
+        cancel_request_code: None,
+        protocol: None,
+        pooled: cluster.setup.pooling.as_ref().map(|pooling| pooling.route.clone()),
+        refusal: vec![],
+        require_tls: cluster.setup.require_tls,
+        plain_text_refusal: vec![],
+    }
+}
+
+fn serves(node: &Node) -> bool {
+    node.phase.is_none()
+}
+
+fn to_or_hold(targets: Vec<SocketAddress>) -> RouteTarget {
+    if targets.is_empty() { RouteTarget::HoldAndCut } else { RouteTarget::To(targets) }
+}
+
+pub(crate) fn on_host(mut route: ClusterRoute, host: &Host) -> ClusterRoute {
+    std::iter::once(&mut route.read_write)
+        .chain(&mut route.read_only)
+        .chain(&mut route.nodes)
+        .for_each(|route| route.listen = listen_on(&route.listen, host));
+    route.pooled.iter_mut().for_each(|pooled| pooled.listen = listen_on(&pooled.listen, host));
+    route
+}
+
+/// On all hosts. Whatever keeps clients from a node that serves takes the decision about roles from
+/// the agents first.
+pub(crate) async fn set_mode(
+    cx: &StepContext<App>,
+    topology: &Topology,
+    lead: &RoutingMode,
+) -> Result<()> {
+    if topology.cluster.setup.attached {
+        return Ok(());
+    }
+    let is_closed = topology.cluster.setup.interrupted_by.is_some()
+        && matches!(lead, RoutingMode::ByRole { .. } | RoutingMode::PrimaryOnly);
+    let lead = if is_closed { &RoutingMode::Closed } else { lead };
+    if !matches!(lead, RoutingMode::ByRole { without } if !without.iter().any(|node| topology.node(node).is_ok_and(serves)))
+    {
+        leaders::pause(&cx.app, topology, false).await?;
+    }
+    if matches!(lead, RoutingMode::ByRole { .. } | RoutingMode::PrimaryOnly) {
+        replication::apply(&cx.app, topology, true).await.or_else(ignore_unreachable)?;
+    }
+    let route = route(topology, lead, cx.generation, cx.app.options.hold_ms);
+    let engine = &topology.cluster.engine;
+    let others = cx.app.agent.joined_hosts();
+    let there = |host: &Host| {
+        (
+            host.id_unless_first(),
+            SetRoute { route: on_host(route.clone(), host), engine: engine.clone() },
+        )
+    };
+    let mut all = vec![];
+    for (host, verb) in others.iter().map(|known| there(&known.host)) {
+        all.push(async move {
+            call_agent_on(cx, host.as_ref(), verb).await.map(drop).or_else(ignore_unreachable)
+        });
+    }
+    let here = call_agent(cx, SetRoute { route: route.clone(), engine: engine.clone() });
+    let (here, there) = tokio::join!(here, futures::future::try_join_all(all));
+    cx.app.failover.invalidate_route(&topology.cluster.id);
+    here.and(there)?;
+    if matches!(lead, RoutingMode::HoldAndCut | RoutingMode::Closed) {
+        replication::apply(&cx.app, topology, false).await.or_else(ignore_unreachable)?;
+    }
+    Ok(())
+}
+
+/// A host that does not answer is told when it is back.
+fn ignore_unreachable(e: Error) -> Result<()> {
+    if e.code == ErrorCode::AgentUnreachable { Ok(()) } else { Err(e) }
+}
+
+/// `read_write` leads to the recorded primary, `read_only` to its replicas.
+pub(crate) async fn route_by_role(
+    cx: &StepContext<App>,
+    cluster: &mainstay_model::ClusterId,
+) -> Result<()> {
+    let topology = topology::load(&cx.app, cluster).await?;
+    set_mode(cx, &topology, &RoutingMode::ByRole { without: vec![] }).await
+}
+
+/// As [`lead_by_role`] if the cluster should run, else both endpoints are closed.
+pub(crate) async fn route_as_desired(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
+    let way = match topology.cluster.desired_state {
+        DesiredState::Running => RoutingMode::ByRole { without: vec![] },
+        DesiredState::Stopped | DesiredState::Deleted => RoutingMode::Closed,
+    };
+    set_mode(cx, topology, &way).await
+}
+
+/// An error if another process has the address of an endpoint: clients reach that process, not this
+/// cluster.
+pub(crate) async fn check_address(
+    cx: &StepContext<App>,
+    cluster: &mainstay_model::ClusterId,
+) -> Result<()> {
+    let status = cx.app.agent.call(&ListRouteStatuses {}).await?.remove(cluster.as_str());
+    match status.and_then(|status| status.problem) {
+        Some(problem) => Err(Error::conflict(
+            ErrorCode::EndpointUnavailable,
+            format!("clients cannot reach this cluster: {problem}"),
+        )),
+        None => Ok(()),
+    }
+}
+
+pub(crate) async fn close(
+    cx: &StepContext<App>,
+    cluster: &mainstay_model::ClusterId,
+) -> Result<()> {
+    if leaders::stored(&cx.app).await?.agent_managed.contains(cluster) {
+        leaders::pause(&cx.app, &topology::load(&cx.app, cluster).await?, false).await?;
+    }
+    for known in cx.app.agent.joined_hosts() {
+        call_agent_on(cx, Some(&known.host.id), RemoveRoute { cluster: cluster.clone() })
+            .await
+            .map(drop)
+            .or_else(ignore_unreachable)?;
+    }
+    cx.app.failover.last_sent.lock().values_mut().for_each(|told| _ = told.members.remove(cluster));
+    cx.app.failover.invalidate_route(cluster);
+    call_agent(cx, RemoveRoute { cluster: cluster.clone() }).await.map(drop)
+}

@@ -1,0 +1,200 @@
+//! Replication slots of consumers, and whether they follow a promotion.
+
+use crate::{
+    App,
+    plan::clusters::slots::{SeenSlots, usable, will_be_lost},
+    services::clusters::topology::{self, Topology},
+};
+use futures::future::join_all;
+use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, db_user::ReplicationSlot};
+use mainstay_rpc::verbs::{EnableSlotFailover, ListSlots, ListSyncedSlots};
+use mainstay_store as store;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The slots of each cluster are stored, because a primary that is lost cannot name them.
+const SEEN: &str = "slots/";
+
+/// A copy is complete only after the consumer has confirmed a later position, which many do every
+/// 10 s.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// Only a replication user can create one.
+pub(crate) async fn may_have(app: &App, topology: &Topology) -> Result<bool> {
+    Ok(topology.accounts.has_replication_user()
+        && app.engine_supports(&topology.cluster.engine, "slots").await?)
+}
+
+pub(crate) async fn last_seen(app: &App, cluster: &ClusterId) -> Result<Option<SeenSlots>> {
+    let stored = store::kv::get(&mut *app.store.read().await?, &format!("{SEEN}{cluster}")).await?;
+    stored.map(|text| serde_json::from_str(&text).map_err(Error::internal)).transpose()
+}
+
+pub(crate) async fn remember(app: &App, cluster: &ClusterId, seen: &SeenSlots) -> Result<()> {
+    let text = serde_json::to_string(seen).map_err(Error::internal)?;
+    let mut tx = app.store.begin_write().await?;
+    store::kv::put(&mut tx, &format!("{SEEN}{cluster}"), &text).await?;
+    store::commit(tx).await
+}
+
+/// A slot that was deleted on purpose raises no alert, even if a promotion follows at once.
+pub(crate) async fn forget(app: &App, cluster: &ClusterId, name: &str) -> Result<()> {
+    let Some(mut seen) = last_seen(app, cluster).await? else { return Ok(()) };
+    seen.names.retain(|other| other != name);
+    remember(app, cluster, &seen).await
+}
+
+/// Deletes what is stored about the slots of all other clusters.
+pub(crate) async fn remember_only(app: &App, clusters: &[&Topology]) -> Result<()> {
+    let mut keys = store::kv::keys(&mut *app.store.read().await?, SEEN).await?;
+    keys.retain(|key| {
+        clusters.iter().all(|topology| key.strip_prefix(SEEN) != Some(topology.cluster.id.as_str()))
+    });
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let mut tx = app.store.begin_write().await?;
+    for key in &keys {
+        store::kv::delete(&mut tx, key).await?;
+    }
+    store::commit(tx).await
+}
+
+/// The usable slots of a node; on a replica, the complete copies. `None` if the node does not
+/// answer.
+async fn names_on(app: &App, topology: &Topology, node: &NodeId) -> Option<Vec<String>> {
+    let verb = ListSlots { plan: topology.plan_of(node).ok()? };
+    let slots = timeout(LIST_TIMEOUT, app.agent.call(&verb)).await.ok()?.ok()?;
+    Some(usable(&slots))
+}
+
+/// The slots of the primary, or those that it had when it last answered.
+async fn names(app: &App, topology: &Topology) -> Result<Vec<String>> {
+    if !may_have(app, topology).await? {
+        return Ok(vec![]);
+    }
+    if let Some(primary) = &topology.cluster.primary
+        && let Some(names) = names_on(app, topology, primary).await
+    {
+        return Ok(names);
+    }
+    Ok(last_seen(app, &topology.cluster.id).await?.map(|seen| seen.names).unwrap_or_default())
+}
+
+/// The slots of the primary. One follows a promotion only if each replica has a complete copy, as
+/// any of them can take over.
+pub(crate) async fn list(app: &App, topology: &Topology) -> Result<Vec<ReplicationSlot>> {
+    let mut slots = app.agent.call(&ListSlots { plan: topology.primary_plan()? }).await?;
+    if slots.iter().all(|slot| !slot.failover) {
+        return Ok(slots);
+    }
+    let replicas: Vec<&NodeId> = topology.replicas().map(|replica| &replica.id).collect();
+    let copies = join_all(replicas.iter().map(|replica| names_on(app, topology, replica))).await;
+    for slot in &mut slots {
+        let is_copied = !copies.is_empty()
+            && copies
+                .iter()
+                .all(|names| names.as_ref().is_some_and(|names| names.contains(&slot.name)));
+        slot.failover &= is_copied && !slot.lost;
+    }
+    Ok(slots)
+}
+
+/// A sentence about the slots that are lost when the data of the cluster is replaced.
+pub async fn lost_with_data(app: &App, cluster: &ClusterId) -> Result<Option<String>> {
+    let topology = topology::load(app, cluster).await?;
+    Ok(will_be_lost(&names(app, &topology).await?))
+}
+
+/// A sentence about the slots that are deleted together with this database.
+pub async fn lost_with_database(
+    app: &App,
+    cluster: &ClusterId,
+    database: &str,
+) -> Result<Option<String>> {
+    let topology = topology::load(app, cluster).await?;
+    if !may_have(app, &topology).await? {
+        return Ok(None);
+    }
+    let mut slots = app.agent.call(&ListSlots { plan: topology.primary_plan()? }).await?;
+    slots.retain(|slot| slot.database == database);
+    Ok(will_be_lost(&usable(&slots)))
+}
+
+/// A sentence about the slots of which this replica has no complete copy. A forced promotion does
+/// not wait for one.
+pub async fn lost_by_forced_promotion(
+    app: &App,
+    topology: &Topology,
+    replica: &NodeId,
+) -> Result<Option<String>> {
+    let mut lost = names(app, topology).await?;
+    if !lost.is_empty() {
+        let copies = names_on(app, topology, replica).await.unwrap_or_default();
+        lost.retain(|name| !copies.contains(name));
+    }
+    Ok(will_be_lost(&lost))
+}
+
+/// A sentence about the slots that no replica has.
+pub async fn lost_by_promotion(app: &App, topology: &Topology) -> Option<String> {
+    let listed = async {
+        match may_have(app, topology).await? {
+            true => app.agent.call(&ListSlots { plan: topology.primary_plan()? }).await,
+            false => Ok(vec![]),
+        }
+    };
+    let slots = match listed.await {
+        Ok(slots) => slots,
+        Err(e) => {
+            return Some(format!(
+                "it is unknown whether all replication slots follow a promotion: {e}"
+            ));
+        }
+    };
+    let names = slots
+        .into_iter()
+        .filter(|slot| !slot.failover && !slot.lost)
+        .map(|slot| slot.name)
+        .collect::<Vec<_>>()
+        .join(", ");
+    let sentence = || {
+        format!(
+            "these replication slots do not follow a promotion in this version, so their consumers must start again: {names}"
+        )
+    };
+    (!names.is_empty()).then(sentence)
+}
+
+/// Returns when the replica has a copy of each slot that can be copied.
+pub(crate) async fn wait_for_copies(
+    app: &App,
+    topology: &Topology,
+    replica: &NodeId,
+) -> Result<()> {
+    if !may_have(app, topology).await? {
+        return Ok(());
+    }
+    let deadline = Instant::now() + SYNC_TIMEOUT;
+    loop {
+        let slots = app.agent.call(&EnableSlotFailover { plan: topology.primary_plan()? }).await?;
+        let synced = app.agent.call(&ListSyncedSlots { plan: topology.plan_of(replica)? }).await?;
+        let Some(missing) =
+            slots.iter().find(|slot| slot.failover && !slot.lost && !synced.contains(&slot.name))
+        else {
+            return Ok(());
+        };
+        if Instant::now() > deadline {
+            let node = &topology.node(replica)?.name;
+            let cluster = &topology.cluster.name;
+            let slot = &missing.name;
+            let sentence = format!(
+                "{node} has no copy of the replication slot {slot} yet, so its consumer would miss changes; let the consumer read and try \
+                 again, or delete the slot with `mainstay cluster slots {cluster} --delete {slot}`"
+            );
+            return Err(Error::conflict(ErrorCode::SlotNotSynced, sentence));
+        }
+        sleep(Duration::from_millis(500)).await;
+    }
+}

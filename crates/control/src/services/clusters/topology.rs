@@ -1,0 +1,87 @@
+//! Reads a cluster with its nodes and credentials, or all of them.
+
+pub use crate::plan::clusters::topology::Topology;
+use crate::{App, app::cluster_cache::ClusterCache};
+use mainstay_model::{ClusterId, ErrorKind, Result, cluster::Cluster, fleet::Host, node::Node};
+use mainstay_store as store;
+use std::sync::Arc;
+
+const CHANGES_AT_ONCE: i64 = 1000;
+
+pub async fn load(app: &App, cluster: &ClusterId) -> Result<Topology> {
+    let mut conn = app.store.read().await?;
+    let cluster = store::clusters::get(&mut conn, cluster).await?;
+    let nodes = store::nodes::of_cluster(&mut conn, &cluster.id).await?;
+    let accounts = store::accounts::get(&mut conn, app.store.sealer(), &cluster.id).await?;
+    let needs_hosts = (cluster.has_own_failover() || !cluster.setup.node_endpoints.is_empty())
+        && nodes.iter().any(|n| n.host.is_some());
+    let hosts = if needs_hosts { store::hosts::all(&mut conn).await? } else { vec![] };
+    Ok(Topology { cluster, nodes, accounts, hosts })
+}
+
+/// The nodes on a host, each with its cluster.
+pub async fn nodes_on(app: &App, host: &Host) -> Result<Vec<(Cluster, Node)>> {
+    let census = cached_clusters(app).await?;
+    let key = host.id_unless_first();
+    let all = census
+        .all()
+        .flat_map(|topology| topology.nodes.iter().map(|node| (&topology.cluster, node)));
+    Ok(all
+        .filter(|(_, node)| node.host == key)
+        .map(|(cluster, node)| (cluster.clone(), node.clone()))
+        .collect())
+}
+
+/// All clusters as they are now. Only those that have changed since the last call are read.
+pub async fn cached_clusters(app: &App) -> Result<Arc<ClusterCache>> {
+    let mut known = app.cluster_cache.lock().await;
+    let (head, changed) = changed_since(app, known.as_ref().map(|(seq, _)| *seq)).await?;
+    let mut census = known.as_ref().map(|(_, census)| census.clone()).unwrap_or_default();
+    for id in changed {
+        let now = match load(app, &id).await {
+            Ok(topology) => Some(topology).filter(|topology| topology.cluster.deleted_at.is_none()),
+            Err(e) if e.kind == ErrorKind::NotFound => None,
+            // The others are still looked after.
+            Err(e) if e.kind == ErrorKind::Integrity => {
+                tracing::error!("cluster {id} is not checked any more: {e}");
+                None
+            }
+            Err(e) => return Err(e),
+        };
+        match now {
+            Some(_) => app.last_changes.set(id.clone(), head),
+            None => app.last_changes.remove(&id),
+        }
+        if census.get(&id) != now.as_ref() {
+            Arc::make_mut(&mut census).replace(id, now);
+        }
+    }
+    Ok(known.insert((head, census)).1.clone())
+}
+
+/// With the number of the last change. That is read first, so a later one is found again next time.
+async fn changed_since(app: &App, seq: Option<i64>) -> Result<(i64, Vec<ClusterId>)> {
+    let mut conn = app.store.read().await?;
+    let head = store::changes::head(&mut conn).await?;
+    let Some(mut seq) = seq else {
+        return Ok((
+            head,
+            store::clusters::all_alive(&mut conn)
+                .await?
+                .into_iter()
+                .map(|cluster| cluster.id)
+                .collect(),
+        ));
+    };
+    let mut changed = vec![];
+    while seq < head {
+        let some = store::changes::since(&mut conn, seq, CHANGES_AT_ONCE).await?;
+        seq = some.last().map_or(head, |last| last.seq);
+        changed.extend(
+            some.iter()
+                .filter(|change| change.noun == "cluster")
+                .filter_map(|change| ClusterId::parse(&change.id)),
+        );
+    }
+    Ok((head, changed))
+}

@@ -1,0 +1,33 @@
+//! Unlogged tables: their rows are neither replicated nor backed up.
+
+use crate::{
+    App,
+    plan::backups::damage,
+    services::{clusters::topology::Topology, hosts::engines},
+};
+use mainstay_model::{Error, Result, backup::UnloggedTable};
+use mainstay_rpc::verbs::ListUnloggedTables;
+use std::time::Duration;
+
+/// A server that hangs accepts a login and then does not answer.
+pub const ANSWERS: Duration = Duration::from_secs(5);
+
+/// The unlogged tables with rows on the primary.
+pub async fn find(app: &App, topology: &Topology) -> Result<Vec<UnloggedTable>> {
+    let verb = ListUnloggedTables { plan: topology.primary_plan()? };
+    let late = |_| Err(Error::timed_out("the primary does not answer"));
+    tokio::time::timeout(ANSWERS, app.agent.call(&verb)).await.unwrap_or_else(late)
+}
+
+/// A sentence about the tables that are empty after a promotion, or may be.
+pub async fn warning(app: &App, topology: &Topology) -> Result<Option<String>> {
+    match find(app, topology).await {
+        Ok(tables) => Ok(damage::emptied(&tables)),
+        Err(e) => {
+            let volatile = engines::facts(app, &topology.cluster.engine)
+                .await?
+                .and_then(|facts| facts.volatile_tables);
+            Ok(volatile.map(|tables| format!("if the primary has {tables}, they are empty afterwards; that could not be checked: {e}")))
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! Hosts: their rows, their reachability, and calls to several hosts at once.
+
+pub mod builds;
+pub(crate) mod claims;
+pub(crate) mod disk_use;
+pub mod duties;
+pub mod engines;
+pub(crate) mod firewalls;
+pub(crate) mod forget_host;
+pub mod found_builds;
+pub mod gateways;
+pub mod host_tokens;
+pub mod placement;
+pub(crate) mod polling;
+pub mod providers;
+pub(crate) mod shutdowns;
+pub mod ssh;
+pub mod tunnels;
+pub(crate) mod unknown_nodes;
+
+use crate::{App, app::agents::HostEntry, plan::clusters::topology::Topology};
+use futures::future::join_all;
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, HostId, Result, claim::ReplacementCause, fleet::Host, node::Node,
+    route::NodeTraffic,
+};
+use mainstay_rpc::verbs::{DescribeAgent, HostMeasurement, JoinNode, MeasureNodes};
+use mainstay_store as store;
+use std::{collections::BTreeMap, time::Duration};
+
+/// How long a host may take to show that it is there.
+const ANSWERS: Duration = Duration::from_secs(10);
+
+/// What one gateway has counted, by the address of the node.
+pub(crate) type Counted = BTreeMap<String, NodeTraffic>;
+
+/// The first host comes first. It has a name.
+pub async fn all(app: &App) -> Result<Vec<Host>> {
+    let mut all = store::hosts::all(&mut *app.store.read().await?).await?;
+    all.sort_by_key(|host| host.member.is_some());
+    if let Some(first) = all.first_mut().filter(|first| first.name.is_empty()) {
+        first.name =
+            app.first_host_description().await.map_or_else(|_| "unknown".into(), |d| d.host_name);
+    }
+    Ok(all)
+}
+
+pub async fn first(app: &App) -> Result<Host> {
+    all(app).await?.into_iter().next().ok_or_else(|| Error::internal("the first host has no row"))
+}
+
+pub(crate) async fn ensure_first(app: &App) -> Result<()> {
+    if !store::hosts::all(&mut *app.store.read().await?).await?.is_empty() {
+        return Ok(());
+    }
+    let mut tx = app.store.begin_write().await?;
+    store::hosts::put(&mut tx, &row(app, String::new())).await?;
+    store::commit(tx).await
+}
+
+pub(crate) fn row(app: &App, name: String) -> Host {
+    row_at(app.now(), name)
+}
+
+pub(crate) fn row_at(joined_at: mainstay_model::Time, name: String) -> Host {
+    let (id, address, listen_address, ssh, region, labels, to_fence) = Default::default();
+    Host {
+        id,
+        name,
+        address,
+        listen_address,
+        ssh,
+        region,
+        labels,
+        drained: false,
+        standby: false,
+        member: None,
+        to_fence,
+        joined_at,
+    }
+}
+
+pub(crate) async fn change(app: &App, id: &HostId, change: impl FnOnce(&mut Host)) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    let mut host = store::hosts::get(&mut tx, id).await?;
+    change(&mut host);
+    store::hosts::put(&mut tx, &host).await?;
+    store::commit(tx).await?;
+    app.agent.cache_host(&host)
+}
+
+pub(crate) async fn of_primary(app: &App, cluster: &ClusterId) -> Result<Option<HostId>> {
+    let mut conn = app.store.read().await?;
+    match store::clusters::get(&mut conn, cluster).await?.primary {
+        Some(primary) => Ok(store::nodes::get(&mut conn, &primary).await?.host),
+        None => Ok(None),
+    }
+}
+
+/// Makes `node` a replica of the primary.
+pub(crate) async fn joining(app: &App, topology: &Topology, node: &Node) -> Result<JoinNode> {
+    let primary = topology.primary_of(&node.id)?;
+    let from = match &primary.host {
+        host if *host == node.host => None,
+        None => Some(first(app).await?.id),
+        other => other.clone(),
+    };
+    Ok(JoinNode { plan: topology.plan(node)?, upstream: topology.peer(primary)?, from })
+}
+
+pub(crate) fn by_host<'a>(
+    nodes: impl IntoIterator<Item = &'a Node>,
+) -> BTreeMap<Option<HostId>, Vec<&'a Node>> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    nodes.into_iter().for_each(|node| all.entry(node.host.clone()).or_default().push(node));
+    all
+}
+
+/// Calls a host that joined, also one that did not answer before, and remembers the result.
+pub(crate) async fn check_health(app: &App, known: &HostEntry) {
+    if app.leadership.replaced().is_some() {
+        return;
+    }
+    let ask = async {
+        let HostMeasurement { host: facts, protocol, .. } =
+            known.agent.call(&MeasureNodes { nodes: vec![], with_traffic: false }).await?;
+        let is_back =
+            known.last_seen.protocol() != Some(protocol) || known.last_seen.health_error.is_some();
+        app.host_usage.record(known.host.id_unless_first(), app.now(), facts.clone());
+        Ok::<_, Error>((
+            facts,
+            if is_back { Some(known.agent.call(&DescribeAgent {}).await?) } else { None },
+        ))
+    };
+    let answer = tokio::time::timeout(ANSWERS, ask).await;
+    if matches!(&answer, Ok(Err(e)) if e.code == ErrorCode::ControlPlaneReplaced)
+        && let Ok(Some((claim, source))) =
+            tokio::time::timeout(ANSWERS, claims::ask_host(known)).await
+    {
+        return app.leadership.step_down(ReplacementCause::By { claim, source });
+    }
+    let answer = match answer {
+        Ok(answer) => {
+            answer.map_err(|e| e.internal_detail.as_deref().map_or(e.message.clone(), Into::into))
+        }
+        Err(_) => Err(format!("no answer within {} s", ANSWERS.as_secs())),
+    };
+    app.agent.update_observation(&known.host.id, |seen| match answer {
+        Ok((facts, description)) => {
+            seen.reachable_since =
+                seen.reachable_since.filter(|_| seen.health_error.is_none()).or(Some(app.now()));
+            (seen.answered_at, seen.health_error, seen.facts) = (Some(app.now()), None, facts);
+            seen.description = description.or(seen.description.take());
+        }
+        Err(why) => {
+            (seen.health_error, seen.facts, seen.standby, seen.watch) =
+                (Some(why), None, None, None)
+        }
+    });
+}
+
+/// Of these hosts, the one with the least memory. Those that do not answer are left out.
+pub(crate) async fn smallest(app: &App, hosts: &[Option<HostId>]) -> Result<Option<HostId>> {
+    let first = app.first_host_description().await?.host.memory_bytes;
+    let memory = |host: &Option<HostId>| {
+        host.as_ref().map_or(Some(first), |id| {
+            Some(app.agent.joined_host(id)?.last_seen.facts?.memory_bytes)
+        })
+    };
+    Ok(hosts
+        .iter()
+        .filter_map(|host| Some((memory(host)?, host)))
+        .min()
+        .and_then(|(_, host)| host.clone()))
+}
+
+/// What these nodes use, and the first host. Nodes on other hosts that do not answer are left out.
+pub(crate) async fn measure(
+    app: &App,
+    nodes: Vec<&Node>,
+) -> Result<(HostMeasurement, Vec<(Option<HostId>, Counted)>)> {
+    let mut each = by_host(nodes);
+    // Clients may come through a host that has no node.
+    for host in app.agent.reachable_hosts().into_iter().chain([None]) {
+        each.entry(host).or_default();
+    }
+    let mut asked = vec![];
+    for (host, nodes) in each {
+        let verb = MeasureNodes {
+            nodes: nodes.iter().map(|n| n.id.clone()).collect(),
+            with_traffic: true,
+        };
+        asked.push(async move { (app.agent.on(host.as_ref()).call(&verb).await, host) });
+    }
+    let mut all = HostMeasurement::default();
+    let mut traffic = vec![];
+    for (measured, host) in join_all(asked).await {
+        let measured = if host.is_none() { measured? } else { measured.unwrap_or_default() };
+        all.nodes.extend(measured.nodes);
+        all.host = all.host.or(measured.host.filter(|_| host.is_none()));
+        traffic.push((host, measured.traffic));
+    }
+    Ok((all, traffic))
+}

@@ -1,0 +1,99 @@
+//! The builds of engines that hosts have, and the offer to install those that they lack.
+
+use crate::{App, plan, services::hosts};
+use mainstay_model::{
+    Error, ErrorCode, HostId, Result,
+    amount::approximate_size,
+    build::{self, EngineBuild, InstallOffer},
+    cluster::Cluster,
+};
+use mainstay_rpc::verbs::ListBuilds;
+use mainstay_store as store;
+
+/// What the first host knows.
+pub async fn known(app: &App) -> Result<Vec<EngineBuild>> {
+    app.agent.call(&ListBuilds {}).await
+}
+
+/// The pinned version that the cluster gets by a patch, if a newer build is known.
+/// `cluster upgrade` takes it as `--to`.
+pub async fn newest(app: &App, cluster: &Cluster) -> Result<Option<String>> {
+    if !build::is_pinned(&cluster.version) {
+        return Ok(None);
+    }
+    Ok(plan::hosts::build_updates::newest(&known(app).await?, &cluster.engine, &cluster.version))
+}
+
+/// The clusters, upgrades and backups that need the build, as an error names them.
+pub async fn users(app: &App, id: &str) -> Result<Vec<String>> {
+    let mut conn = app.store.read().await?;
+    let uses = |version: &String| build::build_ids(version).contains(&id);
+    let user = |Cluster { name, version, setup, .. }: &Cluster| match () {
+        () if uses(version) => Some(format!("cluster {name}")),
+        () if setup.rolling_update.as_ref().is_some_and(|update| uses(&update.from.version)) => {
+            Some(format!("the running update of {name}"))
+        }
+        () if setup.previous_version.as_ref().is_some_and(|old| uses(&old.release.version)) => {
+            Some(format!("the undo of the upgrade of {name}"))
+        }
+        () => setup
+            .planned_upgrade
+            .as_ref()
+            .filter(|planned| uses(&planned.version))
+            .map(|_| format!("the planned upgrade of {name}")),
+    };
+    let mut users: Vec<String> =
+        store::clusters::all_alive(&mut conn).await?.iter().filter_map(user).collect();
+    let backups = store::backups::made_with(&mut conn, id, 100).await?;
+    users.extend(
+        backups.iter().map(|backup| format!("backup {} of {}", backup.id, backup.cluster_name)),
+    );
+    Ok(users)
+}
+
+/// The refusal, with what to install.
+pub fn offer(refusal: Error, builds: Vec<EngineBuild>, hosts: Vec<String>) -> Error {
+    let offer = InstallOffer { builds, hosts };
+    let download = Some(offer.download_bytes())
+        .filter(|bytes| *bytes > 0)
+        .map(|bytes| format!(" ({} to download)", approximate_size(bytes)));
+    let hint =
+        format!("`{}` installs {}{}", offer.command(), offer.label(), download.unwrap_or_default());
+    Error { install: Some(Box::new(offer)), ..refusal.with_hint(hint) }
+}
+
+/// An error unless the first host and these hosts have the builds of the version.
+pub async fn require(app: &App, version: &str, on: &[Option<HostId>]) -> Result<()> {
+    let ids = build::build_ids(version);
+    if ids.is_empty() {
+        return Ok(());
+    }
+    let needed: Vec<EngineBuild> =
+        known(app).await?.into_iter().filter(|build| ids.contains(&build.id.as_str())).collect();
+    let mut lacking = vec![];
+    for host in hosts::all(app)
+        .await?
+        .into_iter()
+        .filter(|host| host.id_unless_first().is_some() && on.contains(&host.id_unless_first()))
+    {
+        let there = app.agent.on(host.id_unless_first().as_ref()).call(&ListBuilds {}).await?;
+        if !needed
+            .iter()
+            .all(|build| there.iter().any(|found| found.id == build.id && found.installed))
+        {
+            lacking.push(host.name);
+        }
+    }
+    match needed.iter().find(|build| !build.installed || !lacking.is_empty()) {
+        None => Ok(()),
+        Some(build) => {
+            let there =
+                if build.installed { format!(" on {}", lacking.join(", ")) } else { String::new() };
+            let refusal = Error::conflict(
+                ErrorCode::EngineNotInstalled,
+                format!("{} is not installed{there}", build.label()),
+            );
+            Err(offer(refusal, needed, lacking))
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Reads and stores this control plane's claim to lead, and fetches the claims that hosts and
+//! storages have.
+
+use crate::{App, app::agents::HostEntry, services::storages};
+use futures::{FutureExt, future::join_all};
+use mainstay_drivers::storage::StorageSpec;
+use mainstay_model::{
+    Error, Result,
+    claim::{LeadershipClaim, ReplacementCause},
+};
+use mainstay_rpc::verbs::ShowClaim;
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use sqlx::AnyConnection;
+use std::{net::IpAddr, time::Duration};
+use tokio::time::timeout;
+
+const RECORD: &str = "claim";
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Record {
+    pub claim: LeadershipClaim,
+    /// The time of the last recovery that the claim accounts for.
+    pub recovered_at: Option<String>,
+    /// The first host's address when the claim was made, if it has another one now.
+    pub moved_from: Option<IpAddr>,
+    pub replaced: Option<ReplacementCause>,
+}
+
+/// `None` in a database that only earlier versions have used.
+pub(crate) async fn read(conn: &mut AnyConnection) -> Result<Option<Record>> {
+    store::kv::get(conn, RECORD)
+        .await?
+        .map(|text| serde_json::from_str(&text).map_err(Error::internal))
+        .transpose()
+}
+
+pub(crate) async fn write(conn: &mut AnyConnection, record: &Record) -> Result<()> {
+    store::kv::put(conn, RECORD, &serde_json::to_string(record).map_err(Error::internal)?).await
+}
+
+/// Calls of hosts and the use of storages go by this claim from now on.
+pub(crate) fn enforce(app: &App, claim: &LeadershipClaim) {
+    app.leadership.claim.set(claim.clone());
+    // Every recovery has the key of the secrets, and no project's owner has.
+    let key = Sha256::new()
+        .chain_update("claims")
+        .chain_update(app.store.sealer().reveal_key())
+        .finalize();
+    app.leadership
+        .storage_claims
+        .get()
+        .inspect(|storages| storages.enforce(claim.clone(), key.into()));
+}
+
+/// A storage whose row cannot be read cannot be used either, so it is left out.
+async fn all_storages(app: &App) -> Result<Vec<StorageSpec>> {
+    let rows = store::storages::all(&mut *app.store.read().await?).await?;
+    let mut specs = vec![];
+    for row in &rows {
+        specs.extend(storages::spec(&app.store, row).await.ok());
+    }
+    Ok(specs)
+}
+
+/// `None` if the host does not answer, or is too old to know claims.
+pub(crate) async fn ask_host(known: &HostEntry) -> Option<(LeadershipClaim, String)> {
+    Some((known.agent.call(&ShowClaim {}).await.ok()?, format!("host {}", known.host.name)))
+}
+
+/// The highest claim of the hosts and storages that answer within `limit`, and its source.
+pub(crate) async fn find_highest(
+    app: &App,
+    limit: Duration,
+) -> Result<Option<(LeadershipClaim, String)>> {
+    let hosts = app.agent.joined_hosts();
+    let specs = all_storages(app).await?;
+    let mut asked: Vec<_> = hosts.iter().map(|known| ask_host(known).boxed()).collect();
+    for spec in &specs {
+        let ask = async move {
+            Some((
+                app.leadership.storage_claims.get()?.highest(spec).await.ok()??,
+                format!("storage {}", spec.name),
+            ))
+        };
+        asked.push(ask.boxed());
+    }
+    let answers = join_all(asked.into_iter().map(|ask| timeout(limit, ask))).await;
+    Ok(answers.into_iter().flatten().flatten().max())
+}
+
+/// Checks each storage that was not checked within `max_age`, and gives it the own claim. One that
+/// is slow goes on after `wait`.
+pub(crate) async fn refresh_storages(app: &App, max_age: Duration, wait: Duration) -> Result<()> {
+    let Some(storages) = app.leadership.storage_claims.get() else { return Ok(()) };
+    let refresh = |spec: StorageSpec| {
+        let storages = storages.clone();
+        // The next use of a storage reports what is wrong with it.
+        tokio::spawn(async move { drop(storages.refresh(&spec, max_age).await) })
+    };
+    let running: Vec<_> = all_storages(app).await?.into_iter().map(refresh).collect();
+    let _ = timeout(wait, join_all(running)).await;
+    Ok(())
+}

@@ -1,0 +1,65 @@
+//! Lists for the agents which replicas, backups and WAL archives still need the replication log of
+//! each node.
+
+use crate::{App, plan::hosts::disk_use::ClusterReaders, services::clusters::topology::Topology};
+use mainstay_model::{HostId, Result, node::Node};
+use mainstay_operations::{ExecutionStatus, OperationFilter};
+use mainstay_rpc::verbs::NodeWalConsumers;
+use mainstay_store as store;
+use std::collections::HashSet;
+
+const MOST_OPERATIONS: usize = 1000;
+
+/// For the nodes of these clusters that are on this host, except those that are being created or
+/// replaced.
+pub(crate) async fn readers(
+    app: &App,
+    clusters: &[&Topology],
+    host: Option<&HostId>,
+) -> Result<Vec<NodeWalConsumers>> {
+    let running =
+        OperationFilter { status: Some(ExecutionStatus::Running), ..OperationFilter::default() };
+    let operations = app.runner.list(running, None, MOST_OPERATIONS).await?.items;
+    let busy: HashSet<String> =
+        operations.into_iter().filter_map(|operation| operation.cluster_key).collect();
+    let mut all = vec![];
+    for topology in clusters {
+        let here: Vec<&Node> = topology
+            .nodes
+            .iter()
+            .filter(|node| node.host.as_ref() == host && node.phase.is_none())
+            .collect();
+        if !here.is_empty() {
+            let readers =
+                of_cluster(app, topology, busy.contains(topology.cluster.id.as_str())).await?;
+            all.extend(here.into_iter().map(|node| NodeWalConsumers {
+                node: node.id.clone(),
+                readers: readers.of_node(&node.id),
+            }));
+        }
+    }
+    Ok(all)
+}
+
+async fn of_cluster(app: &App, topology: &Topology, has_operation: bool) -> Result<ClusterReaders> {
+    let mut archive = None;
+    if topology.cluster.pitr.is_some() {
+        let known =
+            store::wal::archive_state(&mut *app.store.read().await?, &topology.cluster.id).await?;
+        archive = Some(known.and_then(|known| known.stored).map_or(0, |position| position.bytes));
+    }
+    let position = |node: &Node| {
+        app.with_observed(&node.id, |seen| seen.position.as_ref().map(|position| position.bytes))
+    };
+    let reached = |node: &Node| position(node).filter(|_| node.phase.is_none()).unwrap_or(0);
+    // A former primary gets a full copy if the log that it needs is gone.
+    let following = topology.nodes.iter().filter(|node| !node.is_fenced());
+    let nodes =
+        following.map(|node| (node.id.clone(), node.name.to_string(), reached(node))).collect();
+    Ok(ClusterReaders {
+        nodes,
+        archive,
+        has_consumers: topology.accounts.has_replication_user(),
+        has_operation,
+    })
+}

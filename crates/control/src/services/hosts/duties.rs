@@ -1,0 +1,78 @@
+//! Finds the reasons to keep a host: it is the first host or a standby, or has other nodes, a
+//! needed etcd member or a storage.
+
+use crate::{
+    App,
+    plan::{
+        hosts::destruction::Duties,
+        nodes::leader::spans_hosts,
+        storages::location::{address, place_of},
+    },
+    services::nodes::leaders,
+};
+use mainstay_model::{NodeId, Result, cluster::Cluster, fleet::Host};
+use mainstay_store as store;
+use std::{net::IpAddr, time::Duration};
+
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Whether a machine stays for its member of etcd.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Votes {
+    /// The user has not seen which hosts go, so failover of other clusters must not end.
+    Kept,
+    /// The user has chosen the one host, as with `host remove`.
+    MayGo,
+}
+
+/// As they are once the nodes in `leaving` are gone.
+pub(crate) async fn duties(
+    app: &App,
+    host: &Host,
+    leaving: &[NodeId],
+    votes: Votes,
+) -> Result<Duties> {
+    let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
+    let mut nodes = store::nodes::all(&mut *app.store.read().await?).await?;
+    nodes.retain(|node| {
+        !leaving.contains(&node.id) && clusters.iter().any(|cluster| cluster.id == node.cluster)
+    });
+    let is_member = leaders::stored(app).await?.coordination.etcd.contains(&host.id);
+    let needs_etcd = |cluster: &Cluster| {
+        !cluster.has_own_failover()
+            && spans_hosts(nodes.iter().filter(|node| node.cluster == cluster.id))
+    };
+    let has_needed_vote = votes == Votes::Kept && is_member && clusters.iter().any(needs_etcd);
+    let other_nodes = nodes.iter().filter(|node| node.host == host.id_unless_first()).count();
+    // A standby may have been the first host, and have storages in its directories.
+    let is_standby = host.standby;
+    let storages = storages_at(app, &[host.address, host.listen_address]).await?;
+    Ok(Duties {
+        is_first_host: host.member.is_none(),
+        is_standby,
+        other_nodes,
+        has_needed_vote,
+        ..storages
+    })
+}
+
+/// Looks for a storage of any project that is reached at one of these addresses. Storages in
+/// directories are on the first host.
+pub(crate) async fn storages_at(app: &App, addresses: &[Option<IpAddr>]) -> Result<Duties> {
+    let mut duties = Duties::default();
+    let storages = store::storages::all(&mut *app.store.read().await?).await?;
+    for storage in storages {
+        let Some(server) = address(&place_of(&storage)?) else { continue };
+        let Ok(Ok(mut found)) =
+            tokio::time::timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(server)).await
+        else {
+            duties.unresolved_storage = Some(storage.name.as_str().to_string());
+            continue;
+        };
+        if found.any(|at| addresses.contains(&Some(at.ip()))) {
+            duties.storage = Some(storage.name.as_str().to_string());
+            break;
+        }
+    }
+    Ok(duties)
+}

@@ -1,0 +1,247 @@
+//! The engines of this machine and the versions a cluster can have.
+
+use crate::{
+    App,
+    plan::{self, hosts::builds::VersionChoice},
+    services::hosts::builds,
+};
+use mainstay_drivers::{engine::ClientRouting, upgrade::compare_versions};
+use mainstay_model::{
+    Error, ErrorCode, Result,
+    backup::Backup,
+    build::{self, OTHER_VERSIONS_HINT, VersionRequirement},
+    cluster::{Cluster, ClusterMode},
+    engine::EngineEntry,
+    error::sanitize,
+};
+use mainstay_rpc::verbs::EngineProperties;
+
+pub async fn list(app: &App) -> Result<Vec<EngineEntry>> {
+    app.invalidate_description();
+    let mut engines = app.first_host_description().await?.engines;
+    engines.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(engines)
+}
+
+/// Finds an engine by its name or title, ignoring case.
+pub async fn get(app: &App, name: &str) -> Result<EngineEntry> {
+    let all = list(app).await?;
+    let names: Vec<&str> = all.iter().map(|e| e.name.as_str()).collect();
+    let missing = Error::not_found("engine", name)
+        .with_hint(format!("available engines: {}", names.join(", ")));
+    let is_named = |e: &&EngineEntry| {
+        [&e.name, &e.title].iter().any(|known| known.eq_ignore_ascii_case(name.trim()))
+    };
+    all.iter().find(is_named).cloned().ok_or(missing)
+}
+
+/// The engine, and its latest installed version that matches the request. With `install`, else a
+/// build that its nodes will install.
+pub async fn choose(
+    app: &App,
+    name: &str,
+    version: Option<&str>,
+    mode: ClusterMode,
+    install: bool,
+) -> Result<(EngineEntry, String)> {
+    let entry = with_mode(app, name, mode).await?;
+    let wanted = VersionRequirement::parse(version.unwrap_or_default());
+    let choice = plan::hosts::builds::for_new(&entry, &wanted);
+    if choice.is_none()
+        && let Some(oldest) = facts(app, &entry.name).await?.and_then(|facts| facts.oldest_version)
+        && !wanted.matches_version(&oldest)
+        && compare_versions(&wanted.version, &oldest).is_lt()
+    {
+        let sentence = format!(
+            "{} {} is not supported; choose version {oldest} or later",
+            entry.title,
+            sanitize(&wanted.version)
+        );
+        return Err(Error::invalid("version", sentence));
+    }
+    let version = match choice {
+        Some(choice) if install => choice.version(),
+        choice => installed(&entry, version, choice)?,
+    };
+    Ok((entry, version))
+}
+
+/// The same for a new cluster that gets data of the version `made_by`. It needs the same builds, if
+/// they can be had at all, unless the user wants to `use_installed` ones.
+pub async fn choose_for_data(
+    app: &App,
+    name: &str,
+    made_by: &str,
+    mode: ClusterMode,
+    use_installed: bool,
+) -> Result<(EngineEntry, String)> {
+    if let Some(EngineEntry { title, .. }) =
+        get(app, name).await.ok().filter(EngineEntry::is_attached)
+    {
+        let why = format!(
+            "Mainstay does not run {title}; get the backup with restic or Borg, and follow restore-steps.txt in it"
+        );
+        return Err(Error::conflict(ErrorCode::Attached, why));
+    }
+    let entry = with_mode(app, name, mode).await?;
+    if !use_installed {
+        builds::require(app, made_by, &[]).await?;
+    }
+    let is_pinned = facts(app, name).await?.is_some_and(|facts| facts.needs_exact_version);
+    let shown =
+        if is_pinned { Some(build::plain_version(made_by)) } else { made_by.split('.').next() };
+    let version =
+        installed(&entry, shown, plan::hosts::builds::for_data(&entry, made_by, is_pinned))?;
+    if let lost @ [_, ..] =
+        plan::hosts::builds::lost_extensions(&entry, made_by, &version).as_slice()
+    {
+        let sentence = format!(
+            "the backup may need {}, which the installed build lacks; let Mainstay install the backup's build",
+            lost.join(", ")
+        );
+        return Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence));
+    }
+    Ok((entry, version))
+}
+
+pub(crate) async fn with_mode(app: &App, name: &str, mode: ClusterMode) -> Result<EngineEntry> {
+    let entry = get(app, name).await.map_err(|e| Error::invalid("engine", e.message))?;
+    let can = |what: &str| entry.capabilities.iter().any(|capability| capability == what);
+    if mode == ClusterMode::Sharded && !can("shards") {
+        return Err(Error::invalid("shards", format!("{} has no shards in Mainstay", entry.title)));
+    }
+    if mode != ClusterMode::Sharded && !entry.modes.contains(&mode) {
+        let modes: Vec<&str> = entry.modes.iter().map(|m| m.label(can("quorum"))).collect();
+        let shards = if can("shards") { "; for its cluster mode, use --shards" } else { "" };
+        return Err(Error::invalid(
+            "mode",
+            format!("{} supports the modes {}{shards}", entry.title, modes.join(", ")),
+        ));
+    }
+    Ok(entry)
+}
+
+/// The chosen version, or what to do about the `wanted` one.
+fn installed(
+    entry: &EngineEntry,
+    wanted: Option<&str>,
+    choice: Option<VersionChoice>,
+) -> Result<String> {
+    let refusal = match entry.available {
+        false => Error::invalid("engine", format!("{} is not installed on this host", entry.title)),
+        true => {
+            let title = &entry.title;
+            let wanted = sanitize(wanted.unwrap_or_default());
+            let there = entry.plain_versions().join(", ");
+            Error::invalid(
+                "version",
+                format!(
+                    "{title} \"{wanted}\" is not installed on this host; installed versions: {there}"
+                ),
+            )
+        }
+    };
+    match choice {
+        Some(VersionChoice::Installed(version)) => Ok(version),
+        Some(VersionChoice::Missing(build)) => Err(builds::offer(refusal, vec![build], vec![])),
+        None if !entry.builds.is_empty() => {
+            let wanted = sanitize(wanted.unwrap_or_default());
+            Err(refusal.with_hint(format!(
+                "Mainstay has no build of \"{wanted}\", but can install {}; {OTHER_VERSIONS_HINT}",
+                build::describe_builds(&entry.builds)
+            )))
+        }
+        None if entry.available => Err(refusal),
+        None => Err(Error { message: format!("{refusal}: {}", entry.install_hint), ..refusal }),
+    }
+}
+
+/// Whether no node of such a cluster serves before a majority runs. These engines have no replicas.
+pub async fn votes(app: &App, engine: &str) -> Result<bool> {
+    Ok(app
+        .first_host_description()
+        .await?
+        .facts
+        .get(engine)
+        .is_some_and(|facts| facts.needs_quorum))
+}
+
+pub async fn facts(app: &App, engine: &str) -> Result<Option<EngineProperties>> {
+    Ok(app.first_host_description().await?.facts.remove(engine))
+}
+
+pub async fn clients(app: &App, engine: &str) -> Result<ClientRouting> {
+    Ok(facts(app, engine).await?.map(|facts| facts.clients).unwrap_or_default())
+}
+
+/// Whether the cluster's nodes, if it has several, need more of each other than their port for
+/// clients.
+pub fn has_peers(cluster: &Cluster, facts: &EngineProperties) -> bool {
+    cluster.has_own_failover() || facts.needs_quorum || facts.clients != ClientRouting::ByRole
+}
+
+/// Whether all nodes of the cluster have to be on one host.
+pub async fn stays_together(app: &App, cluster: &Cluster) -> Result<bool> {
+    Ok(facts(app, &cluster.engine)
+        .await?
+        .is_some_and(|facts| has_peers(cluster, &facts) && !facts.has_peer_ports))
+}
+
+/// An error for the backup of an attached cluster, which Mainstay cannot start.
+pub async fn refuse_attached(app: &App, backup: &Backup) -> Result<()> {
+    match app
+        .first_host_description()
+        .await?
+        .engines
+        .iter()
+        .find(|entry| entry.name == backup.engine && entry.is_attached())
+    {
+        None => Ok(()),
+        Some(EngineEntry { title, .. }) => Err(Error::conflict(
+            ErrorCode::Attached,
+            format!(
+                "Mainstay does not run {title}, so it cannot restore or test this backup itself; run `mainstay restore steps {}`",
+                backup.id
+            ),
+        )),
+    }
+}
+
+/// What backups of this engine lack, if anything.
+pub async fn backup_note(app: &App, engine: &str) -> Result<Option<String>> {
+    Ok(app
+        .first_host_description()
+        .await?
+        .engines
+        .into_iter()
+        .find(|entry| entry.name == engine)
+        .and_then(|entry| entry.backup_note))
+}
+
+/// The version for nodes on new machines, which have no packages: a build, installed or not.
+pub(crate) async fn choose_build(
+    app: &App,
+    name: &str,
+    version: Option<&str>,
+    mode: ClusterMode,
+) -> Result<String> {
+    let mut entry = with_mode(app, name, mode).await?;
+    entry.versions.retain(|version| build::is_pinned(version));
+    let has = if entry.builds.is_empty() {
+        "has none".into()
+    } else {
+        format!("has {}", build::describe_builds(&entry.builds))
+    };
+    let why = format!(
+        "new machines need a build of {} that Mainstay installs, and it {has}; {BY_HAND}",
+        entry.title
+    );
+    let choice = plan::hosts::builds::for_new(
+        &entry,
+        &VersionRequirement::parse(version.unwrap_or_default()),
+    );
+    choice.map(|choice| choice.version()).ok_or_else(|| Error::invalid("version", why))
+}
+
+pub(crate) const BY_HAND: &str =
+    "to use packages, run `mainstay host add --provider`, install them there, and name that host";

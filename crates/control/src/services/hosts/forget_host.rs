@@ -1,0 +1,69 @@
+//! Removes the row of a host.
+
+use crate::{
+    App,
+    services::{hosts::tunnels, nodes::leaders},
+};
+use mainstay_model::{Error, ErrorCode, Result, fleet::Host, node::Node};
+use mainstay_store as store;
+
+/// No certificate of a host lasts longer.
+const CERTIFICATE_DAYS: i64 = 91;
+
+/// Its nodes become nodes without data on `replacement`, or else on the first host.
+pub(crate) async fn forget(
+    app: &App,
+    host: &Host,
+    may_have_nodes: bool,
+    replacement: Option<&Host>,
+) -> Result<()> {
+    // It has the logins of notification channels, and would report the first host as silent.
+    let _ = app
+        .agent
+        .on(Some(&host.id))
+        .call(&mainstay_rpc::verbs::SetFirstHostWatch { watch: None })
+        .await;
+    if host.standby {
+        // One that does not hear it cannot take over either: it has no row.
+        let _ = app
+            .agent
+            .on(Some(&host.id))
+            .call(&mainstay_rpc::verbs::SetStandby { standby: None })
+            .await;
+    }
+    let mut tx = app.store.begin_write().await?;
+    let mut homeless = vec![];
+    for node in store::nodes::all(&mut tx)
+        .await?
+        .into_iter()
+        .filter(|node| node.host == host.id_unless_first())
+    {
+        let is_deleted = store::clusters::get(&mut tx, &node.cluster).await?.deleted_at.is_some();
+        if !may_have_nodes && !is_deleted {
+            return Err(Error::conflict(
+                ErrorCode::HostInUse,
+                format!("{} was just placed on host {}", node.name, host.name),
+            ));
+        }
+        homeless.extend((replacement.is_none() && !is_deleted).then(|| node.id.clone()));
+        store::nodes::update(
+            &mut tx,
+            &Node { host: replacement.and_then(Host::id_unless_first), ..node },
+        )
+        .await?;
+    }
+    let note = |stored: &mut leaders::StoredFailover| {
+        stored.hostless_nodes.extend(homeless);
+        stored.removed.retain(|_, until| *until > app.now());
+        stored.removed.extend(
+            host.member
+                .iter()
+                .map(|member| (member.public_key.clone(), app.now().plus_days(CERTIFICATE_DAYS))),
+        );
+    };
+    leaders::change_in(&mut tx, note).await?;
+    store::hosts::delete(&mut tx, &host.id).await?;
+    store::commit(tx).await?;
+    app.agent.remove_host(&host.id);
+    tunnels::update(app).await.map(drop)
+}

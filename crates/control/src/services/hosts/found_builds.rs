@@ -1,0 +1,70 @@
+//! Builds that no catalogue has: those that a search found in the channel, and those that came with
+//! a backup. They are kept in the store, which a standby and Mainstay's own backups have too, and
+//! the first host's agent has a copy.
+
+use crate::{App, services::hosts::builds};
+use mainstay_model::{Error, Result, backup::BackupMetadata, build::Build};
+use mainstay_operations::Tx;
+use mainstay_rpc::verbs::{ResolveBuild, ShareBuilds};
+use mainstay_store as store;
+
+const KEY: &str = "found_builds";
+/// No engine uses more builds, and each costs a download of the channel's index.
+const MAX_PER_BACKUP: usize = 3;
+
+/// Oldest first.
+pub(crate) async fn all(app: &App) -> Result<Vec<Build>> {
+    parse(store::kv::get(&mut *app.store.read().await?, KEY).await?)
+}
+
+fn parse(json: Option<String>) -> Result<Vec<Build>> {
+    json.map_or(Ok(vec![]), |json| serde_json::from_str(&json).map_err(Error::internal))
+}
+
+/// Adds the builds that are not there yet, and removes those with the IDs `removed`.
+pub(crate) async fn change(tx: &mut Tx, added: Vec<Build>, removed: &[String]) -> Result<()> {
+    let mut all = parse(store::kv::get(tx, KEY).await?)?;
+    for build in added {
+        if all.iter().all(|known| known.id != build.id) {
+            all.push(build);
+        }
+    }
+    all.retain(|build| !removed.contains(&build.id));
+    store::kv::put(tx, KEY, &serde_json::to_string(&all).map_err(Error::internal)?).await
+}
+
+/// Gives the agent the stored builds, and stores those that it has installed for a backup.
+pub(crate) async fn share(app: &App) -> Result<()> {
+    let _held = app.share_builds_lock.lock().await;
+    let from_backups = app.agent.call(&ShareBuilds { found: all(app).await? }).await?;
+    let known = builds::known(app).await?;
+    *app.known_builds.lock() = known;
+    if from_backups.is_empty() {
+        return Ok(());
+    }
+    let mut tx = app.store.begin_write().await?;
+    change(&mut tx, from_backups, &[]).await?;
+    store::commit(tx).await
+}
+
+/// Looks the backup's unknown builds up in the channel, so that they can be offered for install.
+/// Nothing is stored.
+pub async fn learn_from_backup(app: &App, facts: &BackupMetadata) -> Result<()> {
+    if facts.packages.is_empty() {
+        return Ok(());
+    }
+    let known = builds::known(app).await?;
+    let is_unknown =
+        |id: &String| facts.builds.contains(id) && known.iter().all(|build| build.id != *id);
+    for (id, packages) in
+        facts.packages.iter().filter(|(id, _)| is_unknown(id)).take(MAX_PER_BACKUP)
+    {
+        let resolved =
+            app.agent.call(&ResolveBuild { id: id.clone(), packages: packages.clone() }).await;
+        let hint = "to restore with another build, install one with `mainstay engine install`, and add --no-install";
+        resolved.map_err(|e| {
+            e.context(format!("the backup's build {id} cannot be installed")).with_hint(hint)
+        })?;
+    }
+    Ok(())
+}

@@ -1,0 +1,92 @@
+//! Tokens that let a machine become a host.
+
+use crate::{
+    App, app,
+    services::hosts::{self, tunnels},
+};
+use mainstay_model::{Error, ErrorCode, HostId, Result, Secret, Time, fleet::JoinToken};
+use mainstay_operations::Tx;
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use std::{collections::BTreeMap, net::IpAddr};
+
+const TOKENS: &str = "host_tokens";
+const TOKEN_SECONDS: i64 = 15 * 60;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct StoredHostToken {
+    pub hash: String,
+    pub until: Time,
+    pub by: String,
+    pub region: Option<String>,
+    pub labels: BTreeMap<String, String>,
+    /// The public key that used it. The same machine may ask again, as the reply may have been
+    /// lost.
+    pub used_by: Option<String>,
+    /// The ID that the host gets, if an operation sets it up. It is drained until that has ended.
+    #[serde(default)]
+    pub host: Option<HostId>,
+}
+
+pub struct Invitation {
+    pub token: JoinToken,
+    /// Of the first host.
+    pub address: IpAddr,
+    pub until: Time,
+}
+
+pub(crate) async fn issue(
+    app: &App,
+    by: &str,
+    region: Option<String>,
+    labels: BTreeMap<String, String>,
+    host: Option<HostId>,
+) -> Result<Invitation> {
+    let unknown = "Mainstay does not know where other machines reach it; start it once with `mainstay up --host-address IP`";
+    let address = hosts::first(app)
+        .await?
+        .address
+        .ok_or_else(|| Error::conflict(ErrorCode::NoHostAddress, unknown))?;
+    if let Some(trouble) =
+        tunnels::update(app).await?.into_iter().find(|trouble| trouble.host.member.is_none())
+    {
+        return Err(trouble.error);
+    }
+    let token = JoinToken {
+        fingerprint: app.agent.network()?.ca_fingerprint()?,
+        secret: app::new_password(),
+    };
+    let until = app.now().plus_seconds(TOKEN_SECONDS);
+    let mut tx = app.store.begin_write().await?;
+    let mut all = tokens(&mut tx, app.now()).await?;
+    all.push(StoredHostToken {
+        hash: hash(&token.secret),
+        until,
+        by: by.into(),
+        region,
+        labels,
+        used_by: None,
+        host,
+    });
+    keep(&mut tx, &all).await?;
+    store::commit(tx).await.map(|()| Invitation { token, address, until })
+}
+
+pub(crate) fn hash(secret: &Secret) -> String {
+    hex::encode(Sha256::digest(secret.reveal()))
+}
+
+pub(crate) async fn tokens(tx: &mut Tx, now: Time) -> Result<Vec<StoredHostToken>> {
+    let text = store::kv::get(tx, TOKENS).await?;
+    let all: Vec<StoredHostToken> = text
+        .map(|text| serde_json::from_str(&text))
+        .transpose()
+        .map_err(Error::internal)?
+        .unwrap_or_default();
+    Ok(all.into_iter().filter(|kept| now < kept.until).collect())
+}
+
+pub(crate) async fn keep(tx: &mut Tx, all: &[StoredHostToken]) -> Result<()> {
+    store::kv::put(tx, TOKENS, &serde_json::to_string(all).map_err(Error::internal)?).await
+}

@@ -1,0 +1,292 @@
+//! Finds out which hosts can take a cluster's new nodes, for [`crate::plan::hosts::placement`].
+
+use crate::{
+    App,
+    plan::{
+        clusters::sizes,
+        hosts::placement::{self, Placement, PlacementHost, PlacementRequest},
+    },
+    services::{
+        clusters::topology::Topology,
+        hosts::{self, engines, providers, shutdowns, tunnels},
+        monitoring::probe,
+        nodes::leaders,
+    },
+};
+use futures::future::join_all;
+use mainstay_model::{
+    Error, ErrorCode, HostId, NodeId, Result, cluster::Cluster, fleet::Host, node::Node,
+    shard::Shard, size_plan::SizePlan,
+};
+use mainstay_rpc::verbs::{CheckEngine, MeasureNodes};
+use mainstay_store as store;
+use std::collections::BTreeSet;
+
+/// Hosts of an earlier protocol carry only a node's port for clients.
+const KNOWS_PEER_PORTS: u32 = 2;
+/// Hosts of an earlier protocol ignore the limits, old passwords and second logins of database
+/// users.
+pub(crate) const KNOWS_USER_OPTIONS: u32 = 4;
+
+/// Hosts for `count` more nodes of the cluster. `leaving` is a node that they replace: its host is
+/// not chosen.
+pub(crate) async fn choose(
+    app: &App,
+    cluster: &Cluster,
+    count: usize,
+    named: &[String],
+    leaving: Option<&Node>,
+) -> Result<Placement> {
+    let shard = leaving.and_then(|node| cluster.shard_of(&node.id));
+    choose_without(app, cluster, (count, shard), named, leaving, &BTreeSet::new()).await
+}
+
+/// A host for one more node of the shard.
+pub(crate) async fn choose_in(
+    app: &App,
+    cluster: &Cluster,
+    shard: Option<&Shard>,
+    named: &[String],
+) -> Result<Placement> {
+    choose_without(app, cluster, (1, shard), named, None, &BTreeSet::new()).await
+}
+
+/// Hosts for new shards with so many nodes each.
+pub(crate) async fn choose_shards(
+    app: &App,
+    cluster: &Cluster,
+    shards: usize,
+    nodes: usize,
+    named: &[String],
+) -> Result<Placement> {
+    let (rooms, own) = rooms(app, cluster, &BTreeSet::new()).await?;
+    let primaries: Vec<_> = own
+        .into_iter()
+        .filter(|node| cluster.primary_of(&node.id) == Some(&node.id))
+        .map(|node| node.host)
+        .collect();
+    placement::place_shards(&rooms, named, &primaries, shards, nodes)
+}
+
+/// The name of the host, if it can take a node of the cluster and has the memory for that.
+pub(crate) async fn name_if_free(
+    app: &App,
+    cluster: &Cluster,
+    host: &Option<HostId>,
+) -> Result<Option<String>> {
+    let (rooms, _) = rooms(app, cluster, &BTreeSet::new()).await?;
+    Ok(rooms
+        .into_iter()
+        .find(|room| room.key == *host && room.unfit.is_none() && room.room_for > 0)
+        .map(|room| room.name))
+}
+
+/// An error unless the host can take a node of the cluster.
+pub(crate) async fn check(app: &App, cluster: &Cluster, host: &Host) -> Result<()> {
+    let unfit = |why| {
+        Error::conflict(
+            ErrorCode::NoHost,
+            format!("host {} cannot take the nodes of {}: {why}", host.name, cluster.name),
+        )
+    };
+    room_for(app, host, cluster, 0).await.map(drop).map_err(unfit)
+}
+
+/// On one machine no host is chosen, and so none is checked.
+pub(crate) async fn refuse_too_large(app: &App, size: &SizePlan) -> Result<()> {
+    match sizes::lacks(size, &app.first_host_description().await?.host)
+        .filter(|_| app.agent.is_single_host())
+    {
+        Some(why) => Err(Error::invalid("plan", format!("a node of this size {why}"))
+            .with_code(ErrorCode::MachineTooSmall)),
+        None => Ok(()),
+    }
+}
+
+/// Finds hosts for those of the nodes whose host was removed. Call it before they get data.
+pub(crate) async fn place_anew(
+    app: &App,
+    topology: &Topology,
+    wanted: impl Fn(&Node) -> bool,
+) -> Result<()> {
+    let mut homeless = leaders::stored(app).await?.hostless_nodes.clone();
+    let fenced = topology.nodes.iter().filter(|node| node.is_fenced());
+    let nodes: Vec<&Node> = topology
+        .primary_first()
+        .chain(fenced)
+        .filter(|node| wanted(node) && homeless.contains(&node.id))
+        .collect();
+    if !nodes.is_empty() {
+        probe::probe_cluster(app, topology).await?;
+    }
+    for node in &nodes {
+        // One that got data where it is listed stays there.
+        let host = match app.observed(&node.id).missing {
+            true => choose_without(
+                app,
+                &topology.cluster,
+                (1, topology.cluster.shard_of(&node.id)),
+                &[],
+                None,
+                &homeless,
+            )
+            .await?
+            .hosts
+            .pop()
+            .flatten(),
+            false => node.host.clone(),
+        };
+        let mut tx = app.store.begin_write().await?;
+        let row = store::nodes::get(&mut tx, &node.id).await?;
+        store::nodes::update(&mut tx, &Node { host, ..row }).await?;
+        leaders::change_in(&mut tx, |stored| _ = stored.hostless_nodes.remove(&node.id)).await?;
+        store::commit(tx).await?;
+        homeless.remove(&node.id);
+    }
+    if nodes.is_empty() { Ok(()) } else { tunnels::connect(app, &topology.cluster.id).await }
+}
+
+/// With a shard, only its nodes are kept apart.
+async fn choose_without(
+    app: &App,
+    cluster: &Cluster,
+    (count, shard): (usize, Option<&Shard>),
+    named: &[String],
+    leaving: Option<&Node>,
+    homeless: &BTreeSet<NodeId>,
+) -> Result<Placement> {
+    let (mut rooms, own) = rooms(app, cluster, homeless).await?;
+    if let Some(node) = leaving {
+        rooms
+            .iter_mut()
+            .filter(|room| room.key == node.host)
+            .for_each(|room| room.unfit = Some(format!("{} is there now", node.name)));
+    }
+    let stays = |n: &Node| {
+        leaving.is_none_or(|leaving| leaving.id != n.id)
+            && shard.is_none_or(|shard| shard.nodes.contains(&n.id))
+    };
+    let beside: Vec<Option<HostId>> = own.into_iter().filter(stays).map(|n| n.host).collect();
+    let together = engines::stays_together(app, cluster).await?;
+    placement::place(&rooms, &PlacementRequest { count, beside: &beside, named, together })
+}
+
+/// All hosts, and the nodes that the cluster has.
+async fn rooms(
+    app: &App,
+    cluster: &Cluster,
+    homeless: &BTreeSet<NodeId>,
+) -> Result<(Vec<PlacementHost>, Vec<Node>)> {
+    let census = crate::services::clusters::topology::cached_clusters(app).await?;
+    let mut nodes = store::nodes::all(&mut *app.store.read().await?).await?;
+    nodes.retain(|node| !homeless.contains(&node.id));
+    let is_primary = |node: &Node| {
+        census
+            .get(&node.cluster)
+            .is_some_and(|of| of.is_primary(node) && !of.cluster.setup.attached)
+    };
+    let memory = |node: &Node| {
+        Some(census.get(&node.cluster)?.cluster.setup.plan_for_node(&node.id)?.memory_bytes)
+    };
+    let all = hosts::all(app).await?;
+    let mut asked = vec![];
+    for host in &all {
+        let there: Vec<&Node> = nodes.iter().filter(|n| n.host == host.id_unless_first()).collect();
+        let counts = (there.len(), there.iter().filter(|n| is_primary(n)).count());
+        asked.push(room(app, host, cluster, counts, there.iter().filter_map(|n| memory(n)).sum()));
+    }
+    let mut rooms = join_all(asked).await;
+    nodes.retain(|node| node.cluster == cluster.id);
+    if engines::facts(app, &cluster.engine)
+        .await?
+        .is_some_and(|facts| facts.has_peer_ports && engines::has_peers(cluster, &facts))
+    {
+        nodes.iter().try_for_each(|node| {
+            app.agent.require_protocol(node.host.as_ref(), KNOWS_PEER_PORTS)
+        })?;
+        for room in &mut rooms {
+            room.unfit = room.unfit.take().or(app
+                .agent
+                .require_protocol(room.key.as_ref(), KNOWS_PEER_PORTS)
+                .err()
+                .map(|e| e.message));
+        }
+    }
+    if census
+        .get(&cluster.id)
+        .is_some_and(|topology| topology.accounts.users.iter().any(|account| account.has_options()))
+    {
+        for room in &mut rooms {
+            room.unfit = room.unfit.take().or(app
+                .agent
+                .require_protocol(room.key.as_ref(), KNOWS_USER_OPTIONS)
+                .err()
+                .map(|e| e.message));
+        }
+    }
+    Ok((rooms, nodes))
+}
+
+async fn room(
+    app: &App,
+    host: &Host,
+    cluster: &Cluster,
+    (nodes, primaries): (usize, usize),
+    planned_bytes: u64,
+) -> PlacementHost {
+    // On one machine the request has checked all that.
+    let fit = if app.agent.is_single_host() {
+        Ok(usize::MAX)
+    } else {
+        room_for(app, host, cluster, planned_bytes).await
+    };
+    let key = host.id_unless_first();
+    let name = host.name.clone();
+    let region = host.region.clone();
+    let is_rented =
+        providers::machine_of(app, &host.id).await.is_ok_and(|machine| machine.is_some());
+    PlacementHost {
+        key,
+        name,
+        region,
+        nodes,
+        primaries,
+        is_rented,
+        room_for: fit.clone().unwrap_or_default(),
+        unfit: fit.err(),
+    }
+}
+
+async fn room_for(
+    app: &App,
+    host: &Host,
+    cluster: &Cluster,
+    planned_bytes: u64,
+) -> Result<usize, String> {
+    if host.drained {
+        return Err("it is drained".into());
+    }
+    let key = host.id_unless_first();
+    if shutdowns::is_under_way(app, &key) {
+        return Err("it is shutting down".into());
+    }
+    let agent = app.agent.on(key.as_ref());
+    agent
+        .call(&CheckEngine { engine: cluster.engine.clone(), version: cluster.version.clone() })
+        .await
+        .map_err(|e| e.message)?;
+    let Some(plan) = &cluster.setup.plan else { return Ok(usize::MAX) };
+    let facts = agent
+        .call(&MeasureNodes { nodes: vec![], with_traffic: false })
+        .await
+        .map_err(|e| e.message)?
+        .host
+        .ok_or("its memory is unknown")?;
+    match sizes::lacks(plan, &facts) {
+        Some(why) => Err(format!("the plan {} {why}", plan.name)),
+        None => {
+            Ok((facts.memory_bytes.saturating_sub(planned_bytes) / plan.memory_bytes.max(1))
+                as usize)
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Opens providers, and finds the rows of their machines.
+
+use crate::App;
+use mainstay_drivers::provider::{Provider, ProviderSpec};
+use mainstay_model::{
+    Error, HostId, ProviderId, Result, Secret,
+    provider::{Machine, ProviderAccount},
+};
+use mainstay_store as store;
+use std::sync::Arc;
+
+/// The value of the label on everything that this installation creates. It is stored with the first
+/// provider.
+pub(crate) const INSTALLATION: &str = "installation_label";
+
+pub async fn all(app: &App) -> Result<Vec<ProviderAccount>> {
+    store::providers::all(&mut *app.store.read().await?).await
+}
+
+pub async fn resolve(app: &App, id_or_name: &str) -> Result<ProviderAccount> {
+    let all = all(app).await?;
+    let hint = match all.is_empty() {
+        true => "add one with `mainstay provider add`".into(),
+        false => format!(
+            "the providers are {}",
+            all.iter().map(|account| account.name.as_str()).collect::<Vec<_>>().join(", ")
+        ),
+    };
+    let found = all.into_iter().find(|account| {
+        account.id.as_str() == id_or_name || account.name.eq_ignore_ascii_case(id_or_name.trim())
+    });
+    found.ok_or_else(|| Error::not_found("provider", id_or_name).with_hint(hint))
+}
+
+pub async fn open(app: &App, id: &ProviderId) -> Result<Arc<dyn Provider>> {
+    let mut conn = app.store.read().await?;
+    let account = store::providers::get(&mut conn, id).await?;
+    let secret = store::providers::secret(&mut conn, app.store.sealer(), id).await?;
+    drop(conn);
+    open_with(app, account, secret).await
+}
+
+pub(crate) async fn open_with(
+    app: &App,
+    account: ProviderAccount,
+    secret: Secret,
+) -> Result<Arc<dyn Provider>> {
+    let installation = store::kv::get(&mut *app.store.read().await?, INSTALLATION)
+        .await?
+        .unwrap_or_else(new_label);
+    let is_saved = all(app).await?.iter().any(|saved| saved.id == account.id);
+    app.providers.open(&ProviderSpec {
+        account,
+        secret,
+        installation,
+        own_addresses: app.options.own_addresses.clone(),
+        is_saved,
+    })
+}
+
+pub(crate) fn new_label() -> String {
+    hex::encode(rand::random::<[u8; 6]>())
+}
+
+pub async fn machines(app: &App) -> Result<Vec<Machine>> {
+    store::machines::all(&mut *app.store.read().await?).await
+}
+
+pub async fn machine_of(app: &App, host: &HostId) -> Result<Option<Machine>> {
+    Ok(machines(app).await?.into_iter().find(|machine| machine.host == *host))
+}

@@ -1,0 +1,51 @@
+//! Which hosts are shutting down. Such a host gets no new node and no primary, and no primary waits
+//! for its replicas.
+
+use crate::{App, app::shutdowns::AnnouncedShutdown, plan::clusters::topology::Topology};
+use mainstay_model::{Error, ErrorCode, HostId, NodeId, Result, node::Node};
+use std::collections::BTreeSet;
+
+/// The host counts as shutting down for so long, and then for as long as it does not answer.
+pub(crate) fn note(app: &App, host: Option<HostId>, seconds: i64) {
+    let since = app.now();
+    app.shutdowns
+        .0
+        .lock()
+        .insert(host, AnnouncedShutdown { since, until: since.plus_seconds(seconds) });
+}
+
+pub(crate) fn is_under_way(app: &App, host: &Option<HostId>) -> bool {
+    let mut all = app.shutdowns.0.lock();
+    let Some(shutdown) = all.get(host).copied() else { return false };
+    let seen = host
+        .as_ref()
+        .and_then(|id| app.agent.joined_host(id))
+        .map(|known| known.last_seen)
+        .unwrap_or_default();
+    let is_over = shutdown.is_over(seen.health_error.is_some(), seen.reachable_since, app.now());
+    if is_over {
+        all.remove(host);
+    }
+    !is_over
+}
+
+/// The cluster's nodes on hosts that are shutting down.
+pub(crate) fn leaving(app: &App, topology: &Topology) -> BTreeSet<NodeId> {
+    topology
+        .nodes
+        .iter()
+        .filter(|node| is_under_way(app, &node.host))
+        .map(|node| node.id.clone())
+        .collect()
+}
+
+pub(crate) fn refuse_promotion(app: &App, node: &Node) -> Result<()> {
+    if !is_under_way(app, &node.host) {
+        return Ok(());
+    }
+    let sentence = format!(
+        "{} cannot be promoted: its host is shutting down; wait until the host is back",
+        node.name
+    );
+    Err(Error::conflict(ErrorCode::CandidateUnhealthy, sentence))
+}

@@ -1,0 +1,65 @@
+//! Nodes that hosts have and Mainstay's own database lacks, because it is older than they are.
+//! Their tunnels must stay.
+
+use crate::App;
+use futures::future::join_all;
+use mainstay_model::{HostId, NodeId, Result, Time, cluster::SocketAddress, node::Node};
+use mainstay_rpc::verbs::{HostedNode, ListHostedNodes};
+use mainstay_store as store;
+use std::{collections::HashSet, time::Duration};
+use tokio::time::timeout;
+
+const ANSWERS: Duration = Duration::from_secs(3);
+
+/// The hosts that answer and have not listed their nodes yet.
+pub(crate) fn unasked_hosts(app: &App) -> Vec<Option<HostId>> {
+    let mut hosts = if app.agent.is_single_host() { vec![] } else { app.agent.reachable_hosts() };
+    hosts.retain(|host| !app.agent.unknown_nodes.lock().contains_key(host));
+    hosts
+}
+
+/// Each host is asked once, as no unknown node appears later. `known` are the rows as they were
+/// before this call.
+pub(crate) async fn list(app: &App, known: &[Node]) -> Result<Vec<(Node, HostedNode)>> {
+    let hosts = unasked_hosts(app);
+    if !hosts.is_empty() {
+        let answers = join_all(hosts.iter().map(|host| ask(app, host.as_ref()))).await;
+        // A node that is created or removed meanwhile has a row before the question or after it.
+        let after = store::nodes::all(&mut *app.store.read().await?).await?;
+        let ids: HashSet<&NodeId> = known.iter().chain(&after).map(|node| &node.id).collect();
+        for (host, hosted) in hosts.into_iter().zip(answers) {
+            let unknown = hosted.map(|nodes| {
+                (host, nodes.into_iter().filter(|node| !ids.contains(&node.id)).collect::<Vec<_>>())
+            });
+            app.agent.unknown_nodes.lock().extend(unknown);
+        }
+    }
+    let by_host = app.agent.unknown_nodes.lock().clone();
+    let all = by_host.into_iter().flat_map(|(host, nodes)| {
+        nodes.into_iter().map(move |node| (as_row(host.clone(), &node), node))
+    });
+    Ok(all.filter(|(row, _)| known.iter().all(|node| node.address != row.address)).collect())
+}
+
+/// `None` if the host has to be asked again.
+async fn ask(app: &App, host: Option<&HostId>) -> Option<Vec<HostedNode>> {
+    match timeout(ANSWERS, app.agent.on(host).call(&ListHostedNodes {})).await.ok()? {
+        // An older host lacks the verb.
+        Err(e) if !e.is_transient() => Some(vec![]),
+        nodes => nodes.ok(),
+    }
+}
+
+fn as_row(host: Option<HostId>, node: &HostedNode) -> Node {
+    let address = SocketAddress { host: node.address.ip().to_string(), port: node.address.port() };
+    Node {
+        id: node.id.clone(),
+        cluster: node.cluster.clone(),
+        name: String::new(),
+        number: 0,
+        host,
+        address,
+        phase: None,
+        created_at: Time(0),
+    }
+}

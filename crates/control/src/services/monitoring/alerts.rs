@@ -1,0 +1,203 @@
+//! Raises and clears alerts.
+
+use crate::{App, plan::monitoring::notices::Draft, services::monitoring::notices};
+use mainstay_model::{
+    AlertId, HostId, NodeId, NotifierId, OptionalExtension, Result, Time,
+    alert::{Alert, AlertCondition, AlertKind},
+    notification::NotificationKind,
+};
+use mainstay_operations::Tx;
+use mainstay_store::{
+    self as store,
+    outbox::{Delivery, DeliveryStatus},
+};
+use std::collections::{HashMap, HashSet};
+
+/// The name of an alert in the dashboard and in notifications.
+pub(crate) fn title(kind: AlertKind) -> String {
+    match kind {
+        AlertKind::DrillFailed => "restore test failed".into(),
+        AlertKind::DrillOverdue => "restore test overdue".into(),
+        AlertKind::RunMissed => "scheduled backup missed".into(),
+        AlertKind::StorageUnwell => "storage unhealthy".into(),
+        AlertKind::CopyUnreadable => "stored data unreadable".into(),
+        AlertKind::LogBehind => "WAL archiving behind".into(),
+        AlertKind::NotifierUnwell => "notification channel unhealthy".into(),
+        AlertKind::ControlPlaneLate => "backup of Mainstay's own database overdue".into(),
+        AlertKind::ControlPlaneKeyUnsaved => "control-plane kit not saved".into(),
+        AlertKind::NodeSlow => "node responds slowly".into(),
+        AlertKind::SlotBehind => "replication slot behind".into(),
+        AlertKind::SlotLost => "replication slot lost".into(),
+        AlertKind::MaintenanceRefused => "planned maintenance could not start".into(),
+        AlertKind::CpuHigh => "CPU high".into(),
+        AlertKind::BackupsOnFirstHost => "backups depend on the first host".into(),
+        plain => plain.as_str().replace('_', " "),
+    }
+}
+
+/// Raises an alert for the condition, unless it is open already.
+pub async fn hold(tx: &mut Tx, now: Time, condition: &AlertCondition) -> Result<()> {
+    match store::alerts::open(tx, condition.kind, &condition.object).await? {
+        Some(alert) if alert.condition == *condition => Ok(()),
+        // Only the sentence has changed, so no notification is sent.
+        Some(alert) => {
+            store::alerts::update(tx, &Alert { condition: condition.clone(), ..alert }).await
+        }
+        None => {
+            let alert = Alert {
+                id: AlertId::new(),
+                condition: condition.clone(),
+                raised_at: now,
+                acknowledged_at: None,
+                acknowledged_by: None,
+                cleared_at: None,
+            };
+            tracing::warn!(
+                "alert {} raised: {}",
+                alert.condition.kind.as_str(),
+                alert.condition.sentence
+            );
+            store::alerts::insert(tx, &alert).await?;
+            notify(tx, &alert, condition.kind.notification_kind(), now).await
+        }
+    }
+}
+
+/// Raises the alert in place of all others. Those end without a notification, and notifications
+/// that still wait are dropped.
+pub(crate) async fn hold_only(tx: &mut Tx, now: Time, condition: &AlertCondition) -> Result<()> {
+    let (same, others): (Vec<_>, Vec<_>) = store::alerts::all_open(tx)
+        .await?
+        .into_iter()
+        .partition(|a| key(&a.condition) == key(condition));
+    for alert in others {
+        store::alerts::update(tx, &Alert { cleared_at: Some(now), ..alert }).await?;
+    }
+    for notifier in store::notifiers::waiting(tx).await? {
+        let is_kept = |delivery: &Delivery| {
+            same.iter().any(|alert| alert.id.as_str() == delivery.notice.object)
+        };
+        let undelivered = store::outbox::undelivered(tx, &notifier.id, i64::MAX).await?;
+        for delivery in undelivered
+            .into_iter()
+            .filter(|delivery| delivery.status == DeliveryStatus::Pending && !is_kept(delivery))
+        {
+            let error =
+                Some(format!("dropped, because of the alert \"{}\"", title(condition.kind)));
+            store::outbox::update(
+                tx,
+                &Delivery { status: DeliveryStatus::Dead, ended_at: Some(now), error, ..delivery },
+            )
+            .await?;
+        }
+    }
+    hold(tx, now, condition).await
+}
+
+/// Clears the alert, if it is open.
+pub async fn over(tx: &mut Tx, now: Time, kind: AlertKind, object: &str) -> Result<()> {
+    let Some(alert) = store::alerts::open(tx, kind, object).await? else { return Ok(()) };
+    let alert = Alert { cleared_at: Some(now), ..alert };
+    tracing::info!("alert {} cleared: {}", alert.condition.kind.as_str(), alert.condition.sentence);
+    store::alerts::update(tx, &alert).await?;
+    notify(tx, &alert, NotificationKind::AlertCleared, now).await
+}
+
+async fn notify(tx: &mut Tx, alert: &Alert, kind: NotificationKind, now: Time) -> Result<()> {
+    let c = &alert.condition;
+    let good = kind == NotificationKind::AlertCleared;
+    let what = title(c.kind);
+    let (title, text) = match good {
+        true => {
+            (format!("{}: {what} (resolved)", c.object_name), resolved(tx, alert, &what).await?)
+        }
+        false => (format!("{}: {what}", c.object_name), c.sentence.clone()),
+    };
+    let draft = Draft {
+        kind,
+        cluster: c.cluster_name.clone(),
+        object_kind: "alert",
+        object: alert.id.to_string(),
+        good,
+        title,
+        text,
+    };
+    notices::post(
+        tx,
+        &notices::notice(&c.project, draft, now),
+        NotifierId::parse(&c.object).as_ref(),
+    )
+    .await
+}
+
+/// Without the advice of the alert, which is of no use now.
+async fn resolved(tx: &mut Tx, alert: &Alert, what: &str) -> Result<String> {
+    let name = &alert.condition.object_name;
+    let since = alert.raised_at;
+    Ok(match alert.condition.kind {
+        AlertKind::NodeDown | AlertKind::HostUnreachable
+            if is_removed(tx, &alert.condition).await? =>
+        {
+            format!("{name} was removed.")
+        }
+        AlertKind::NodeDown => format!("{name} is up again."),
+        AlertKind::HostUnreachable => format!("Host {name} answers again."),
+        _ => format!("The alert \"{what}\" for {name}, raised at {since}, is resolved."),
+    })
+}
+
+/// Whether the node or the host that the condition is about no longer exists.
+async fn is_removed(tx: &mut Tx, condition: &AlertCondition) -> Result<bool> {
+    // The ID of a host follows that of a project.
+    let id = condition.object.rsplit(':').next().unwrap_or_default();
+    Ok(match (HostId::parse(id), NodeId::parse(id)) {
+        (Some(host), _) => store::hosts::get(tx, &host).await.optional()?.is_none(),
+        (_, Some(node)) => store::nodes::get(tx, &node).await.optional()?.is_none(),
+        _ => false,
+    })
+}
+
+/// Two conditions with the same key are the same alert.
+fn key(c: &AlertCondition) -> (AlertKind, &str) {
+    (c.kind, c.object.as_str())
+}
+
+/// Raises and clears alerts of these kinds, so that exactly these conditions are open.
+pub async fn settle(app: &App, kinds: &[AlertKind], holding: &[AlertCondition]) -> Result<()> {
+    settle_where(app, |condition| kinds.contains(&condition.kind), holding).await
+}
+
+/// The same for the alerts that `is_decided` selects.
+pub async fn settle_where(
+    app: &App,
+    is_decided: impl Fn(&AlertCondition) -> bool + Send + Sync,
+    holding: &[AlertCondition],
+) -> Result<()> {
+    let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
+    let told: HashMap<_, &AlertCondition> =
+        open.iter().map(|a| (key(&a.condition), &a.condition)).collect();
+    let holds: HashSet<_> = holding.iter().map(key).collect();
+    let known = |c: &AlertCondition| told.get(&key(c)) == Some(&c);
+    let gone = |a: &&Alert| is_decided(&a.condition) && !holds.contains(&key(&a.condition));
+    let news: Vec<_> = holding.iter().filter(|c| !known(c)).collect();
+    let past: Vec<_> = open.iter().filter(gone).collect();
+    if news.is_empty() && past.is_empty() {
+        return Ok(());
+    }
+    let now = app.now();
+    let mut tx = app.store.begin_write().await?;
+    for condition in &news {
+        hold(&mut tx, now, condition).await?;
+    }
+    for alert in &past {
+        over(&mut tx, now, alert.condition.kind, &alert.condition.object).await?;
+    }
+    store::commit(tx).await?;
+    for condition in news.into_iter().chain(past.into_iter().map(|a| &a.condition)) {
+        for cluster in &condition.clusters {
+            // Fails if nobody is subscribed.
+            let _ = app.probe_changes.send((cluster.clone(), condition.project.clone()));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,158 @@
+//! Probes nodes and remembers the result.
+
+use crate::{
+    App,
+    app::agents::{HostAgent, is_unsupported_verb},
+    plan::nodes::better_copy,
+    services::clusters::topology::Topology,
+};
+use mainstay_drivers::engine::NodePlan;
+use mainstay_model::{
+    HostId, Result,
+    node::{Node, NodeObservation, NodeRole},
+};
+use mainstay_rpc::verbs::{PollNodes, ProbeNodes};
+use std::{collections::BTreeMap, time::Instant};
+
+/// Longer than an agent waits for a node.
+const PROBE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(8);
+
+/// A cluster to probe. If it has its version from the census, hosts get its plans only once.
+pub(crate) type ProbeTarget<'a> = (&'a Topology, Option<u64>);
+
+/// Probes all nodes of a cluster now. The results have the order of the topology's nodes.
+pub async fn probe_cluster(app: &App, topology: &Topology) -> Result<Vec<NodeObservation>> {
+    let began = Instant::now();
+    let looks = probe_hosts(app, &[(topology, None)]).await.pop().unwrap_or_default();
+    record_results(app, topology, looks.clone(), began);
+    Ok(looks)
+}
+
+/// Probes several clusters with one call to each host.
+pub(crate) async fn probe_clusters(app: &App, all: &[ProbeTarget<'_>]) {
+    let began = Instant::now();
+    let results = probe_hosts(app, all).await;
+    for ((topology, _), looks) in all.iter().zip(results) {
+        record_results(app, topology, looks, began);
+    }
+}
+
+fn has_address(node: &Node) -> bool {
+    !node.address.host.is_empty()
+}
+
+fn unreported(app: &App) -> NodeObservation {
+    NodeObservation::unknown(app.now(), "the agent did not report this node")
+}
+
+async fn probe_hosts(app: &App, all: &[ProbeTarget<'_>]) -> Vec<Vec<NodeObservation>> {
+    let mut by_host = BTreeMap::<_, Vec<_>>::new();
+    for subject in all {
+        for node in subject.0.nodes.iter().filter(|node| has_address(node)) {
+            by_host.entry(node.host.as_ref()).or_default().push((node, *subject));
+        }
+    }
+    let mut asked = vec![];
+    for (host, nodes) in &by_host {
+        asked.push(probe_host(app, *host, nodes));
+    }
+    let replies = futures::future::join_all(asked).await;
+    let mut replies: BTreeMap<_, _> =
+        by_host.into_keys().zip(replies.into_iter().map(Vec::into_iter)).collect();
+    let mut results = vec![];
+    for (topology, _) in all {
+        let looks = topology.nodes.iter().map(|node| {
+            let reply = replies.get_mut(&node.host.as_ref()).filter(|_| has_address(node));
+            reply.and_then(Iterator::next).unwrap_or_else(|| unreported(app))
+        });
+        results.push(with_lag(topology, looks.collect()));
+    }
+    results
+}
+
+fn record_results(app: &App, topology: &Topology, results: Vec<NodeObservation>, began: Instant) {
+    let mut has_changed = false;
+    for (node, look) in topology.nodes.iter().zip(results) {
+        has_changed |= app.probes.record(node.id.clone(), look, began);
+    }
+    if has_changed {
+        // Fails if nobody is subscribed.
+        let _ =
+            app.probe_changes.send((topology.cluster.id.clone(), topology.cluster.project.clone()));
+    }
+}
+
+/// The results have the order of the nodes.
+async fn probe_host(
+    app: &App,
+    host: Option<&HostId>,
+    nodes: &[(&Node, ProbeTarget<'_>)],
+) -> Vec<NodeObservation> {
+    let now = app.now();
+    let unknown = |why: String| vec![NodeObservation::unknown(now, why); nodes.len()];
+    match tokio::time::timeout(PROBE_TIMEOUT, call_probe(app, app.agent.on(host), nodes)).await {
+        // Times are compared with the clock here.
+        Ok(Ok(seen)) if host.is_some() => {
+            seen.into_iter().map(|seen| NodeObservation { at: now, ..seen }).collect()
+        }
+        Ok(Ok(seen)) => seen,
+        Ok(Err(e)) => unknown(e.message),
+        Err(_) => unknown(format!("its host did not answer within {} s", PROBE_TIMEOUT.as_secs())),
+    }
+}
+
+async fn call_probe(
+    app: &App,
+    agent: HostAgent<'_>,
+    nodes: &[(&Node, ProbeTarget<'_>)],
+) -> Result<Vec<NodeObservation>> {
+    let versions: Option<Vec<_>> =
+        nodes.iter().map(|(node, (_, version))| Some((node.id.clone(), (*version)?))).collect();
+    if let Some(versions) = versions {
+        let verb = PollNodes { versions, plans: vec![] };
+        match agent.call(&verb).await {
+            Ok(Some(seen)) => return Ok(seen),
+            Ok(None) => {
+                return Ok(agent
+                    .call(&PollNodes { plans: plans(nodes)?, ..verb })
+                    .await?
+                    .unwrap_or_default());
+            }
+            Err(e) if is_unsupported_verb(&e) => {}
+            Err(e) => return Err(e),
+        }
+    }
+    let mut seen = agent.call(&ProbeNodes { plans: plans(nodes)? }).await?;
+    Ok(nodes
+        .iter()
+        .map(|(node, _)| seen.remove(node.id.as_str()).unwrap_or_else(|| unreported(app)))
+        .collect())
+}
+
+fn plans(nodes: &[(&Node, ProbeTarget<'_>)]) -> Result<Vec<NodePlan>> {
+    nodes.iter().map(|(node, (topology, _))| topology.plan(node)).collect()
+}
+
+/// Compares each replica with its primary. The lag is computed from the positions where the engine
+/// did not report it.
+fn with_lag(topology: &Topology, mut results: Vec<NodeObservation>) -> Vec<NodeObservation> {
+    for (n, node) in topology.nodes.iter().enumerate() {
+        let primary = topology
+            .cluster
+            .primary_of(&node.id)
+            .and_then(|primary| topology.nodes.iter().position(|n| n.id == *primary));
+        let Some(primary) = primary.map(|at| &results[at]) else { continue };
+        let is_ahead = better_copy::is_ahead(&node.id, &results[n], primary);
+        let lag = results[n]
+            .position
+            .as_ref()
+            .zip(primary.position.as_ref())
+            .and_then(|(own, primary)| own.bytes_behind(primary));
+        let look = &mut results[n];
+        look.is_ahead = is_ahead;
+        if look.role == Some(NodeRole::Replica) {
+            look.lag_bytes = look.lag_bytes.or(lag);
+        }
+    }
+    results
+}

@@ -1,0 +1,299 @@
+//! Switches control of a cluster's roles between the agents, which use its leader record (its
+//! *key*) in etcd, and the control plane, which decides while the key is paused.
+//!
+//! The agents decide whenever they can. An operation pauses the key before it keeps clients from a
+//! node, so no failover can happen during its steps. [`crate::tasks::nodes::failover_state`]
+//! returns control to the agents after the operation has ended.
+
+pub use crate::app::failover_state::{ReplacedNodeData, StoredFailover};
+use crate::{
+    App,
+    plan::nodes::leader::{self, FailoverForecast, LeaderFacts, Takeover},
+    services::clusters::topology::Topology,
+};
+use mainstay_model::{
+    AuditId, ClusterId, Error, ErrorCode, Result, Time,
+    audit::{AuditEntry, AuditResult},
+    cluster::{Cluster, LastFailover},
+    leader::{LeaderRecord, ReplicationMode},
+    node::{EngineState, Node, NodeObservation, NodeStatus},
+};
+use mainstay_operations::{LockMode, Tx};
+use mainstay_rpc::verbs::{NoteLeaderRecord, PauseFailover};
+use mainstay_store as store;
+use std::{sync::Arc, time::Duration};
+
+const STATE: &str = "coordination";
+/// Changes with the state, which names every cluster and is asked for often.
+const VERSION: &str = "coordination/version";
+/// A former primary is left alone for so long, in case its host fails again.
+const SETTLE_SECONDS: i64 = 15;
+
+fn parsed(text: Option<String>) -> Result<StoredFailover> {
+    text.map_or(Ok(StoredFailover::default()), |text| {
+        serde_json::from_str(&text).map_err(Error::internal)
+    })
+}
+
+pub async fn stored(app: &App) -> Result<Arc<StoredFailover>> {
+    let mut conn = app.store.read().await?;
+    let version = store::kv::get(&mut conn, VERSION).await?;
+    if let Some((_, known)) =
+        app.failover.stored.lock().as_ref().filter(|(read_at, _)| *read_at == version)
+    {
+        return Ok(known.clone());
+    }
+    let stored = Arc::new(parsed(store::kv::get(&mut conn, STATE).await?)?);
+    *app.failover.stored.lock() = Some((version, stored.clone()));
+    Ok(stored)
+}
+
+pub(crate) async fn change_in(tx: &mut Tx, change: impl FnOnce(&mut StoredFailover)) -> Result<()> {
+    let mut stored = parsed(store::kv::get(tx, STATE).await?)?;
+    change(&mut stored);
+    store::kv::put(tx, VERSION, &rand::random::<u64>().to_string()).await?;
+    store::kv::put(tx, STATE, &serde_json::to_string(&stored).map_err(Error::internal)?).await
+}
+
+pub async fn change(app: &App, change: impl FnOnce(&mut StoredFailover)) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    change_in(&mut tx, change).await?;
+    store::commit(tx).await
+}
+
+pub(crate) async fn replication(app: &App, cluster: &Cluster) -> Result<ReplicationMode> {
+    Ok(leader::replication(cluster, app.engine_supports(&cluster.engine, "synchronous").await?))
+}
+
+/// `None` on one machine.
+pub(crate) async fn outlook(
+    app: &App,
+    stored: &StoredFailover,
+    cluster: &Cluster,
+    nodes: Vec<&Node>,
+) -> Result<Option<FailoverForecast>> {
+    if app.agent.is_single_host() || cluster.deleted_at.is_some() {
+        return Ok(None);
+    }
+    if cluster.has_own_failover() {
+        let looks: Vec<_> = nodes.into_iter().map(|node| (node, app.observed(&node.id))).collect();
+        let partitions_data = crate::services::hosts::engines::facts(app, &cluster.engine)
+            .await?
+            .is_some_and(|facts| facts.partitions_data);
+        return Ok(Some(crate::plan::nodes::survival::outlook(cluster, &looks, partitions_data)));
+    }
+    let key = app.failover.leader_record(&cluster.id);
+    let members = stored.coordination.etcd_members();
+    let runs = cluster
+        .primary
+        .as_ref()
+        .is_some_and(|id| app.with_observed(id, |seen| seen.state == EngineState::Ready));
+    let is_off = |seen: &NodeObservation| {
+        runs && (seen.link_up == Some(false)
+            || matches!(seen.state, EngineState::Stopped | EngineState::Crashed))
+    };
+    let disconnected: Vec<_> = nodes
+        .iter()
+        .map(|node| node.id.clone())
+        .filter(|id| app.with_observed(id, is_off))
+        .collect();
+    let broken: Vec<_> = nodes
+        .iter()
+        .map(|node| node.id.clone())
+        .filter(|id| app.with_observed(id, |seen| seen.apply_error.is_some()))
+        .collect();
+    let nodes: Vec<_> = nodes
+        .into_iter()
+        .map(|node| (node, !app.agent.is_unreachable(node.host.as_ref())))
+        .collect();
+    Ok(Some(leader::outlook(&LeaderFacts {
+        cluster,
+        nodes: &nodes,
+        disconnected: &disconnected,
+        broken: &broken,
+        last: stored.takeovers.get(&cluster.id),
+        replication: replication(app, cluster).await?,
+        waits: cluster
+            .primary
+            .as_ref()
+            .and_then(|id| app.with_observed(id, |seen| seen.waits_for_replica)),
+        key: key.as_ref().map(|value| &value.record),
+        etcd_answers: (!members.is_empty()).then(|| {
+            members.iter().any(|member| app.failover.is_member_reachable(member) == Some(true))
+        }),
+    })))
+}
+
+/// From now on only the control plane changes roles. An error if the primary is not the one that
+/// the caller has read. With `may_be_lost`, a primary whose host does not answer is shut out, and
+/// this returns when its lease has ended.
+pub(crate) async fn pause(app: &App, topology: &Topology, may_be_lost: bool) -> Result<()> {
+    let id = &topology.cluster.id;
+    let _turn = app.failover.locks.acquire(id).await;
+    let stored = stored(app).await?;
+    let holder = if stored.failed_over_during.is_empty() {
+        None
+    } else {
+        app.runner.blocker(id.as_str(), LockMode::ExclusiveWithShared).await?
+    };
+    if holder.is_some_and(|holder| {
+        stored.failed_over_during.contains(&(id.clone(), holder.id.to_string()))
+    }) {
+        return Err(overtaken(&topology.cluster));
+    }
+    if !stored.agent_managed.contains(id) {
+        return Ok(());
+    }
+    if stored.coordination.has_etcd()
+        && stored
+            .coordination
+            .etcd_members()
+            .iter()
+            .all(|member| app.failover.is_member_reachable(member) == Some(false))
+    {
+        return Err(Error::unavailable(
+            ErrorCode::EtcdUnreachable,
+            "etcd does not answer, so no node can be stopped or promoted; see `mainstay coordination show`",
+        ));
+    }
+    let verb =
+        PauseFailover { cluster: id.clone(), node: topology.primary()?.id.clone(), is_lost: false };
+    let (value, wait) = match app.agent.call(&verb).await {
+        Err(e) if may_be_lost && e.code == ErrorCode::AgentUnreachable => {
+            // Longer than a lease that was granted just before.
+            let lease_ends = Duration::from_millis(stored.coordination.lease_ms() * 4 / 3);
+            (app.agent.on(None).call(&PauseFailover { is_lost: true, ..verb }).await?, lease_ends)
+        }
+        answer => (answer?, Duration::ZERO),
+    };
+    let value = value.ok_or_else(|| Error::internal("a key that was paused is absent"))?;
+    app.failover.cache_record(id, value.clone());
+    if !value.record.paused {
+        record(app, id, &value.record).await?;
+        return Err(overtaken(&topology.cluster));
+    }
+    for host in app.agent.reachable_hosts() {
+        // One that does not hear it reads it in etcd.
+        let _ = app
+            .agent
+            .on(host.as_ref())
+            .call(&NoteLeaderRecord { cluster: id.clone(), value: value.clone() })
+            .await;
+    }
+    tokio::time::sleep(wait).await;
+    change(app, |stored| _ = stored.agent_managed.remove(id)).await
+}
+
+fn overtaken(cluster: &Cluster) -> Error {
+    Error::conflict(
+        ErrorCode::FailedOver,
+        format!(
+            "another node has just become the primary of {}; check the cluster and try again",
+            cluster.name
+        ),
+    )
+}
+
+/// Records the takeovers that a key which is not paused tells of. The caller has the cluster's
+/// turn.
+pub(crate) async fn record(app: &App, id: &ClusterId, key: &LeaderRecord) -> Result<()> {
+    let before = store::clusters::get(&mut *app.store.read().await?, id).await?;
+    if before.primary.as_ref() == Some(&key.last_primary) {
+        return complete_timeline(app, id, key).await;
+    }
+    let unit = app
+        .first_host_description()
+        .await?
+        .facts
+        .get(&before.engine)
+        .map(|facts| facts.position_unit)
+        .unwrap_or_default();
+    let holder = app.runner.blocker(id.as_str(), LockMode::ExclusiveWithShared).await?;
+    let mut tx = app.store.begin_write().await?;
+    let mut cluster = store::clusters::get(&mut tx, id).await?;
+    let new = store::nodes::get(&mut tx, &key.last_primary).await?;
+    let mut takeover = None;
+    for replaced in key.replaced.iter().filter(|replaced| replaced.node != key.last_primary) {
+        let old = store::nodes::get(&mut tx, &replaced.node).await?;
+        if old.is_fenced() {
+            continue;
+        }
+        let lost = leader::lost(replaced, unit);
+        let outcome = leader::outcome(cluster.name.as_str(), &old.name, &new.name, &lost);
+        let detail = serde_json::json!({ "sentence": outcome, "from": old.id, "to": new.id, "lost_bytes": replaced.lost_bytes });
+        store::audit::append(&mut tx, &entry(app.now(), &cluster, detail)).await?;
+        let from = old.name.clone();
+        let to = Some(new.name.clone());
+        let lost = Some(lost);
+        takeover = Some((
+            id.clone(),
+            Takeover {
+                epoch: key.epoch,
+                at: Some(app.now()),
+                from,
+                to,
+                timeline: key.timings,
+                lost,
+            },
+        ));
+        cluster.failover =
+            Some(LastFailover { at: app.now(), from: old.id.clone(), outcome: Some(outcome) });
+        store::nodes::update(&mut tx, &Node { phase: Some(NodeStatus::Fenced), ..old }).await?;
+    }
+    // Mainstay's own database may be from before a promotion.
+    store::nodes::update(&mut tx, &Node { phase: None, ..new }).await?;
+    cluster.primary = Some(key.last_primary.clone());
+    store::clusters::update(&mut tx, &cluster).await?;
+    let note = |stored: &mut StoredFailover| {
+        stored.failed_over_during.retain(|(cluster, _)| cluster != id);
+        stored.failed_over_during.extend(holder.map(|holder| (id.clone(), holder.id.to_string())));
+        stored.to_back_up.insert(id.clone());
+        stored.handed_over.remove(id);
+        stored.takeovers.extend(takeover);
+        stored.to_rejoin.extend(
+            key.replaced
+                .iter()
+                .map(|old| (old.node.clone(), app.now().plus_seconds(SETTLE_SECONDS))),
+        );
+    };
+    change_in(&mut tx, note).await?;
+    store::commit(tx).await
+}
+
+/// The task `leaders` backs the cluster's new primary up, outside of the promotion.
+pub(crate) async fn back_up_later(app: &App, id: &ClusterId) -> Result<()> {
+    let note = |stored: &mut StoredFailover| {
+        stored.to_back_up.insert(id.clone());
+        stored.handed_over.insert(id.clone());
+    };
+    change(app, note).await
+}
+
+/// A takeover may be recorded before the promotion has ended.
+async fn complete_timeline(app: &App, id: &ClusterId, key: &LeaderRecord) -> Result<()> {
+    let is_behind = |last: &Takeover| last.epoch == key.epoch && last.timeline != key.timings;
+    if key.timings.is_none() || !stored(app).await?.takeovers.get(id).is_some_and(is_behind) {
+        return Ok(());
+    }
+    change(app, |stored| {
+        stored.takeovers.get_mut(id).into_iter().for_each(|last| last.timeline = key.timings)
+    })
+    .await
+}
+
+/// A failover in the audit log.
+pub(crate) fn entry(at: Time, cluster: &Cluster, detail: serde_json::Value) -> AuditEntry {
+    AuditEntry {
+        id: AuditId::new(),
+        at,
+        actor: "mainstay".into(),
+        action: "failover".into(),
+        project: Some(cluster.project.clone()),
+        object_kind: "cluster".into(),
+        object_id: Some(cluster.id.to_string()),
+        object_name: Some(cluster.name.to_string()),
+        result: AuditResult::Done,
+        from: None,
+        detail,
+    }
+}

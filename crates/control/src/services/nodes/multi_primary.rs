@@ -1,0 +1,102 @@
+//! Multi-primary clusters: the node that clients are sent to, and its successor.
+
+use crate::{
+    App,
+    plan::nodes::multi_primary,
+    services::{clusters::topology::Topology, hosts::engines, monitoring::probe},
+};
+use mainstay_drivers::multi_primary::StopReason;
+use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, cluster::Cluster, node::Node};
+use mainstay_operations::Tx;
+use mainstay_rpc::verbs::CheckCanStop;
+use mainstay_store as store;
+
+pub fn serves(app: &App, node: &Node) -> bool {
+    node.phase.is_none() && app.observed(&node.id).is_serving()
+}
+
+/// Whether the cluster has nodes that vote.
+pub async fn vote(app: &App, cluster: &Cluster) -> Result<bool> {
+    Ok(cluster.is_multi_primary() && engines::votes(app, &cluster.engine).await?)
+}
+
+/// Another node that clients can be sent to: one that serves, if there is any.
+pub fn successor<'a>(app: &App, topology: &'a Topology, of: &NodeId) -> Option<&'a Node> {
+    let others = || topology.nodes.iter().filter(|n| &n.id != of && !n.is_fenced());
+    others().find(|n| serves(app, n)).or_else(|| others().next())
+}
+
+/// Where clients have to be sent before this node goes. `None` if they can stay where they are.
+pub fn instead_of<'a>(app: &App, topology: &'a Topology, node: &NodeId) -> Option<&'a NodeId> {
+    let cluster = &topology.cluster;
+    let goes = cluster.is_multi_primary() && cluster.primary.as_ref() == Some(node);
+    successor(app, topology, node).filter(|_| goes).map(|next| &next.id)
+}
+
+/// Which node the others copy while these are rebuilt, and clients are sent to: the present one if
+/// it can stay.
+pub async fn copied<'a>(
+    app: &App,
+    topology: &'a Topology,
+    rebuilt: &[NodeId],
+) -> Result<&'a NodeId> {
+    probe::probe_cluster(app, topology).await?;
+    let stays = topology.primary_first().find(|n| !rebuilt.contains(&n.id) && serves(app, n));
+    let sentence = "the data is copied from a node that runs and is not rebuilt itself, and there is none; choose fewer nodes, or start \
+                    the others first";
+    stays.map(|n| &n.id).ok_or_else(|| Error::conflict(ErrorCode::NothingToCopy, sentence))
+}
+
+/// Sends clients to this node from the next change of the route on. Only together with an operation
+/// that has the cluster's lock: others take the data of the node that clients are sent to for the
+/// cluster's.
+pub async fn send_to(tx: &mut Tx, cluster: &ClusterId, node: &NodeId) -> Result<()> {
+    let row = Cluster { primary: Some(node.clone()), ..store::clusters::get(tx, cluster).await? };
+    store::clusters::update(tx, &row).await
+}
+
+/// An error if a node did not answer the last time: the cluster may serve all the same.
+pub fn refuse_silent(app: &App, topology: &Topology) -> Result<()> {
+    let looks: Vec<_> = topology.nodes.iter().map(|n| (n, app.observed(&n.id))).collect();
+    multi_primary::refuse_silent(topology.cluster.name.as_str(), &looks)
+}
+
+/// An error if the others would have no majority without this node.
+pub async fn may_leave(app: &App, topology: &Topology, node: &Node) -> Result<()> {
+    probe::probe_cluster(app, topology).await?;
+    let nodes: Vec<_> = topology.nodes.iter().map(|n| (n.name.as_str(), serves(app, n))).collect();
+    if vote(app, &topology.cluster).await? && !nodes.iter().any(|(_, serves)| *serves) {
+        let sentence = format!("a majority of the nodes must run to remove {}", node.name);
+        return Err(Error::conflict(ErrorCode::MajorityLost, sentence));
+    }
+    multi_primary::may_leave(&node.name, &nodes)?;
+    if vote(app, &topology.cluster).await? {
+        app.agent
+            .call(&CheckCanStop { plan: topology.plan(node)?, purpose: StopReason::Removal })
+            .await?;
+    }
+    Ok(())
+}
+
+/// An error if the node has data that a new node would not get.
+pub async fn may_move(app: &App, topology: &Topology, node: &Node) -> Result<()> {
+    if vote(app, &topology.cluster).await? {
+        app.agent
+            .call(&CheckCanStop { plan: topology.plan(node)?, purpose: StopReason::Move })
+            .await?;
+    }
+    Ok(())
+}
+
+/// Why a node of such a cluster is not promoted, and what to do instead.
+pub fn refuse_promotion(cluster: &Cluster) -> Result<()> {
+    if !cluster.is_multi_primary() {
+        return Ok(());
+    }
+    let name = &cluster.name;
+    let sentence = format!(
+        "all nodes of {name} accept writes, so none is promoted. If a node fails, clients are sent to another one automatically; to take \
+         a node out of service, run `mainstay node restart {name} NODE` or `mainstay node remove {name} NODE`"
+    );
+    Err(Error::conflict(ErrorCode::MultiPrimary, sentence))
+}

@@ -1,0 +1,118 @@
+//! Checks whether a cluster can support a replication mode, and sends the mode to its primary's
+//! host.
+
+use crate::{
+    App,
+    plan::nodes::leader,
+    services::{
+        clusters::topology::{self, Topology},
+        hosts::{self, engines, shutdowns},
+        nodes::leaders,
+    },
+};
+use mainstay_model::{
+    Error, ErrorCode, Result,
+    cluster::Cluster,
+    fleet::Host,
+    leader::{ClusterMembers, MemberNode, ReplicationMode},
+    node::Node,
+};
+use mainstay_rpc::verbs::SetMembers;
+
+/// While clients are kept out, nothing waits for replicas: they may be stopped, and Mainstay's own
+/// writes would never end.
+pub(crate) async fn members(
+    app: &App,
+    topology: &Topology,
+    all: &[Host],
+    is_open: bool,
+) -> Result<ClusterMembers> {
+    let member = |node: &Node| {
+        let host = all.iter().find(|host| host.id_unless_first() == node.host)?;
+        let address = (node.address.host.parse::<std::net::IpAddr>().ok()?, node.address.port);
+        Some((
+            node.id.clone(),
+            MemberNode {
+                name: node.name.clone(),
+                host: host.id.clone(),
+                region: host.region.clone(),
+                address: address.into(),
+            },
+        ))
+    };
+    let nodes =
+        topology.nodes.iter().filter(|node| node.phase.is_none()).filter_map(member).collect();
+    let replication = match is_open && leader::spans_hosts(&topology.nodes) {
+        true => leaders::replication(app, &topology.cluster).await?,
+        false => ReplicationMode::Async,
+    };
+    Ok(ClusterMembers {
+        cluster: topology.cluster.id.clone(),
+        nodes,
+        replication,
+        leaving: shutdowns::leaving(app, topology),
+    })
+}
+
+/// For operations: before they let clients in, and after they have shut them out. Returns when a
+/// running primary has followed.
+pub(crate) async fn apply(app: &App, topology: &Topology, is_open: bool) -> Result<()> {
+    let id = &topology.cluster.id;
+    let Ok(primary) = topology.primary() else { return Ok(()) };
+    if app.agent.is_single_host()
+        || leaders::replication(app, &topology.cluster).await? == ReplicationMode::Async
+    {
+        return Ok(());
+    }
+    // So that the task, which has found the cluster idle, does not tell its own view afterwards.
+    let _turn = app.failover.locks.acquire(id).await;
+    app.failover.last_sent.lock().values_mut().for_each(|told| _ = told.members.remove(id));
+    let members = members(app, topology, &hosts::all(app).await?, is_open).await?;
+    app.agent
+        .on(primary.host.as_ref())
+        .call(&SetMembers { members, primary: Some(primary.id.clone()) })
+        .await
+        .map(drop)
+}
+
+/// An error unless the cluster can keep that mode.
+pub async fn allow(app: &App, cluster: &Cluster, wanted: ReplicationMode) -> Result<()> {
+    let engine = engines::get(app, &cluster.engine).await?;
+    if wanted != ReplicationMode::Async && !engine.capabilities.iter().any(|c| c == "synchronous") {
+        return Err(Error::invalid(
+            "replication",
+            format!("{} has only async replication in Mainstay", engine.title),
+        ));
+    }
+    if wanted == ReplicationMode::Strict
+        && !leader::spans_hosts(&topology::load(app, &cluster.id).await?.nodes)
+    {
+        return Err(needs_two_hosts(format!(
+            "add one with `mainstay node add {} --host HOST`",
+            cluster.name
+        )));
+    }
+    Ok(())
+}
+
+/// An error if `strict` would end with the removal of `node`.
+pub(crate) fn allow_without(topology: &Topology, node: &Node) -> Result<()> {
+    let is_strict = topology.cluster.setup.replication == Some(ReplicationMode::Strict)
+        && leader::spans_hosts(&topology.nodes);
+    if is_strict && !leader::spans_hosts(topology.nodes.iter().filter(|other| other.id != node.id))
+    {
+        let name = &topology.cluster.name;
+        return Err(needs_two_hosts(format!(
+            "{} is the last one, so add another first, or run `mainstay cluster replication {name} sync`",
+            node.name
+        )));
+    }
+    Ok(())
+}
+
+fn needs_two_hosts(way_out: String) -> Error {
+    Error::conflict(
+        ErrorCode::NoReplicaElsewhere,
+        format!("strict replication needs a replica on another host than the primary; {way_out}"),
+    )
+}

@@ -1,0 +1,113 @@
+//! Sharded clusters as they are now. The engine changes roles by itself, so the stored primaries
+//! may be out of date.
+
+use crate::{
+    App,
+    plan::nodes::{shards, slot_map::States},
+    services::{
+        clusters::topology::{self, Topology},
+        monitoring::probe,
+    },
+};
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, Result,
+    cluster::{Cluster, LastFailover},
+    node::{Node, NodeObservation},
+};
+use mainstay_store as store;
+use std::net::IpAddr;
+
+/// With the primaries of the latest probes.
+pub fn as_seen(app: &App, mut cluster: Cluster) -> Cluster {
+    cluster.set_shards(shards::with_elected(&cluster.setup.shards, |node| app.observed(node)));
+    cluster
+}
+
+/// [`topology::load`], for whatever depends on the role of a node. A sharded cluster is probed for
+/// it.
+pub async fn load(app: &App, cluster: &ClusterId) -> Result<Topology> {
+    let topology = topology::load(app, cluster).await?;
+    if topology.cluster.is_sharded() {
+        probe::probe_cluster(app, &topology).await?;
+    }
+    Ok(Topology { cluster: as_seen(app, topology.cluster), ..topology })
+}
+
+pub fn latest_probes<'a>(app: &App, nodes: &'a [Node]) -> Vec<(&'a Node, NodeObservation)> {
+    nodes.iter().map(|node| (node, app.observed(&node.id))).collect()
+}
+
+/// By the latest probes. An error unless every shard serves.
+pub fn states(app: &App, Topology { cluster, nodes, .. }: &Topology) -> Result<States> {
+    let looks = latest_probes(app, nodes);
+    if let Some(why) = shards::down(cluster, &looks) {
+        return Err(Error::unavailable(
+            ErrorCode::ShardDown,
+            format!("{why}; see `mainstay node list {}`", cluster.name),
+        ));
+    }
+    Ok(cluster
+        .setup
+        .shards
+        .iter()
+        .filter_map(|shard| Some((shard.number, shards::state(shard, &looks)?.clone())))
+        .collect())
+}
+
+/// Stores the primaries of the latest probes. An operation that has set a phase decides them
+/// itself. Unless it `is_planned`, a change is stored as a failover.
+pub async fn record(app: &App, cluster: &ClusterId, is_planned: bool) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    let stored = store::clusters::get(&mut tx, cluster).await?;
+    let mut seen = as_seen(app, stored.clone());
+    let changed: Vec<_> = stored
+        .setup
+        .shards
+        .iter()
+        .zip(&seen.setup.shards)
+        .filter(|(old, new)| !is_planned && old != new)
+        .collect();
+    let mut outcomes = vec![];
+    for (old, new) in &changed {
+        let from = store::nodes::get(&mut tx, &old.primary).await?;
+        let to = store::nodes::get(&mut tx, &new.primary).await?;
+        let outcome = format!(
+            "{} took over shard {} of cluster {} from {}. Writes that it had not received are lost; how many is unknown. When {} runs, \
+             it is a replica",
+            to.name, old.number, stored.name, from.name, from.name
+        );
+        outcomes.push(outcome);
+    }
+    if let Some(from) = changed.first().map(|(old, _)| old.primary.clone()) {
+        seen.failover =
+            Some(LastFailover { at: app.now(), from, outcome: Some(outcomes.join(". ")) });
+    }
+    if stored.phase.is_none() {
+        store::clusters::update(&mut tx, &seen).await?;
+    }
+    store::commit(tx).await
+}
+
+/// Nodes tell clients of their endpoints, and take only a host name or an IPv4 address for that.
+pub fn check_endpoint_address(address: Option<IpAddr>) -> Result<()> {
+    match address.filter(|address| address.is_unspecified() || address.is_ipv6()) {
+        None => Ok(()),
+        Some(address) => Err(Error::conflict(
+            ErrorCode::NotShardable,
+            format!(
+                "shards cannot send clients to {address}; run `mainstay up` with an IPv4 address of this machine as --endpoint-address"
+            ),
+        )),
+    }
+}
+
+/// An error for what is done on one primary only.
+pub fn refuse(cluster: &Cluster, what: &str, way_out: &str) -> Result<()> {
+    match cluster.is_sharded() {
+        true => Err(Error::conflict(
+            ErrorCode::Sharded,
+            format!("{} is sharded, so {what}; {way_out}", cluster.name),
+        )),
+        false => Ok(()),
+    }
+}

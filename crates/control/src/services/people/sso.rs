@@ -1,0 +1,222 @@
+//! The rights of users, and what the identity provider has confirmed of them.
+//!
+//! Mapped roles are never stored. They follow from the account's groups and the mappings at each
+//! request, so that memberships given by hand stay apart, and so that they end by themselves when
+//! the provider no longer confirms the account.
+
+use crate::{Actor, App};
+use mainstay_drivers::egress::EgressPolicy;
+use mainstay_identity::oidc::IdentityProvider;
+use mainstay_model::{
+    AuditEntry, AuditId, AuditResult, Error, ErrorCode, ErrorKind, Result, Secret, Time, UserId,
+    sso::{LinkedAccount, SsoSettings, UserRights},
+    user::User,
+};
+use mainstay_operations::Tx;
+use mainstay_store as store;
+use mainstay_store::tokens::TokenRow;
+use serde_json::json;
+
+/// An error if single sign-on is not set up.
+pub async fn settings(conn: &mut Tx) -> Result<SsoSettings> {
+    let why = "single sign-on is not set up; an administrator can do that with `mainstay sso set`";
+    store::sso::settings(conn).await?.ok_or_else(|| Error::conflict(ErrorCode::SsoNotSet, why))
+}
+
+/// The provider as it is stored, with its current endpoints and keys.
+pub async fn provider(app: &App) -> Result<(SsoSettings, IdentityProvider)> {
+    let mut conn = app.store.read().await?;
+    let settings = settings(&mut conn).await?;
+    let secret = store::sso::client_secret(&mut conn, app.store.sealer()).await?;
+    drop(conn);
+    let provider = discover(app, &settings, &secret).await;
+    if let Err(e) = &provider {
+        app.sso_failures.replace_all([(settings.issuer.clone(), e.message.clone())].into());
+    }
+    Ok((settings, provider?))
+}
+
+/// The endpoints of clusters are allowed, as the provider may be one of them.
+pub async fn discover(
+    app: &App,
+    settings: &SsoSettings,
+    secret: &Secret,
+) -> Result<IdentityProvider> {
+    let provider = IdentityProvider::discover(
+        settings,
+        secret,
+        EgressPolicy::new(app.options.own_addresses.clone()),
+    )
+    .await?;
+    app.sso_failures.retain(|issuer| *issuer != settings.issuer);
+    Ok(provider)
+}
+
+/// Called before a password is accepted.
+pub async fn refuse_if_sso_required(app: &App) -> Result<()> {
+    let settings = store::sso::settings(&mut *app.store.read().await?).await?;
+    let Some(settings) = settings.filter(|settings| settings.required) else { return Ok(()) };
+    let why = format!(
+        "passwords are not accepted, because single sign-on is required; sign in with {}",
+        settings.name
+    );
+    Err(Error::forbidden(why).with_code(ErrorCode::SsoRequired))
+}
+
+/// What the user may do now. `None` for a linked account that the provider has not confirmed.
+pub async fn current_rights(conn: &mut Tx, user: &User, now: Time) -> Result<Option<UserRights>> {
+    let account = store::sso::account(conn, &user.id).await?;
+    if account.as_ref().is_some_and(|account| !account.is_confirmed(now)) {
+        return Ok(None);
+    }
+    rights_with(conn, user, account.as_ref()).await.map(Some)
+}
+
+/// The rights that were given by hand, and those of the account's last known groups.
+pub async fn rights_with(
+    conn: &mut Tx,
+    user: &User,
+    account: Option<&LinkedAccount>,
+) -> Result<UserRights> {
+    let mut rights = UserRights::default();
+    if let Some(account) = account {
+        let settings = store::sso::settings(conn).await?;
+        rights = settings.map(|settings| settings.mapped_rights(account)).unwrap_or_default();
+    }
+    rights.administrator |= user.administrator;
+    for (project, role) in store::members::of_user(conn, &user.id).await? {
+        rights.grant(project, role);
+    }
+    Ok(rights)
+}
+
+/// A token of a linked account works only while its creator has the token's role. Other tokens do
+/// not depend on the provider.
+pub async fn allows_token(conn: &mut Tx, token: &TokenRow, now: Time) -> Result<bool> {
+    let Some(creator) = &token.made_by else { return Ok(true) };
+    let Some(account) = store::sso::account(conn, creator).await? else { return Ok(true) };
+    let user = store::users::get(conn, creator).await?;
+    let rights = rights_with(conn, &user, Some(&account)).await?;
+    let has_role = match &token.project {
+        Some(project) if !token.is_administrator => rights.covers(project, token.role),
+        _ => rights.administrator,
+    };
+    Ok(has_role && account.is_confirmed(now))
+}
+
+pub async fn check_token(conn: &mut Tx, token: &TokenRow, now: Time) -> Result<()> {
+    if allows_token(conn, token, now).await? {
+        return Ok(());
+    }
+    let why = "the token is suspended: its creator no longer has its role, or must sign in at the identity provider again";
+    Err(Error::new(ErrorKind::Unauthenticated, ErrorCode::Unauthenticated, why))
+}
+
+/// The user whom a new token depends on. A token of a linked account passes its creator on, or its
+/// successors would outlast the role.
+pub async fn token_creator(app: &App, actor: &Actor) -> Result<Option<UserId>> {
+    if let Some(person) = &actor.signed_in {
+        return Ok(Some(person.user_id().clone()));
+    }
+    let mut conn = app.store.read().await?;
+    let tokens = store::tokens::list(&mut conn).await?;
+    let own = tokens.into_iter().find(|token| Some(&token.id) == actor.token.as_ref());
+    let Some(creator) = own.and_then(|token| token.made_by) else { return Ok(None) };
+    Ok(store::sso::account(&mut conn, &creator).await?.map(|account| account.user))
+}
+
+/// Stores the groups that the provider has just named, and returns the user's rights with them. A
+/// user without any is signed out.
+pub async fn confirm(
+    tx: &mut Tx,
+    before: &LinkedAccount,
+    groups: Vec<String>,
+    now: Time,
+) -> Result<UserRights> {
+    let after = LinkedAccount { groups, confirmed_at: Some(now), problem: None, ..before.clone() };
+    store::sso::put_account(tx, &after).await?;
+    let settings = settings(tx).await?;
+    let user = store::users::get(tx, &after.user).await?;
+    let had = settings.mapped_rights(before);
+    let has = settings.mapped_rights(&after);
+    if had != has {
+        let had = describe(tx, &had).await?;
+        let has = describe(tx, &has).await?;
+        audit(
+            tx,
+            "changeSsoRoles",
+            &user,
+            &format!("the user's groups give {has}; before, they gave {had}"),
+            now,
+        )
+        .await?;
+    }
+    let rights = rights_with(tx, &user, Some(&after)).await?;
+    if rights.is_empty() {
+        store::sessions::end_of_user(tx, &user.id, None).await?;
+    }
+    Ok(rights)
+}
+
+/// Ends the user's sessions and mapped roles, and suspends the user's tokens, until the next
+/// sign-in.
+pub async fn suspend(tx: &mut Tx, account: &LinkedAccount, why: &str, now: Time) -> Result<()> {
+    let after = LinkedAccount {
+        groups: vec![],
+        confirmed_at: None,
+        problem: Some(why.into()),
+        ..account.clone()
+    };
+    store::sso::put_account(tx, &after).await?;
+    store::sso::delete_refresh_token(tx, &account.user).await?;
+    store::sessions::end_of_user(tx, &account.user, None).await?;
+    let user = store::users::get(tx, &account.user).await?;
+    audit(tx, "suspendSsoAccount", &user, why, now).await
+}
+
+/// Makes a linked account one with a password again. Its tokens are revoked, as nothing would hold
+/// them to the user's groups any more.
+pub async fn unlink(tx: &mut Tx, user: &User, now: Time) -> Result<()> {
+    if !store::sso::delete_account(tx, &user.id).await? {
+        return Ok(());
+    }
+    store::tokens::revoke_made_by(tx, &user.id, now).await?;
+    audit(
+        tx,
+        "unlinkSsoAccount",
+        user,
+        "the user set a password with a link; mapped roles and API tokens have ended",
+        now,
+    )
+    .await
+}
+
+async fn describe(tx: &mut Tx, rights: &UserRights) -> Result<String> {
+    let mut parts = Vec::new();
+    if rights.administrator {
+        parts.push("administrator".to_string());
+    }
+    for (project, role) in &rights.roles {
+        let project = store::projects::get(tx, project).await?;
+        parts.push(format!("{} in {}", role.as_str(), project.name));
+    }
+    Ok(if parts.is_empty() { "no role".into() } else { parts.join(", ") })
+}
+
+/// Records what happened to a user's account.
+pub async fn audit(tx: &mut Tx, action: &str, user: &User, message: &str, now: Time) -> Result<()> {
+    let entry = AuditEntry {
+        id: AuditId::new(),
+        at: now,
+        actor: Actor::mainstay().name,
+        action: action.into(),
+        project: None,
+        object_kind: "user".into(),
+        object_id: Some(user.id.to_string()),
+        object_name: Some(user.name.clone()),
+        result: AuditResult::Done,
+        from: None,
+        detail: json!({ "message": message }),
+    };
+    store::audit::append(tx, &entry).await
+}

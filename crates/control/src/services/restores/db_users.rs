@@ -1,0 +1,162 @@
+//! Keeps the list of a cluster's database users in line with data that is restored. A user that
+//! comes with the data gets a new password, so that no old one works again.
+
+use crate::{
+    App, app,
+    plan::restores::db_users::{DeletedDbUser, Origin, in_data},
+    services::hosts::engines,
+};
+use mainstay_model::{
+    ClusterId, Error, OptionalExtension, Result, Secret, Time,
+    backup::Backup,
+    credentials::Accounts,
+    db_user::{DbAccount, DbUser},
+};
+use mainstay_operations::Tx;
+use mainstay_store as store;
+use sqlx::AnyConnection;
+
+/// Among the cluster's secrets, so that the list is deleted with them.
+const DELETED: &str = "deleted_users";
+const REMEMBERED: usize = 1000;
+
+async fn deleted(
+    app: &App,
+    conn: &mut AnyConnection,
+    cluster: &ClusterId,
+) -> Result<Vec<DeletedDbUser>> {
+    let stored = store::secrets::get(conn, app.store.sealer(), cluster.as_str(), DELETED).await?;
+    stored.map_or(Ok(vec![]), |list| serde_json::from_str(list.reveal()).map_err(Error::internal))
+}
+
+pub(crate) async fn note_deleted(
+    app: &App,
+    tx: &mut Tx,
+    cluster: &ClusterId,
+    user: DbUser,
+) -> Result<()> {
+    let mut all = deleted(app, tx, cluster).await?;
+    all.push(DeletedDbUser { user, at: app.now() });
+    let list = serde_json::to_string(&all[all.len().saturating_sub(REMEMBERED)..])
+        .map_err(Error::internal)?;
+    store::secrets::put(tx, app.store.sealer(), cluster.as_str(), DELETED, &Secret::new(list)).await
+}
+
+async fn origin(
+    app: &App,
+    conn: &mut AnyConnection,
+    cluster: &ClusterId,
+) -> Result<Option<Origin>> {
+    let Some(accounts) =
+        store::accounts::get(conn, app.store.sealer(), cluster).await.optional()?
+    else {
+        return Ok(None);
+    };
+    Ok(Some(Origin {
+        users: accounts.users.into_iter().map(|account| account.user).collect(),
+        deleted: deleted(app, conn, cluster).await?,
+    }))
+}
+
+/// The users of a backup, or of a later point in time, for a cluster with these accounts. A restore
+/// renames the cluster's database.
+pub(crate) async fn of_backup(
+    app: &App,
+    conn: &mut AnyConnection,
+    backup: &Backup,
+    until: Option<Time>,
+    target: &Accounts,
+) -> Result<Vec<DbUser>> {
+    let Some(facts) = &backup.metadata else { return Ok(vec![]) };
+    let mut users = in_data(
+        origin(app, conn, &backup.cluster).await?.as_ref(),
+        &facts.users,
+        until.unwrap_or(backup.data_as_of()),
+    );
+    if let Some((old, new)) = facts.names.get("database").zip(target.user.database.as_ref()) {
+        users
+            .iter_mut()
+            .flat_map(|user| &mut user.databases)
+            .filter(|name| *name == old)
+            .for_each(|name| name.clone_from(new));
+    }
+    Ok(users)
+}
+
+/// Those that an existing cluster would get with that data, and does not have.
+pub(crate) async fn returning(
+    app: &App,
+    backup: &Backup,
+    until: Option<Time>,
+    target: &Accounts,
+) -> Result<Vec<DbUser>> {
+    let mut users = of_backup(app, &mut *app.store.read().await?, backup, until, target).await?;
+    users.retain(|user| target.find(&user.name).is_none());
+    let are_in_data = !users.is_empty()
+        && engines::facts(app, &backup.engine).await?.is_some_and(|facts| facts.users_in_data);
+    Ok(if are_in_data { disabled(users) } else { vec![] })
+}
+
+/// The same for the cluster's own data of an earlier moment.
+pub(crate) async fn returning_from(
+    app: &App,
+    cluster: &ClusterId,
+    engine: &str,
+    at: Time,
+) -> Result<Vec<DbUser>> {
+    let origin = origin(app, &mut *app.store.read().await?, cluster).await?.unwrap_or_default();
+    let mut users = in_data(Some(&origin), &[], at);
+    users.retain(|user| origin.users.iter().all(|known| known.name != user.name));
+    let are_in_data = !users.is_empty()
+        && engines::facts(app, engine).await?.is_some_and(|facts| facts.users_in_data);
+    Ok(if are_in_data { users } else { vec![] })
+}
+
+pub(crate) fn disabled(users: Vec<DbUser>) -> Vec<DbUser> {
+    users.into_iter().map(|user| DbUser { disabled: true, ..user }).collect()
+}
+
+/// Leaves in `users` those that the cluster did not have.
+pub(crate) async fn add(
+    app: &App,
+    tx: &mut Tx,
+    cluster: &ClusterId,
+    users: &mut Vec<DbUser>,
+) -> Result<()> {
+    change(app, tx, cluster, |accounts| {
+        users.retain(|user| accounts.find(&user.name).is_none() && user.name != accounts.user.user);
+        users.iter().for_each(|user| {
+            accounts.set(&user.name, Some(DbAccount::new(user.clone(), app::new_password())))
+        });
+    })
+    .await
+}
+
+/// Undoes [`add`].
+pub(crate) async fn take_back(
+    app: &App,
+    tx: &mut Tx,
+    cluster: &ClusterId,
+    users: &[DbUser],
+) -> Result<()> {
+    change(app, tx, cluster, |accounts| {
+        users.iter().for_each(|user| accounts.set(&user.name, None))
+    })
+    .await
+}
+
+pub(crate) async fn change(
+    app: &App,
+    tx: &mut Tx,
+    cluster: &ClusterId,
+    change: impl FnOnce(&mut Accounts),
+) -> Result<()> {
+    let before = store::accounts::get(tx, app.store.sealer(), cluster).await?;
+    let mut accounts = before.clone();
+    change(&mut accounts);
+    if accounts == before {
+        Ok(())
+    } else {
+        store::accounts::put(tx, app.store.sealer(), cluster, &accounts).await
+    }
+}

@@ -1,0 +1,124 @@
+//! The project's recovery keys, and which of them its repositories have.
+
+use crate::App;
+use mainstay_model::{Error, Name, ProjectId, RestoreId, Result, Secret, Time};
+use mainstay_operations::Tx;
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+pub(crate) const RECOVERY: &str = "recovery_key";
+
+/// All keys that can open the project's repositories, without Mainstay's own.
+pub async fn recovery_keys(app: &App, project: &ProjectId) -> Result<Vec<Secret>> {
+    all(app, project).await
+}
+
+pub(crate) const KEY: &str = "recovery_key";
+
+/// Under this name a recovery key is stored, encrypted, for the duration of a recovery.
+pub(crate) fn key_owner(restore: &RestoreId) -> String {
+    format!("recover/{restore}")
+}
+
+pub(crate) async fn key(app: &App, restore: &RestoreId) -> Result<Secret> {
+    let kept = store::secrets::get(
+        &mut *app.store.read().await?,
+        app.store.sealer(),
+        &key_owner(restore),
+        KEY,
+    )
+    .await?;
+    kept.ok_or_else(|| Error::internal("the recovery has no key"))
+}
+
+/// The name of the first key, which every project has.
+pub const FIRST: &str = "default";
+
+/// An additional key, without its secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AdditionalKey {
+    pub name: Name,
+    pub created_at: Time,
+}
+
+pub(crate) fn list_key(project: &ProjectId) -> String {
+    format!("recovery_keys/{project}")
+}
+
+pub(crate) fn applied_key(project: &ProjectId) -> String {
+    format!("recovery_keys_in_place/{project}")
+}
+
+pub(crate) fn kind(name: &str) -> String {
+    if name == FIRST { RECOVERY.into() } else { format!("{RECOVERY}/{name}") }
+}
+
+pub(crate) async fn further(
+    conn: &mut sqlx::AnyConnection,
+    project: &ProjectId,
+) -> Result<Vec<AdditionalKey>> {
+    let kept = store::kv::get(conn, &list_key(project)).await?;
+    kept.map_or(Ok(vec![]), |text| serde_json::from_str(&text).map_err(Error::internal))
+}
+
+/// All keys, the first one first.
+pub async fn all(app: &App, project: &ProjectId) -> Result<Vec<Secret>> {
+    let mut conn = app.store.read().await?;
+    let names = further(&mut conn, project).await?;
+    let mut keys = Vec::new();
+    for name in std::iter::once(FIRST).chain(names.iter().map(|n| n.name.as_str())) {
+        let key = store::secrets::get(&mut conn, app.store.sealer(), project.as_str(), &kind(name))
+            .await?;
+        keys.push(key.ok_or_else(|| Error::internal(format!("the recovery key {name} is empty")))?);
+    }
+    Ok(keys)
+}
+
+pub(crate) fn changed_key(project: &ProjectId) -> String {
+    format!("repository_keys_changed/{project}")
+}
+
+/// Identifies a set of keys without revealing them.
+pub(crate) fn mark(keys: &[Secret]) -> String {
+    let mut h = Sha256::new();
+    for key in keys {
+        h.update(Sha256::digest(key.reveal()));
+    }
+    hex::encode(h.finalize())
+}
+
+/// If the keys have changed in the meantime, their mark differs and they still have to be applied.
+pub(crate) async fn note_applied(
+    tx: &mut Tx,
+    project: &ProjectId,
+    mark: &str,
+    now: Time,
+) -> Result<()> {
+    store::kv::put(tx, &changed_key(project), &now.to_string()).await?;
+    store::kv::put(tx, &applied_key(project), mark).await
+}
+
+pub(crate) async fn current_mark(app: &App, project: &ProjectId) -> Result<String> {
+    Ok(mark(&all(app, project).await?))
+}
+
+fn kit_key(project: &ProjectId) -> String {
+    format!("recovery_kit_exported/{project}")
+}
+
+/// When a kit with the current first key was last made. Earlier versions did not record that.
+pub(crate) async fn kit_exported_at(conn: &mut Tx, project: &ProjectId) -> Result<Option<Time>> {
+    let kept = store::kv::get(conn, &kit_key(project)).await?;
+    Ok(kept.as_deref().and_then(Time::parse))
+}
+
+pub async fn note_kit_exported(app: &App, project: &ProjectId, made_at: Time) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    store::kv::put(&mut tx, &kit_key(project), &made_at.to_string()).await?;
+    store::commit(tx).await
+}
+
+pub(crate) async fn forget_kit(tx: &mut Tx, project: &ProjectId) -> Result<()> {
+    store::kv::delete(tx, &kit_key(project)).await
+}

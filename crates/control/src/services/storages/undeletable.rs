@@ -1,0 +1,205 @@
+//! Deleted objects that still exist in a storage, because it refused the deletion. They are deleted
+//! later.
+
+use crate::App;
+use mainstay_model::{
+    BackupId, ClusterId, Result, StorageId, Time,
+    backup::{Backup, BackupStatus, Check},
+    undeletable::UndeletableObject,
+    wal::WalPart,
+};
+use mainstay_operations::Tx;
+use mainstay_rpc::verbs::DeleteOutcome;
+use mainstay_store as store;
+use std::collections::BTreeMap;
+
+/// Storages that refused a deletion, and why.
+pub type Refusals = BTreeMap<StorageId, String>;
+
+/// Records the result of a deletion.
+pub(crate) fn note(refusals: &mut Refusals, storage: &StorageId, deleted: DeleteOutcome) {
+    match deleted.refusal {
+        Some(why) => drop(refusals.insert(storage.clone(), why)),
+        None => drop(refusals.remove(storage)),
+    }
+}
+
+/// Removes the backup from the list, and records the snapshots that still exist.
+pub(crate) async fn forget(
+    tx: &mut Tx,
+    backup: &Backup,
+    refusals: &Refusals,
+    now: Time,
+) -> Result<()> {
+    for copy in &backup.copies {
+        if let (Some(snapshot), Some(why)) = (&copy.snapshot, refusals.get(&copy.storage)) {
+            store::undeletable_objects::put(
+                tx,
+                &of_backup(backup, &copy.storage, snapshot, why, now),
+            )
+            .await?;
+        }
+    }
+    store::backups::delete(tx, &backup.id).await
+}
+
+/// Marks one copy of the backup as expired, and records its snapshot if it still exists.
+pub(crate) async fn forget_copy(
+    tx: &mut Tx,
+    backup: &mut Backup,
+    storage: &StorageId,
+    refusals: &Refusals,
+    now: Time,
+) -> Result<()> {
+    let Some(at) = backup
+        .copies
+        .iter()
+        .position(|c| &c.storage == storage && c.status == BackupStatus::Deleting)
+    else {
+        return Ok(());
+    };
+    if let (Some(snapshot), Some(why)) = (&backup.copies[at].snapshot, refusals.get(storage)) {
+        store::undeletable_objects::put(tx, &of_backup(backup, storage, snapshot, why, now))
+            .await?;
+    }
+    let copy = &mut backup.copies[at];
+    (copy.status, copy.snapshot, copy.lock, copy.deleting_until) =
+        (BackupStatus::Expired, None, None, None);
+    Ok(())
+}
+
+fn of_backup(
+    backup: &Backup,
+    storage: &StorageId,
+    snapshot: &str,
+    why: &str,
+    now: Time,
+) -> UndeletableObject {
+    UndeletableObject {
+        storage: storage.clone(),
+        cluster: backup.cluster.clone(),
+        cluster_name: backup.cluster_name.to_string(),
+        snapshot: Some(snapshot.into()),
+        backup: Some(backup.id.clone()),
+        data_bytes: backup.data_bytes.unwrap_or_default(),
+        at: now,
+        tried_at: now,
+        why: why.into(),
+    }
+}
+
+/// Records the snapshots of an unfinished backup that still exist.
+pub(crate) async fn note_published(
+    app: &App,
+    backup: &Backup,
+    storage: &StorageId,
+    published: &[String],
+    deleted: DeleteOutcome,
+) -> Result<()> {
+    let Some(why) = deleted.refusal else { return Ok(()) };
+    let mut tx = app.store.begin_write().await?;
+    for snapshot in published {
+        store::undeletable_objects::put(
+            &mut tx,
+            &of_backup(backup, storage, snapshot, &why, app.now()),
+        )
+        .await?;
+    }
+    store::commit(tx).await
+}
+
+/// A part of a WAL archive that is no longer needed.
+pub(crate) fn of_part(
+    part: &WalPart,
+    cluster_name: &str,
+    why: &str,
+    now: Time,
+) -> UndeletableObject {
+    UndeletableObject {
+        storage: part.storage.clone(),
+        cluster: part.cluster.clone(),
+        cluster_name: cluster_name.into(),
+        snapshot: Some(part.snapshot.clone()),
+        backup: Some(part.id.clone()),
+        data_bytes: part.bytes,
+        at: now,
+        tried_at: now,
+        why: why.into(),
+    }
+}
+
+/// Records whole repositories that still exist, instead of their single snapshots. `true` if there
+/// are any: then the key that opens them must be kept.
+pub(crate) async fn forget_all(
+    tx: &mut Tx,
+    cluster: &ClusterId,
+    cluster_name: &str,
+    refusals: &Refusals,
+    now: Time,
+) -> Result<bool> {
+    for left in store::undeletable_objects::of_cluster(tx, cluster).await? {
+        store::undeletable_objects::remove(tx, &left).await?;
+    }
+    for (storage, why) in refusals {
+        let left = UndeletableObject {
+            storage: storage.clone(),
+            cluster: cluster.clone(),
+            cluster_name: cluster_name.into(),
+            snapshot: None,
+            backup: None,
+            data_bytes: 0,
+            at: now,
+            tried_at: now,
+            why: why.clone(),
+        };
+        store::undeletable_objects::put(tx, &left).await?;
+    }
+    Ok(!refusals.is_empty())
+}
+
+/// Deleted backups that may still have snapshots.
+pub(crate) async fn backups(tx: &mut Tx, cluster: &ClusterId) -> Result<Vec<BackupId>> {
+    Ok(store::undeletable_objects::of_cluster(tx, cluster)
+        .await?
+        .into_iter()
+        .filter_map(|l| l.backup)
+        .collect())
+}
+
+/// A row about these objects for the storage's check. It is not a fault of the storage.
+pub(crate) fn row(left: &[UndeletableObject], control_plane: Option<&str>) -> Option<Check> {
+    let (whole, snapshots): (Vec<&UndeletableObject>, Vec<&UndeletableObject>) =
+        left.iter().partition(|l| l.snapshot.is_none());
+    let mut parts = vec![];
+    if !snapshots.is_empty() {
+        let bytes: u64 = snapshots.iter().map(|l| l.data_bytes).sum();
+        let oldest = snapshots.iter().map(|l| l.at).min().unwrap_or_default();
+        parts.push(format!(
+            "{} of {bytes} bytes of data (the oldest from {oldest})",
+            count(snapshots.len(), "snapshot")
+        ));
+    }
+    if !whole.is_empty() {
+        let names: Vec<&str> = whole.iter().map(|l| l.cluster_name.as_str()).collect();
+        parts.push(format!(
+            "all backups of the deleted {} {}",
+            if names.len() == 1 { "cluster" } else { "clusters" },
+            names.join(", ")
+        ));
+    }
+    if control_plane.is_some() {
+        parts.push("older backups of Mainstay's own database".into());
+    }
+    let why = left.iter().max_by_key(|l| l.tried_at).map(|l| l.why.as_str()).or(control_plane)?;
+    Some(Check::skipped(
+        "left_behind",
+        format!(
+            "deleted, but still using space in the storage: {}: {why}; retried every day",
+            parts.join(", and by ")
+        ),
+    ))
+}
+
+fn count(n: usize, noun: &str) -> String {
+    if n == 1 { format!("1 {noun}") } else { format!("{n} {noun}s") }
+}

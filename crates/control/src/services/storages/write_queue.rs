@@ -1,0 +1,64 @@
+//! Waits for a turn to write to a storage.
+//!
+//! The queue is only in memory. After a restart, the operations ask again and get the same order,
+//! which is that of their IDs.
+
+use crate::{App, plan::storages::write_queue::QueueOrder};
+use mainstay_model::{Error, ErrorCode, Result, StorageId};
+use mainstay_operations::StepContext;
+use mainstay_store as store;
+use std::{sync::Arc, time::Duration};
+
+/// How often a waiting operation reports progress.
+const SAY_EVERY: Duration = Duration::from_secs(30);
+
+/// The permission to write. Dropping it lets the next operation write.
+pub(crate) struct WritePermit {
+    app: Arc<App>,
+    order: QueueOrder,
+    /// Whether the operation had to wait.
+    pub waited: bool,
+}
+
+impl Drop for WritePermit {
+    fn drop(&mut self) {
+        self.app.write_queue.leave(&self.order);
+    }
+}
+
+/// Waits for permission to write to all these storages. The members of a group share one
+/// permission, as they have to write at the same time.
+pub(crate) async fn take(
+    cx: &StepContext<App>,
+    by_itself: bool,
+    group: Option<&str>,
+    storages: &[StorageId],
+) -> Result<WritePermit> {
+    let turns = &cx.app.write_queue;
+    for storage in storages {
+        turns.set_limit(&store::storages::get(&mut *cx.app.store.read().await?, storage).await?);
+    }
+    let order = QueueOrder { by_itself, id: since(group.unwrap_or(cx.operation.as_str())) };
+    turns.enter(&order, storages);
+    let mut turn = WritePermit { app: cx.app.clone(), order, waited: false };
+    let mut aside = None;
+    loop {
+        let changed = turns.changed.notified();
+        tokio::pin!(changed);
+        changed.as_mut().enable();
+        let Some(sentence) = turns.state().waiting_message(&turn.order) else { return Ok(turn) };
+        turn.waited = true;
+        aside.get_or_insert_with(|| cx.release_slot());
+        cx.progress(None, &sentence);
+        tokio::select! {
+            () = &mut changed => {}
+            () = tokio::time::sleep(SAY_EVERY) => {}
+            () = cx.cancelled() => return Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
+        }
+    }
+}
+
+/// The part of an ID that contains its creation time.
+fn since(id: &str) -> String {
+    id.split_once('_').map_or(id, |(_, made)| made).to_owned()
+}

@@ -1,0 +1,127 @@
+//! Small optional capabilities of engines.
+
+use crate::{
+    Result,
+    gate::CaptureGate,
+    node::Node,
+    progress::Progress,
+    storage::{BaseBackup, SnapshotSource},
+};
+use async_trait::async_trait;
+use mainstay_model::{
+    ClusterName, ErrorCode, Secret, backup::BackupMetadata, credentials::Credentials,
+    engine::Extension,
+};
+use std::{sync::Arc, time::Duration};
+
+/// Manages extensions on a running primary. A `database` of `None` is the cluster's own database.
+#[async_trait]
+pub trait Extensions: Send + Sync {
+    /// Lists the extensions that are safe for the cluster's owner, including those that this host
+    /// has not installed.
+    async fn list(&self, node: &Node, database: Option<&str>) -> Result<Vec<Extension>>;
+    /// Creates the extension unless it exists.
+    async fn create(&self, node: &Node, database: Option<&str>, name: &str) -> Result<()>;
+    /// Drops the extension if it exists.
+    async fn remove(&self, node: &Node, database: Option<&str>, name: &str) -> Result<()>;
+}
+
+/// For engines whose nodes terminate TLS themselves: the server sends the first message, so the
+/// endpoint cannot do the handshake.
+#[async_trait]
+pub trait NodeCertificates: Send + Sync {
+    /// Installs `pem`, a certificate chain and its private key, which no backup may contain. New
+    /// connections get it, also after a restart, and open sessions stay. After an error, retry with
+    /// another certificate: the same one may count as loaded.
+    async fn install(&self, node: &Node, pem: &Secret) -> Result<()>;
+}
+
+/// Runs a user's read-only queries (assertions) on a running node, served or isolated.
+#[async_trait]
+pub trait AssertionQueries: Send + Sync {
+    /// Describes the accepted query syntax for users: `one SELECT, with or without WITH`.
+    fn syntax(&self) -> &'static str;
+
+    /// Runs the query read-only, as the cluster's user. Returns one row per line with tab-separated
+    /// columns and null as empty text, at most [`MAX_RESULT_BYTES`]. The server itself enforces the
+    /// timeout `within`, even if the agent dies. A missing table or key is an error with the code
+    /// [`NOT_THERE`], and damaged data one of the kind `Integrity`. Other errors say nothing about
+    /// the data.
+    async fn run_query(&self, node: &Node, query: &str, timeout: Duration) -> Result<String>;
+
+    /// Whether this backup is expected to contain the data that the query reads.
+    fn applies_to(&self, _query: &str, _backup: &BackupMetadata) -> bool {
+        true
+    }
+}
+
+/// The error code for a query whose data does not exist, such as a missing table or a value of
+/// another type.
+pub const NOT_THERE: ErrorCode = ErrorCode::NotThere;
+
+/// The size limit of a query's result. Larger results are refused: an assertion checks a value, not
+/// all the data.
+pub const MAX_RESULT_BYTES: usize = 64 << 10;
+
+/// Incremental backups, which read only what changed since a base backup. The result is still a
+/// full, independent backup: it shares only the storage's deduplicated chunks with the base.
+#[async_trait]
+pub trait IncrementalBackups: Send + Sync {
+    /// The paths of the base backup's files whose content the engine needs, such as its manifest.
+    fn manifest_paths(&self) -> &'static [&'static str];
+
+    /// Like [`Backups::capture`](crate::engine::Backups::capture) (or with a gate,
+    /// [`WriteBarrier::capture_at`]), with `known` as the base. The engine checks whether it can
+    /// use the base, and otherwise reads in full.
+    async fn capture_incremental(
+        &self,
+        node: &Node,
+        base: Arc<BaseBackup>,
+        gate: Option<Arc<dyn CaptureGate>>,
+        progress: &Progress,
+    ) -> Result<Box<dyn SnapshotSource>>;
+}
+
+/// A write barrier, which lets the clusters of a group be backed up at one consistent point.
+#[async_trait]
+pub trait WriteBarrier: Send + Sync {
+    /// Whether `hold` waits for open transactions. Such engines are held first, so that a client in
+    /// the middle of a transaction can still finish its work on the group's other clusters.
+    fn waits_for_transactions(&self) -> bool;
+
+    /// Blocks writes: the running primary `node` acknowledges none until the hold is released or
+    /// dropped, or `at_most` has passed. Writers wait and get no error. The server itself ends the
+    /// hold on timeout or when the holding session closes, as the agent may have died.
+    async fn hold_writes(&self, node: &Node, timeout: Duration) -> Result<Box<dyn WriteHold>>;
+
+    /// Like [`Backups::capture`](crate::engine::Backups::capture), but fixes the backup's point
+    /// between `gate.pass()` and `gate.passed()`.
+    async fn capture_at_gate(
+        &self,
+        node: &Node,
+        gate: Arc<dyn CaptureGate>,
+        progress: &Progress,
+    ) -> Result<Box<dyn SnapshotSource>>;
+}
+
+/// An active hold on writes. If it is dropped, it ends by itself, at the latest at its timeout.
+#[async_trait]
+pub trait WriteHold: Send {
+    /// Fails if a write may have been acknowledged since the hold began.
+    async fn confirm(&mut self) -> Result<()>;
+    /// Ends the hold, so that writes continue.
+    async fn release(self: Box<Self>) -> Result<()>;
+}
+
+/// Manages the database accounts of a cluster.
+#[async_trait]
+pub trait AccountManager: Send + Sync {
+    /// Returns the user and database names for a new cluster with this name.
+    fn credentials_for(&self, cluster: &ClusterName, password: Secret) -> Credentials;
+    /// Creates or updates the plan's accounts, with their passwords and privileges, on a running
+    /// primary (and on replicas, for engines that do not replicate accounts). Open sessions stay.
+    async fn ensure(&self, node: &Node) -> Result<()>;
+    /// Ends all client sessions of the running node, and refuses new ones until [`Self::ensure`] or
+    /// the next start. Mainstay and the cluster's other nodes can still connect.
+    async fn refuse_clients(&self, node: &Node) -> Result<()>;
+}

@@ -1,0 +1,141 @@
+//! The backups and WAL archives found by scanning a storage, for recovery without the control
+//! plane's database.
+
+use crate::edition::first;
+use mainstay_model::{
+    BackupId, ClusterId, Error, ErrorCode, ProjectId, Result, Time, backup::BackupMetadata,
+};
+use serde::{Deserialize, Serialize};
+
+/// The verification result of one backup, which is stored separately from the backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", tag = "result", content = "reason")]
+pub enum TestVerdict {
+    Passed,
+    /// The backup does not restore, or restores to wrong data.
+    Damaged(String),
+    /// The backup is much smaller than the previous one, or shares content with a damaged one, and
+    /// was not tested since.
+    Doubtful(String),
+}
+
+/// One part of a WAL archive (a snapshot of WAL segments), as described by the snapshot's own
+/// metadata.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct DiscoveredWalPart {
+    pub snapshot: String,
+    pub part: BackupId,
+    /// The ID of the WAL chain that the part belongs to. A restore, or WAL that was lost at its
+    /// source, begins a new chain.
+    #[serde(rename = "line")]
+    pub chain: BackupId,
+    pub history: String,
+    /// The start of the part, as `WalPosition::bytes`. `to` is its end.
+    pub from: u64,
+    pub to: u64,
+    /// Every write acknowledged up to this time is in this part or an earlier one.
+    pub until: Time,
+    pub stored_at: Time,
+    /// The name of the first segment. `last` is that of the last one.
+    pub first: String,
+    pub last: String,
+    /// The number of segments.
+    #[serde(rename = "pieces")]
+    pub segments: u64,
+    pub bytes: u64,
+}
+
+/// A repository found by scanning a storage with only a recovery key.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct DiscoveredRepository {
+    pub project: ProjectId,
+    pub cluster: ClusterId,
+    #[serde(default = "first")]
+    pub edition: u32,
+    /// Whether the key opens the repository.
+    pub opens: bool,
+    /// Whether opening failed for another reason than the key, which may therefore be the right
+    /// one.
+    #[serde(default)]
+    pub unchecked: bool,
+    /// Whether more keys could be added. `false` if the storage cannot be written to.
+    #[serde(default = "yes")]
+    pub takes_keys: bool,
+    pub holds: RepositoryContent,
+    /// The cluster's name according to the newest usable backup.
+    pub name: String,
+    /// Oldest first.
+    pub backups: Vec<DiscoveredBackup>,
+    /// The parts of the WAL archive, if they were requested.
+    #[serde(default)]
+    #[serde(rename = "log")]
+    pub wal_parts: Vec<DiscoveredWalPart>,
+    /// Why the repository could not be opened or fully listed.
+    pub error: Option<String>,
+}
+
+/// Explains which repositories were not opened, as clauses that continue a sentence. It is empty if
+/// all were opened.
+pub fn describe_unopened(found: &[DiscoveredRepository]) -> String {
+    let locked = found.iter().filter(|r| !r.opens && !r.unchecked).count();
+    let errors: Vec<&str> =
+        found.iter().filter(|r| r.unchecked).filter_map(|r| r.error.as_deref()).collect();
+    let locked = (locked > 0)
+        .then(|| format!("; {locked} of its repositories cannot be opened with this key"));
+    let unchecked = errors
+        .first()
+        .map(|why| format!("; {} of its repositories could not be checked: {why}", errors.len()));
+    locked.into_iter().chain(unchecked).collect()
+}
+
+/// An error if a later repository of the same cluster could not be read, as the newest backup may
+/// be in that one.
+pub fn check_later_editions(
+    found: &[DiscoveredRepository],
+    chosen: &DiscoveredRepository,
+) -> Result<()> {
+    let later = found.iter().filter(|r| r.cluster == chosen.cluster && r.edition > chosen.edition);
+    let mut unread =
+        later.filter(|r| r.unchecked || r.opens && r.backups.iter().all(|b| b.error.is_some()));
+    let Some(why) =
+        unread.find_map(|r| r.error.as_ref().or_else(|| r.backups.last()?.error.as_ref()))
+    else {
+        return Ok(());
+    };
+    let message = format!(
+        "a repository that may have newer backups of {} could not be read: {why}",
+        chosen.name
+    );
+    Err(Error::conflict(ErrorCode::NoBackup, message)
+        .with_hint("try again, or choose an older backup by its ID"))
+}
+
+fn yes() -> bool {
+    true
+}
+
+/// What a repository holds backups of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RepositoryContent {
+    Cluster,
+    ControlPlane,
+    /// The repository has no backup that can be trusted.
+    Nothing,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct DiscoveredBackup {
+    pub snapshot: String,
+    pub backup: BackupId,
+    pub kind: String,
+    pub description: String,
+    pub created_at: Time,
+    pub data_bytes: u64,
+    pub facts: BackupMetadata,
+    /// Why the backup must not be used.
+    pub error: Option<String>,
+    /// The result of the backup's restore test, as recorded in the storage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tested: Option<TestVerdict>,
+}

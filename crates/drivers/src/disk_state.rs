@@ -1,0 +1,88 @@
+//! The state of a node as read from its files, without its server. Before a primary starts, this is
+//! compared with its replicas.
+
+use mainstay_model::{
+    NodeId,
+    node::{NodeRole, WalPosition},
+};
+use serde::{Deserialize, Serialize};
+
+/// The role and data that a node would start with.
+#[derive(Debug, Clone, PartialEq)]
+pub struct NodeDiskState {
+    pub role: NodeRole,
+    pub data: DataOnDisk,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum DataOnDisk {
+    /// The WAL or the data files are missing.
+    Nothing,
+    /// Only an earlier snapshot of the data, without a log of the writes since.
+    Snapshot,
+    Wal(WalEnd),
+}
+
+/// The end of the WAL in a node's files: the position that a start would recover to.
+#[derive(Debug, Clone, PartialEq)]
+pub struct WalEnd {
+    pub position: WalPosition,
+    /// How many bytes a replica can be ahead of `position` without having an additional write.
+    pub slack: u64,
+    /// Histories (timelines) that ended before that of `position` began. Whatever a replica has of
+    /// them beyond their end was discarded.
+    pub former_histories: Vec<String>,
+}
+
+impl WalEnd {
+    pub fn new(position: WalPosition) -> WalEnd {
+        WalEnd { position, slack: 0, former_histories: vec![] }
+    }
+
+    /// How many bytes a replica at that position is ahead. Zero if that is within `slack`, or its
+    /// history is unrelated or former.
+    pub fn missing_bytes(&self, replica: &WalPosition) -> u64 {
+        let is_related = origin(replica) == origin(&self.position)
+            && !self.former_histories.contains(&replica.history);
+        let ahead = replica.bytes.saturating_sub(self.position.bytes);
+        if is_related && ahead > self.slack { ahead } else { 0 }
+    }
+}
+
+/// The part of a history that no promotion changes, such as PostgreSQL's system identifier.
+fn origin(position: &WalPosition) -> Option<&str> {
+    position.history.split('/').next()
+}
+
+/// The positions of a replica that has data.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ReplicaPositions {
+    pub node: NodeId,
+    pub name: String,
+    /// The position that the replica's running server reports.
+    pub running: Option<WalPosition>,
+    /// The end of the WAL in the replica's files.
+    pub stored: Option<WalPosition>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_replica_of_the_same_or_a_later_history_is_ahead() {
+        let at = |history: &str, bytes| WalPosition::from_bytes(history, "", bytes);
+        let end =
+            WalEnd { position: at("7/2", 100), slack: 10, former_histories: vec!["7/1".into()] };
+        for (history, bytes, lacks) in [
+            ("7/2", 90, 0),
+            ("7/2", 110, 0),
+            ("7/2", 111, 11),
+            ("7/3", 150, 50),
+            ("7/1", 150, 0),
+            ("8/2", 150, 0),
+        ] {
+            assert_eq!(end.missing_bytes(&at(history, bytes)), lacks, "{history} at {bytes}");
+        }
+    }
+}

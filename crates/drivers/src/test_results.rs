@@ -1,0 +1,126 @@
+//! The results of restore tests, kept in the storage of the tested backups, so that disaster
+//! recovery has them too.
+//!
+//! They are a small snapshot of a separate kind beside the backups. The newest one counts; older
+//! ones may remain if the storage refuses deletions.
+
+pub use crate::discovery::TestVerdict;
+use crate::{
+    Result,
+    storage::{BaseReuse, Snapshot, SnapshotSource, SourceEntry, SourceEntryKind, Storage},
+};
+use mainstay_model::{BackupId, ClusterId, Error, Time, backup::BackupMetadata};
+use std::{
+    collections::BTreeMap,
+    io::{Cursor, Read},
+};
+
+/// The kind of the snapshots with test results. They are not backups.
+pub const TEST_RESULTS_KIND: &str = "restore_tests";
+
+pub type TestVerdicts = BTreeMap<BackupId, TestVerdict>;
+
+/// A `SnapshotSource` that stores test results twice: in the snapshot's facts for Mainstay, and as
+/// a file for people.
+pub struct TestResultsSource {
+    facts: BackupMetadata,
+    file: Option<Vec<u8>>,
+    at: Time,
+}
+
+impl TestResultsSource {
+    pub fn new(
+        tests: &TestVerdicts,
+        engine: &str,
+        engine_version: &str,
+        at: Time,
+    ) -> Result<TestResultsSource> {
+        let mut facts = BackupMetadata {
+            engine: engine.into(),
+            engine_version: engine_version.into(),
+            ..BackupMetadata::default()
+        };
+        for (backup, tested) in tests {
+            facts.names.insert(
+                backup.to_string(),
+                serde_json::to_string(tested).map_err(Error::internal)?,
+            );
+        }
+        Ok(TestResultsSource {
+            facts,
+            file: Some(serde_json::to_vec_pretty(tests).map_err(Error::internal)?),
+            at,
+        })
+    }
+}
+
+impl SnapshotSource for TestResultsSource {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
+        let bytes = self.file.take()?;
+        let size = Some(bytes.len() as u64);
+        let open = Box::new(move || Ok(Box::new(Cursor::new(bytes)) as Box<dyn Read + Send>));
+        let kind =
+            SourceEntryKind::File { size, may_vanish: false, open, reuse: BaseReuse::Nothing };
+        Some(Ok(SourceEntry {
+            path: "restore-tests.json".into(),
+            mode: 0o600,
+            mtime: self.at,
+            kind,
+        }))
+    }
+    fn finish(&mut self) -> Result<BackupMetadata> {
+        Ok(self.facts.clone())
+    }
+    fn expected_bytes(&self) -> Option<u64> {
+        self.file.as_ref().map(|f| f.len() as u64)
+    }
+}
+
+/// Returns the test results in the cluster's newest readable record; empty if there is none.
+pub async fn load_test_results(
+    storage: &dyn Storage,
+    all: &[Snapshot],
+    cluster: &ClusterId,
+) -> TestVerdicts {
+    for snapshot in all
+        .iter()
+        .rev()
+        .filter(|s| s.label.kind == TEST_RESULTS_KIND && &s.label.cluster == cluster)
+    {
+        if let Ok((label, facts)) = storage.metadata(&snapshot.id).await
+            && label == snapshot.label
+        {
+            return parse_results(&facts);
+        }
+    }
+    TestVerdicts::new()
+}
+
+fn parse_results(facts: &BackupMetadata) -> TestVerdicts {
+    let one = |(id, text): (&String, &String)| {
+        Some((BackupId::parse(id)?, serde_json::from_str(text).ok()?))
+    };
+    facts.names.iter().filter_map(one).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_reads_back_without_what_is_none() {
+        let good = BackupId::new();
+        let bad = BackupId::new();
+        let tests = TestVerdicts::from([
+            (good, TestVerdict::Passed),
+            (bad, TestVerdict::Damaged("no \"table\"".into())),
+        ]);
+        let mut record = TestResultsSource::new(&tests, "e", "1", Time(1)).unwrap();
+        assert!(record.next().unwrap().is_ok());
+        assert!(record.next().is_none());
+        let mut facts = record.finish().unwrap();
+        facts.names.insert("../x".into(), "\"passed\"".into());
+        facts.names.insert(BackupId::new().to_string(), "of a later version".into());
+        assert_eq!(parse_results(&facts), tests);
+    }
+}

@@ -1,0 +1,57 @@
+//! Reads a node's role and last position from the files in its data directory.
+
+use crate::{
+    binlog::{
+        end::{self, Kinds},
+        events::{GTID, GTID_LIST, listed},
+        walk::{long, number},
+    },
+    gtid::Gtid,
+    role,
+};
+use mainstay_drivers::{
+    Result,
+    disk_state::{DataOnDisk, NodeDiskState, WalEnd},
+    engine::Node,
+    files,
+};
+use mainstay_model::{Error, node::NodeRole};
+use std::{collections::BTreeMap, path::Path};
+
+/// `None` without the role file, as the server does not start then.
+pub(crate) async fn read(
+    node: &Node,
+    log_end: fn(&Path) -> Result<Option<WalEnd>>,
+) -> Result<Option<NodeDiskState>> {
+    let data = node.paths.data.clone();
+    let Some(is_replica) = role::is_replica(&data) else { return Ok(None) };
+    let role = if is_replica { NodeRole::Replica } else { NodeRole::Primary };
+    // The server would create its tablespace anew.
+    if !files::is_file(data.join("ibdata1")) {
+        return Ok(Some(NodeDiskState { role, data: DataOnDisk::Nothing }));
+    }
+    let end =
+        tokio::task::spawn_blocking(move || log_end(&data)).await.map_err(Error::internal)??;
+    Ok(Some(NodeDiskState { role, data: end.map_or(DataOnDisk::Nothing, DataOnDisk::Wal) }))
+}
+
+pub(crate) fn mariadb_log_end(data: &Path) -> Result<Option<WalEnd>> {
+    let mut last_of = BTreeMap::new();
+    let list = end::read(data, &Kinds { list: GTID_LIST, gtid: GTID }, |server, event| {
+        if event.get(8..).is_some_and(|domain| number(domain) == 0) {
+            last_of.insert(u64::from(server), long(event));
+        }
+    })?;
+    let before = listed(&list.unwrap_or_default());
+    let all: Vec<Gtid> = before
+        .into_iter()
+        .chain(last_of.into_iter().map(|(server, number)| Gtid { server, number }))
+        .collect();
+    let Some(last) = all.iter().max_by_key(|gtid| gtid.number) else { return Ok(None) };
+    let former_histories = all
+        .iter()
+        .filter(|gtid| gtid.server != last.server)
+        .map(|gtid| gtid.position().history)
+        .collect();
+    Ok(Some(WalEnd { former_histories, ..WalEnd::new(last.position()) }))
+}

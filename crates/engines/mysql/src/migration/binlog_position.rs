@@ -1,0 +1,66 @@
+//! Positions (file and offset) in the source's binary log.
+
+use crate::connect::{Rows, Session};
+use mainstay_drivers::Result;
+use mainstay_model::{Error, ErrorCode};
+
+/// The account, the database with the place, and the lock of whoever applies changes.
+pub(super) const NAME: &str = "mainstay_migration";
+
+pub(crate) const DOING: &str = "following the source";
+
+/// The row with the place that was reached in the source's log.
+pub(super) const REACHED: u8 = 1;
+
+/// A place in a binary log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct BinlogPosition {
+    pub file: String,
+    pub at: u64,
+}
+
+impl BinlogPosition {
+    /// The name goes into statements and arguments.
+    pub fn new(file: &str, at: u64) -> Option<BinlogPosition> {
+        let is_plain = file.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b))
+            && !file.starts_with('-');
+        (is_plain && !file.is_empty()).then(|| BinlogPosition { file: file.into(), at })
+    }
+
+    pub fn read(row: &[Option<String>]) -> Option<BinlogPosition> {
+        BinlogPosition::new(row.first()?.as_ref()?, row.get(1)?.as_ref()?.parse().ok()?)
+    }
+
+    /// The numbers in the names of logs get longer after 999999.
+    pub(crate) fn order(&self) -> (usize, &str, u64) {
+        (self.file.len(), &self.file, self.at)
+    }
+
+    pub fn noted(&self) -> String {
+        self.noted_in(REACHED)
+    }
+
+    pub(crate) fn noted_in(&self, row: u8) -> String {
+        format!("REPLACE INTO {NAME}.place VALUES ({row}, '{}', {})", self.file, self.at)
+    }
+}
+
+pub(super) fn no_place() -> Error {
+    Error::failed(
+        ErrorCode::SourceUnreadable,
+        "the source does not tell the position of its binary log",
+    )
+}
+
+/// File, position, `binlog_do_db` and `binlog_ignore_db`.
+pub(super) async fn log_status(from: &mut Session) -> Result<Rows> {
+    // The first is not known before MySQL 8.2, the second no longer from 8.4 on.
+    match from.rows(DOING, "SHOW BINARY LOG STATUS").await {
+        Err(_) => from.rows(DOING, "SHOW MASTER STATUS").await,
+        status => status,
+    }
+}
+
+pub(super) async fn end_of_log(from: &mut Session) -> Result<Option<BinlogPosition>> {
+    Ok(log_status(from).await?.first().and_then(|row| BinlogPosition::read(row)))
+}

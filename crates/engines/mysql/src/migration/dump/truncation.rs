@@ -1,0 +1,142 @@
+//! Detects a truncated dump. A dump that is cut between two statements loads without an error, but
+//! leaves something open, such as a transaction, a table lock or a saved setting.
+
+use super::statement::{Statement, Token};
+
+const COMPLETED: &str = "Dump completed";
+
+#[derive(Default)]
+pub(super) struct TruncationCheck {
+    has_statements: bool,
+    /// The tool whose last comment has not come yet.
+    tool: Option<Tool>,
+    /// The first variable in which the dump saved a setting, until that is restored.
+    saved: Option<String>,
+    has_locks: bool,
+    /// Some tools turn these checks on again with their last statement. Others never do, so this is
+    /// only a doubt.
+    is_without_key_checks: bool,
+    /// A transaction was begun with a statement. Only a statement counts as its end, as exports
+    /// have definitions inside of it.
+    is_begun: bool,
+    is_without_autocommit: bool,
+    has_uncommitted_rows: bool,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Tool {
+    Own,
+    Adminer,
+}
+
+impl TruncationCheck {
+    /// The text of a comment between statements.
+    pub fn comment(&mut self, text: &str) -> Result<(), String> {
+        if text.starts_with("MySQL dump ") || text.starts_with("MariaDB dump ") {
+            // A version follows where the tool wrote it. Dumps may be joined.
+            if text
+                .split(' ')
+                .nth(2)
+                .is_some_and(|version| version.starts_with(|c: char| c.is_ascii_digit()))
+            {
+                self.missing_comment()?;
+                self.tool = Some(Tool::Own);
+            }
+        } else if text.starts_with("Adminer ") && text.ends_with(" dump") {
+            self.tool = Some(Tool::Adminer);
+        } else if text.starts_with(COMPLETED) {
+            (self.tool, self.saved, self.has_locks, self.is_without_key_checks) =
+                (None, None, false, false);
+        } else if self.tool == Some(Tool::Adminer)
+            && text.get(..10).is_some_and(|date| date.parse::<jiff::civil::Date>().is_ok())
+        {
+            (self.tool, self.is_without_key_checks) = (None, false);
+        }
+        Ok(())
+    }
+
+    pub fn statement(&mut self, statement: &Statement<'_>) {
+        let verb = statement.token(0);
+        let next = statement.token(1);
+        self.has_statements |= !verb.text.is_empty();
+        if statement.has(0, &["START", "TRANSACTION"]) || verb.is("BEGIN") && !next.is("NOT") {
+            (self.is_begun, self.has_uncommitted_rows) = (true, false);
+        } else if verb.is_any(&["COMMIT", "ROLLBACK"]) && statement.position(&["TO"]).is_none() {
+            (self.is_begun, self.has_uncommitted_rows) = (false, false);
+        } else if verb.is_any(&["INSERT", "REPLACE", "UPDATE", "DELETE"]) {
+            self.has_uncommitted_rows |= self.is_without_autocommit;
+        } else if verb.is_any(&["LOCK", "UNLOCK"]) {
+            self.has_uncommitted_rows &= verb.is("UNLOCK") && !self.has_locks;
+            self.has_locks = verb.is("LOCK");
+        } else if verb
+            .is_any(&["CREATE", "ALTER", "DROP", "RENAME", "TRUNCATE", "ANALYZE", "OPTIMIZE"])
+            && !next.is("TEMPORARY")
+        {
+            self.has_uncommitted_rows = false;
+        }
+    }
+
+    /// One assignment of a `SET`.
+    pub fn set(&mut self, name: &str, value: &[Token<'_>]) {
+        let last = value.last().copied().unwrap_or_default();
+        if self.saved.as_ref().is_some_and(|saved| value.iter().any(|token| token.is(&saved[1..])))
+        {
+            self.saved = None;
+        } else if self.saved.is_none()
+            && name.starts_with("@old_")
+            && matches!(value, [a, b, ..] if a.is("@") && b.is("@"))
+        {
+            self.saved = Some(name.into());
+        }
+        let is_off = last.names_any(&["0", "OFF", "FALSE"]);
+        if name == "autocommit" {
+            self.is_without_autocommit = is_off;
+            self.has_uncommitted_rows &= is_off;
+        } else if name == "foreign_key_checks" {
+            self.is_without_key_checks = is_off;
+        }
+    }
+
+    fn missing_comment(&self) -> Result<(), String> {
+        match self.tool {
+            Some(Tool::Own) => Err(cut(&format!("its last line, \"-- {COMPLETED}\", is missing"))),
+            Some(Tool::Adminer) => Err(cut("its last line, a comment with the date, is missing")),
+            None => Ok(()),
+        }
+    }
+
+    /// A note for a sign that whole dumps have too.
+    pub fn doubt(&self) -> Option<String> {
+        self.is_without_key_checks.then(|| "the dump does not turn FOREIGN_KEY_CHECKS on again; make sure that it is not cut off".into())
+    }
+
+    pub fn judge(&self) -> Result<(), String> {
+        self.missing_comment()?;
+        if !self.has_statements {
+            return Err("it has no statements; the command that made it has probably failed, so run it again".into());
+        }
+        if self.is_begun || self.has_uncommitted_rows {
+            return Err(incomplete("it ends in a transaction, without COMMIT", "COMMIT;"));
+        }
+        if self.has_locks {
+            return Err(cut("it ends before UNLOCK TABLES"));
+        }
+        let restores = |name: &String| {
+            Err(cut(&format!(
+                "it ends before it restores the setting that it saved in {}",
+                name.to_uppercase()
+            )))
+        };
+        self.saved.as_ref().map_or(Ok(()), restores)
+    }
+}
+
+fn cut(sign: &str) -> String {
+    incomplete(sign, &format!("-- {COMPLETED}"))
+}
+
+pub(super) fn incomplete(sign: &str, end: &str) -> String {
+    format!(
+        "it is not complete: {sign}. Dump or copy it again. Only a script that you wrote or shortened yourself may just lack the line \"{end}\" at its end"
+    )
+}

@@ -1,0 +1,196 @@
+//! Verifies the files and pages of a restore while they are written. Only a success is final: after
+//! any mismatch, PostgreSQL's own tools read everything again and decide. A mismatch can be
+//! harmless, such as a page that was torn during the backup and that the WAL repairs.
+
+use crate::{
+    capture::{
+        manifest,
+        pages::{is_intact, segment},
+        pieces::Sum,
+    },
+    restored_files::{RereadFiles, prepare, settle},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{Node, RestoreHooks},
+    files::unblocked,
+    storage::FileSink,
+};
+use mainstay_engine_support::restore_checksums::WrittenFiles;
+use mainstay_model::backup::{BackupMetadata, Check};
+use std::{
+    fs::File,
+    io,
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+/// The defaults. With a server that was built otherwise, all pages are in doubt.
+const PAGE: usize = 8192;
+const PAGES_IN_SEGMENT: u32 = 131_072;
+
+pub(crate) struct CheckedRestore {
+    node: Node,
+    files: WrittenFiles,
+    has_doubtful_page: Arc<AtomicBool>,
+}
+
+impl CheckedRestore {
+    pub fn new(node: &Node) -> CheckedRestore {
+        CheckedRestore {
+            node: node.clone(),
+            files: WrittenFiles::default(),
+            has_doubtful_page: Arc::default(),
+        }
+    }
+
+    async fn matches_manifest(&self) -> bool {
+        let text = unblocked::read_to_string(self.node.paths.data.join("backup_manifest"))
+            .await
+            .unwrap_or_default();
+        let written = |path: &str| {
+            self.files.get(Path::new(path)).map(|file| (file.size, Sum::crc32c(file.crc32c)))
+        };
+        manifest::parse(text.as_bytes()).is_some_and(|lines| {
+            lines.into_iter().all(|line| written(&line.path) == Some((line.size, line.sum)))
+        })
+    }
+}
+
+#[async_trait]
+impl RestoreHooks for CheckedRestore {
+    fn wrap_file(&self, path: &Path, out: Box<dyn FileSink>) -> io::Result<Box<dyn FileSink>> {
+        let out = self.files.watch(path, out);
+        Ok(match segment(path) {
+            Some(segment) => Box::new(Pages::new(out, segment, &self.has_doubtful_page)),
+            None => out,
+        })
+    }
+
+    async fn prepare_restore(&self, facts: &BackupMetadata) -> Result<Vec<Check>> {
+        prepare(
+            &self.node,
+            facts,
+            if self.matches_manifest().await { RereadFiles::No } else { RereadFiles::All },
+        )
+        .await
+    }
+
+    /// Pages that the server has written since then got their checksums from it.
+    async fn finish_restore(&self) -> Result<()> {
+        settle(
+            &self.node,
+            if self.has_doubtful_page.load(Ordering::Acquire) {
+                RereadFiles::All
+            } else {
+                RereadFiles::No
+            },
+        )
+        .await
+    }
+}
+
+/// A file of a relation.
+struct Pages {
+    out: Box<dyn FileSink>,
+    /// Of the next page, in its relation.
+    number: u32,
+    /// The beginning of that page.
+    begun: Vec<u8>,
+    has_doubt: Arc<AtomicBool>,
+}
+
+impl Pages {
+    fn new(out: Box<dyn FileSink>, segment: u32, has_doubt: &Arc<AtomicBool>) -> Pages {
+        Pages {
+            out,
+            number: segment.wrapping_mul(PAGES_IN_SEGMENT),
+            begun: vec![],
+            has_doubt: has_doubt.clone(),
+        }
+    }
+
+    fn doubt(&self, is_doubtful: bool) {
+        self.has_doubt.fetch_or(is_doubtful, Ordering::AcqRel);
+    }
+
+    fn check(&mut self, page: &[u8]) {
+        self.doubt(!is_intact(page, self.number));
+        self.number = self.number.wrapping_add(1);
+    }
+}
+
+impl FileSink for Pages {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if !self.has_doubt.load(Ordering::Acquire) {
+            let (first, rest) = bytes.split_at(bytes.len().min((PAGE - self.begun.len()) % PAGE));
+            self.begun.extend_from_slice(first);
+            if self.begun.len() == PAGE {
+                let page = std::mem::take(&mut self.begun);
+                self.check(&page);
+            }
+            let (pages, last) = rest.as_chunks::<PAGE>();
+            pages.iter().for_each(|page| self.check(page));
+            self.begun.extend_from_slice(last);
+        }
+        self.out.write(bytes)
+    }
+
+    fn reflink_from(&mut self, file: &File) -> io::Result<Option<File>> {
+        self.out.reflink_from(file).inspect(|shared| self.doubt(shared.is_some()))
+    }
+
+    fn finish(self: Box<Self>) -> io::Result<()> {
+        self.doubt(!self.begun.is_empty());
+        self.out.finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Nowhere;
+
+    impl FileSink for Nowhere {
+        fn write(&mut self, _: &[u8]) -> io::Result<()> {
+            Ok(())
+        }
+        fn finish(self: Box<Self>) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    fn is_doubtful(file: &[u8], segment: u32, piece: usize) -> bool {
+        let has_doubt = Arc::default();
+        let mut pages = Box::new(Pages::new(Box::new(Nowhere), segment, &has_doubt));
+        file.chunks(piece).for_each(|bytes| pages.write(bytes).unwrap());
+        pages.finish().unwrap();
+        has_doubt.load(Ordering::Acquire)
+    }
+
+    #[test]
+    fn every_page_is_checked_in_whatever_pieces_it_comes() {
+        let page = |number: u32| {
+            let mut page = vec![number as u8 + 1; PAGE];
+            let sum = mainstay_checksums::page(&page, PAGES_IN_SEGMENT + number);
+            page[8..10].copy_from_slice(&sum.to_le_bytes());
+            page
+        };
+        let file = [page(0), page(1), vec![0; PAGE], page(3)].concat();
+        for piece in [100, PAGE, PAGE + 1, 3 * PAGE - 1, file.len()] {
+            assert!(!is_doubtful(&file, 1, piece), "pieces of {piece}");
+            assert!(is_doubtful(&file, 0, piece));
+            assert!(is_doubtful(&file[..file.len() - 1], 1, piece));
+            for at in [0, PAGE + 500, file.len() - 1] {
+                let mut damaged = file.clone();
+                damaged[at] ^= 1;
+                assert!(is_doubtful(&damaged, 1, piece), "byte {at} in pieces of {piece}");
+            }
+        }
+    }
+}

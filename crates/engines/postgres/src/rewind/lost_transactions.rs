@@ -1,0 +1,143 @@
+//! The transactions that only the former primary has committed, according to its WAL.
+
+use super::source::Fork;
+use crate::tools::{LONG, Tool, lsn, parse_lsn};
+use mainstay_drivers::{Result, engine::Node, files, runtime::ToolStreams};
+use mainstay_engine_support::{arg, last_words};
+use mainstay_model::{Error, ErrorCode};
+use std::{
+    io::{BufRead, BufReader, Seek},
+    ops::Range,
+};
+
+/// The oldest transaction that was committed or prepared between the fork and `end`.
+pub(super) async fn oldest_transaction(old: &Node, fork: Fork, end: u64) -> Result<Option<u32>> {
+    if end == fork.at {
+        return Ok(None);
+    }
+    let committed =
+        read_records(old, fork, "Transaction", fork.at..end, committed_transaction).await?;
+    Ok(committed
+        .into_iter()
+        .reduce(|oldest, other| if precedes(other, oldest) { other } else { oldest }))
+}
+
+/// A position before the first write of `transaction`, which may be long before the fork. It is 0
+/// if the WAL does not tell.
+pub(super) async fn position_before(old: &Node, fork: Fork, transaction: u32) -> u64 {
+    let mut end = fork.at;
+    while end > 0 && files::is_file(old.paths.data.join("pg_wal").join(fork.segment(end - 1))) {
+        let begin = (end - 1) / fork.segment_bytes * fork.segment_bytes;
+        // A file in which no record begins is an error, and an earlier position is always right.
+        let snapshots = read_records(old, fork, "Standby", begin..end, next_transaction)
+            .await
+            .unwrap_or_default();
+        if let Some((position, _)) =
+            snapshots.into_iter().rfind(|(_, next)| !precedes(transaction, *next))
+        {
+            return position;
+        }
+        end = begin;
+    }
+    0
+}
+
+/// Transaction IDs wrap around.
+fn precedes(one: u32, other: u32) -> bool {
+    one.wrapping_sub(other).cast_signed() < 0
+}
+
+/// What `parse` finds in the lines of `pg_waldump` for one resource manager. They pass through a
+/// file, as they may be many.
+async fn read_records<T: Send + 'static>(
+    old: &Node,
+    fork: Fork,
+    manager: &str,
+    range: Range<u64>,
+    parse: fn(&str) -> Option<T>,
+) -> Result<Vec<T>> {
+    let path = old.paths.run.join("rewind.records");
+    let mut listing = files::create(&path)?;
+    files::remove_file(&path)?;
+    let dir = arg(&old.paths.data.join("pg_wal"));
+    let args = [
+        "-r",
+        manager,
+        "-p",
+        &dir,
+        "-t",
+        &fork.timeline.to_string(),
+        "-s",
+        &lsn(range.start),
+        "-e",
+        &lsn(range.end),
+    ]
+    .map(String::from);
+    let tool =
+        Tool { name: "pg_waldump", args: args.into(), env: vec![], stdin: vec![], timeout: LONG };
+    let out =
+        tool.run_on(old, ToolStreams { input: None, output: Some(listing.try_clone()?) }).await?;
+    if out.status != 0 {
+        return Err(Error::failed(
+            ErrorCode::ToolFailed,
+            format!("its WAL cannot be read: {}", last_words(&out)),
+        ));
+    }
+    let reading = move || -> Result<Vec<T>> {
+        listing.rewind()?;
+        let mut found = vec![];
+        for line in BufReader::new(listing).split(b'\n') {
+            found.extend(parse(&String::from_utf8_lossy(&line?)));
+        }
+        Ok(found)
+    };
+    tokio::task::spawn_blocking(reading).await.map_err(Error::internal)?
+}
+
+fn word_after<'a>(line: &'a str, key: &str) -> Option<&'a str> {
+    line.split_once(key)?.1.trim_start().split([' ', ',', ':']).next()
+}
+
+fn committed_transaction(line: &str) -> Option<u32> {
+    match word_after(line, "desc:")? {
+        "COMMIT" | "PREPARE" => word_after(line, "tx:")?.parse().ok(),
+        "COMMIT_PREPARED" => word_after(line, "COMMIT_PREPARED")?.parse().ok(),
+        _ => None,
+    }
+}
+
+/// The position of a list of running transactions, and the first ID that was unused there.
+fn next_transaction(line: &str) -> Option<(u64, u32)> {
+    Some((
+        parse_lsn(word_after(line, "lsn:")?)?,
+        word_after(line, "RUNNING_XACTS nextXid")?.parse().ok()?,
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_are_read_from_their_descriptions() {
+        let line = |what: &str| {
+            format!(
+                "rmgr: Transaction len (rec/tot):  34/  34, tx:    741, lsn: 0/03000148, prev 0/03000108, desc: {what}"
+            )
+        };
+        for (what, expected) in [
+            ("COMMIT 2026-01-01 10:00:00.0 UTC", Some(741)),
+            ("PREPARE gid desc: ABORT: 2026-01-01", Some(741)),
+            ("COMMIT_PREPARED 700: 2026-01-01 10:00:00.0 UTC", Some(700)),
+            ("ABORT 2026-01-01 10:00:00.0 UTC", None),
+        ] {
+            assert_eq!(committed_transaction(&line(what)), expected, "{what}");
+        }
+        assert_eq!(
+            next_transaction(&line("RUNNING_XACTS nextXid 9 latestCompletedXid 8")),
+            Some((0x300_0148, 9))
+        );
+        assert!(precedes(u32::MAX, 3));
+        assert!(!precedes(3, 3));
+    }
+}

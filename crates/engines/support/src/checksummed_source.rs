@@ -1,0 +1,235 @@
+//! Backups of files that carry no checksums of their own: a list in the format of `sha256sum` is
+//! stored after them.
+
+use mainstay_drivers::{
+    Result, files,
+    storage::{BaseReuse, FileOpener, SnapshotSource, SourceEntry, SourceEntryKind},
+};
+use mainstay_model::{
+    Error, ErrorCode,
+    backup::{BackupMetadata, Check},
+    error::sanitize,
+    text::pluralize,
+};
+use parking_lot::Mutex;
+use sha2::{Digest, Sha256};
+use std::{
+    collections::BTreeMap,
+    io::{self, Cursor, Read},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+/// Its name sorts after those of the files.
+pub const SUMS: &str = "zz-sha256sums";
+
+pub enum ChecksummedItem {
+    Dir,
+    File { path: PathBuf, size: u64 },
+    Bytes(Vec<u8>),
+    Remote { open: FileOpener, size: u64 },
+}
+
+/// Everything below `root`, by its path there.
+pub fn below(root: &Path) -> Result<BTreeMap<PathBuf, ChecksummedItem>> {
+    let mut found = BTreeMap::new();
+    let mut open = vec![PathBuf::new()];
+    while let Some(dir) = open.pop() {
+        for entry in files::read_dir(root.join(&dir))? {
+            let entry = entry?;
+            let name = dir.join(entry.file_name());
+            let metadata = entry.metadata()?;
+            if metadata.is_dir() {
+                open.push(name.clone());
+                found.insert(name, ChecksummedItem::Dir);
+            } else if metadata.is_file() && name.to_str().is_some_and(|name| !name.contains('\n')) {
+                found.insert(
+                    name,
+                    ChecksummedItem::File { path: entry.path(), size: metadata.len() },
+                );
+            } else {
+                let sentence = format!(
+                    "{} is not a plain file or directory; move it out of the data directory",
+                    entry.path().display()
+                );
+                return Err(Error::failed(ErrorCode::UnexpectedFile, sentence));
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// `None` until a file was read to its end.
+type Sums = Arc<Mutex<BTreeMap<PathBuf, Option<String>>>>;
+
+pub struct ChecksummedSource {
+    items: BTreeMap<PathBuf, ChecksummedItem>,
+    bytes: u64,
+    sums: Sums,
+    is_listed: bool,
+    /// Checks that the files still are what was read.
+    finish: Box<dyn FnMut() -> Result<BackupMetadata> + Send>,
+}
+
+impl ChecksummedSource {
+    pub fn new(
+        items: BTreeMap<PathBuf, ChecksummedItem>,
+        finish: impl FnMut() -> Result<BackupMetadata> + Send + 'static,
+    ) -> ChecksummedSource {
+        let bytes = items.values().map(size).sum();
+        ChecksummedSource {
+            items,
+            bytes,
+            sums: Sums::default(),
+            is_listed: false,
+            finish: Box::new(finish),
+        }
+    }
+
+    fn file(&self, name: &Path, item: ChecksummedItem) -> SourceEntryKind {
+        let size = Some(size(&item));
+        let name = name.to_owned();
+        let sums = self.sums.clone();
+        sums.lock().insert(name.clone(), None);
+        let open: FileOpener = Box::new(move || {
+            let inner: Box<dyn Read + Send> = match item {
+                ChecksummedItem::File { path, .. } => Box::new(files::open(&path)?),
+                ChecksummedItem::Bytes(bytes) => Box::new(Cursor::new(bytes)),
+                ChecksummedItem::Remote { open, .. } => open()?,
+                ChecksummedItem::Dir => Box::new(io::empty()),
+            };
+            Ok(Box::new(Sha256Reader { inner, sum: Sha256::new(), name, sums }))
+        });
+        SourceEntryKind::File { size, may_vanish: false, open, reuse: BaseReuse::Nothing }
+    }
+
+    /// Storages read several files at once, so it waits for those before it.
+    fn list(&self) -> Result<SourceEntryKind> {
+        while Arc::strong_count(&self.sums) > 1 {
+            std::thread::sleep(std::time::Duration::from_millis(2));
+        }
+        let line = |(name, sum): (&PathBuf, &Option<String>)| {
+            Some(format!("{}  {}\n", sum.as_ref()?, name.display()))
+        };
+        let lines: Option<String> = self.sums.lock().iter().map(line).collect();
+        let lines = lines.ok_or_else(|| {
+            Error::failed(ErrorCode::NotRead, "a file of the backup was not read")
+        })?;
+        let size = Some(lines.len() as u64);
+        Ok(SourceEntryKind::File {
+            size,
+            may_vanish: false,
+            open: Box::new(|| Ok(Box::new(Cursor::new(lines)))),
+            reuse: BaseReuse::Nothing,
+        })
+    }
+}
+
+fn size(item: &ChecksummedItem) -> u64 {
+    match item {
+        ChecksummedItem::Dir => 0,
+        ChecksummedItem::File { size, .. } | ChecksummedItem::Remote { size, .. } => *size,
+        ChecksummedItem::Bytes(bytes) => bytes.len() as u64,
+    }
+}
+
+impl SnapshotSource for ChecksummedSource {
+    fn next(&mut self) -> Option<Result<SourceEntry>> {
+        let (path, mode, kind) = match self.items.pop_first() {
+            Some((name, ChecksummedItem::Dir)) => (name, 0o700, Ok(SourceEntryKind::Dir)),
+            Some((name, item)) => (name.clone(), 0o600, Ok(self.file(&name, item))),
+            None if std::mem::replace(&mut self.is_listed, true) => return None,
+            None => (SUMS.into(), 0o600, self.list()),
+        };
+        Some(kind.map(|kind| SourceEntry {
+            path,
+            mode,
+            mtime: jiff::Timestamp::now().into(),
+            kind,
+        }))
+    }
+
+    fn finish(&mut self) -> Result<BackupMetadata> {
+        (self.finish)()
+    }
+
+    fn expected_bytes(&self) -> Option<u64> {
+        Some(self.bytes)
+    }
+}
+
+struct Sha256Reader {
+    inner: Box<dyn Read + Send>,
+    sum: Sha256,
+    name: PathBuf,
+    sums: Sums,
+}
+
+impl Read for Sha256Reader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.inner.read(buffer)?;
+        self.sum.update(&buffer[..read]);
+        Ok(read)
+    }
+}
+
+/// A storage that has read less than a file's size fails the backup by itself.
+impl Drop for Sha256Reader {
+    fn drop(&mut self) {
+        let sum = hex::encode(std::mem::take(&mut self.sum).finalize());
+        self.sums.lock().insert(std::mem::take(&mut self.name), Some(sum));
+    }
+}
+
+/// Of the first `bytes` of a file.
+pub fn sum_of(path: &Path, bytes: u64) -> io::Result<[u8; 32]> {
+    let mut file = files::open(path)?.take(bytes);
+    let mut sum = Sha256::new();
+    let mut buffer = vec![0; 1 << 20];
+    loop {
+        match file.read(&mut buffer)? {
+            0 => return Ok(sum.finalize().into()),
+            read => sum.update(&buffer[..read]),
+        }
+    }
+}
+
+/// Compares restored files with their list, and removes the list.
+pub async fn verify(root: &Path) -> Result<Check> {
+    let root = root.to_owned();
+    tokio::task::spawn_blocking(move || compare(&root)).await.map_err(Error::internal)?
+}
+
+fn compare(root: &Path) -> Result<Check> {
+    const NAME: &str = "checksums";
+    let mut files = below(root)?;
+    files.retain(|_, item| !matches!(item, ChecksummedItem::Dir));
+    if files.remove(Path::new(SUMS)).is_none() {
+        return Ok(Check::new(NAME, false, "the list of checksums is missing"));
+    }
+    let list = String::from_utf8_lossy(&files::read(root.join(SUMS))?).into_owned();
+    for (sum, name) in list.lines().map(|line| line.split_once("  ").unwrap_or(("", line))) {
+        if files.remove(Path::new(name)).is_none()
+            || hex::encode(sum_of(&root.join(name), u64::MAX)?) != sum
+        {
+            return Ok(Check::new(
+                NAME,
+                false,
+                format!("{} is missing or differs from its checksum", sanitize(name)),
+            ));
+        }
+    }
+    if let Some(name) = files.keys().next() {
+        return Ok(Check::new(
+            NAME,
+            false,
+            format!("{} is not in the list of checksums", sanitize(&name.to_string_lossy())),
+        ));
+    }
+    files::remove_file(root.join(SUMS))?;
+    Ok(Check::new(
+        NAME,
+        true,
+        format!("{} as they were backed up", pluralize(list.lines().count(), "file")),
+    ))
+}

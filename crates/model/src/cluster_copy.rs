@@ -1,0 +1,95 @@
+//! How long a copy of a cluster lives, and what a token may do that is limited to copies.
+
+use crate::{ClusterId, Error, Result, amount, cluster::Cluster, error::sanitize};
+use serde::{Deserialize, Serialize};
+
+const MAX_LIFETIME_SECONDS: u64 = 3650 * 86_400;
+
+/// Parses `2d` or `12 hours` into seconds, and `never` into `None`. A unit is required, because a
+/// wrong guess would delete data.
+pub fn parse_lifetime(text: &str) -> Result<Option<i64>> {
+    if ["never", "off"].iter().any(|word| text.trim().eq_ignore_ascii_case(word)) {
+        return Ok(None);
+    }
+    let has_unit = text.contains(|c: char| c.is_ascii_alphabetic());
+    match amount::parse_duration(text).map(|milliseconds| milliseconds / 1000) {
+        Some(seconds @ 1..=MAX_LIFETIME_SECONDS) if has_unit => Ok(Some(seconds as i64)),
+        _ => {
+            let sentence = format!(
+                "\"{}\" is not a duration from 1 second to 3650 days; examples: 12h, 2d, 1 week, never",
+                sanitize(text)
+            );
+            Err(Error::invalid("expires", sentence))
+        }
+    }
+}
+
+/// The limits of a token that only creates, reads and deletes masked copies of one cluster. A limit
+/// that this version does not know makes the token unreadable, so that the limit is never ignored.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CopyScope {
+    /// The name of the token.
+    pub token: String,
+    pub source: ClusterId,
+    /// The name that the source had when the token was created.
+    pub source_name: String,
+    /// The masking script that runs on every copy.
+    pub script: String,
+    /// The names of the copies begin with this, so that the token can neither take nor discover
+    /// other names.
+    pub prefix: String,
+    /// The size plan of the copies. With `None`, the token's holder chooses it.
+    pub plan: Option<String>,
+    /// Whether the copies get the source's current data instead of its newest backup.
+    pub latest: bool,
+    /// The default and maximum lifetime of a copy.
+    pub lifetime_seconds: i64,
+    pub max_copies: u32,
+}
+
+impl CopyScope {
+    /// Whether the cluster is a copy of this token. A new token with the same name, source and
+    /// script takes over the old one's copies.
+    pub fn owns(&self, cluster: &Cluster) -> bool {
+        let Some(copy) = &cluster.setup.copy else { return false };
+        copy.token.as_ref() == Some(&self.token)
+            && copy.source == self.source
+            && copy.script.as_ref() == Some(&self.script)
+    }
+
+    /// The `requested_by` value of the token's operations. No other token has this value, because
+    /// token names have no spaces.
+    pub fn requester(&self) -> String {
+        format!("token:{} for copies of {}", self.token, self.source_name)
+    }
+
+    /// The error for anything outside the token's scope. It is the same whether or not the object
+    /// exists.
+    pub fn out_of_scope_error(&self) -> Error {
+        Error::forbidden(format!(
+            "this token can only create, read and delete its own masked copies of {}",
+            self.source_name
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse_lifetime;
+
+    #[test]
+    fn a_lifetime_needs_a_unit() {
+        for (text, seconds) in [
+            ("2d", Some(172_800)),
+            ("1 week", Some(604_800)),
+            ("90min", Some(5400)),
+            (" Never", None),
+        ] {
+            assert_eq!(parse_lifetime(text), Ok(seconds), "{text}");
+        }
+        for text in ["", "2", "3600", "0s", "5ms", "-1d", "2d ago", "3651d", "12:00:00", "soon"] {
+            assert!(parse_lifetime(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! The history of restore tests (drills): whether backups could be restored, and how long that
+//! took.
+
+use crate::{BackupId, ClusterId, ProjectId, RestoreTestId, StorageId, Time, backup::Check};
+use serde::{Deserialize, Serialize};
+
+/// Result of a restore test: `passed`; `failed` (the backup cannot be restored, or its data is
+/// wrong); `not_done` (the test could not run; the backup may still be good).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = DrillResult)]
+pub enum RestoreTestOutcome {
+    Passed,
+    /// The backup cannot be restored, or the restored data is not as expected.
+    Failed,
+    /// The test could not run. Nothing is known about the backup.
+    NotDone,
+}
+
+/// The stored result of one restore test.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RestoreTestRecord {
+    pub id: RestoreTestId,
+    pub project: ProjectId,
+    pub cluster: ClusterId,
+    pub backup: BackupId,
+    /// The storage whose copy was restored, and its name at that time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<(StorageId, String)>,
+    /// The version of the server that ran on the restored data.
+    pub engine_version: String,
+    pub at: Time,
+    pub result: RestoreTestOutcome,
+    /// The time from the start of the restore to the end of the checks. `None` unless the test
+    /// passed.
+    pub seconds: Option<f64>,
+    /// Why the test failed or could not run.
+    pub reason: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub checks: Vec<Check>,
+}

@@ -1,0 +1,148 @@
+//! A cluster's WAL archive (or that of its binary log or append-only file), for point-in-time
+//! recovery.
+//!
+//! The archive consists of parts, one snapshot each, in each of its storages. The parts of one WAL
+//! chain ([`WalChain`]) belong to one history of the data. A promotion continues the chain; a
+//! restore, or WAL that was lost at its source, begins a new one. Within a chain, parts are ordered
+//! by WAL position, and there is a gap if a part does not begin where the previous one ended.
+//! Before it is stored, WAL waits in the spool, a buffer on the primary's host.
+
+use crate::{BackupId, ClusterId, StorageId, Time, backup::ObjectLock};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// A cluster's configuration of point-in-time recovery.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PitrConfig {
+    pub storages: Vec<StorageId>,
+    /// The minimum recovery window, in days.
+    pub keep_days: i64,
+}
+
+/// A WAL chain: one history of the data, from the moment at which its archiving began.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WalChain {
+    pub id: String,
+    pub started_at: Time,
+}
+
+/// The state of a cluster's WAL archiving.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct WalArchiveState {
+    /// The current WAL chain. `None` until the next archiving attempt begins a new one.
+    #[serde(rename = "line")]
+    pub chain: Option<WalChain>,
+    /// The host that has the spool. `None` is the first host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<crate::HostId>,
+    /// The primary whose WAL was last received.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<crate::NodeId>,
+    /// Why the spool must be rebuilt from the current primary's WAL. Cleared when that is done.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resuming: Option<String>,
+    /// The position at the end of the part that was stored last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored: Option<crate::node::WalPosition>,
+    /// How far the spool has received the WAL.
+    #[serde(rename = "reached")]
+    pub received: Option<WalProgress>,
+    /// The error of the last attempt to receive WAL into the spool.
+    #[serde(rename = "trouble")]
+    pub last_error: Option<ArchiveFailure>,
+    /// The archiving state of each storage.
+    #[serde(rename = "places")]
+    pub storages: BTreeMap<StorageId, StorageArchiveState>,
+    /// When a base backup was last requested.
+    pub base_asked_at: Option<Time>,
+    /// When and why earlier WAL chains ended, newest last.
+    #[serde(default)]
+    pub breaks: Vec<WalChainBreak>,
+}
+
+/// A WAL position (`bytes`), and the time up to which the WAL before that position has every write
+/// (`at`).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WalProgress {
+    pub bytes: u64,
+    pub at: Time,
+}
+
+/// An ongoing archiving failure: when it began, and its latest error message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArchiveFailure {
+    pub since: Time,
+    pub sentence: String,
+}
+
+/// The end of a WAL chain: when it ended, and why.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WalChainBreak {
+    pub at: Time,
+    pub sentence: String,
+}
+
+/// The archiving state of one storage.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct StorageArchiveState {
+    /// The part that is being stored. It is recorded first, so that the part is recognised if the
+    /// agent's reply is lost.
+    pub pending: Option<BackupId>,
+    /// Parts that wait for deletion, because a newer part has their WAL too.
+    #[serde(default)]
+    pub garbage: Vec<SupersededPart>,
+    #[serde(rename = "trouble")]
+    pub last_error: Option<ArchiveFailure>,
+}
+
+/// A superseded part that is to be deleted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SupersededPart {
+    pub part: BackupId,
+    pub snapshot: String,
+}
+
+/// A range of WAL in one storage, stored as one snapshot. It counts as archived only after it was
+/// read back.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct WalPart {
+    pub id: BackupId,
+    pub cluster: ClusterId,
+    pub storage: StorageId,
+    pub snapshot: String,
+    /// The ID of the WAL chain.
+    #[serde(rename = "line")]
+    pub chain_id: String,
+    #[serde(rename = "line_started_at")]
+    pub chain_started_at: Time,
+    /// The `WalPosition::history` at the end of the part.
+    pub history: String,
+    /// The WAL position at which the part begins, as in `WalPosition::bytes`.
+    pub from: u64,
+    /// The WAL position at which the part ends.
+    pub to: u64,
+    /// Every write acknowledged until this time is in this part or in earlier ones.
+    pub until: Time,
+    pub stored_at: Time,
+    /// The name of the part's first WAL file; `last` is that of its last one.
+    pub first: String,
+    pub last: String,
+    /// The number of WAL files.
+    #[serde(rename = "pieces")]
+    pub segments: u64,
+    /// The size of the part when it is fetched, in bytes.
+    pub bytes: u64,
+    /// The object lock, if the storage supports it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lock: Option<ObjectLock>,
+    /// The damage that was found in the part. A damaged part counts as a gap.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub damage: Option<String>,
+}
+
+impl WalPart {
+    /// Whether an object lock prevents the part's deletion.
+    pub fn is_locked(&self, now: Time) -> bool {
+        self.lock.as_ref().and_then(|l| l.until).is_some_and(|t| t > now)
+    }
+}

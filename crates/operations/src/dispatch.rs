@@ -1,0 +1,371 @@
+//! Finds operations to work on: new ones, and those of a runner that is gone.
+//!
+//! A runner takes an operation over by writing its name and a new generation to the row, which
+//! stops the previous runner. Then it continues with the first unfinished step.
+
+use crate::{
+    faults::{FaultPoint, FaultTiming},
+    journal::{self, DbErrorClass, RunnableOperation, classify_error},
+    operation::DynOperation,
+    progress::RunProgress,
+    record::OperationRecord,
+    run::{OperationRun, StepRef, stuck_message},
+    runner::{
+        CommitError, LocalRun, MAX_WRITE_ATTEMPTS, OperationRunner, RunBackoff, RunStop,
+        conflict_backoff,
+    },
+    view::ExecutionStatus,
+};
+use mainstay_model::{Error, ErrorCode, OperationId, Result};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use tokio::{task::JoinHandle, time::MissedTickBehavior};
+use tokio_util::sync::CancellationToken;
+
+impl<W: Send + Sync + 'static> OperationRunner<W> {
+    /// Starts the runner's task: it adopts unfinished operations and runs new ones until
+    /// `shutdown`. Steps that do not end within `grace` are then dropped, and the next runner
+    /// adopts their operations.
+    pub async fn start(&self, shutdown: CancellationToken) -> JoinHandle<()> {
+        let runner = self.clone();
+        self.inner.tasks.spawn(async move {
+            let dead = runner.inner.dead.clone();
+            tokio::select! {
+                biased;
+                () = dead.cancelled() => {}
+                () = runner.dispatch(shutdown) => {}
+            }
+            runner.inner.tasks.close();
+        })
+    }
+
+    async fn dispatch(&self, shutdown: CancellationToken) {
+        let mut beat =
+            tokio::time::interval((self.options().lease / 3).max(Duration::from_millis(10)));
+        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut recovered = !self.options().exclusive;
+        loop {
+            if let Err(e) = self.start_runnable(&mut recovered).await {
+                tracing::warn!(error = %e, inside = e.internal_detail, "the journal of operations is not readable; trying again");
+            }
+            tokio::select! {
+                biased;
+                () = shutdown.cancelled() => break,
+                _ = beat.tick() => self.renew_leases().await,
+                () = self.inner.wakeup.notified() => {}
+                () = tokio::time::sleep(self.options().poll_interval) => {}
+            }
+        }
+        self.shut_down().await;
+    }
+
+    async fn start_runnable(&self, recovered: &mut bool) -> Result<()> {
+        if !*recovered {
+            let left = self.inner.journal.release_leases(&self.inner.runner_id, true).await?;
+            if left > 0 {
+                tracing::info!(operations = left, "adopting operations an earlier runner left");
+            }
+            *recovered = true;
+        }
+        for ready in self.inner.journal.list_runnable(&self.inner.runner_id, self.now()).await? {
+            self.try_start(ready);
+        }
+        self.inner.recovered.cancel();
+        Ok(())
+    }
+
+    /// Starts a run if `max_parallel` allows it. Children and cancelled operations are exempt; the
+    /// latter only have to end.
+    fn try_start(&self, ready: RunnableOperation) {
+        let mut local = self.inner.local.lock();
+        let now = Instant::now();
+        let is_paused = self.inner.paused.lock().get(&ready.id).is_some_and(|p| p.until > now);
+        let is_full = local.values().filter(|l| !l.is_child && !l.is_waiting).count()
+            >= self.options().max_parallel;
+        if local.contains_key(&ready.id)
+            || is_paused
+            || is_full && !ready.is_child && !ready.is_cancelled
+        {
+            return;
+        }
+        let progress = Arc::new(RunProgress::default());
+        let cancel = CancellationToken::new();
+        let stop = CancellationToken::new();
+        let entry = LocalRun {
+            progress: progress.clone(),
+            cancel: cancel.clone(),
+            stop: stop.clone(),
+            is_child: ready.is_child,
+            is_waiting: false,
+            is_claimed: false,
+        };
+        local.insert(ready.id.clone(), entry);
+        let runner = self.clone();
+        let dead = self.inner.dead.clone();
+        self.inner.tasks.spawn(async move {
+            let ended = tokio::select! {
+                biased;
+                () = dead.cancelled() => return,
+                () = stop.cancelled() => Err(RunStop::Lost),
+                ended = runner.run(&ready.id, progress, cancel) => ended,
+            };
+            runner.clean_up_run(&ready.id, ended);
+        });
+    }
+
+    async fn run(
+        &self,
+        id: &OperationId,
+        progress: Arc<RunProgress>,
+        cancel: CancellationToken,
+    ) -> Result<(), RunStop> {
+        let Some(mut record) = self.adopt(id).await? else { return Ok(()) };
+        if let Some(local) = self.inner.local.lock().get_mut(id) {
+            local.is_claimed = true;
+        }
+        self.publish(id);
+        let entry = match require_compatible(&record, self.entry(&record.kind)) {
+            Ok(entry) => entry,
+            Err(e) => return self.mark_unreadable(&mut record, e).await,
+        };
+        // Without the shared services nothing can run: the process is starting or stopping.
+        let app = self.app().ok_or_else(|| {
+            Error::unavailable(ErrorCode::Stopping, "there is no world to run operations in")
+        })?;
+        OperationRun {
+            runner: self.clone(),
+            entry,
+            app,
+            record,
+            progress,
+            cancel,
+            children_ended: false,
+        }
+        .drive()
+        .await
+    }
+
+    /// Takes ownership of the operation under a new generation. `None` if it has ended, is stuck,
+    /// or another runner has it.
+    async fn adopt(&self, id: &OperationId) -> Result<Option<OperationRecord>, RunStop> {
+        for _ in 0..MAX_WRITE_ATTEMPTS {
+            let mut tx = self.inner.journal.begin().await?;
+            let found = journal::load(&mut tx, id).await.map_err(RunStop::from_sql_error)?;
+            let free = |r: &OperationRecord| {
+                r.owner.as_ref().is_none_or(|o| *o == self.inner.runner_id)
+                    || r.lease_until < self.now()
+            };
+            let works = |r: &OperationRecord| {
+                matches!(
+                    r.status,
+                    ExecutionStatus::Queued | ExecutionStatus::Running | ExecutionStatus::Unwinding
+                )
+            };
+            let Some(old) = found.filter(|r| works(r) && free(r)) else { return Ok(None) };
+            let mut new = old.clone();
+            match self.write_adoption(&mut tx, &old, &mut new).await {
+                Ok(true) => {}
+                Ok(false) => return Ok(None),
+                Err(e) if classify_error(&e) == DbErrorClass::Conflict => {
+                    drop(tx);
+                    conflict_backoff().await;
+                    continue;
+                }
+                Err(e) => return Err(RunStop::from_sql_error(e)),
+            }
+            match self.commit(tx, adoption_point(&new)).await {
+                Ok(()) => return Ok(Some(new)),
+                Err(CommitError::Conflict) => conflict_backoff().await,
+                Err(CommitError::Refused(e)) => return Err(RunStop::Journal(e)),
+                Err(CommitError::Stop(stop)) => return Err(stop),
+            }
+        }
+        Ok(None)
+    }
+
+    async fn write_adoption(
+        &self,
+        tx: &mut crate::Tx,
+        old: &OperationRecord,
+        new: &mut OperationRecord,
+    ) -> std::result::Result<bool, sqlx::Error> {
+        new.generation = journal::next_generation(tx, self.now()).await?;
+        new.owner = Some(self.inner.runner_id.clone());
+        new.lease_until = self.lease_until();
+        if old.status == ExecutionStatus::Queued {
+            (new.status, new.sentence) = (ExecutionStatus::Running, "starts".into());
+        }
+        let saved = journal::save(tx, old.generation, new).await?;
+        new.cancelled_by = saved.as_ref().and_then(|s| s.cancelled_by.clone());
+        Ok(saved.is_some())
+    }
+
+    /// Marks an operation as stuck that this version cannot read. None of the operation's own code
+    /// is called.
+    async fn mark_unreadable(&self, record: &mut OperationRecord, e: Error) -> Result<(), RunStop> {
+        tracing::error!(operation = %record.id, kind = record.kind, error = %e, "operation is stuck");
+        for _ in 0..MAX_WRITE_ATTEMPTS {
+            let mut tx = self.inner.journal.begin().await?;
+            record.status = ExecutionStatus::Stuck;
+            record.sentence =
+                stuck_message(&record.id, StepRef { step: FaultPoint::ADOPT, undo: false }, &e);
+            record.stuck_error = Some(e.clone());
+            record.release();
+            match journal::save(&mut tx, record.generation, record).await {
+                Ok(Some(_)) => {}
+                Ok(None) => return Err(RunStop::Lost),
+                Err(e) if classify_error(&e) == DbErrorClass::Conflict => {
+                    drop(tx);
+                    conflict_backoff().await;
+                    continue;
+                }
+                Err(e) => return Err(RunStop::from_sql_error(e)),
+            }
+            match self.commit(tx, adoption_point(record)).await {
+                Ok(()) => {
+                    self.publish(&record.id);
+                    return Ok(());
+                }
+                Err(CommitError::Conflict) => conflict_backoff().await,
+                Err(CommitError::Refused(e)) => return Err(RunStop::Journal(e)),
+                Err(CommitError::Stop(stop)) => return Err(stop),
+            }
+        }
+        Err(RunStop::Journal(Error::unavailable(journal::BUSY, "Mainstay's database is busy")))
+    }
+
+    /// Cleans up after a run, and sets a delay before the next one if the journal could not be
+    /// written.
+    fn clean_up_run(&self, id: &OperationId, ended: Result<(), RunStop>) {
+        let mut paused = self.inner.paused.lock();
+        match ended {
+            Ok(()) => drop(paused.remove(id)),
+            Err(RunStop::Fatal(e)) => self.abort(Some(e)),
+            Err(RunStop::Shutdown) => {}
+            Err(RunStop::Lost) => {
+                tracing::warn!(operation = %id, "the operation was interrupted, or another runner has it now")
+            }
+            Err(RunStop::Journal(e)) => {
+                let failures = paused.get(id).map_or(0, |p| p.failures) + 1;
+                tracing::error!(operation = %id, failures, error = %e, inside = e.internal_detail, "the journal was not written; reading the operation anew");
+                paused.insert(
+                    id.clone(),
+                    RunBackoff {
+                        failures,
+                        until: Instant::now() + self.options().retry.delay(failures),
+                    },
+                );
+            }
+        }
+        drop(paused);
+        self.inner.local.lock().remove(id);
+        self.publish(id);
+        self.wake();
+    }
+
+    /// Extends this runner's leases, stops the runs whose operation it has lost, and passes on
+    /// cancels from other processes.
+    async fn renew_leases(&self) {
+        let mine: Vec<OperationId> = self
+            .inner
+            .local
+            .lock()
+            .iter()
+            .filter(|(_, l)| l.is_claimed)
+            .map(|(id, _)| id.clone())
+            .collect();
+        if mine.is_empty() {
+            return;
+        }
+        let owned = match self
+            .inner
+            .journal
+            .renew_leases(&self.inner.runner_id, self.lease_until())
+            .await
+        {
+            Ok(owned) => owned,
+            Err(e) => {
+                return tracing::warn!(error = %e, inside = e.internal_detail, "the leases of the running operations were not extended");
+            }
+        };
+        let local = self.inner.local.lock();
+        for (id, run) in mine.iter().filter_map(|id| Some((id, local.get(id)?))) {
+            match owned.iter().find(|o| o.id == *id) {
+                None => run.stop.cancel(),
+                Some(owned) if owned.is_cancelled => run.cancel.cancel(),
+                Some(_) => {}
+            }
+        }
+    }
+
+    async fn shut_down(&self) {
+        self.inner.stopping.cancel();
+        self.inner.tasks.close();
+        let idle = || self.inner.local.lock().is_empty();
+        let until = Instant::now() + self.options().shutdown_grace;
+        while !idle() && Instant::now() < until {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        self.inner.local.lock().values().for_each(|l| l.stop.cancel());
+        while !idle() {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+        if let Err(e) = self.inner.journal.release_leases(&self.inner.runner_id, false).await {
+            tracing::warn!(error = %e, inside = e.internal_detail, "unfinished operations stay leased until their lease ends");
+        }
+    }
+}
+
+fn adoption_point(record: &OperationRecord) -> FaultPoint {
+    let operation = record.id.clone();
+    let kind = record.kind.clone();
+    FaultPoint {
+        operation,
+        kind,
+        step: FaultPoint::ADOPT.into(),
+        undo: false,
+        when: FaultTiming::BeforeCommit,
+    }
+}
+
+/// The operation's code, if its kind, version, steps and state match the record. Otherwise an
+/// error, as a guess could do harm.
+pub(crate) fn require_compatible<W>(
+    record: &OperationRecord,
+    entry: Option<Arc<dyn DynOperation<W>>>,
+) -> Result<Arc<dyn DynOperation<W>>> {
+    let unfit = |why: String| {
+        let mend =
+            "start the Mainstay version that started it and let it finish there, or abandon it";
+        Error::failed(ErrorCode::UnknownOperation, format!("{why}; {mend}"))
+    };
+    let Some(entry) = entry else {
+        return Err(unfit(format!(
+            "this Mainstay version does not know the operation {}",
+            record.kind
+        )));
+    };
+    if entry.version() != record.version {
+        let kind = &record.kind;
+        let began = record.version;
+        let knows = entry.version();
+        return Err(unfit(format!(
+            "{kind} was started with version {began} of this operation, but this Mainstay supports version {knows}"
+        )));
+    }
+    let known = entry.steps().iter().map(|s| s.name);
+    if !known.eq(record.steps.iter().map(|s| s.name.as_str())) {
+        let stranger = record.steps.iter().find(|s| entry.steps().iter().all(|k| k.name != s.name));
+        let which = stranger.map_or("steps that this Mainstay version does not know".into(), |s| {
+            format!("a step {} that this Mainstay version does not know", s.name)
+        });
+        return Err(unfit(format!("{} was started with {which}", record.kind)));
+    }
+    match entry.output(&record.state) {
+        Ok(_) => Ok(entry),
+        Err(e) => Err(unfit(format!("the saved state of {} is not readable", record.kind))
+            .with_internal_detail(e.internal_detail.unwrap_or(e.message))),
+    }
+}

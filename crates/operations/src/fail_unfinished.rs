@@ -1,0 +1,50 @@
+//! Ends the unfinished operations of a journal that was restored from a backup.
+//!
+//! Since the backup, these operations may have continued, ended or been undone. To continue them
+//! could do harm, and so could an undo. So each ends as failed with a reason, and a user or a task
+//! starts a new one if necessary.
+
+use crate::{
+    journal::{self, Journal, store_error},
+    record::OperationRecord,
+    view::{ExecutionStatus, StepStatus},
+};
+use mainstay_model::{Error, Result, Time};
+
+impl Journal {
+    /// Ends all unfinished operations as failed with `why`, and returns their number. No runner may
+    /// be running.
+    pub async fn fail_unfinished(&self, why: &Error, now: Time) -> Result<u64> {
+        let mut tx = self.begin().await?;
+        let text = "SELECT id FROM operations WHERE finished_at IS NULL ORDER BY id";
+        let ids: Vec<String> =
+            sqlx::query_scalar(text).fetch_all(&mut *tx).await.map_err(store_error)?;
+        for id in ids.iter().filter_map(|id| mainstay_model::OperationId::parse(id)) {
+            let Some(mut record) = journal::load(&mut tx, &id).await.map_err(store_error)? else {
+                continue;
+            };
+            let generation = record.generation;
+            end(&mut record, why, now);
+            // Higher than any generation that was used before.
+            record.generation =
+                journal::next_generation(&mut tx, now).await.map_err(store_error)?;
+            journal::save(&mut tx, generation, &record).await.map_err(store_error)?;
+        }
+        tx.commit().await.map_err(store_error)?;
+        Ok(ids.len() as u64)
+    }
+}
+
+fn end(record: &mut OperationRecord, why: &Error, now: Time) {
+    record.status = ExecutionStatus::Failed;
+    (record.error, record.stuck_error, record.finished_at) = (Some(why.clone()), None, Some(now));
+    for step in record
+        .steps
+        .iter_mut()
+        .filter(|s| matches!(s.status, StepStatus::Running | StepStatus::Undoing))
+    {
+        (step.status, step.error, step.finished_at) =
+            (StepStatus::Failed, Some(why.clone()), Some(now));
+    }
+    record.release();
+}

@@ -1,0 +1,79 @@
+//! Computes which changes an operation may have made so far, from the journal's record and the
+//! operation's table.
+
+use crate::{
+    next_action::may_have_changes, operation::Step, record::OperationRecord, view::StepStatus,
+};
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct StepEffects {
+    /// Steps that may have had an effect that was not undone.
+    pub may_have_run: Vec<&'static str>,
+    /// Steps that are done or skipped. Empty once the rollback has begun.
+    pub passed: Vec<&'static str>,
+    /// Whether a step that disrupts clients was ever started.
+    pub has_disrupted: bool,
+    /// Whether node roles or data may differ from what is stored.
+    pub is_diverged: bool,
+}
+
+impl StepEffects {
+    pub fn new(record: &OperationRecord, plan: &[Step]) -> StepEffects {
+        let steps = || plan.iter().zip(&record.steps);
+        let is_passed = |status| {
+            record.rollback_cause.is_none()
+                && matches!(status, StepStatus::Done | StepStatus::Skipped)
+        };
+        let may_have_run: Vec<_> = steps()
+            .filter(|(step, seen)| may_have_changes(seen.status, step.kind))
+            .map(|(step, _)| step.name)
+            .collect();
+        let passed: Vec<_> =
+            steps().filter(|(_, seen)| is_passed(seen.status)).map(|(step, _)| step.name).collect();
+        let span = || plan.iter().filter(|step| step.diverges);
+        StepEffects {
+            has_disrupted: steps().any(|(step, seen)| step.disrupts && seen.started_at.is_some()),
+            is_diverged: span().any(|step| may_have_run.contains(&step.name))
+                && !span().all(|step| passed.contains(&step.name)),
+            may_have_run,
+            passed,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{next_action::tests::record, operation::Undo, record::RollbackCause};
+
+    const PLAN: &[Step] = &[
+        Step::effect("hold", "Holds", Undo::With).disrupts(),
+        Step::effect("swap", "Swaps", Undo::With).diverges(),
+        Step::db("record", "Records", Undo::With).diverges(),
+        Step::effect("serve", "Serves", Undo::Nothing("forward")),
+    ];
+
+    #[test]
+    fn an_operation_is_diverged_from_the_first_step_of_its_span_until_the_last_or_until_all_is_undone()
+     {
+        use StepStatus::*;
+        for (statuses, turns_back, is_diverged) in [
+            ([Done, Pending, Pending, Pending], false, false),
+            ([Done, Running, Pending, Pending], false, true),
+            ([Done, Done, Failed, Pending], false, true),
+            ([Done, Done, Done, Failed], false, false),
+            ([Done, Skipped, Done, Pending], false, false),
+            ([Done, Done, Done, Pending], true, true),
+            ([Done, Undoing, Undone, Pending], true, true),
+            ([Undoing, Undone, Failed, Pending], true, false),
+        ] {
+            let mut record = record(statuses);
+            record.rollback_cause = turns_back.then_some(RollbackCause::Failed);
+            assert_eq!(
+                StepEffects::new(&record, PLAN).is_diverged,
+                is_diverged,
+                "{statuses:?} {turns_back}"
+            );
+        }
+    }
+}

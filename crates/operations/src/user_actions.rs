@@ -1,0 +1,485 @@
+//! A user's decisions about an operation: cancel it while it can be undone, and retry, skip or
+//! abandon it once it is stuck.
+
+use crate::{
+    dispatch::require_compatible,
+    handle::{StepHandle, child_failed_error},
+    journal,
+    lock::{LockMode, locked_error},
+    next_action::{next_step, next_undo},
+    operation::{OperationOutcome, Step, StepContext, UnfinishedOperation},
+    progress::RunProgress,
+    record::{OperationRecord, RollbackCause},
+    run::stuck_hint,
+    runner::OperationRunner,
+    step::run_with_timeout,
+    step_effects::StepEffects,
+    view::{ExecutionStatus, OperationView, StepStatus},
+};
+use futures::{FutureExt, future::BoxFuture};
+use mainstay_model::{Error, ErrorCode, OperationId, Result, text::operation_title};
+use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
+
+/// The error code of an abandoned operation.
+const ABANDONED: ErrorCode = ErrorCode::Abandoned;
+
+/// The actions that are allowed on an operation now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AllowedActions {
+    pub may_cancel: bool,
+    pub may_retry: bool,
+    pub may_abandon: bool,
+    /// Whether the operation, if stuck, would be abandoned automatically for another one that needs
+    /// its lock.
+    pub is_preemptible: bool,
+    /// Whether the operation or an active descendant has left node roles or data that differ from
+    /// what is stored.
+    pub is_diverged: bool,
+}
+
+impl<W: Send + Sync + 'static> OperationRunner<W> {
+    pub async fn allowed_actions(&self, id: &OperationId) -> Result<AllowedActions> {
+        let mut connection =
+            self.inner.journal.pool().acquire().await.map_err(journal::store_error)?;
+        let record = load_record(&mut connection, id).await?;
+        self.allowed_actions_in(&mut connection, &record).await
+    }
+
+    pub(crate) async fn allowed_actions_in(
+        &self,
+        tx: &mut crate::Tx,
+        record: &OperationRecord,
+    ) -> Result<AllowedActions> {
+        let family = with_descendants(tx, record.clone()).await?;
+        let entry =
+            |record: &OperationRecord| require_compatible(record, self.entry(&record.kind)).ok();
+        let is_diverged = family.iter().any(|part| {
+            entry(part).is_some_and(|entry| StepEffects::new(part, entry.steps()).is_diverged)
+        });
+        Ok(AllowedActions {
+            may_cancel: require_cancellable(record).is_ok(),
+            may_retry: record.status == ExecutionStatus::Stuck
+                && entry(record).is_some()
+                && require_lock(tx, record).await.is_ok(),
+            may_abandon: family.iter().all(|part| part.status == ExecutionStatus::Stuck),
+            is_preemptible: !is_diverged
+                && entry(record).is_some_and(|entry| entry.is_preemptible()),
+            is_diverged,
+        })
+    }
+
+    /// Requests a rollback, without waiting for it. Repeating the request changes nothing.
+    pub async fn cancel(&self, id: &OperationId, requested_by: &str) -> Result<OperationView> {
+        let wanted = id.clone();
+        let by = requested_by.to_string();
+        self.write(move |tx| {
+            let id = wanted.clone();
+            let by = by.clone();
+            async move {
+                require_cancellable(&load_record(tx, &id).await?)?;
+                journal::set_cancelled(tx, &id, &by).await.map_err(journal::store_error)
+            }
+            .boxed()
+        })
+        .await?;
+        if let Some(run) = self.inner.local.lock().get(id) {
+            run.cancel.cancel();
+        }
+        tracing::info!(operation = %id, requested_by, "operation is to be cancelled");
+        self.notify_changed(id).await
+    }
+
+    /// Runs the stuck step or undo again, and retries the stuck children too.
+    pub async fn retry(&self, id: &OperationId, requested_by: &str) -> Result<OperationView> {
+        let by = requested_by.to_string();
+        self.resolve_stuck(id, move |me, tx, record| {
+            let by = by.clone();
+            async move { me.retry_in(tx, record, &by).await }.boxed()
+        })
+        .await
+    }
+
+    fn retry_in<'a>(
+        &'a self,
+        tx: &'a mut crate::Tx,
+        mut record: OperationRecord,
+        by: &'a str,
+    ) -> BoxFuture<'a, Result<()>> {
+        async move {
+            for child in stuck_children(tx, &record.id).await? {
+                inherit_rollback(&mut record, &child);
+                self.retry_in(tx, child, by).await?;
+            }
+            require_compatible(&record, self.entry(&record.kind))?;
+            resume(&mut record, format!("retried by {by}"));
+            self.save_record(tx, record.generation, &record).await
+        }
+        .boxed()
+    }
+
+    /// Continues as if the stuck step or undo had succeeded: the user has done it by hand.
+    pub async fn skip(&self, id: &OperationId, requested_by: &str) -> Result<OperationView> {
+        let by = requested_by.to_string();
+        self.resolve_stuck(id, move |me, tx, record| {
+            let by = by.clone();
+            async move { me.skip_in(tx, record, &by).await }.boxed()
+        })
+        .await
+    }
+
+    async fn skip_in(&self, tx: &mut crate::Tx, mut r: OperationRecord, by: &str) -> Result<()> {
+        self.abandon_children(tx, &r.id, by).await?;
+        let entry = require_compatible(&r, self.entry(&r.kind))?;
+        let at =
+            if r.rollback_cause.is_some() { next_undo(&r, entry.steps()) } else { next_step(&r) };
+        let nothing = || {
+            Error::conflict(
+                ErrorCode::NothingToSkip,
+                format!("{} ({}) has no steps left to skip; retry or abandon it", r.kind, r.id),
+            )
+        };
+        let at = at.ok_or_else(nothing)?;
+        let step = &mut r.steps[at];
+        (step.status, step.finished_at) = (StepStatus::Skipped, Some(self.now()));
+        let sentence = format!("{} skipped by {by}", step.name);
+        resume(&mut r, sentence);
+        self.save_record(tx, r.generation, &r).await
+    }
+
+    /// Gives up a stuck operation and its stuck children. It ends as failed and releases its lock,
+    /// and no step is undone.
+    pub async fn abandon(&self, id: &OperationId, requested_by: &str) -> Result<OperationView> {
+        let by = requested_by.to_string();
+        let view = self
+            .resolve_stuck(id, move |me, tx, record| {
+                let by = by.clone();
+                async move { me.abandon_in(tx, &record.id, &by).await }.boxed()
+            })
+            .await?;
+        tracing::warn!(operation = %id, requested_by, "operation was abandoned");
+        Ok(view)
+    }
+
+    /// Does what a user chose for a stuck operation. Its parent continues too.
+    async fn resolve_stuck(
+        &self,
+        id: &OperationId,
+        choice: impl for<'a> Fn(
+            &'a OperationRunner<W>,
+            &'a mut crate::Tx,
+            OperationRecord,
+        ) -> BoxFuture<'a, Result<()>>
+        + Send
+        + Sync
+        + Clone
+        + 'static,
+    ) -> Result<OperationView> {
+        let me = self.clone();
+        let wanted = id.clone();
+        self.write(move |tx| {
+            let me = me.clone();
+            let id = wanted.clone();
+            let choice = choice.clone();
+            async move {
+                let record = require_stuck(load_record(tx, &id).await?)?;
+                let parent = record.parent.clone();
+                choice(&me, tx, record).await?;
+                let now = load_record(tx, &id).await?;
+                if now.status.is_active() {
+                    require_lock(tx, &now).await?;
+                }
+                match parent {
+                    Some(parent) => me.resume_ancestors(tx, &parent, &now).await,
+                    None => Ok(()),
+                }
+            }
+            .boxed()
+        })
+        .await?;
+        let view = self.notify_changed(id).await?;
+        tracing::info!(operation = %id, "{}", view.sentence);
+        Ok(view)
+    }
+
+    /// Updates a parent that was stuck because of `child`, after a decision about the child. The
+    /// parent waits for the child again. If the child was abandoned, the parent rolls back, or
+    /// stays stuck if it is past its point of no return.
+    fn resume_ancestors<'a>(
+        &'a self,
+        tx: &'a mut crate::Tx,
+        parent: &'a OperationId,
+        child: &'a OperationRecord,
+    ) -> BoxFuture<'a, Result<()>> {
+        async move {
+            let mut r = load_record(tx, parent).await?;
+            if r.stuck_child().is_none() {
+                return Ok(());
+            }
+            resume_parent(&mut r, child);
+            self.save_record(tx, r.generation, &r).await?;
+            match r.parent.clone().filter(|_| r.status != ExecutionStatus::Stuck) {
+                Some(above) => self.resume_ancestors(tx, &above, &r).await,
+                None => Ok(()),
+            }
+        }
+        .boxed()
+    }
+
+    async fn abandon_children(&self, tx: &mut crate::Tx, id: &OperationId, by: &str) -> Result<()> {
+        for child in journal::children(tx, id).await.map_err(journal::store_error)? {
+            if child.status != ExecutionStatus::Stuck {
+                let why = format!(
+                    "its sub-operation {} ({}) is still running; wait for it, or cancel it",
+                    operation_title(&child.kind),
+                    child.id
+                );
+                return Err(
+                    Error::conflict(ErrorCode::ChildActive, why).with_operation(child.id.as_str())
+                );
+            }
+            self.abandon_in(tx, &child.id, by).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn abandon_in<'a>(
+        &'a self,
+        tx: &'a mut crate::Tx,
+        id: &'a OperationId,
+        by: &'a str,
+    ) -> BoxFuture<'a, Result<()>> {
+        async move {
+            self.abandon_children(tx, id, by).await?;
+            let mut record = require_stuck(load_record(tx, id).await?)?;
+            let generation = record.generation;
+            record.generation =
+                journal::next_generation(tx, self.now()).await.map_err(journal::store_error)?;
+            // An operation that cannot be read has nothing to record, but must release its lock.
+            if let Ok(entry) = require_compatible(&record, self.entry(&record.kind)) {
+                let cx = self.hook_context(&record, entry.steps())?;
+                run_with_timeout(
+                    self.options().stall_timeout,
+                    "finished",
+                    entry.finished(OperationOutcome::Abandoned, &cx, tx, &mut record.state),
+                )
+                .await?;
+                if cx.extent.has_disrupted {
+                    let is_top_level = record.parent.is_none();
+                    let is_diverged = cx.extent.is_diverged;
+                    self.leave_unfinished(
+                        tx,
+                        &UnfinishedOperation {
+                            kind: &record.kind,
+                            lock_key: record.cluster_key.as_deref(),
+                            is_top_level,
+                            is_diverged,
+                        },
+                    )
+                    .await?;
+                }
+            }
+            let why = record.stuck_error.take().map_or_else(String::new, |e| format!(": {e}"));
+            record.error = Some(Error::failed(
+                ABANDONED,
+                format!("abandoned by {by} while it was stuck{why}"),
+            ));
+            record.status = ExecutionStatus::Failed;
+            record.sentence = format!("abandoned by {by}");
+            record.finished_at = Some(self.now());
+            self.save_record(tx, generation, &record).await
+        }
+        .boxed()
+    }
+
+    async fn leave_unfinished(
+        &self,
+        tx: &mut crate::Tx,
+        unfinished: &UnfinishedOperation<'_>,
+    ) -> Result<()> {
+        match self.inner.registry.listener() {
+            Some(listener) => listener.on_unfinished(unfinished, &*self.require_app()?, tx).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Saves the record. An error if the stored generation is no longer `generation`.
+    pub(crate) async fn save_record(
+        &self,
+        tx: &mut crate::Tx,
+        generation: i64,
+        record: &OperationRecord,
+    ) -> Result<()> {
+        let saved = journal::save(tx, generation, record).await.map_err(|e| self.write_error(e))?;
+        saved.map(|_| ()).ok_or_else(|| {
+            Error::unavailable(
+                journal::BUSY,
+                "the operation was changed by another request; try again",
+            )
+        })
+    }
+
+    fn require_app(&self) -> Result<Arc<W>> {
+        self.app().ok_or_else(|| {
+            Error::unavailable(ErrorCode::Stopping, "Mainstay is starting or stopping; try again")
+        })
+    }
+
+    /// A context for hooks that run outside a step. It reports no progress and cannot start
+    /// children.
+    pub(crate) fn hook_context(
+        &self,
+        record: &OperationRecord,
+        plan: &[Step],
+    ) -> Result<StepContext<W>> {
+        Ok(StepContext {
+            app: self.require_app()?,
+            extent: StepEffects::new(record, plan),
+            operation: record.id.clone(),
+            generation: record.generation,
+            requested_by: record.requested_by.clone(),
+            handle: Arc::new(StepHandle {
+                runner: self.clone(),
+                operation: record.id.clone(),
+                progress: Arc::new(RunProgress::default()),
+                cancel: CancellationToken::new(),
+                may_have_children: false,
+            }),
+        })
+    }
+
+    /// Notifies watchers, wakes the runner, and returns the current view.
+    pub(crate) async fn notify_changed(&self, id: &OperationId) -> Result<OperationView> {
+        self.publish(id);
+        self.wake();
+        self.get(id).await
+    }
+}
+
+pub(crate) async fn load_record(tx: &mut crate::Tx, id: &OperationId) -> Result<OperationRecord> {
+    let found = journal::load(tx, id).await.map_err(journal::store_error)?;
+    found.ok_or_else(|| Error::not_found("operation", id.as_str()))
+}
+
+/// The operation and all its descendants that have not ended.
+pub(crate) async fn with_descendants(
+    tx: &mut crate::Tx,
+    record: OperationRecord,
+) -> Result<Vec<OperationRecord>> {
+    let mut family = vec![record];
+    let mut next = 0;
+    while let Some(parent) = family.get(next) {
+        let children = journal::children(tx, &parent.id).await.map_err(journal::store_error)?;
+        family.extend(children);
+        next += 1;
+    }
+    Ok(family)
+}
+
+async fn stuck_children(tx: &mut crate::Tx, id: &OperationId) -> Result<Vec<OperationRecord>> {
+    let all = journal::children(tx, id).await.map_err(journal::store_error)?;
+    Ok(all.into_iter().filter(|c| c.status == ExecutionStatus::Stuck).collect())
+}
+
+/// An error if another operation blocks this one's exclusive lock. Operations with a shared lock
+/// may have started while it was stuck, and must end first.
+async fn require_lock(tx: &mut crate::Tx, record: &OperationRecord) -> Result<()> {
+    let mut top = record.clone();
+    while let Some(above) = &top.parent {
+        top = load_record(tx, above).await?;
+    }
+    let Some(key) = top.cluster_key.as_deref().filter(|_| top.lock == LockMode::Exclusive) else {
+        return Ok(());
+    };
+    let other = journal::blocker(tx, key, LockMode::Exclusive, Some(&top.id))
+        .await
+        .map_err(journal::store_error)?;
+    other.map_or(Ok(()), |other| Err(locked_error(&other)))
+}
+
+/// Updates a parent that is stuck, or about to be, because of a child that is no longer stuck.
+pub(crate) fn resume_parent(r: &mut OperationRecord, child: &OperationRecord) {
+    if r.rollback_cause.is_none() && child.error.as_ref().is_some_and(|e| e.code == ABANDONED) {
+        let why = Error::failed(
+            ErrorCode::ChildAbandoned,
+            format!("{} ({}) was abandoned", child.kind, child.id),
+        );
+        if r.past_no_return {
+            r.sentence = format!("stuck: {why}; {}", stuck_hint(&r.id));
+            r.stuck_error = Some(why);
+            return;
+        }
+        (r.rollback_cause, r.error) = (Some(RollbackCause::Failed), Some(why));
+    }
+    inherit_rollback(r, child);
+    resume(r, format!("continuing: {} ({}) is no longer stuck", child.kind, child.id));
+}
+
+/// Makes the parent roll back if its child does, whether or not the child has ended before the
+/// parent reads it. A parent past its point of no return tries again instead.
+fn inherit_rollback(parent: &mut OperationRecord, child: &OperationRecord) {
+    let goes_forward =
+        parent.rollback_cause.is_none() && parent.cancelled_by.is_none() && !parent.past_no_return;
+    if child.rollback_cause.is_some() && goes_forward {
+        parent.rollback_cause = Some(RollbackCause::Failed);
+        parent.error = Some(child_failed_error(&child.kind, &child.id, child.error.clone()));
+    }
+}
+
+fn resume(r: &mut OperationRecord, sentence: String) {
+    r.status = if r.rollback_cause.is_some() {
+        ExecutionStatus::Unwinding
+    } else {
+        ExecutionStatus::Running
+    };
+    r.stuck_error = None;
+    r.sentence = sentence;
+    r.release();
+}
+
+fn require_stuck(r: OperationRecord) -> Result<OperationRecord> {
+    if r.status == ExecutionStatus::Stuck {
+        return Ok(r);
+    }
+    let why = format!(
+        "{} ({}) is {}, and only a stuck operation can be retried, skipped or abandoned",
+        r.kind,
+        r.id,
+        r.status.as_str()
+    );
+    Err(Error::conflict(ErrorCode::NotStuck, why))
+}
+
+/// An error with the reason unless the operation can be cancelled now.
+pub(crate) fn require_cancellable(r: &OperationRecord) -> Result<()> {
+    let name = format!("{} ({})", r.kind, r.id);
+    let interrupt =
+        format!("to interrupt it where it is, run `mainstay operation cancel {} --force`", r.id);
+    let refuse = |code, why| Err(Error::conflict(code, why));
+    match r.status {
+        s if s.is_final() => refuse(
+            ErrorCode::AlreadyFinished,
+            format!("{name} has already finished: it {}", past_tense(s)),
+        ),
+        ExecutionStatus::Stuck => {
+            refuse(ErrorCode::Stuck, format!("{name} is stuck; {}", stuck_hint(&r.id)))
+        }
+        _ if r.rollback_cause == Some(RollbackCause::Failed) => refuse(
+            ErrorCode::AlreadyUnwinding,
+            format!("{name} failed and is already being rolled back; {interrupt}"),
+        ),
+        _ if r.past_no_return => refuse(
+            ErrorCode::PastNoReturn,
+            format!("{name} can no longer be cancelled or rolled back; {interrupt}"),
+        ),
+        _ => Ok(()),
+    }
+}
+
+fn past_tense(status: ExecutionStatus) -> &'static str {
+    match status {
+        ExecutionStatus::Succeeded => "succeeded",
+        ExecutionStatus::Cancelled => "was cancelled",
+        _ => "failed",
+    }
+}

@@ -1,0 +1,203 @@
+//! Why a backup is kept or deleted: as data, and as text for users.
+
+use jiff::civil;
+use mainstay_model::{BackupId, GroupBackupId, StorageId, Time, retention::Gfs};
+use std::fmt;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum KeepReason {
+    Running,
+    Leaving,
+    Bin(Option<Time>),
+    Pinned,
+    InUse,
+    Final(Option<Time>),
+    Until {
+        until: Time,
+        days: Option<i64>,
+    },
+    KeepLast(u32),
+    KeepLastFailed(u32),
+    Generation(Period, u32),
+    MaxBytes(u64),
+    NoRule,
+    NewestGood,
+    NewestDrilled,
+    NewestDoubtful,
+    MinKeep(u32),
+    /// The last backup of a disabled or deleted schedule.
+    LastOfIdle(u32),
+    Window(Time),
+    Locked(Time),
+    NeededBy(BackupId),
+    /// Another member's backup is kept.
+    PartOf(GroupBackupId),
+    Suspended(StorageId),
+    /// A restore test failed.
+    Frozen,
+    Clock(&'static str),
+}
+
+impl fmt::Display for KeepReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.words(None))
+    }
+}
+
+impl KeepReason {
+    /// The text for users. `schedule` is the name of the schedule whose rule it is.
+    pub fn words(&self, schedule: Option<&str>) -> String {
+        let of = schedule.map(|name| format!(" of schedule {name}")).unwrap_or_default();
+        match self {
+            KeepReason::Until { until, days: Some(1) } => format!("1 day{of}, until {until}"),
+            KeepReason::Until { until, days: Some(days) } => {
+                format!("{days} days{of}, until {until}")
+            }
+            KeepReason::Until { until, days: None } => format!("kept until {until}"),
+            KeepReason::KeepLast(n) => format!("one of the newest {n}{of}"),
+            KeepReason::KeepLastFailed(n) => format!(
+                "one of the newest {n} failed{of}: kept so that you can investigate the failure"
+            ),
+            KeepReason::Generation(period, n) => {
+                format!("newest of its {}{of}, {n} of them are kept", period.noun())
+            }
+            KeepReason::MaxBytes(n) => format!("within the newest {n} bytes{of}"),
+            KeepReason::Bin(Some(until)) => format!("in the recycle bin, until {until}"),
+            KeepReason::Final(Some(until)) => format!("final, until {until}"),
+            KeepReason::MinKeep(n) => {
+                format!("one of the newest {n} good backups, which are always kept")
+            }
+            KeepReason::LastOfIdle(n) => {
+                format!("one of the last {n} of a schedule that no longer runs")
+            }
+            KeepReason::Window(from) => {
+                format!("base backup for point-in-time recovery since {from}")
+            }
+            KeepReason::Locked(until) => {
+                format!("locked until {until}; its storage does not allow deleting it before then")
+            }
+            KeepReason::NeededBy(child) => format!("needed by {child}"),
+            KeepReason::PartOf(group) => {
+                format!("part of group backup {group}, which is kept as a whole")
+            }
+            KeepReason::Clock(why) => format!("nothing is deleted now: {why}"),
+            plain => plain.plain().into(),
+        }
+    }
+
+    /// The texts without a number or a name.
+    fn plain(&self) -> &'static str {
+        match self {
+            KeepReason::Running => "running",
+            KeepReason::Leaving => "being deleted",
+            KeepReason::Bin(_) => "in the recycle bin, until deleted",
+            KeepReason::Pinned => "pinned: kept until unpinned",
+            KeepReason::InUse => "in use right now",
+            KeepReason::Final(_) => "final: kept until deleted",
+            KeepReason::NewestGood => "newest good backup",
+            KeepReason::NewestDrilled => "newest backup that passed a restore test",
+            KeepReason::NewestDoubtful => {
+                "newest backup that can be restored, although it is suspicious"
+            }
+            KeepReason::Frozen => {
+                "nothing is deleted until a restore test passes: the last one failed"
+            }
+            KeepReason::Suspended(_) => {
+                "deletions are suspended: the backups in its storage do not match Mainstay's list"
+            }
+            _ => "kept until deleted",
+        }
+    }
+
+    /// Until when the backup is kept, if the reason depends on time.
+    pub fn until(&self) -> Option<Time> {
+        match self {
+            KeepReason::Until { until, .. } | KeepReason::Locked(until) => Some(*until),
+            KeepReason::Bin(until) | KeepReason::Final(until) => *until,
+            _ => None,
+        }
+    }
+}
+
+/// Why a backup is deleted: all rules that applied, and no longer keep it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeleteReason {
+    pub until: Option<Time>,
+    pub keep_last: Option<u32>,
+    pub gfs: bool,
+    pub max_bytes: Option<u64>,
+    pub failed: bool,
+}
+
+impl fmt::Display for DeleteReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let what = if self.failed { " failed" } else { "" };
+        let mut parts: Vec<String> = Vec::new();
+        parts.extend(self.until.map(|t| format!("it expired at {t}")));
+        parts.extend(self.keep_last.map(|n| format!("it is not one of the newest {n}{what}")));
+        if self.gfs && !self.failed {
+            parts.push("no hourly, daily, weekly, monthly or yearly rule keeps it".into());
+        }
+        parts.extend(
+            self.max_bytes
+                .filter(|_| !self.failed)
+                .map(|n| format!("it exceeds the newest {n} bytes")),
+        );
+        if parts.is_empty() {
+            parts.push("the time to investigate the failure is over".into());
+        }
+        f.write_str(&parts.join(", and "))
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Period {
+    Hour,
+    Day,
+    Week,
+    Month,
+    Year,
+}
+
+impl Period {
+    pub const ALL: [Period; 5] =
+        [Period::Hour, Period::Day, Period::Week, Period::Month, Period::Year];
+
+    pub fn noun(self) -> &'static str {
+        match self {
+            Period::Hour => "hour",
+            Period::Day => "day",
+            Period::Week => "week",
+            Period::Month => "month",
+            Period::Year => "year",
+        }
+    }
+
+    pub fn count(self, gfs: Gfs) -> u32 {
+        match self {
+            Period::Hour => gfs.hourly,
+            Period::Day => gfs.daily,
+            Period::Week => gfs.weekly,
+            Period::Month => gfs.monthly,
+            Period::Year => gfs.yearly,
+        }
+    }
+
+    /// Two times with the same key are in the same bucket. Weeks start on Monday, as in ISO 8601.
+    pub(super) fn key(self, wall: civil::DateTime) -> i64 {
+        let date = wall.date();
+        let year = i64::from(date.year());
+        let month = i64::from(date.month());
+        let day = i64::from(date.day());
+        match self {
+            Period::Hour => ((year * 100 + month) * 100 + day) * 100 + i64::from(wall.hour()),
+            Period::Day => (year * 100 + month) * 100 + day,
+            Period::Week => {
+                let week = date.iso_week_date();
+                i64::from(week.year()) * 100 + i64::from(week.week())
+            }
+            Period::Month => year * 100 + month,
+            Period::Year => year,
+        }
+    }
+}

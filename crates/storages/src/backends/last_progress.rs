@@ -1,0 +1,35 @@
+//! The time of a transfer's last progress. A transfer times out when it stalls, however long it
+//! takes in total.
+
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
+use tokio::time::Instant;
+
+#[derive(Clone)]
+pub struct LastProgress(Arc<Mutex<Instant>>);
+
+impl LastProgress {
+    pub fn new() -> Self {
+        LastProgress(Arc::new(Mutex::new(Instant::now())))
+    }
+
+    pub fn touch(&self) {
+        *self.0.lock() = Instant::now();
+    }
+
+    pub fn last(&self) -> Instant {
+        *self.0.lock()
+    }
+
+    /// Ends when nothing has moved for `quiet`, counted from now at the earliest.
+    pub async fn stalled(&self, quiet: Duration) {
+        let begun = Instant::now();
+        loop {
+            let until = self.last().max(begun) + quiet;
+            if until <= Instant::now() {
+                return;
+            }
+            tokio::time::sleep_until(until).await;
+        }
+    }
+}

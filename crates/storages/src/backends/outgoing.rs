@@ -1,0 +1,72 @@
+//! Refuses link-local addresses for storages, because clouds serve the machine's credentials there.
+//! The check runs when the connection is made, so that a host name cannot resolve to another
+//! address in between.
+
+use mainstay_drivers::egress::EgressPolicy;
+use mainstay_model::{Error, ErrorCode, Result};
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use std::net::{IpAddr, SocketAddr};
+
+pub fn admit(address: IpAddr) -> Result<()> {
+    // The port matters only for Mainstay's own addresses, which the control plane checks.
+    EgressPolicy::default().check_address("host", SocketAddr::new(address, 0)).map_err(|_| {
+        Error::forbidden(format!(
+            "{address} is not allowed as a storage address (link-local, metadata or invalid)"
+        ))
+        .with_code(ErrorCode::AddressRefused)
+    })
+}
+
+/// The system's resolver, with the forbidden addresses left out.
+pub struct GuardedResolver;
+
+impl Resolve for GuardedResolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        Box::pin(async move {
+            let found = resolve(name.as_str(), 0).await?;
+            Ok(Box::new(found.into_iter()) as Addrs)
+        })
+    }
+}
+
+/// What `host` is, as far as it may be connected to.
+pub async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>> {
+    let unknown = |e: std::io::Error| {
+        Error::unavailable(
+            ErrorCode::UnknownHost,
+            format!("the host name {host} cannot be resolved: {e}"),
+        )
+    };
+    let all: Vec<SocketAddr> =
+        tokio::net::lookup_host((host, port)).await.map_err(unknown)?.collect();
+    admitted(host, &all)
+}
+
+/// Those of a host's addresses that may be connected to.
+fn admitted(host: &str, all: &[SocketAddr]) -> Result<Vec<SocketAddr>> {
+    let good: Vec<SocketAddr> = all.iter().copied().filter(|a| admit(a.ip()).is_ok()).collect();
+    match (good.is_empty(), all.first()) {
+        (false, _) => Ok(good),
+        (true, Some(first)) => {
+            Err(admit(first.ip()).err().unwrap_or_else(|| Error::internal("an address changed")))
+        }
+        (true, None) => Err(Error::unavailable(
+            ErrorCode::UnknownHost,
+            format!("the host name {host} has no address"),
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_good_addresses_of_a_host_are_left() {
+        let bad: SocketAddr = "169.254.169.254:22".parse().unwrap();
+        let good: SocketAddr = "10.0.0.1:22".parse().unwrap();
+        assert_eq!(admitted("box", &[bad, good]), Ok(vec![good]));
+        assert_eq!(admitted("box", &[bad]).unwrap_err().code, "address_refused");
+        assert_eq!(admitted("box", &[]).unwrap_err().code, "unknown_host");
+    }
+}

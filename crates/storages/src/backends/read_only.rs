@@ -1,0 +1,134 @@
+//! Repositories that are only read, while another Mainstay goes on writing to them.
+//!
+//! That one replaces the newest part of a WAL archive every few seconds. So the snapshots of a
+//! repository are kept in memory as they were when they were first listed. Their data outlives them
+//! by at least 23 hours.
+
+use super::{Manual, Object, Objects, SideFiles};
+use bytes::Bytes;
+use mainstay_model::{Error, ErrorCode, ErrorKind, OptionalExtension, Result};
+use parking_lot::Mutex;
+use rustic_core::{FileType, Id};
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+/// How often the snapshots are listed again, if one of them is deleted before it was read.
+const LISTINGS: usize = 10;
+
+type Snapshots = HashMap<Id, (Object, Bytes)>;
+
+/// Its clones see the same snapshots.
+#[derive(Debug, Clone, Default)]
+pub struct ReadOnly(Arc<Mutex<HashMap<String, Arc<Snapshots>>>>);
+
+impl ReadOnly {
+    pub(crate) fn wrap(&self, inner: Arc<dyn Objects>) -> Arc<dyn Objects> {
+        Arc::new(ReadOnlyObjects { inner, frozen: self.clone() })
+    }
+}
+
+struct ReadOnlyObjects {
+    inner: Arc<dyn Objects>,
+    frozen: ReadOnly,
+}
+
+pub(crate) fn refusal() -> Error {
+    Error::new(ErrorKind::Forbidden, ErrorCode::StorageReadOnly, "a rehearsal writes to no storage")
+}
+
+impl ReadOnlyObjects {
+    fn snapshots(&self) -> Result<Arc<Snapshots>> {
+        let location = self.inner.location();
+        if let Some(known) = self.frozen.0.lock().get(&location) {
+            return Ok(known.clone());
+        }
+        let mut read = Snapshots::new();
+        for _ in 0..LISTINGS {
+            let listed = self.inner.list(FileType::Snapshot)?;
+            for object in &listed {
+                if !read.contains_key(&object.id)
+                    && let Some(bytes) =
+                        self.inner.read(FileType::Snapshot, &object.id).optional()?
+                {
+                    read.insert(object.id, (*object, bytes));
+                }
+            }
+            if listed.iter().all(|object| read.contains_key(&object.id)) {
+                break;
+            }
+        }
+        Ok(self.frozen.0.lock().entry(location).or_insert(Arc::new(read)).clone())
+    }
+}
+
+impl SideFiles for ReadOnlyObjects {
+    fn list_in(&self, dir: &str) -> Result<Vec<Object>> {
+        self.inner.list_in(dir)
+    }
+    fn read_in(&self, dir: &str, id: &Id) -> Result<Bytes> {
+        self.inner.read_in(dir, id)
+    }
+    fn write_in(&self, _: &str, _: &Id, _: Bytes) -> Result<()> {
+        Err(refusal())
+    }
+    fn remove_in(&self, _: &str, _: &Id) -> Result<()> {
+        Err(refusal())
+    }
+}
+
+impl Objects for ReadOnlyObjects {
+    fn location(&self) -> String {
+        self.inner.location()
+    }
+    fn name(&self, kind: FileType, id: &Id) -> String {
+        self.inner.name(kind, id)
+    }
+    fn list(&self, kind: FileType) -> Result<Vec<Object>> {
+        match kind {
+            FileType::Snapshot => {
+                Ok(self.snapshots()?.values().map(|(object, _)| *object).collect())
+            }
+            _ => self.inner.list(kind),
+        }
+    }
+    fn read(&self, kind: FileType, id: &Id) -> Result<Bytes> {
+        let frozen = if kind == FileType::Snapshot {
+            self.snapshots()?.get(id).map(|(_, bytes)| bytes.clone())
+        } else {
+            None
+        };
+        frozen.map_or_else(|| self.inner.read(kind, id), Ok)
+    }
+    fn read_at(&self, kind: FileType, id: &Id, offset: u64, length: usize) -> Result<Bytes> {
+        self.inner.read_at(kind, id, offset, length)
+    }
+    fn read_some(&self, kind: FileType, id: &Id, offset: u64, length: usize) -> Result<Bytes> {
+        self.inner.read_some(kind, id, offset, length)
+    }
+    fn moved(&self) -> u64 {
+        self.inner.moved()
+    }
+    fn is_far(&self) -> bool {
+        self.inner.is_far()
+    }
+    fn is_past(&self) -> bool {
+        self.inner.is_past()
+    }
+    fn manual(&self) -> Manual {
+        self.inner.manual()
+    }
+    fn create(&self) -> Result<()> {
+        Err(refusal())
+    }
+    fn write(&self, _: FileType, _: &Id, _: &[Bytes]) -> Result<()> {
+        Err(refusal())
+    }
+    fn remove(&self, _: FileType, _: &Id) -> Result<()> {
+        Err(refusal())
+    }
+    fn sweep(&self, _: Duration) -> Result<()> {
+        Err(refusal())
+    }
+    fn destroy(&self) -> Result<()> {
+        Err(refusal())
+    }
+}

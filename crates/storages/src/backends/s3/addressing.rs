@@ -1,0 +1,278 @@
+//! The address of an S3 server, its addressing style and its region, and the addresses that are not
+//! allowed.
+
+use super::{request::Reply, xml};
+use crate::backends::outgoing;
+use mainstay_drivers::{egress::EgressPolicy, proxy, storage::S3Location};
+use mainstay_logins::sigv4::encoded;
+use mainstay_model::{Error, Result, Secret};
+use reqwest::{Certificate, Proxy, Url};
+use std::{net::IpAddr, time::Duration};
+
+pub const DEFAULT_REGION: &str = "us-east-1";
+
+/// How requests get in: settled once for a storage.
+#[derive(Debug, Clone)]
+pub struct S3Addressing {
+    /// Scheme, host and port of the requests.
+    base: String,
+    /// As the `Host` header has it.
+    pub host: String,
+    /// The bucket, in path style.
+    bucket: Option<String>,
+    pub region: String,
+}
+
+pub struct Target {
+    pub url: Url,
+    /// As it is signed.
+    pub path: String,
+}
+
+impl S3Addressing {
+    /// Without a region, where the endpoint is.
+    pub fn new(place: &S3Location, path_style: bool, region: Option<&str>) -> Result<Self> {
+        let url = endpoint(&place.endpoint)?;
+        let host = url.host_str().unwrap_or_default();
+        let host = region.map_or(host.to_owned(), |region| in_region(host, region));
+        let host = if path_style { host } else { format!("{}.{host}", place.bucket) };
+        let host = url.port().map_or(host.clone(), |port| format!("{host}:{port}"));
+        let bucket = path_style.then(|| place.bucket.clone());
+        Ok(S3Addressing {
+            base: format!("{}://{host}", url.scheme()),
+            host,
+            bucket,
+            region: region.unwrap_or(DEFAULT_REGION).to_owned(),
+        })
+    }
+
+    pub fn is_path_style(&self) -> bool {
+        self.bucket.is_some()
+    }
+
+    pub fn target(&self, key: &str, query: &str) -> Result<Target> {
+        let path = match &self.bucket {
+            Some(bucket) if key.is_empty() => format!("/{}", encoded(bucket, false)),
+            Some(bucket) => format!("/{}/{}", encoded(bucket, false), encoded(key, true)),
+            None => format!("/{}", encoded(key, true)),
+        };
+        let query = if query.is_empty() { String::new() } else { format!("?{query}") };
+        let url = Url::parse(&format!("{}{path}{query}", self.base)).map_err(Error::internal)?;
+        Ok(Target { url, path })
+    }
+}
+
+/// `http(s)://host[:port]` and nothing else.
+pub fn endpoint(text: &str) -> Result<Url> {
+    let bad = |why: &str| {
+        Error::invalid(
+            "endpoint",
+            format!("{why}; an endpoint must be http(s)://host[:port], without bucket or path"),
+        )
+    };
+    let url = Url::parse(text).map_err(|_| bad("it is not a valid address"))?;
+    let bare = matches!(url.path(), "" | "/") && url.query().is_none() && url.fragment().is_none();
+    match (url.scheme(), url.host_str()) {
+        (_, None | Some("")) => Err(bad("it has no host")),
+        ("http" | "https", Some(_)) if !url.username().is_empty() || url.password().is_some() => {
+            Err(bad("it contains a user name or password"))
+        }
+        ("http" | "https", Some(_)) if !bare => Err(bad("it has a path")),
+        ("http" | "https", Some(_)) => Ok(url),
+        _ => Err(bad("it must start with http:// or https://")),
+    }
+}
+
+/// A client that also trusts the storage's own certificates, follows no redirects, and never
+/// connects to a forbidden address, even if a name resolves to it later.
+pub fn http(place: &S3Location, connect: Duration) -> Result<reqwest::Client> {
+    admitted(&place.endpoint)?;
+    let mut builder = reqwest::Client::builder()
+        .no_proxy()
+        .http1_only()
+        .redirect(reqwest::redirect::Policy::none())
+        .connect_timeout(connect)
+        .pool_idle_timeout(Duration::from_secs(20))
+        .dns_resolver(outgoing::GuardedResolver);
+    let url = endpoint(&place.endpoint)?;
+    if let Some(at) = proxy_of(&url) {
+        builder = builder
+            .proxy(Proxy::all(at.reveal()).map_err(|_| proxy::invalid_url_error(url.scheme()))?);
+    }
+    let mut certificates = vec![];
+    if let Some(pem) = &place.ca {
+        let broken = |_| Error::invalid("ca", "it has no readable PEM certificate");
+        certificates = Certificate::from_pem_bundle(pem.as_bytes()).map_err(broken)?;
+        if certificates.is_empty() {
+            return Err(Error::invalid("ca", "it has no PEM certificate"));
+        }
+    }
+    mainstay_https::trust(builder, certificates).build().map_err(Error::internal)
+}
+
+pub fn proxy_of(url: &Url) -> Option<&'static Secret> {
+    proxy::for_host(url.scheme(), url.host_str()?, url.port_or_known_default()?)
+}
+
+/// A proxy resolves names itself, so the guarded resolver never sees them.
+pub async fn admit_behind_proxy(url: &Url) -> Result<()> {
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    EgressPolicy::default()
+        .route("endpoint", url.scheme(), host, url.port_or_known_default().unwrap_or_default())
+        .await
+        .map(drop)
+}
+
+/// Refuses an endpoint that is written as a forbidden address: no resolver is asked for those.
+fn admitted(text: &str) -> Result<()> {
+    let address = literal(&endpoint(text)?);
+    address.map_or(Ok(()), |a| outgoing::admit(a).map_err(|e| e.with_field("endpoint")))
+}
+
+/// Amazon serves a bucket only where it is. What is no plain endpoint of theirs (a private one,
+/// dual-stack) stays.
+fn in_region(host: &str, region: &str) -> String {
+    let plain = |name: &str| match name.strip_prefix("s3") {
+        Some("") => true,
+        Some(rest) => {
+            rest.starts_with(['.', '-'])
+                && rest[1..].chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+                && rest.matches('-').count() >= 2
+        }
+        None => false,
+    };
+    match host.strip_suffix(".amazonaws.com") {
+        Some(name) if plain(name) => format!("s3.{region}.amazonaws.com"),
+        _ => host.to_owned(),
+    }
+}
+
+fn literal(url: &Url) -> Option<IpAddr> {
+    url.host_str()?.trim_matches(['[', ']']).parse().ok()
+}
+
+pub fn is_location(reply: &Reply) -> bool {
+    xml::parse(&reply.body, |root| root.tag_name().name() == "LocationConstraint").unwrap_or(false)
+}
+
+pub fn region_of(reply: &Reply) -> Option<String> {
+    let fits = |r: &String| {
+        (1..=63).contains(&r.len())
+            && r.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_')
+    };
+    let from_header = reply.header("x-amz-bucket-region").map(str::to_owned);
+    let said = match reply.is_good() && is_location(reply) {
+        true => {
+            xml::parse(&reply.body, |root| root.text().unwrap_or_default().trim().to_owned()).ok()
+        }
+        false => xml::wanted_region(&reply.body),
+    };
+    // Two names from before there were regions.
+    let said = said.map(|r| match r.as_str() {
+        "" => DEFAULT_REGION.to_owned(),
+        "EU" => "eu-west-1".to_owned(),
+        _ => r,
+    });
+    from_header.or(said).filter(fits)
+}
+
+/// A host can only have names below it if it is one itself, and a bucket with a dot in its name has
+/// no certificate.
+pub fn can_be_a_host(place: &S3Location) -> Result<bool> {
+    let url = endpoint(&place.endpoint)?;
+    let host = url.host_str().unwrap_or_default();
+    let name = literal(&url).is_none() && host.contains('.');
+    Ok(name
+        && place.bucket.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mainstay_drivers::storage::PathStyle;
+
+    fn place(endpoint: &str, bucket: &str) -> S3Location {
+        S3Location {
+            endpoint: endpoint.into(),
+            bucket: bucket.into(),
+            prefix: String::new(),
+            s3_region: None,
+            path_style: PathStyle::Auto,
+            access_key: "k".into(),
+            ca: None,
+            as_of: None,
+        }
+    }
+
+    #[test]
+    fn endpoints_are_hosts_and_nothing_else() {
+        assert!(endpoint("https://s3.example.com").is_ok());
+        assert!(endpoint("http://127.0.0.1:9000/").is_ok());
+        for bad in [
+            "s3.example.com",
+            "ftp://a",
+            "https://a/b",
+            "https://u:p@a",
+            "https://a?x=1",
+            "https://",
+            "",
+        ] {
+            assert_eq!(endpoint(bad).unwrap_err().field.as_deref(), Some("endpoint"), "{bad}");
+        }
+        for bad in [
+            "http://169.254.169.254",
+            "http://2852039166",
+            "http://[::ffff:a9fe:a9fe]:9000",
+            "http://[fe80::1]",
+        ] {
+            let refused = admitted(bad).expect_err(bad);
+            assert_eq!(
+                (refused.code.as_str(), refused.field.as_deref()),
+                ("address_refused", Some("endpoint")),
+                "{bad}"
+            );
+        }
+        assert_eq!(admitted("http://127.0.0.1:9000"), Ok(()));
+    }
+
+    #[test]
+    fn amazons_buckets_are_asked_for_where_they_are() {
+        for (host, there) in [
+            ("s3.amazonaws.com", "s3.eu-south-2.amazonaws.com"),
+            ("s3.us-east-1.amazonaws.com", "s3.eu-south-2.amazonaws.com"),
+            ("s3-eu-west-1.amazonaws.com", "s3.eu-south-2.amazonaws.com"),
+            ("s3.dualstack.eu-west-1.amazonaws.com", "s3.dualstack.eu-west-1.amazonaws.com"),
+            ("s3-fips.us-east-1.amazonaws.com", "s3-fips.us-east-1.amazonaws.com"),
+            ("s3-accelerate.amazonaws.com", "s3-accelerate.amazonaws.com"),
+            ("vpce-1.s3.eu-west-1.vpce.amazonaws.com", "vpce-1.s3.eu-west-1.vpce.amazonaws.com"),
+            ("s3.example.com", "s3.example.com"),
+        ] {
+            assert_eq!(in_region(host, "eu-south-2"), there);
+        }
+        let place = place("https://s3.amazonaws.com", "shop");
+        let door = S3Addressing::new(&place, false, Some("eu-south-2")).unwrap();
+        assert_eq!(
+            (door.host.as_str(), door.region.as_str()),
+            ("shop.s3.eu-south-2.amazonaws.com", "eu-south-2")
+        );
+    }
+
+    #[test]
+    fn a_bucket_is_a_host_name_or_a_directory() {
+        let p = place("https://s3.example.com:9000", "shop");
+        let virt = S3Addressing::new(&p, false, Some("eu"))
+            .unwrap()
+            .target("a b/c", "list-type=2")
+            .unwrap();
+        assert_eq!(virt.url.as_str(), "https://shop.s3.example.com:9000/a%20b/c?list-type=2");
+        let path = S3Addressing::new(&p, true, Some("eu")).unwrap();
+        assert_eq!(
+            (path.target("k", "").unwrap().path, path.host.as_str()),
+            ("/shop/k".into(), "s3.example.com:9000")
+        );
+        assert!(can_be_a_host(&p).unwrap());
+        assert!(!can_be_a_host(&place("http://127.0.0.1:9000", "shop")).unwrap());
+        assert!(!can_be_a_host(&place("http://localhost", "shop")).unwrap());
+        assert!(!can_be_a_host(&place("https://s3.example.com", "my.shop")).unwrap());
+    }
+}

@@ -1,0 +1,51 @@
+//! A bucket as it was at a time. It remembers which version each object had then.
+
+use super::{listing::ListedObject, versions::ObjectHistory};
+use jiff::Timestamp;
+use mainstay_model::{Error, Result, Time};
+use parking_lot::{Mutex, MutexGuard};
+use std::collections::HashMap;
+
+pub struct BucketAsOf {
+    time: Timestamp,
+    /// The past does not change, and a list of versions may be a thousand times as long as its
+    /// result.
+    known: Mutex<VersionCache>,
+}
+
+#[derive(Default)]
+pub struct VersionCache {
+    /// The version of each key.
+    pub versions: HashMap<String, String>,
+    pub lists: HashMap<String, Vec<ListedObject>>,
+}
+
+impl BucketAsOf {
+    pub fn new(time: Time) -> Result<Self> {
+        Ok(BucketAsOf {
+            time: Timestamp::from_microsecond(time.micros()).map_err(Error::internal)?,
+            known: Mutex::default(),
+        })
+    }
+
+    pub fn known(&self) -> MutexGuard<'_, VersionCache> {
+        self.known.lock()
+    }
+
+    pub fn choose(&self, history: &ObjectHistory) -> Option<ListedObject> {
+        let version = history.as_of(self.time, Timestamp::MIN)?;
+        self.known().versions.insert(history.key.clone(), version.id.clone());
+        Some(ListedObject {
+            key: history.key.clone(),
+            size: version.size(),
+            modified: version.at.into(),
+        })
+    }
+
+    pub fn read_only(&self, storage: &str) -> String {
+        let time = Time::from(self.time);
+        format!(
+            "storage {storage} is read-only: it shows the bucket as of {time}; to write to it again: mainstay storage undelete {storage}"
+        )
+    }
+}

@@ -1,0 +1,102 @@
+//! Reads a bucket that is no storage of Mainstay: one to which an attached cluster writes.
+
+use super::{Client, Limits, prefix::S3};
+use mainstay_drivers::{attached::BucketReader, storage::S3Location};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result, Secret};
+use std::{
+    collections::BTreeMap,
+    io::{self, BufReader, Read},
+    sync::Arc,
+    time::Duration,
+};
+
+/// Bytes in one request.
+const RANGE: u64 = 8 << 20;
+
+/// To be called on the runtime that will carry the requests.
+pub fn open_bucket(
+    place: &S3Location,
+    secret: &Secret,
+    patience: Duration,
+) -> Result<Arc<dyn BucketReader>> {
+    let usual = Limits::default();
+    // Less patience than usual means that a user is waiting.
+    let limits = Limits {
+        patience,
+        busy: if patience < usual.patience { patience } else { usual.busy },
+        ..usual
+    };
+    let client = Client::new(&place.bucket, place, Some(secret), limits, Arc::default())?;
+    Ok(Arc::new(S3::new(Arc::new(client), "")))
+}
+
+impl BucketReader for S3 {
+    fn list(&self) -> Result<BTreeMap<String, u64>> {
+        let all = self.client.wait(self.below(&self.prefix)).map_err(|e| self.reworded(e))?;
+        Ok(all
+            .into_iter()
+            .filter_map(|object| Some((object.key.strip_prefix(&self.prefix)?.into(), object.size)))
+            .collect())
+    }
+
+    fn open(self: Arc<Self>, key: &str, size: u64) -> Box<dyn Read + Send> {
+        let key = format!("{}{key}", self.prefix);
+        Box::new(BufReader::with_capacity(
+            size.min(RANGE) as usize,
+            Ranges { s3: self, key, at: 0, size },
+        ))
+    }
+}
+
+impl S3 {
+    /// The client's own advice is about storages and the backups in them.
+    fn reworded(&self, e: Error) -> Error {
+        let place = self.shown(&self.prefix);
+        match (&e.code, &e.kind) {
+            (ErrorCode::DestinationAuth, _) if self.client.logins.current().token.is_some() => {
+                Error::failed(
+                    ErrorCode::BucketRefused,
+                    format!("{place}: the server rejected the temporary credentials; renew them"),
+                )
+            }
+            (ErrorCode::DestinationAuth, _) => Error::failed(
+                ErrorCode::BucketRefused,
+                format!("{place}: the server rejected the access key or its secret"),
+            ),
+            (ErrorCode::StorageElsewhere, _) => Error::failed(
+                ErrorCode::BucketRefused,
+                format!("{place}: the bucket is in another region; name that one"),
+            ),
+            (ErrorCode::Forbidden, _) => Error::failed(
+                ErrorCode::BucketRefused,
+                format!("{place}: the access key needs the permission to list and read ({e})"),
+            ),
+            (_, ErrorKind::Integrity) => Error::unavailable(
+                ErrorCode::StoresChanged,
+                format!("{place}: an object is missing or was changed"),
+            ),
+            _ => e,
+        }
+    }
+}
+
+struct Ranges {
+    s3: Arc<S3>,
+    key: String,
+    at: u64,
+    size: u64,
+}
+
+impl Read for Ranges {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let s3 = &self.s3;
+        let length = (self.size - self.at).min(buffer.len() as u64) as usize;
+        let bytes = s3
+            .client
+            .wait(s3.range(&self.key, self.at, length))
+            .map_err(|e| io::Error::other(s3.reworded(e)))?;
+        buffer[..length].copy_from_slice(&bytes);
+        self.at += length as u64;
+        Ok(length)
+    }
+}

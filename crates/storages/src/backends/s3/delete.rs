@@ -1,0 +1,80 @@
+//! Deletes objects, a thousand in one request where the server can.
+
+use super::{
+    prefix::S3,
+    request::{BucketRequest, Reply},
+    xml,
+};
+use futures::{TryStreamExt, stream};
+use mainstay_model::Result;
+use reqwest::Method;
+use std::sync::atomic::Ordering;
+
+/// The most keys that S3 takes in one request.
+const BATCH: usize = 1000;
+/// Single deletions under way at a time.
+const AT_ONCE: usize = 4;
+
+impl S3 {
+    pub(super) async fn delete(&self, key: &str) -> Result<()> {
+        let reply = self.client.send(&BucketRequest::new(Method::DELETE, key)).await?;
+        match reply.status {
+            404 if reply.code() != "NoSuchBucket" => Ok(()),
+            _ if reply.is_good() => Ok(()),
+            403 => self.locked_or_refused(key, &reply).await,
+            _ => Err(self.client.refusal("removing", key, &reply)),
+        }
+    }
+
+    /// What a batch did not delete is deleted singly, so that it fails with the error of a single
+    /// deletion.
+    pub(super) async fn delete_all(&self, keys: &[String]) -> Result<()> {
+        for batch in keys.chunks(BATCH) {
+            let left = self.delete_batch(batch).await?;
+            stream::iter(left.iter().map(Ok))
+                .try_for_each_concurrent(AT_ONCE, |key| self.delete(key))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the keys that are not known to be deleted.
+    async fn delete_batch(&self, keys: &[String]) -> Result<Vec<String>> {
+        if keys.len() < 2 || !self.client.deletes_batches.load(Ordering::Relaxed) {
+            return Ok(keys.to_vec());
+        }
+        let objects: String = keys
+            .iter()
+            .map(|key| format!("<Object><Key>{}</Key></Object>", xml::escaped(key)))
+            .collect();
+        let body = format!(
+            "<Delete xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Quiet>true</Quiet>{objects}</Delete>"
+        );
+        let reply = self
+            .client
+            .send(
+                &BucketRequest::new(Method::POST, "")
+                    .query("delete", "")
+                    .body(&[body.into()])
+                    .summed(),
+            )
+            .await?;
+        if !reply.is_good() {
+            self.client.deletes_batches.store(false, Ordering::Relaxed);
+            return Ok(keys.to_vec());
+        }
+        Ok(failed_keys(&reply)
+            .filter(|failed| failed.iter().all(|key| keys.contains(key)))
+            .unwrap_or_else(|| keys.to_vec()))
+    }
+}
+
+/// `None` if the answer is not the result of a batch.
+fn failed_keys(reply: &Reply) -> Option<Vec<String>> {
+    let read = |root: roxmltree::Node| {
+        let errors = root.children().filter(|node| node.tag_name().name() == "Error");
+        (root.tag_name().name() == "DeleteResult")
+            .then(|| errors.map(|node| xml::text(node, "Key")).collect())
+    };
+    xml::parse(&reply.body, read).ok()?
+}

@@ -1,0 +1,461 @@
+//! The health check of a bucket. It tries the operations that backups need, and reports the
+//! bucket's optional features.
+//!
+//! The check fails if something that backups need does not work. Protection that the bucket lacks
+//! is reported as absent, and a setting that cannot be read as unknown.
+
+use super::{
+    lifecycle::Rules,
+    multipart::is_gone,
+    prefix::S3,
+    request::{BucketRequest, Reply, answer, http_date},
+    xml,
+};
+use crate::backends::check::{is_full, written_row, wrong_setting_row};
+use bytes::Bytes;
+use jiff::Timestamp;
+use mainstay_drivers::storage::{S3Location, StorageReport};
+use mainstay_model::{Error, ErrorCode, Result, backup::Check, error::sanitize};
+use reqwest::Method;
+use roxmltree::Node;
+use sha2::{Digest, Sha256};
+
+/// Signatures are refused at a quarter of an hour.
+const SKEW_SECONDS: i64 = 300;
+/// The least size of a part that is not the last, by S3's rules.
+const PART: usize = 5 << 20;
+
+pub async fn check(s3: &S3) -> StorageReport {
+    let mut rows = Vec::new();
+    let reached = reach(s3, &mut rows).await;
+    if let Some(past) = &s3.client.past {
+        rows.push(Check::skipped("write", past.read_only(&s3.client.name)));
+    } else if reached {
+        let probe = Probe {
+            s3,
+            key: format!("{}.mainstay-probe-{:016x}", s3.prefix, rand::random::<u64>()),
+        };
+        let full = probe.run(&mut rows).await;
+        let versioning = versioning(s3).await;
+        let is_versioned = versioning.ok;
+        rows.push(versioning);
+        rows.push(object_lock(s3).await);
+        let rules = rules(s3).await;
+        rows.push(lifecycle(s3, &rules));
+        rows.extend(is_versioned.then(|| old_versions(s3, &rules)));
+        rows.push(match full {
+            true => Check::new(
+                "space",
+                false,
+                "the storage is full; delete backups, free some space or raise the quota",
+            ),
+            false => Check::skipped(
+                "space",
+                "unknown: S3 servers do not report free space; monitor it on the server",
+            ),
+        });
+    }
+    StorageReport { rows, free_bytes: None, total_bytes: None }
+}
+
+fn row(name: &str, outcome: Result<()>, good: &str) -> Check {
+    match outcome {
+        Ok(()) => Check::new(name, true, good),
+        Err(e) => Check::new(name, false, e.message),
+    }
+}
+
+/// Sign-in, the bucket, and how far apart the clocks are.
+async fn reach(s3: &S3, rows: &mut Vec<Check>) -> bool {
+    let list = BucketRequest::new(Method::GET, "")
+        .query("list-type", "2")
+        .query("max-keys", "1")
+        .query("prefix", s3.prefix.clone());
+    let sent = s3.client.send(&list).await;
+    let code = sent.as_ref().map(Reply::code).unwrap_or_default();
+    let reply = sent.and_then(|reply| {
+        if reply.is_good() { Ok(reply) } else { Err(s3.client.refusal("listing", "", &reply)) }
+    });
+    let cause = reply.as_ref().err().and_then(|e| wrong_setting(s3, e, &code));
+    let door = s3.client.door().await.ok();
+    let style =
+        door.map_or("", |d| if d.is_path_style() { "path style" } else { "virtual-host style" });
+    let region = door.map_or("", |d| d.region.as_str());
+    let good = format!("login successful; requests use {style} and the region {region}");
+    let date = reply.as_ref().ok().and_then(|r| http_date(r.header("date")?));
+    let reached = reply.is_ok();
+    rows.push(row("reach", reply.map(drop), &good));
+    rows.extend(cause);
+    if reached {
+        rows.push(clock(date));
+    }
+    reached
+}
+
+/// `code` is the server's name for the error.
+fn wrong_setting(s3: &S3, error: &Error, code: &str) -> Option<Check> {
+    match error.code {
+        ErrorCode::DestinationAuth => {
+            let (setting, options) = s3.client.logins.current().wrong_setting(code);
+            Some(wrong_setting_row(setting, &s3.client.name, options))
+        }
+        ErrorCode::NoBucket => {
+            Some(Check::new("bucket", false, "the server does not have this bucket"))
+        }
+        ErrorCode::Forbidden => {
+            Some(Check::new("access_key", false, "this key may not list the bucket"))
+        }
+        _ => None,
+    }
+}
+
+fn clock(date: Option<Timestamp>) -> Check {
+    let Some(date) = date else {
+        return Check::skipped("clock", "unknown: the server does not report its time");
+    };
+    let skew = Timestamp::now().duration_since(date).as_secs();
+    let apart = skew.unsigned_abs();
+    match skew.abs() <= SKEW_SECONDS {
+        true => {
+            Check::new("clock", true, format!("{apart} s difference to the clock of the server"))
+        }
+        false => {
+            let detail = format!(
+                "the clocks of this host and the server differ by {apart} s; from 900 s on, the server refuses all requests; set \
+                 both with NTP"
+            );
+            Check::new("clock", false, detail)
+        }
+    }
+}
+
+/// One random object, and what can be done with it.
+struct Probe<'a> {
+    s3: &'a S3,
+    key: String,
+}
+
+impl Probe<'_> {
+    /// Whether there is no room left.
+    async fn run(&self, rows: &mut Vec<Check>) -> bool {
+        let content: Bytes =
+            (0..256 << 10).map(|_| rand::random::<u8>()).collect::<Vec<_>>().into();
+        let wrote = self.s3.client.must("writing", &self.put(&content)).await.map(drop);
+        let written = wrote.is_ok();
+        let full = is_full(&wrote);
+        rows.push(written_row("write", wrote, "a test object was written"));
+        if !written {
+            return full;
+        }
+        rows.push(row(
+            "read",
+            self.read(&content).await,
+            "the test object was read back and is identical",
+        ));
+        rows.push(row(
+            "ranged_read",
+            self.ranges(&content).await,
+            "a part of the test object was read back",
+        ));
+        rows.push(row(
+            "list_after_write",
+            self.listed(true).await,
+            "the test object was in the list immediately",
+        ));
+        rows.push(self.conditional(&content).await);
+        rows.push(self.checksums().await);
+        rows.push(row(
+            "multipart",
+            self.multipart().await,
+            "a multipart upload was started and aborted, and nothing is left of it",
+        ));
+        rows.push(self.delete().await);
+        false
+    }
+
+    fn put(&self, content: &Bytes) -> BucketRequest {
+        BucketRequest::new(Method::PUT, &self.key).body(std::slice::from_ref(content))
+    }
+
+    async fn read(&self, content: &Bytes) -> Result<()> {
+        let there =
+            self.s3.client.must("reading", &BucketRequest::new(Method::GET, &self.key)).await?.body;
+        match there == content {
+            true => Ok(()),
+            false => Err(Error::integrity(
+                "the server returned different data than was written; do not use it for backups",
+            )),
+        }
+    }
+
+    async fn ranges(&self, content: &Bytes) -> Result<()> {
+        match self.s3.range(&self.key, 1000, 5000).await? == content[1000..6000] {
+            true => Ok(()),
+            false => Err(Error::integrity(
+                "the server returned a different part than requested; do not use it for backups",
+            )),
+        }
+    }
+
+    async fn listed(&self, wanted: bool) -> Result<()> {
+        let there = self.s3.below(&self.key).await?.iter().any(|l| l.key == self.key);
+        match there == wanted {
+            true => Ok(()),
+            false => Err(Error::failed(
+                ErrorCode::StaleList,
+                "the server's list does not show recent changes; backups need a server with up-to-date lists",
+            )),
+        }
+    }
+
+    async fn conditional(&self, content: &Bytes) -> Check {
+        const INSTEAD: &str = "objects are named by their content, and Mainstay checks before it writes the config of a repository";
+        let name = "conditional_put";
+        match self.s3.client.send(&self.put(content).header("if-none-match", "*")).await {
+            Ok(reply) if reply.status == 412 => {
+                Check::new(name, true, "existing objects are not overwritten")
+            }
+            Ok(reply) if reply.is_good() => {
+                Check::skipped(name, format!("the server ignores If-None-Match; {INSTEAD}"))
+            }
+            Ok(reply) => Check::skipped(
+                name,
+                format!("the server does not support If-None-Match ({}); {INSTEAD}", reply.status),
+            ),
+            Err(e) => Check::new(name, false, e.message),
+        }
+    }
+
+    /// A wrong checksum must not be taken.
+    async fn checksums(&self) -> Check {
+        let name = "checksums";
+        let wrong = hex::encode(Sha256::digest(b"something else"));
+        let ask = BucketRequest {
+            key: format!("{}-sum", self.key),
+            hash: Some(wrong),
+            ..self.put(&Bytes::from_static(b"something"))
+        };
+        // Whether it was taken is looked at; how it is refused differs, down to 500.
+        let _ = self.s3.client.once(&ask).await;
+        match self.s3.head(&ask.key).await {
+            Ok(Some(_)) => {
+                let _ = self.s3.delete(&ask.key).await;
+                Check::skipped(
+                    name,
+                    "the server accepts data that does not match its signature; Mainstay verifies everything it writes",
+                )
+            }
+            Ok(None) => Check::new(name, true, "the server rejects damaged uploads"),
+            Err(e) => Check::new(name, false, e.message),
+        }
+    }
+
+    async fn multipart(&self) -> Result<()> {
+        let key = format!("{}-parts", self.key);
+        let content = vec![Bytes::from(vec![7; PART]), Bytes::from_static(b"end")];
+        let note = self.s3.client.begun.as_ref().map(|begun| begun.note(&key)).transpose()?;
+        let made = self
+            .s3
+            .client
+            .must("starting to write", &BucketRequest::new(Method::POST, &key).query("uploads", ""))
+            .await?;
+        let upload = xml::parse(&made.body, |root| xml::text(root, "UploadId"))?;
+        let part = self.s3.part(&key, &upload, 1, &content).await.map(drop);
+        match (note, self.s3.abort(&key, &upload).await) {
+            (Some(note), true) => note.done(),
+            (Some(note), false) => note.undone(),
+            _ => {}
+        }
+        let left = self
+            .s3
+            .client
+            .send(&BucketRequest::new(Method::GET, &key).query("uploadId", &upload))
+            .await?;
+        part?;
+        match is_gone(&left) {
+            true => Ok(()),
+            false => {
+                let message = "an aborted upload still exists; give the access key the permissions s3:AbortMultipartUpload and \
+                               s3:ListMultipartUploadParts";
+                Err(Error::failed(ErrorCode::UploadLeft, message))
+            }
+        }
+    }
+
+    /// A storage that only grows is a choice some make; it is told apart from one that is broken.
+    async fn delete(&self) -> Check {
+        let name = "delete";
+        match self.s3.delete(&self.key).await {
+            Err(e) if e.kind == mainstay_model::ErrorKind::Forbidden => Check::skipped(
+                name,
+                format!(
+                    "append-only: this access key cannot delete objects, so expired backups use space until they are deleted in another \
+                     way ({} stays there)",
+                    self.key
+                ),
+            ),
+            Err(e) => Check::new(name, false, e.message),
+            Ok(()) => row(
+                name,
+                self.listed(false).await,
+                "the test object was deleted, and is no longer in the list",
+            ),
+        }
+    }
+}
+
+/// Reads one of the bucket's settings: `None` if it is not set, or why it is unknown.
+async fn setting(s3: &S3, name: &'static str) -> Result<Option<Bytes>, String> {
+    match s3.client.send(&BucketRequest::new(Method::GET, "").query(name, "")).await {
+        Ok(reply) if reply.is_good() => Ok(Some(reply.body)),
+        Ok(reply) if reply.status == 404 => Ok(None),
+        Ok(reply) if reply.status == 501 || reply.code() == "NotImplemented" => {
+            Err("the server does not support this request".into())
+        }
+        Ok(reply) if reply.status == 403 => {
+            Err("the access key has no permission to read it".into())
+        }
+        Ok(reply) => Err(format!("the server answered {}", answer(&reply))),
+        Err(e) => Err(e.message),
+    }
+}
+
+async fn versioning(s3: &S3) -> Check {
+    let name = "versioning";
+    match setting(s3, "versioning").await {
+        Err(why) => Check::skipped(
+            name,
+            format!("unknown: {why}; without versioning, deleted backups cannot be recovered"),
+        ),
+        Ok(found) => match found
+            .and_then(|body| xml::parse(&body, |root| xml::text(root, "Status")).ok())
+            .as_deref()
+        {
+            Some("Enabled") => {
+                Check::new(name, true, "the bucket keeps deleted and overwritten objects")
+            }
+            _ => Check::skipped(
+                name,
+                "versioning is off, so deleted backups cannot be recovered; to change this, turn it on in the bucket",
+            ),
+        },
+    }
+}
+
+async fn object_lock(s3: &S3) -> Check {
+    let name = "object_lock";
+    let read = |root: Node| {
+        let rule = |name| {
+            root.descendants()
+                .find(|n| n.tag_name().name() == name)
+                .and_then(|n| n.text())
+                .map(str::to_owned)
+        };
+        (
+            rule("ObjectLockEnabled"),
+            rule("Mode"),
+            rule("Days").or_else(|| rule("Years").map(|y| format!("{y} years ="))),
+        )
+    };
+    match setting(s3, "object-lock").await {
+        Err(why) => Check::skipped(name, format!("unknown: {why}")),
+        Ok(found) => match found.and_then(|body| xml::parse(&body, read).ok()) {
+            Some((Some(enabled), mode, days)) if enabled == "Enabled" => {
+                let detail = match (mode, days) {
+                    (Some(mode), Some(days)) => format!(
+                        "all new objects are locked by default ({}, {} days); the space of expired backups is freed later",
+                        sanitize(&mode),
+                        sanitize(&days)
+                    ),
+                    _ => "object lock is available, but not on by default".into(),
+                };
+                Check::new(name, true, detail)
+            }
+            _ => Check::skipped(
+                name,
+                "no object lock: anyone with the access key can delete backups",
+            ),
+        },
+    }
+}
+
+/// The bucket's lifecycle rules, or why they are unknown.
+async fn rules(s3: &S3) -> Result<Rules, String> {
+    match setting(s3, "lifecycle").await? {
+        None => Ok(Rules::default()),
+        Some(body) => {
+            xml::parse(&body, |root| Rules::read(root, &s3.prefix)).map_err(|e| e.message)
+        }
+    }
+}
+
+/// Rules of the bucket that would take backups away behind everybody's back.
+fn lifecycle(s3: &S3, rules: &Result<Rules, String>) -> Check {
+    let name = "lifecycle";
+    let below = below(&s3.client.place);
+    let unknown = |why: &str| {
+        Check::skipped(
+            name,
+            format!(
+                "unknown: {why}; make sure that no lifecycle rule of the bucket deletes objects in {below}"
+            ),
+        )
+    };
+    match rules {
+        Err(why) => unknown(why),
+        Ok(Rules { harmful, .. }) if !harmful.is_empty() => {
+            let rules = harmful.join(", ");
+            let why = format!(
+                "lifecycle rules of the bucket would delete backups: {rules}; exclude {below} from them, or choose another prefix"
+            );
+            Check::new(name, false, why)
+        }
+        Ok(Rules { unknown: rules, .. }) if !rules.is_empty() => {
+            unknown(&format!("unknown rules: {}", rules.join(", ")))
+        }
+        Ok(_) => Check::new(
+            name,
+            true,
+            "no lifecycle rule of the bucket deletes or archives objects here",
+        ),
+    }
+}
+
+/// A bucket with versioning frees no space by itself.
+fn old_versions(s3: &S3, rules: &Result<Rules, String>) -> Check {
+    let name = "old_versions";
+    let rule = format!(
+        "a lifecycle rule that deletes noncurrent versions in {}, for example after 30 days",
+        below(&s3.client.place)
+    );
+    match rules {
+        Ok(rules) if rules.expires_versions => {
+            Check::new(name, true, "a lifecycle rule deletes old versions")
+        }
+        Ok(_) => Check::skipped(
+            name,
+            format!("expired backups stay in the bucket and on the bill for ever; add {rule}"),
+        ),
+        Err(why) => {
+            Check::skipped(name, format!("unknown: {why}; make sure that the bucket has {rule}"))
+        }
+    }
+}
+
+fn below(place: &S3Location) -> String {
+    if place.prefix.is_empty() { "the bucket".into() } else { format!("{}/", place.prefix) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clocks_that_are_apart_are_said() {
+        assert!(clock(Some(Timestamp::now())).ok);
+        assert!(!clock(Some("2020-01-01T00:00:00Z".parse().unwrap())).ok);
+        let unknown = clock(None);
+        assert!(!unknown.ok);
+        assert!(unknown.optional);
+    }
+}

@@ -1,0 +1,339 @@
+//! Checks whether a bucket's lifecycle rules would delete or archive backups. There are two
+//! formats: Amazon's, which most servers use, and Google's. A rule that is not understood is
+//! reported as unknown, never as harmless.
+
+use super::xml::text;
+use mainstay_model::error::sanitize;
+use roxmltree::Node;
+
+/// What the rules would do to objects at or around a prefix, a sentence a rule.
+#[derive(Debug, Default, PartialEq)]
+pub struct Rules {
+    pub harmful: Vec<String>,
+    pub unknown: Vec<String>,
+    /// Whether a rule deletes the old versions of all objects there.
+    pub expires_versions: bool,
+}
+
+/// Why a rule would delete or move backups, or why that is unknown.
+type Verdict = Result<Option<String>, String>;
+
+impl Rules {
+    pub fn read(root: Node, prefix: &str) -> Rules {
+        let mut rules = Rules::default();
+        if root.tag_name().name() != "LifecycleConfiguration" {
+            rules.unknown.push("the server's answer is not a list of rules".into());
+        }
+        for (n, node) in elements(root).enumerate() {
+            let verdict = match node.tag_name().name() {
+                "Rule" => verdict(node, prefix),
+                // MinIO notes there when the rules were last changed.
+                "ExpiryUpdatedAt" => Ok(None),
+                other => Err(format!("\"{}\" is unknown", sanitize(other))),
+            };
+            rules.expires_versions |= expires_versions(node, prefix);
+            let name = Some(text(node, "ID"))
+                .filter(|id| !id.is_empty())
+                .map_or(format!("rule {}", n + 1), |id| format!("\"{}\"", sanitize(&id)));
+            match verdict {
+                Ok(None) => {}
+                Ok(Some(does)) => rules.harmful.push(format!("{name} ({does})")),
+                Err(why) => rules.unknown.push(format!("{name} ({why})")),
+            }
+        }
+        rules
+    }
+}
+
+fn elements<'a, 'i>(node: Node<'a, 'i>) -> impl Iterator<Item = Node<'a, 'i>> {
+    node.children().filter(Node::is_element)
+}
+
+fn child<'a, 'i>(node: Node<'a, 'i>, name: &str) -> Option<Node<'a, 'i>> {
+    elements(node).find(|n| n.tag_name().name() == name)
+}
+
+fn verdict(rule: Node, prefix: &str) -> Verdict {
+    let status = text(rule, "Status");
+    match (child(rule, "Action"), status.as_str()) {
+        (_, "Disabled") => Ok(None),
+        (Some(action), _) => google(rule, action, prefix),
+        (None, "Enabled") => amazon(rule, prefix),
+        (None, "") => Err("it has no status and no action".into()),
+        (None, other) => Err(format!("its status is \"{}\"", sanitize(other))),
+    }
+}
+
+fn expires_versions(rule: Node, prefix: &str) -> bool {
+    let has = |names: &[&str]| rule.descendants().any(|n| names.contains(&n.tag_name().name()));
+    let filters =
+        rule.descendants().filter(|n| matches!(n.tag_name().name(), "Prefix" | "MatchesPrefix"));
+    let mut prefixes = filters.map(|n| n.text().unwrap_or_default().trim()).peekable();
+    let covers = prefixes.peek().is_none() || prefixes.any(|of| prefix.starts_with(of));
+    // Most objects have one version only, so a rule that keeps some old versions frees nothing.
+    let spares =
+        has(&["Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan", "NewerNoncurrentVersions"]);
+    let is_noncurrent = child(rule, "Condition").is_some_and(|all| text(all, "IsLive") == "false")
+        || has(&["DaysSinceNoncurrentTime"]);
+    let deletes = has(&["NoncurrentVersionExpiration"]) || has(&["Delete"]) && is_noncurrent;
+    text(rule, "Status") != "Disabled" && covers && !spares && deletes
+}
+
+/// Whether a rule for names that begin with `of` is one for anything below `prefix`.
+fn reaches(of: &str, prefix: &str) -> bool {
+    prefix.starts_with(of) || of.starts_with(prefix)
+}
+
+/// The first thing that harms, else the first that is not understood.
+fn worst(acts: impl Iterator<Item = Verdict>) -> Verdict {
+    let mut unknown = None;
+    for act in acts {
+        match act {
+            Ok(None) => {}
+            Ok(Some(does)) => return Ok(Some(does)),
+            Err(why) => unknown = unknown.or(Some(why)),
+        }
+    }
+    unknown.map_or(Ok(None), Err)
+}
+
+fn amazon(rule: Node, prefix: &str) -> Verdict {
+    let inside = |name: &str| rule.descendants().find(|n| n.tag_name().name() == name);
+    let of = inside("Prefix").and_then(|n| n.text()).unwrap_or_default();
+    // A rule for one tag leaves alone what has none, and ours has none.
+    if inside("Tag").is_some() || !reaches(of, prefix) {
+        return Ok(None);
+    }
+    let act = |node: Node| match node.tag_name().name() {
+        "ID" | "Status" | "Filter" | "Prefix" => Ok(None),
+        // These affect only deleted objects and unfinished uploads.
+        "NoncurrentVersionExpiration"
+        | "NoncurrentVersionTransition"
+        | "AbortIncompleteMultipartUpload"
+        | "DelMarkerExpiration" => Ok(None),
+        "Expiration" => expiration(node),
+        "Transition" => match text(node, "StorageClass").as_str() {
+            class @ ("GLACIER" | "DEEP_ARCHIVE") => Ok(Some(format!("archives to {class}"))),
+            "STANDARD_IA" | "ONEZONE_IA" | "GLACIER_IR" => Ok(None),
+            "INTELLIGENT_TIERING" => {
+                Err("it moves objects to INTELLIGENT_TIERING, whose archive tiers must be off"
+                    .into())
+            }
+            other => Err(format!("it moves objects to \"{}\"", sanitize(other))),
+        },
+        other => Err(format!("\"{}\" is unknown", sanitize(other))),
+    };
+    worst(elements(rule).map(act))
+        .map(|does| does.map(|does| format!("prefix \"{}\", {does}", sanitize(of))))
+}
+
+fn expiration(node: Node) -> Verdict {
+    match (text(node, "Days"), text(node, "Date"), text(node, "ExpiredObjectDeleteMarker")) {
+        (days, _, _) if !days.is_empty() => {
+            Ok(Some(format!("deletes after {} days", sanitize(&days))))
+        }
+        (_, date, _) if !date.is_empty() => {
+            Ok(Some(format!("deletes from {} on", sanitize(&date))))
+        }
+        // The mark that something was removed goes, and nothing else.
+        (_, _, mark) if !mark.is_empty() => Ok(None),
+        _ => Err("it has no time for the deletion".into()),
+    }
+}
+
+fn google(rule: Node, action: Node, prefix: &str) -> Verdict {
+    let conditions: Vec<(&str, String)> = child(rule, "Condition")
+        .into_iter()
+        .flat_map(elements)
+        .flat_map(|c| {
+            c.descendants()
+                .filter(Node::is_text)
+                .map(move |t| (c.tag_name().name(), t.text().unwrap_or_default().trim().to_owned()))
+        })
+        .filter(|(_, value)| !value.is_empty())
+        .collect();
+    let of: Vec<&str> = conditions
+        .iter()
+        .filter(|(name, _)| *name == "MatchesPrefix")
+        .map(|(_, value)| value.as_str())
+        .collect();
+    if !of.is_empty() && !of.iter().any(|of| reaches(of, prefix)) {
+        return Ok(None);
+    }
+    let act = |node: Node| match node.tag_name().name() {
+        "Delete" => removal(&conditions),
+        // All of Google's storage classes can be read at once, and an unfinished upload is not a
+        // backup.
+        "SetStorageClass" | "AbortIncompleteMultipartUpload" => Ok(None),
+        other => Err(format!("its action \"{}\" is unknown", sanitize(other))),
+    };
+    match elements(action).next() {
+        Some(_) => worst(elements(action).map(act)),
+        None => Err("its action is empty".into()),
+    }
+}
+
+/// All conditions must hold, so one that never holds for a backup makes the rule harmless.
+fn removal(conditions: &[(&str, String)]) -> Verdict {
+    let spares = |(name, value): &(&str, String)| match *name {
+        "IsLive" => value == "false",
+        "NumNewerVersions" | "NumberOfNewerVersions" => value != "0",
+        "DaysSinceNoncurrentTime"
+        | "NoncurrentTimeBefore"
+        | "DaysSinceCustomTime"
+        | "CustomTimeBefore" => true,
+        _ => false,
+    };
+    if conditions.iter().any(spares) {
+        return Ok(None);
+    }
+    let value =
+        |name: &str| conditions.iter().find(|(n, _)| *n == name).map(|(_, value)| sanitize(value));
+    Ok(Some(match (value("Age"), value("CreatedBefore")) {
+        (Some(days), _) => format!("deletes after {days} days"),
+        (None, Some(date)) => format!("deletes everything older than {date}"),
+        (None, None) => "deletes objects".into(),
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backends::s3::xml::parse;
+
+    fn read(rules: &str) -> Rules {
+        let text = format!("<LifecycleConfiguration>{rules}</LifecycleConfiguration>");
+        parse(text.as_bytes(), |root| Rules::read(root, "backups/")).unwrap()
+    }
+
+    fn amazons(id: &str, status: &str, prefix: &str, act: &str) -> String {
+        format!(
+            "<Rule><ID>{id}</ID><Status>{status}</Status><Filter><Prefix>{prefix}</Prefix></Filter>{act}</Rule>"
+        )
+    }
+
+    fn googles(action: &str, conditions: &str) -> String {
+        format!("<Rule><Action>{action}</Action><Condition>{conditions}</Condition></Rule>")
+    }
+
+    #[test]
+    fn only_rules_that_reach_the_prefix_are_named() {
+        let rule = amazons;
+        let expire = "<Expiration><Days>30</Days></Expiration>";
+        let text = [
+            rule("all", "Enabled", "", expire),
+            rule("ours", "Enabled", "backups/", "<Expiration><Date>2027-01-01T00:00:00Z</Date></Expiration>"),
+            rule("inside", "Enabled", "backups/prj_1/", "<Transition><Days>1</Days><StorageClass>GLACIER</StorageClass></Transition>"),
+            rule("off", "Disabled", "", expire),
+            rule("other", "Enabled", "logs/", expire),
+            rule("old", "Enabled", "", "<NoncurrentVersionExpiration><NoncurrentDays>3</NoncurrentDays></NoncurrentVersionExpiration>"),
+            rule("marks", "Enabled", "", "<Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration>"),
+            rule(
+                "uploads",
+                "Enabled",
+                "",
+                "<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></AbortIncompleteMultipartUpload>",
+            ),
+        ]
+        .concat();
+        let Rules { harmful, unknown, .. } = read(&text);
+        assert_eq!((harmful.len(), unknown.len()), (3, 0), "{harmful:?} {unknown:?}");
+        assert!(harmful[0].contains("\"all\""), "{harmful:?}");
+        assert!(harmful[0].contains("after 30 days"), "{harmful:?}");
+        assert!(harmful[1].contains("from 2027-01-01T00:00:00Z on"), "{harmful:?}");
+        assert!(harmful[2].contains("GLACIER"), "{harmful:?}");
+    }
+
+    #[test]
+    fn old_versions_expire_only_by_a_rule_for_all_of_them() {
+        let rule = |status, prefix, more| {
+            let act = format!(
+                "<NoncurrentVersionExpiration><NoncurrentDays>30</NoncurrentDays>{more}</NoncurrentVersionExpiration>"
+            );
+            read(&amazons("old", status, prefix, &act)).expires_versions
+        };
+        assert!(rule("Enabled", "", ""));
+        assert!(rule("Enabled", "backups/", ""));
+        assert!(!rule("Disabled", "", ""));
+        assert!(!rule("Enabled", "logs/", ""));
+        assert!(!rule("Enabled", "backups/prj_1/", ""));
+        assert!(!rule("Enabled", "", "<NewerNoncurrentVersions>2</NewerNoncurrentVersions>"));
+    }
+
+    #[test]
+    fn googles_rules_are_known_too() {
+        for (conditions, does) in [
+            ("<Age>30</Age>", "deletes after 30 days"),
+            (
+                "<CreatedBefore>2027-01-01</CreatedBefore>",
+                "deletes everything older than 2027-01-01",
+            ),
+            (
+                "<Age>7</Age><MatchesPrefix>logs/</MatchesPrefix><MatchesPrefix>backups/</MatchesPrefix>",
+                "deletes after 7 days",
+            ),
+            ("<Age>7</Age><IsLive>true</IsLive>", "deletes after 7 days"),
+            ("", "deletes objects"),
+        ] {
+            let rules = read(&googles("<Delete/>", conditions));
+            assert_eq!(
+                rules,
+                Rules { harmful: vec![format!("rule 1 ({does})")], ..Rules::default() },
+                "{conditions}"
+            );
+        }
+        for (action, conditions) in [
+            ("<Delete/>", "<Age>30</Age><MatchesPrefix>logs/</MatchesPrefix>"),
+            ("<Delete/>", "<Age>30</Age><IsLive>false</IsLive>"),
+            ("<Delete/>", "<NumNewerVersions>3</NumNewerVersions>"),
+            ("<SetStorageClass>ARCHIVE</SetStorageClass>", "<Age>30</Age>"),
+            ("<AbortIncompleteMultipartUpload/>", "<Age>1</Age>"),
+        ] {
+            let expires_versions = conditions.contains("IsLive");
+            assert_eq!(
+                read(&googles(action, conditions)),
+                Rules { expires_versions, ..Rules::default() },
+                "{action} {conditions}"
+            );
+        }
+    }
+
+    #[test]
+    fn what_is_not_understood_is_never_harmless() {
+        for odd in [
+            "<Rule><ID>x</ID><Expire>30</Expire></Rule>".to_owned(),
+            amazons("x", "Sometimes", "", "<Expiration><Days>30</Days></Expiration>"),
+            amazons(
+                "x",
+                "Enabled",
+                "",
+                "<AllVersionsExpiration><Days>3</Days></AllVersionsExpiration>",
+            ),
+            amazons("x", "Enabled", "", "<Expiration><Weeks>3</Weeks></Expiration>"),
+            amazons(
+                "x",
+                "Enabled",
+                "",
+                "<Transition><StorageClass>ColdArchive</StorageClass></Transition>",
+            ),
+            amazons(
+                "x",
+                "Enabled",
+                "",
+                "<Transition><StorageClass>INTELLIGENT_TIERING</StorageClass></Transition>",
+            ),
+            googles("<Shred/>", "<Age>30</Age>"),
+            googles("", "<Age>30</Age>"),
+            "<rules>3</rules>".to_owned(),
+        ] {
+            let rules = read(&odd);
+            assert_eq!((rules.harmful.len(), rules.unknown.len()), (0, 1), "{odd}: {rules:?}");
+        }
+        let page = parse(b"<html><body/></html>", |root| Rules::read(root, "")).unwrap();
+        assert!(!page.unknown.is_empty());
+        assert_eq!(
+            read("<ExpiryUpdatedAt>2026-01-01T00:00:00Z</ExpiryUpdatedAt>"),
+            Rules::default()
+        );
+    }
+}

@@ -1,0 +1,113 @@
+//! S3 Object Lock: protects objects from deletion until a given time, even by someone who has the
+//! access key.
+//!
+//! Times come from the server's clock, as an attacker or a flat battery may have changed this
+//! machine's. A lock is only ever extended. Deleting a locked object only adds a delete marker, so
+//! pruning works as usual, and the data stays until its lock expires.
+
+use super::{
+    prefix::{Lock, S3},
+    request::{BucketRequest, Reply, http_date},
+    xml,
+};
+use bytes::Bytes;
+use jiff::{SignedDuration, Timestamp, tz::TimeZone};
+use mainstay_model::{Error, ErrorCode, Result};
+use reqwest::Method;
+
+fn retained_until(head: &Reply) -> Option<Timestamp> {
+    head.header("x-amz-object-lock-retain-until-date")?.parse().ok()
+}
+
+impl S3 {
+    /// `None` where the bucket has no object lock, or the access key may not know.
+    pub(super) async fn lock_rule(&self) -> Result<Option<Lock>> {
+        let reply =
+            self.client.send(&BucketRequest::new(Method::GET, "").query("object-lock", "")).await?;
+        if !reply.is_good() {
+            return Ok(None);
+        }
+        let (enabled, mode, days) = xml::parse(&reply.body, |root| {
+            let rule = |name| {
+                root.descendants()
+                    .find(|n| n.tag_name().name() == name)
+                    .and_then(|n| n.text())
+                    .map(str::to_owned)
+            };
+            let number =
+                |name| rule(name).and_then(|text| text.parse::<u16>().ok()).map_or(0, i64::from);
+            (rule("ObjectLockEnabled"), rule("Mode"), number("Days") + 366 * number("Years"))
+        })?;
+        if enabled.as_deref() != Some("Enabled") {
+            return Ok(None);
+        }
+        let date = reply.header("date").and_then(http_date);
+        let now = date.ok_or_else(|| {
+            Error::failed(
+                ErrorCode::ClockUnknown,
+                format!(
+                    "storage {} does not report its time, so nothing can be locked",
+                    self.client.name
+                ),
+            )
+        })?;
+        // Users with a special permission can remove governance locks; no user can remove
+        // compliance locks. So compliance is the choice of the bucket's owner.
+        let mode = mode.filter(|m| m == "COMPLIANCE").unwrap_or_else(|| "GOVERNANCE".into());
+        Ok(Some(Lock { now, mode, default: SignedDuration::from_hours(24 * days) }))
+    }
+
+    pub(super) async fn locked_until(&self, key: &str) -> Result<Option<Timestamp>> {
+        Ok(retained_until(
+            &self.client.must("reading", &BucketRequest::new(Method::HEAD, key)).await?,
+        ))
+    }
+
+    /// Why an object was not removed: some servers refuse what is locked instead of marking it.
+    pub(super) async fn locked_or_refused(&self, key: &str, reply: &Reply) -> Result<()> {
+        match self.locked_until(key).await {
+            Ok(Some(until)) => Err(Error::conflict(
+                ErrorCode::ObjectLocked,
+                format!(
+                    "{} is locked until {until} and cannot be deleted before then",
+                    self.shown(key)
+                ),
+            )),
+            _ => Err(self.client.refusal("removing", key, reply)),
+        }
+    }
+
+    /// Longer locks stay. What is there is looked at again: a server that says yes and locks
+    /// nothing is one more that must not be believed.
+    pub(super) async fn lock_object(&self, key: &str, rule: &Lock, until: Timestamp) -> Result<()> {
+        let holds = |t: Option<Timestamp>| t.is_some_and(|t| t >= until);
+        let head = self.client.must("reading", &BucketRequest::new(Method::HEAD, key)).await?;
+        if holds(retained_until(&head)) {
+            return Ok(());
+        }
+        // Servers refuse to change the mode of an object's lock, so it stays when the bucket's
+        // default changes.
+        let own_mode = head
+            .header("x-amz-object-lock-mode")
+            .filter(|mode| ["GOVERNANCE", "COMPLIANCE"].contains(mode));
+        let body: Bytes = format!(
+            "<Retention xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Mode>{}</Mode><RetainUntilDate>{}</RetainUntilDate></Retention>",
+            own_mode.unwrap_or(&rule.mode),
+            until.to_zoned(TimeZone::UTC).strftime("%Y-%m-%dT%H:%M:%S.000Z")
+        )
+        .into();
+        let ask = BucketRequest::new(Method::PUT, key).query("retention", "").body(&[body]);
+        self.client.must("locking", &ask).await?;
+        match holds(self.locked_until(key).await?) {
+            true => Ok(()),
+            false => Err(Error::failed(
+                ErrorCode::NotLocked,
+                format!(
+                    "{} could not be locked until {until}; give the access key the permissions s3:PutObjectRetention and \
+                     s3:GetObjectRetention",
+                    self.shown(key)
+                ),
+            )),
+        }
+    }
+}

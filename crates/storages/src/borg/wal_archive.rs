@@ -1,0 +1,288 @@
+//! The WAL archive has a repository of its own, `<repository>.log`, with the same passphrase. Borg
+//! allows one writer, and rewrites the index of the whole repository at each change: beside the
+//! backups, an upload would wait for them and grow with them.
+//!
+//! Its archives are named `log-<id>`, so the id of a snapshot tells where it is. Earlier versions
+//! stored parts beside the backups.
+
+use super::{
+    archives::{self, LIST, PART, PENDING, all_of},
+    child::{LONG, QUICK},
+    error_output::{self, NO_REPOSITORY},
+    labels::Labels,
+    put, read,
+    repo::{LogState, Repo},
+    upkeep,
+};
+use crate::{pool::PoolLane, rate_limiter::PIECE};
+use mainstay_drivers::{
+    engine::Chunking,
+    progress::Progress,
+    storage::{ScrubDepth, Snapshot, SnapshotLabel, SnapshotSource, StorageUsage, StoredSnapshot},
+};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result, Secret};
+use std::sync::Arc;
+use tokio::sync::Mutex;
+
+pub const SUFFIX: &str = ".log";
+/// Each upload stores the last chunk again, and each chunk is an entry in the index.
+const CHUNKS: Chunking = Chunking::Fixed(256 << 10);
+/// The largest of these chunks is as large as the smallest of the usual ones.
+const OTHER_CHUNKS: Chunking = Chunking::Fixed(32 << 10);
+/// Each change adds two files to the repository, and only a compaction removes them.
+const DELETIONS_PER_COMPACTION: usize = 30;
+const DELETIONS_AT_ONCE: usize = 50;
+/// The traffic of a part up to this size is charged to the bandwidth afterwards, as most of its
+/// bytes are never sent.
+const UNPACED_BYTES: u64 = 128 << 20;
+
+pub struct Log {
+    pub repo: Repo,
+    state: Arc<Mutex<LogState>>,
+    labels: Labels,
+}
+
+/// A server may allow its key only for the repositories that an earlier version used.
+fn is_refusal(e: &Error) -> bool {
+    e.code == ErrorCode::Forbidden
+}
+
+fn is_absence(e: &Error) -> bool {
+    e.code == NO_REPOSITORY || is_refusal(e)
+}
+
+impl Log {
+    pub fn beside(backups: &Repo) -> Log {
+        let url = format!("{}{SUFFIX}", backups.url);
+        let site = backups.site.log.get_or_init(Arc::default).clone();
+        let labels = Labels::new(backups.borg.labels(), &url);
+        Log {
+            state: site.parts.clone(),
+            labels,
+            repo: Repo { url, site, is_log: true, chunking: CHUNKS, ..backups.clone() },
+        }
+    }
+
+    fn url(&self) -> &[String] {
+        std::slice::from_ref(&self.repo.url)
+    }
+
+    /// Reads only the manifest, whereas a list with comments reads every archive.
+    async fn read_names(&self) -> Result<Vec<String>> {
+        if !self.repo.address.may_hold(&self.repo.url) {
+            return Err(error_output::no_repository(&self.repo.url));
+        }
+        let out = self.repo.run(&["list", "--short"], self.url(), QUICK).await?;
+        Ok(String::from_utf8_lossy(&out.stdout).lines().map(String::from).collect())
+    }
+
+    /// The caller puts them back when its change has succeeded.
+    async fn take_names(&self, state: &mut LogState) -> Result<Vec<String>> {
+        match state.names.take() {
+            Some(names) => Ok(names),
+            None => self.read_names().await,
+        }
+    }
+
+    /// Makes the repository if it is missing. `false` if the server does not allow it.
+    pub async fn prepare(&self, backups: &Repo) -> Result<bool> {
+        let mut state = self.state.lock().await;
+        match self.take_names(&mut state).await {
+            Ok(names) => state.names = Some(names),
+            Err(e) if is_refusal(&e) => {
+                if !std::mem::replace(&mut state.is_refused, true) {
+                    tracing::warn!(
+                        "the WAL archive is stored with the backups and waits for them, until the server allows this path: {e}"
+                    );
+                }
+                return Ok(false);
+            }
+            Err(e) if e.code == NO_REPOSITORY => {
+                // Without `--make-parent-dirs`, nothing is written where a disk is not mounted.
+                let mut init = vec!["init", "--encryption=repokey-blake2"];
+                init.extend(upkeep::is_append_only_here(backups).then_some("--append-only"));
+                self.repo.run(&init, self.url(), QUICK).await?;
+                self.repo.set_aside().await;
+                state.names = Some(vec![]);
+            }
+            Err(e) => return Err(e),
+        }
+        Ok(true)
+    }
+
+    pub async fn put(
+        &self,
+        label: &SnapshotLabel,
+        source: Box<dyn SnapshotSource>,
+        progress: &Progress,
+    ) -> Result<StoredSnapshot> {
+        let mut state = self.state.lock().await;
+        let mut names = self.take_names(&mut state).await?;
+        let name = self.repo.name_of(&label.backup);
+        if names.contains(&name) {
+            return put::already(&self.repo, label).await;
+        }
+        let unfinished: Vec<String> =
+            names.extract_if(.., |name| name.starts_with(PENDING)).collect();
+        upkeep::drop_archives(&self.repo, &unfinished).await?;
+        let is_paced = source.expected_bytes().is_none_or(|bytes| bytes > UNPACED_BYTES);
+        let repo = if is_paced { self.repo.clone() } else { self.unpaced() };
+        let repo =
+            Repo { chunking: if state.has_other_chunks { OTHER_CHUNKS } else { CHUNKS }, ..repo };
+        let written = put::write(&repo, label, source, progress).await;
+        // Borg would refer to a damaged chunk again at every attempt, and the archive would never
+        // go on.
+        state.has_other_chunks ^= written.as_ref().is_err_and(|e| e.kind == ErrorKind::Integrity);
+        let (stored, compressed_bytes) = written?;
+        self.labels.write(&Snapshot {
+            id: name.clone(),
+            label: label.clone(),
+            time: stored.verified_at,
+        });
+        names.push(name);
+        state.names = Some(names);
+        drop(state);
+        if !is_paced {
+            // On this host, what earlier uploads wrote is not counted again.
+            let read_back =
+                if self.repo.address.is_far() { compressed_bytes } else { stored.added_bytes };
+            self.charge(stored.added_bytes + read_back, progress).await;
+        }
+        Ok(stored)
+    }
+
+    fn unpaced(&self) -> Repo {
+        Repo { pace: Arc::default(), ..self.repo.clone() }
+    }
+
+    /// Waits for as long as these bytes take at the storage's bandwidth.
+    async fn charge(&self, bytes: u64, progress: &Progress) {
+        progress.start_phase("waiting for bandwidth");
+        progress.set_total(bytes);
+        for at in (0..bytes).step_by(PIECE) {
+            let piece = (bytes - at).min(PIECE as u64);
+            self.repo.pace.pass(piece as usize, || {}).await;
+            progress.add(piece);
+        }
+    }
+
+    pub async fn alone<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let _alone = self.state.lock().await;
+        work.await
+    }
+
+    /// It waits for bandwidth when uploads can go on again.
+    pub async fn verify(
+        &self,
+        snapshot: &str,
+        depth: ScrubDepth,
+        progress: &Progress,
+    ) -> Result<u64> {
+        let bytes = self.alone(read::verify(&self.unpaced(), snapshot, depth, progress)).await?;
+        self.charge(bytes, progress).await;
+        Ok(bytes)
+    }
+
+    pub async fn list(&self) -> Result<Vec<Snapshot>> {
+        let _alone = self.state.lock().await;
+        let names = match self.read_names().await {
+            Err(e) if is_absence(&e) => return Ok(vec![]),
+            names => names?,
+        };
+        let labels = self.labels.clone();
+        let there = names.clone();
+        let mut known =
+            self.repo.pool.run(PoolLane::Ask, move |_| Ok(labels.retain(&there))).await?;
+        if let Some(first) =
+            names.iter().position(|name| archives::is_part(name) && !known.contains_key(name))
+        {
+            let newest = [format!("--last={}", names.len() - first), self.repo.url.clone()];
+            for snapshot in
+                archives::published(&all_of(&self.repo.run(&LIST, &newest, QUICK).await?)?)?
+            {
+                self.labels.write(&snapshot);
+                known.insert(snapshot.id.clone(), snapshot);
+            }
+        }
+        Ok(known.into_values().collect())
+    }
+
+    /// Also in an append-only repository, where the data stays until somebody compacts it on the
+    /// server. Otherwise every upload would stay in the manifest, which Borg writes anew at each
+    /// change.
+    pub async fn delete(&self, snapshots: &[String]) -> Result<()> {
+        for some in snapshots.chunks(DELETIONS_AT_ONCE) {
+            let mut state = self.state.lock().await;
+            let mut names = match self.take_names(&mut state).await {
+                Err(e) if e.code == NO_REPOSITORY => return Ok(()),
+                names => names?,
+            };
+            let there: Vec<String> = names.extract_if(.., |name| some.contains(name)).collect();
+            upkeep::drop_archives(&self.repo, &there).await?;
+            there.iter().for_each(|name| self.labels.remove(name));
+            state.names = Some(names);
+            state.deletions += there.len();
+            if state.deletions >= DELETIONS_PER_COMPACTION {
+                state.deletions = 0;
+                if let Err(e) = self.compact().await {
+                    tracing::warn!(
+                        inside = e.internal_detail,
+                        "replaced parts of the WAL archive still take space: {e}"
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn compact(&self) -> Result<u64> {
+        let freed = upkeep::compact_once(&self.repo).await?;
+        self.repo.set_aside().await;
+        Ok(freed.unwrap_or(0))
+    }
+
+    pub async fn prune(&self) -> Result<u64> {
+        Ok(self.if_present(self.compact()).await?.unwrap_or(0))
+    }
+
+    pub async fn usage(&self) -> Result<StorageUsage> {
+        let usage = async {
+            let snapshots =
+                self.read_names().await?.iter().filter(|name| name.starts_with(PART)).count()
+                    as u64;
+            Ok(StorageUsage {
+                repository_bytes: upkeep::stored_bytes(&self.repo).await?,
+                snapshots,
+            })
+        };
+        Ok(self.if_present(usage).await?.unwrap_or_default())
+    }
+
+    pub async fn key_export(&self) -> Result<Option<Secret>> {
+        self.if_present(self.repo.key_export()).await
+    }
+
+    /// `None` if the cluster never had a WAL archive here.
+    async fn if_present<T>(&self, work: impl Future<Output = Result<T>>) -> Result<Option<T>> {
+        if !self.repo.address.may_hold(&self.repo.url) {
+            return Ok(None);
+        }
+        match self.alone(work).await {
+            Err(e) if is_absence(&e) => Ok(None),
+            done => done.map(Some),
+        }
+    }
+
+    pub async fn destroy(&self) -> Result<()> {
+        let mut state = self.state.lock().await;
+        *state = LogState::default();
+        self.labels.remove_all();
+        if !self.repo.address.is_far() {
+            return upkeep::destroy_here(&self.repo).await;
+        }
+        match self.repo.run(&["delete", "--force"], self.url(), LONG).await {
+            Err(e) if is_absence(&e) => Ok(()),
+            done => done.map(drop),
+        }
+    }
+}

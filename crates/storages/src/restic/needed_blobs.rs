@@ -1,0 +1,154 @@
+//! Finds out which copies of which blobs a prune has to keep.
+
+use super::{
+    blobs::Blobs,
+    index::PackHealth,
+    seal::{BlobId, raw},
+    snapshots::Records,
+    table::Row,
+};
+use crate::source::Tally;
+use mainstay_drivers::progress::Progress;
+use mainstay_model::{Error, ErrorKind, Result};
+use rustic_core::{TreeId, repofile::BlobType};
+use std::{cmp::Reverse, collections::HashSet};
+
+pub struct NeededBlobs {
+    /// A bit for each row of the index.
+    rows: Vec<u64>,
+    /// The bytes of each pack that are needed.
+    pub bytes: Vec<u64>,
+    /// One row of each needed blob that has several copies.
+    duplicates: Vec<u32>,
+    /// Whether a needed blob has no copy that could be good.
+    pub has_lost: bool,
+    /// Why it is not known what a snapshot needs. Then all data that the index names is kept.
+    pub doubt: Option<Error>,
+}
+
+impl NeededBlobs {
+    pub fn find(
+        blobs: &Blobs,
+        records: &Records,
+        progress: &Progress,
+        tally: &Tally,
+    ) -> Result<NeededBlobs> {
+        let index = &blobs.index;
+        let mut needs = NeededBlobs {
+            rows: vec![0; index.table.len().div_ceil(64) as usize],
+            bytes: vec![0; index.packs.len()],
+            duplicates: vec![],
+            has_lost: false,
+            doubt: records.damaged.first().map(|(_, e)| e.clone()),
+        };
+        let mut open: Vec<TreeId> = records.sound.iter().map(|found| found.file.tree).collect();
+        let mut seen = HashSet::new();
+        while let Some(id) = open.pop() {
+            tally.verdict()?;
+            if seen.insert(id) {
+                needs.add_tree(blobs, &id, &mut open, progress)?;
+            }
+        }
+        if needs.doubt.is_some() {
+            for number in
+                index.packs.iter().filter(|pack| !pack.is_marked).flat_map(|pack| pack.rows.clone())
+            {
+                let blob = index.table.row(number)?.blob;
+                needs.add(blobs, blob.kind, &blob.id)?;
+            }
+        }
+        needs.choose_copies(blobs, progress, tally)?;
+        Ok(needs)
+    }
+
+    pub fn has(&self, row: u32) -> bool {
+        self.rows[row as usize / 64] & 1 << (row % 64) != 0
+    }
+
+    fn set(&mut self, row: &Row, is_needed: bool) {
+        let bytes = &mut self.bytes[row.pack as usize];
+        let length = u64::from(row.blob.length);
+        *bytes = if is_needed { *bytes + length } else { *bytes - length };
+        self.rows[row.number as usize / 64] ^= 1 << (row.number % 64);
+    }
+
+    fn add_tree(
+        &mut self,
+        blobs: &Blobs,
+        id: &TreeId,
+        below: &mut Vec<TreeId>,
+        progress: &Progress,
+    ) -> Result<()> {
+        self.add(blobs, BlobType::Tree, &raw(id))?;
+        let tree = match blobs.tree(id) {
+            Err(e) if e.kind == ErrorKind::Integrity => {
+                self.doubt.get_or_insert(e);
+                return Ok(());
+            }
+            tree => tree?,
+        };
+        for (node, mut content) in tree.nodes() {
+            content.try_for_each(|chunk| self.add(blobs, BlobType::Data, &chunk?))?;
+            below.extend(node.subtree.filter(|_| node.is_dir()));
+            progress.add(node.meta.size);
+        }
+        Ok(())
+    }
+
+    /// At first all copies are needed.
+    fn add(&mut self, blobs: &Blobs, kind: BlobType, id: &BlobId) -> Result<()> {
+        let copies = present_copies(blobs, kind, id)?;
+        match copies.first() {
+            None => self.has_lost = true,
+            Some(first) if self.has(first.number) => {}
+            Some(first) => {
+                self.duplicates.extend((copies.len() > 1).then_some(first.number));
+                copies.iter().for_each(|row| self.set(row, true));
+            }
+        }
+        Ok(())
+    }
+
+    /// Of several copies one stays, and it is read first. It is taken from the pack that has the
+    /// least to be removed.
+    fn choose_copies(&mut self, blobs: &Blobs, progress: &Progress, tally: &Tally) -> Result<()> {
+        let index = &blobs.index;
+        let packs = index.packs.iter().zip(&self.bytes);
+        let ranks: Vec<_> = packs
+            .map(|(pack, needed)| {
+                (pack.standing, Reverse(needed * 100 / pack.size.max(1)), Reverse(pack.size))
+            })
+            .collect();
+        let mut duplicates = std::mem::take(&mut self.duplicates);
+        // In the order of the packs, so that neighbours are read together.
+        duplicates.sort_unstable();
+        for number in duplicates {
+            tally.verdict()?;
+            let blob = index.table.row(number)?.blob;
+            let mut copies = present_copies(blobs, blob.kind, &blob.id)?;
+            copies.sort_by_key(|row| (ranks[row.pack as usize], row.number));
+            if let Some(good) = first_good(blobs, &copies)? {
+                copies.iter().filter(|row| row.number != good).for_each(|row| self.set(row, false));
+            }
+            progress.add(blob.size());
+        }
+        Ok(())
+    }
+}
+
+fn present_copies(blobs: &Blobs, kind: BlobType, id: &BlobId) -> Result<Vec<Row>> {
+    let mut copies = blobs.index.copies(kind, id)?;
+    copies.retain(|row| blobs.index.packs[row.pack as usize].standing != PackHealth::Missing);
+    Ok(copies)
+}
+
+fn first_good(blobs: &Blobs, copies: &[Row]) -> Result<Option<u32>> {
+    for row in copies {
+        match blobs.plain(&blobs.index.packs[row.pack as usize].id, &row.blob) {
+            Ok(_) => return Ok(Some(row.number)),
+            Err(e) if e.is_transient() => return Err(e),
+            Err(_) => {}
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,94 @@
+//! What all users of one repository in this process share.
+//!
+//! | work | waits for |
+//! |---|---|
+//! | an upload of the archive, a deletion of snapshots, any reading | nothing |
+//! | a backup | a prune, which then ends as soon as it can |
+//! | a prune | nothing: it does not start while a backup runs |
+
+use super::{damage::Damage, lock_file::LockFile, wal_cache::WalCache};
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use rustic_core::Id;
+use std::{
+    collections::{HashMap, HashSet},
+    sync::{Arc, Weak, atomic::AtomicBool},
+};
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
+
+#[derive(Default)]
+pub struct RepoState {
+    /// All that write hold it together, and the removal of the repository holds it alone.
+    pub(super) writers: Arc<RwLock<()>>,
+    /// Backups hold it together, and a prune holds it alone.
+    pub(super) backups: Arc<RwLock<()>>,
+    /// A backup waits for a prune.
+    pub(super) is_wanted: AtomicBool,
+    /// Held while index files are replaced.
+    pub(super) index_files: Mutex<()>,
+    pub(super) keys: Mutex<()>,
+    /// One record is published at a time, so that a backup cannot be published twice.
+    pub(super) publishing: Mutex<()>,
+    pub(super) uploads: Uploads,
+    pub(super) archive: Mutex<WalCache>,
+    pub(super) damage: Mutex<Damage>,
+    /// The lock files that were written or read. They never change.
+    pub(super) lock_files: Mutex<HashMap<Id, LockFile>>,
+    /// Lock files cannot be removed there, so none are written any more.
+    pub(super) keeps_locks: AtomicBool,
+    pub(super) is_merging: AtomicBool,
+    pub(super) pruned_at: Mutex<Option<Timestamp>>,
+}
+
+impl RepoState {
+    pub fn has_new_damage(&self) -> bool {
+        self.damage.lock().is_new
+    }
+
+    /// Waits until nothing writes to the repository.
+    pub async fn alone(&self) -> OwnedRwLockWriteGuard<()> {
+        self.writers.clone().write_owned().await
+    }
+}
+
+type Packs = Mutex<HashSet<Id>>;
+
+/// The packs and index files of work that is not finished. No snapshot names them yet, and they are
+/// deleted again if the work fails.
+#[derive(Default)]
+pub struct Uploads(Mutex<(HashSet<Id>, Vec<Weak<Packs>>)>);
+
+/// The packs that were unfinished at any time since it was made.
+pub struct Watch(Arc<Packs>);
+
+impl Uploads {
+    /// To be called before the pack is written.
+    pub fn begin(&self, pack: Id) {
+        let (unfinished, watches) = &mut *self.0.lock();
+        unfinished.insert(pack);
+        for watch in watches.iter().filter_map(Weak::upgrade) {
+            watch.lock().insert(pack);
+        }
+    }
+
+    pub fn end<'a>(&self, packs: impl Iterator<Item = &'a Id>) {
+        let (unfinished, _) = &mut *self.0.lock();
+        for pack in packs {
+            unfinished.remove(pack);
+        }
+    }
+
+    pub fn watch(&self) -> Watch {
+        let (unfinished, watches) = &mut *self.0.lock();
+        let packs = Arc::new(Mutex::new(unfinished.clone()));
+        watches.retain(|watch| watch.strong_count() > 0);
+        watches.push(Arc::downgrade(&packs));
+        Watch(packs)
+    }
+}
+
+impl Watch {
+    pub fn has(&self, pack: &Id) -> bool {
+        self.0.lock().contains(pack)
+    }
+}

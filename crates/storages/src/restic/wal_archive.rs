@@ -1,0 +1,153 @@
+//! Stores a part of a WAL archive, at a cost that depends on nothing but the part.
+//!
+//! A part is stored again every few seconds with more log in it. It shares chunks only with the
+//! part before it, whose chunks are kept in memory, so the repository's index is never read. As
+//! long as that snapshot exists, no prune of any program removes them.
+
+use super::{
+    blobs::Blobs,
+    checked_read::read_object,
+    index::Index,
+    index_format::IndexPack,
+    packer::{Packer, Uploader},
+    put::{self, SnapshotContents},
+    repo::Repo,
+    seal::BlobId,
+    snapshots, traffic,
+    trees::FileChunks,
+    wal_cache::LastPart,
+};
+use crate::source::{Tally, admit_label};
+use mainstay_drivers::{
+    progress::Progress,
+    storage::{SnapshotLabel, SnapshotSource, StoredSnapshot},
+};
+use mainstay_model::{BackupId, Error, Result};
+use rustic_core::{FileType, Id};
+use std::{
+    cmp::Reverse,
+    collections::{HashMap, HashSet, VecDeque},
+    sync::{Arc, atomic::AtomicBool},
+};
+
+/// A part whose reply was lost is asked for again before any other, so it is one of the newest
+/// snapshots.
+const NEWEST: usize = 4;
+
+pub fn put(
+    repo: &Repo,
+    label: &SnapshotLabel,
+    source: Box<dyn SnapshotSource>,
+    progress: &Progress,
+    abandoned: Arc<AtomicBool>,
+) -> Result<StoredSnapshot> {
+    admit_label(label)?;
+    if let Some(stored) = already(repo, label)? {
+        return Ok(stored);
+    }
+    let tally = Tally::new(progress, abandoned);
+    let lock = put::locked(repo, progress, &tally)?;
+    let uploader = Uploader::new(repo, &tally);
+    let attempt = || {
+        let mut packs = reusable_packs(repo)?;
+        let blobs = Arc::new(Blobs::new(repo, Index::with_packs(repo, &packs)));
+        let packer = Packer::new(repo, &uploader)?.keeping_index();
+        let contents = put::store(blobs, packer, label, source, progress, &tally)?;
+        packs.extend(contents.index_files.iter().flat_map(|(_, file)| file.packs.clone()));
+        keep_used(&mut packs, &contents, &tally)?;
+        if lock.has_lapsed() {
+            return Err(put::lapsed(repo));
+        }
+        publish(repo, label, contents, packs, &uploader, &tally)
+    };
+    traffic::shown(repo, progress, || uploader.is_busy(), attempt)
+        .inspect_err(|_| uploader.abandon())
+}
+
+fn already(repo: &Repo, label: &SnapshotLabel) -> Result<Option<StoredSnapshot>> {
+    let known = repo.site.archive.lock().published.clone();
+    let published = known.map_or_else(|| newest(repo), Ok)?;
+    let same = published
+        .iter()
+        .filter(|(backup, _)| *backup == label.backup)
+        .map(|(_, snapshot)| *snapshot)
+        .collect();
+    repo.site.archive.lock().published.get_or_insert(published);
+    put::find_published(repo, label, same)
+}
+
+fn newest(repo: &Repo) -> Result<VecDeque<(BackupId, Id)>> {
+    let mut listed = repo.objects.list(FileType::Snapshot)?;
+    listed.sort_by_key(|object| Reverse(object.modified));
+    let records = snapshots::read_all(repo, listed.iter().take(NEWEST).map(|object| object.id))?;
+    Ok(records
+        .sound
+        .into_iter()
+        .filter_map(|found| Some((found.label?.backup, found.id)))
+        .collect())
+}
+
+fn reusable_packs(repo: &Repo) -> Result<Vec<IndexPack>> {
+    let last = {
+        let archive = repo.site.archive.lock();
+        archive.last.clone().filter(|_| !archive.is_doubted)
+    };
+    let Some(last) = last else { return Ok(vec![]) };
+    match read_object(repo.objects.as_ref(), FileType::Snapshot, &last.snapshot) {
+        Err(e) if e.is_transient() => Err(e),
+        Err(_) => Ok(vec![]),
+        Ok(_) => {
+            let damage = repo.site.damage.lock();
+            Ok(last.packs.iter().filter(|pack| !damage.has(&pack.id)).cloned().collect())
+        }
+    }
+}
+
+/// Leaves the blobs that the new part uses. They must add up to the bytes that were read.
+fn keep_used(packs: &mut Vec<IndexPack>, contents: &SnapshotContents, tally: &Tally) -> Result<()> {
+    let chunks = FileChunks::new(&contents.chunks, 0..contents.chunks.len())
+        .collect::<Result<Vec<BlobId>>>()?;
+    let sizes: HashMap<BlobId, u64> =
+        packs.iter().flat_map(|pack| &pack.blobs).map(|blob| (blob.id, blob.size())).collect();
+    if chunks.iter().map(|id| sizes.get(id)).sum::<Option<u64>>() != Some(tally.bytes()) {
+        return Err(Error::integrity(
+            "the stored part of the WAL archive is different from its source, and was discarded",
+        ));
+    }
+    let used: HashSet<&BlobId> = chunks.iter().collect();
+    packs.iter_mut().for_each(|pack| pack.blobs.retain(|blob| used.contains(&blob.id)));
+    packs.retain(|pack| !pack.blobs.is_empty());
+    Ok(())
+}
+
+fn publish(
+    repo: &Repo,
+    label: &SnapshotLabel,
+    mut contents: SnapshotContents,
+    packs: Vec<IndexPack>,
+    uploader: &Uploader,
+    tally: &Tally,
+) -> Result<StoredSnapshot> {
+    let written = uploader.written().clone();
+    let older =
+        packs.iter().filter(|pack| written.packs.iter().all(|(id, _)| *id != pack.id)).count();
+    repo.site.archive.lock().index_files.extend(std::mem::take(&mut contents.index_files));
+    let _one = repo.site.publishing.lock();
+    if let Some(stored) = already(repo, label)? {
+        return Ok(stored);
+    }
+    let check = put::read_back(
+        &written,
+        if older > 0 { "; the rest was read back with earlier parts" } else { "" },
+    );
+    // If this fails, the record may be there all the same.
+    let published = repo.site.archive.lock().published.take();
+    let (snapshot, stored) = put::write_record(repo, contents, &written, tally, check)?;
+    let mut archive = repo.site.archive.lock();
+    let earlier = published.into_iter().flatten().take(NEWEST - 1);
+    archive.published =
+        Some([(label.backup.clone(), snapshot)].into_iter().chain(earlier).collect());
+    archive.last = Some(Arc::new(LastPart { snapshot, packs }));
+    archive.is_doubted &= older > 0;
+    Ok(stored)
+}

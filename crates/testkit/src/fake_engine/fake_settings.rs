@@ -1,0 +1,76 @@
+//! Settings of the fake engines: `pages` applies immediately, and `shelves` needs a restart.
+
+use super::FakeEngine;
+use crate::fake_runtime;
+use mainstay_drivers::{
+    engine::{Exposure, Node},
+    runtime::{FileSpec, InstanceId, InstanceSpec},
+};
+use mainstay_model::engine::{Parameter, ParameterKind, PendingSetting};
+use std::collections::BTreeMap;
+
+const SHELVES: &str = "--shelves";
+/// From 100,000 shelves on a server does not start.
+const TOO_MANY_DIGITS: usize = 6;
+
+pub(super) fn parameters() -> Vec<Parameter> {
+    let integer = |name: &str, default: &str, needs_restart| Parameter {
+        name: name.into(),
+        kind: ParameterKind::Integer { min: 1, max: 1_000_000, unit: None },
+        default: default.into(),
+        needs_restart,
+        description: format!("the number of {name}"),
+    };
+    vec![integer("pages", "100", false), integer("shelves", "10", true)]
+}
+
+pub(super) fn settings_file(node: &Node) -> FileSpec {
+    let content: String = node.plan.settings.iter().map(|(k, v)| format!("{k} = {v}\n")).collect();
+    FileSpec { path: node.paths.run.join("fake.conf"), content: content.into_bytes(), mode: 0o600 }
+}
+
+pub(super) fn arguments(node: &Node) -> Vec<String> {
+    let shelves = node.plan.settings.get("shelves").filter(|_| node.exposure == Exposure::Served);
+    shelves.map(|n| vec![SHELVES.into(), n.clone()]).unwrap_or_default()
+}
+
+/// Whether the machine carries what the server is started with.
+pub(super) fn fit(spec: &InstanceSpec) -> Result<(), String> {
+    match fake_runtime::argument(spec, SHELVES) {
+        Some(shelves) if shelves.len() >= TOO_MANY_DIGITS => {
+            Err(format!("this machine has no room for {shelves} shelves"))
+        }
+        _ => Ok(()),
+    }
+}
+
+impl FakeEngine {
+    /// Replicas of this engine must not have fewer shelves than their primary.
+    pub(super) fn waiting(&self, server: &InstanceId, node: &Node) -> Vec<PendingSetting> {
+        let number = |text: Option<&str>| text.and_then(|t| t.parse::<u32>().ok()).unwrap_or(10);
+        let processes = self.runtime.processes();
+        let now = number(processes.get(server).and_then(|p| p.argument(SHELVES)));
+        let wanted = number(node.plan.settings.get("shelves").map(String::as_str));
+        let waits = wanted != now && node.exposure == Exposure::Served;
+        let one = || PendingSetting {
+            name: "shelves".into(),
+            value: wanted.to_string(),
+            in_force: now.to_string(),
+            primary_first: wanted < now,
+            replicas_first: wanted > now,
+        };
+        waits.then(one).into_iter().collect()
+    }
+
+    pub(super) fn in_force(&self, node: &Node) -> BTreeMap<String, String> {
+        let mut settings: BTreeMap<String, String> =
+            parameters().into_iter().map(|p| (p.name, p.default)).collect();
+        settings.extend(node.plan.settings.clone());
+        settings.extend(
+            self.waiting(&InstanceId(node.plan.id.to_string()), node)
+                .into_iter()
+                .map(|w| (w.name, w.in_force)),
+        );
+        settings
+    }
+}
