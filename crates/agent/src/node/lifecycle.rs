@@ -166,14 +166,23 @@ impl Agent {
             && record.initialised
             && !record.fenced
             && self.leads.may_run(&verb.node);
-        if wanted
-            && (!self.runs(&verb.node).await?
-                || self.probe_one(&record.plan).await.post_start_problem.is_some())
-        {
-            self.ensure_builds(&record.plan.version, &act.progress).await?;
-            let node = self.complete(&record.plan).await?;
-            self.run(&node, act, is_ready).await?;
+        if !wanted {
+            return Ok(Done {});
         }
+        if self.runs(&verb.node).await? {
+            let seen = self.probe_one(&record.plan).await;
+            if seen.post_start_problem.is_none() {
+                return Ok(Done {});
+            }
+            // A replica cannot follow a primary that already runs with a raised limit.
+            let lacks_limit = seen.pending_settings.iter().any(|setting| setting.replicas_first);
+            if seen.role == Some(NodeRole::Replica) && lacks_limit {
+                self.stop_cleanly(&registry::served(&verb.node), act).await?;
+            }
+        }
+        self.ensure_builds(&record.plan.version, &act.progress).await?;
+        let node = self.complete(&record.plan).await?;
+        self.run(&node, act, is_ready).await?;
         Ok(Done {})
     }
 

@@ -67,6 +67,10 @@ SELECT (SELECT count(*) FROM pg_stat_activity
        current_setting('superuser_reserved_connections')::bigint
            + coalesce(current_setting('reserved_connections', true)::bigint, 0) AS reserved";
 
+/// A replica pauses by itself when it replays that the primary has started with a higher limit.
+const IS_PAUSED: &str =
+    "SELECT CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() ELSE false END";
+
 /// Where a running server stands.
 pub(super) struct ServerStatus {
     pub recovering: bool,
@@ -216,6 +220,14 @@ async fn observe(
         seen.link_up = Some(standing.is_streaming());
         seen.lag_bytes = standing.lag_bytes();
         seen.lag_seconds = lag_seconds(session, &standing).await?;
+        let is_behind = seen.lag_bytes.is_some_and(|bytes| bytes > 0);
+        if is_behind && session.query_one(IS_PAUSED, &[]).await?.try_get(0)? {
+            seen.post_start_problem = Some(format!(
+                "{} applies no changes until it restarts, because the primary runs with a higher \
+                 limit, such as max_connections",
+                node.plan.name
+            ));
+        }
         if !standing.is_streaming() {
             seen.detail = Some(match standing.newer_timeline() {
                 Some(newest) => format!(

@@ -39,6 +39,22 @@ pub fn promoted(m: &Mainstay, cluster: &str, node: &str) {
 }
 
 #[test]
+fn a_replica_restarts_if_the_new_primary_has_a_higher_limit() {
+    let m = Mainstay::start();
+    m.cli(&["cluster", "create", "pg-one", "--engine", "postgres", "--replicas", "2"]);
+    m.cli(&["cluster", "settings", "pg-one", "--set", "max_locks_per_transaction=128"]);
+    m.cli(&["node", "restart", "pg-one", "pg-one-2", "--yes"]);
+    m.cli(&["node", "promote", "pg-one", "pg-one-2", "--yes"]);
+    m.psql("pg-one", "create table w(n bigint primary key)");
+
+    let mut replica = m.credentials("pg-one");
+    let node = m.nodes("pg-one").into_iter().find(|node| node["name"] == "pg-one-3").unwrap();
+    replica.host = node["address"].as_str().unwrap().into();
+    replica.port = node["port"].to_string().parse().unwrap();
+    until("the other replica has the table", || replica.psql("select from w").code == 0);
+}
+
+#[test]
 fn nodes_come_and_go() {
     let m = Mainstay::start();
     m.cli(&["cluster", "create", "pg-one", "--engine", "postgres"]);
