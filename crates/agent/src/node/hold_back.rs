@@ -52,6 +52,10 @@ impl RestartGuard for Agent {
         if let Some(loss) = self.data_loss(&record).await {
             return Some(loss.message);
         }
+        // Some engines refuse writes only in memory, so they would return as a second primary.
+        if record.wanted == DesiredRunState::Stopped {
+            return Some("it had stopped taking writes for a promotion".into());
+        }
         // The new process may begin another history.
         let forgotten = self.registry.change(&record.plan.id, |record| record.history = None).await;
         forgotten.err().map(|e| e.message)
