@@ -1,7 +1,10 @@
 //! A node's lifecycle and a switchover, on both fake engines.
 
 use crate::host::Host;
-use mainstay_drivers::{engine::ConfigureOutcome, runtime::InstanceState};
+use mainstay_drivers::{
+    engine::ConfigureOutcome,
+    runtime::{InstanceId, InstanceState, RestartGuard},
+};
 use mainstay_model::{ErrorKind, node::NodeRole};
 use mainstay_rpc::verbs::*;
 use std::time::Duration;
@@ -46,6 +49,19 @@ async fn a_pair_lives_and_leaves_nothing() {
         }
         assert_eq!(host.world.snapshot(), before);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_primary_that_stopped_its_writes_is_not_restarted_after_a_crash() {
+    let host = Host::new().await;
+    let (one, _) = pair(&host, "memo").await;
+    let agent = host.agent();
+    let instance = InstanceId(one.id.to_string());
+    assert_eq!(agent.veto_reason(&instance).await, None);
+    host.does(StopWrites { plan: one.clone() }).await.unwrap();
+    assert!(agent.veto_reason(&instance).await.is_some());
+    host.does(ResumeWrites { plan: one.clone() }).await.unwrap();
+    assert_eq!(agent.veto_reason(&instance).await, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
