@@ -26,7 +26,7 @@ pub struct Timing {
     /// lease by more than clocks differ.
     pub stale: u64,
     pub renew: u64,
-    /// Without a confirmed renewal for so long, the heirs are asked to promise instead.
+    /// Without a confirmed renewal for so long, the candidates are asked to promise instead.
     pub failsafe: u64,
     /// A crashed primary has so long to start again where it is.
     pub restart: u64,
@@ -68,7 +68,7 @@ pub struct DurableState {
     /// plane decides again.
     pub led: Option<u64>,
     pub gave_up: bool,
-    /// Everybody who may be an heir of this primary, by a write of unknown outcome too.
+    /// Every node that may be a candidate of this primary, by a write of unknown outcome too.
     #[serde(rename = "heirs")]
     pub candidates: BTreeSet<NodeId>,
     /// The highest epoch that this node was sealed for, and the primaries that it is cut off from:

@@ -494,7 +494,7 @@ fn never_two_primaries_and_no_acknowledged_write_lost() {
     assert!(promotions as u64 > walks() / 4, "only {promotions} promotions");
 }
 
-/// A world without faults, in which the primary has its heirs.
+/// A world without faults, in which the primary has its candidates.
 fn settled(seed: u64) -> World {
     let mut world = World { is_healed: true, ..World::new(seed, Flaw::None) };
     (0..50).for_each(|_| _ = world.tick().unwrap());

@@ -75,7 +75,7 @@ pub struct LeaderRecord {
     /// The failover candidates: replicas that may take over without the control plane.
     #[serde(rename = "heirs")]
     pub candidates: BTreeSet<NodeId>,
-    /// Whether at least one heir has each acknowledged write.
+    /// Whether at least one candidate has each acknowledged write.
     pub confirmed: bool,
     pub replication: ReplicationMode,
     /// Automatic failover is paused: the control plane decides the roles, and no agent takes over.
@@ -144,7 +144,7 @@ impl LeaderRecord {
         !self.paused && matches!(self.phase, LeaderPhase::Held | LeaderPhase::Open)
     }
 
-    /// Whether an heir may take over without the primary's answer.
+    /// Whether a candidate may take over without the primary's answer.
     pub fn allows_takeover(&self) -> bool {
         !self.candidates.is_empty()
             && (self.confirmed || self.replication == ReplicationMode::Async)

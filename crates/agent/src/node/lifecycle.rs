@@ -157,8 +157,8 @@ impl Agent {
     }
 
     /// Starts the node only if it was running before, by the agent's own record. An operation that
-    /// needs the node stopped has recorded that. For one that runs with trouble, the steps after a
-    /// start are repeated.
+    /// needs the node stopped has recorded that. For one that runs with a problem, the steps after
+    /// a start are repeated, and a replica that lacks a raised limit is restarted.
     pub(crate) async fn resume_node(&self, verb: ResumeNode, act: &CallContext) -> Result<Done> {
         let _held = self.locks.hold(verb.node.as_str(), &act.progress).await?;
         let Some(record) = self.registry.find(&verb.node)? else { return Ok(Done {}) };

@@ -1,9 +1,9 @@
-//! Maintains the heirs: the replicas that may take over.
+//! Maintains the candidates: the replicas that may take over.
 //!
 //! While the leader key says `confirmed`, the engine waits for at least one replica to confirm each
-//! write, and only for heirs. So adding an heir, or turning synchronous replication off, changes
-//! the key first and the engine second. Removing an heir, or turning it on, changes the engine
-//! first, and the key only once a remaining replica has all earlier writes.
+//! write, and only for candidates. So adding a candidate, or turning synchronous replication off,
+//! changes the key first and the engine second. Removing a candidate, or turning it on, changes the
+//! engine first, and the key only once a remaining replica has all earlier writes.
 
 use super::{Action, EngineAction, EngineObservation, FailoverMachine};
 use mainstay_model::{
@@ -12,7 +12,7 @@ use mainstay_model::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An heir stays one for so long after it was last in step.
+/// A candidate stays one for so long after it was last in step.
 const LOST: u64 = 10_000;
 /// In `sync` mode the primary goes on alone after so long without any replica in step.
 pub(super) const ALONE: u64 = 3_000;
@@ -24,8 +24,8 @@ pub(super) struct InStep {
 }
 
 impl InStep {
-    /// A replica is in step if it has what the primary had at the look before. For an heir it is
-    /// enough to be getting on.
+    /// A replica is in step if it has what the primary had at the look before. For a candidate it
+    /// is enough to be getting on.
     pub fn note(
         &mut self,
         before: &EngineObservation,
@@ -126,7 +126,8 @@ impl FailoverMachine {
         wanted
     }
 
-    /// The next step towards the heirs that are wanted: a change of `key`, or work for the engine.
+    /// The next step towards the candidates that are wanted: a change of `key`, or work for the
+    /// engine.
     pub(super) fn update_candidates(
         &mut self,
         key: &mut LeaderRecord,
@@ -135,7 +136,7 @@ impl FailoverMachine {
         actions: &mut Vec<Action>,
     ) {
         let heirs = self.desired_candidates(key, members, now);
-        // With its first heir the gate begins to close, so the lease has to be there.
+        // With its first candidate the gate begins to close, so the lease has to be there.
         let is_leased = self.lease_end().is_some_and(|end| now + self.timing.renew < end);
         if !is_leased && !heirs.is_subset(&key.candidates) {
             return;

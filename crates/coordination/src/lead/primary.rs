@@ -20,7 +20,7 @@ const UNKNOWN_TIMEOUT: u64 = 30_000;
 pub(super) struct State {
     /// When the last renewal that was confirmed was sent.
     confirmed: Option<u64>,
-    /// When the last round was begun in which all heirs promised.
+    /// When the last round was begun in which all candidates promised.
     promised: Option<u64>,
     /// Its beginning, and who has yet to promise.
     round: Option<(u64, BTreeSet<NodeId>)>,
@@ -92,7 +92,7 @@ impl FailoverMachine {
         let waits = self.primary.waits_for.as_ref().is_some_and(|(nodes, _)| !nodes.is_empty());
         let deadline = match self.resumed_at {
             _ if waits && self.key().is_some_and(|key| key.confirmed) => closed + UNKNOWN_TIMEOUT,
-            // Heirs that were paused too begin their wait anew, and that is longer.
+            // Candidates that were paused too restart their wait, and that is longer.
             Some(resumed) => resumed.min(closed) + self.timing.lease,
             None => closed,
         };
@@ -109,7 +109,7 @@ impl FailoverMachine {
             || self.key().is_some_and(|key| key.epoch > epoch)
     }
 
-    /// Without heirs nobody can take over, so the primary needs no lease.
+    /// Without candidates nobody can take over, so the primary needs no lease.
     pub fn own_gate(&self) -> OwnGate {
         match self.kept.led {
             Some(epoch) if self.has_lost(epoch) => OwnGate::Until(0),
@@ -155,7 +155,7 @@ impl FailoverMachine {
         }
         if !self.may_run(now) && !self.kept.gave_up {
             // The time in which it must not run is not held against it: it has writes that its
-            // heirs may lack.
+            // candidates may lack.
             self.primary.ill_since = None;
         }
         let key = self.key().cloned();

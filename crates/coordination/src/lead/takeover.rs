@@ -1,5 +1,5 @@
 //! A takeover: claim the leader key, cut all nodes off from the old primary, and give the role to
-//! the heir with the most data.
+//! the candidate with the most data.
 
 use super::{AFTER_OUTAGE, AGAIN, Action, Engine, FRESH, FailoverMachine};
 use mainstay_model::{
@@ -12,7 +12,7 @@ use mainstay_model::{
 };
 use std::{cmp::Reverse, collections::BTreeMap};
 
-/// The old primary gets the role again if the heirs have not answered after so long.
+/// The old primary gets the role again if the candidates have not answered after so long.
 const CANDIDATES_TIMEOUT_MS: u64 = 2_000;
 /// In `async` mode no replica takes over that lacks more.
 const MOST_LOST_BYTES: u64 = 64 << 20;
