@@ -306,6 +306,10 @@ pub struct ClusterSetup {
     /// back. The next start admits them again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_start_due: bool,
+    /// The nodes that did not answer when such a start applied the stored passwords. Another start
+    /// follows as soon as one of them serves again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missed_accounts: Vec<NodeId>,
 }
 
 impl ClusterSetup {

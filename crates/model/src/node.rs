@@ -192,6 +192,10 @@ pub struct NodeObservation {
     /// node must not start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_data_lost: bool,
+    /// The node's data was moved aside to be replaced, and the new data has not arrived. The node
+    /// cannot start, but what was moved aside may have writes that no other node has.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_data_set_aside: bool,
     /// The node answers, but too late for a probe. `state` is then `Unknown`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub slow: bool,
@@ -264,6 +268,11 @@ impl NodeObservation {
         self.has_no_data() || self.is_data_lost
     }
 
+    /// Whether the node has data that it can be started with.
+    pub fn is_startable(&self) -> bool {
+        !self.needs_data() && !self.is_data_set_aside
+    }
+
     /// Whether this primary is not started because replicas are ahead of it.
     pub fn is_held_back(&self) -> bool {
         !self.held_back_for.is_empty()
@@ -294,6 +303,7 @@ impl NodeObservation {
             missing: false,
             is_blank: false,
             is_data_lost: false,
+            is_data_set_aside: false,
             slow: false,
             detail: Some(why.into()),
             blocked: None,

@@ -11,7 +11,8 @@ use mainstay_drivers::{
     Result,
     runtime::{
         FileSpec, HostResources, InstanceEvent, InstanceId, InstanceSpec, InstanceState,
-        InstanceStatus, ResourceUsage, Runtime, StopMode, ToolCommand, ToolOutput, ToolStreams,
+        InstanceStatus, ResourceUsage, RestartGuard, Runtime, StopMode, ToolCommand, ToolOutput,
+        ToolStreams,
     },
 };
 use mainstay_model::{Error, ErrorCode, Time, node::Crash};
@@ -21,7 +22,7 @@ use std::{
     io::Write,
     os::unix::fs::{DirBuilderExt, PermissionsExt},
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, Weak},
     time::Instant,
 };
 use tokio::sync::broadcast;
@@ -33,6 +34,7 @@ pub struct FakeRuntime {
     faults: Faults,
     machine: Mutex<Machine>,
     events: broadcast::Sender<InstanceEvent>,
+    guard: Mutex<Option<Weak<dyn RestartGuard>>>,
 }
 
 struct Machine {
@@ -84,7 +86,12 @@ impl FakeRuntime {
             boots: 1,
             disk_free_bytes: 100 << 30,
         };
-        FakeRuntime { faults, machine: Mutex::new(machine), events: broadcast::channel(64).0 }
+        FakeRuntime {
+            faults,
+            machine: Mutex::new(machine),
+            events: broadcast::channel(64).0,
+            guard: Mutex::default(),
+        }
     }
 
     /// Puts a program on the machine.
@@ -116,27 +123,53 @@ impl FakeRuntime {
 
     /// kill -9 from outside. It is started again as often as its spec allows.
     pub fn crash(&self, id: &InstanceId) {
-        let Some(process) = self.machine.lock().processes.get(id).filter(|p| p.runs()).cloned()
-        else {
-            return;
+        if let Some(process) = self.kill(id) {
+            self.restart(id, process);
+        }
+    }
+
+    /// Like [`FakeRuntime::crash`], but the agent may veto the restart.
+    pub async fn crash_guarded(&self, id: &InstanceId) {
+        let Some(process) = self.kill(id) else { return };
+        let guard = self.guard.lock().as_ref().and_then(Weak::upgrade);
+        let veto = match guard {
+            Some(guard) => guard.veto_reason(id).await,
+            None => None,
         };
-        if let Some(process) = self.machine.lock().processes.get_mut(id) {
+        let has_changed = self
+            .machine
+            .lock()
+            .processes
+            .get(id)
+            .is_none_or(|now| now.pid != process.pid || now.state == InstanceState::Stopped);
+        match veto {
+            _ if has_changed => {}
+            Some(detail) => self.set_state(id, InstanceState::Crashed { detail }),
+            None => self.restart(id, process),
+        }
+    }
+
+    /// Returns the process if its spec allows another restart.
+    fn kill(&self, id: &InstanceId) -> Option<Process> {
+        let detail = "signal 9";
+        let process = {
+            let mut machine = self.machine.lock();
+            let process = machine.processes.get_mut(id).filter(|p| p.runs())?;
             process.crashes += 1;
             process.crash =
-                Some(Crash { at: now(), detail: "signal 9".into(), is_noticed_late: false });
-        }
-        let again = process.restarted < process.spec.restarts;
-        let _ = self.events.send(InstanceEvent::Exited {
-            id: id.clone(),
-            detail: "signal 9".into(),
-            will_restart: again,
-        });
-        if again {
-            self.start(id, process.spec, process.restarted + 1);
-            let _ = self.events.send(InstanceEvent::Restarted { id: id.clone() });
-        } else {
-            self.set_state(id, InstanceState::Crashed { detail: "signal 9".into() });
-        }
+                Some(Crash { at: now(), detail: detail.into(), is_noticed_late: false });
+            process.clone()
+        };
+        self.set_state(id, InstanceState::Crashed { detail: detail.into() });
+        let will_restart = process.restarted < process.spec.restarts;
+        let exited = InstanceEvent::Exited { id: id.clone(), detail: detail.into(), will_restart };
+        let _ = self.events.send(exited);
+        will_restart.then_some(process)
+    }
+
+    fn restart(&self, id: &InstanceId, process: Process) {
+        self.start(id, process.spec, process.restarted + 1);
+        let _ = self.events.send(InstanceEvent::Restarted { id: id.clone() });
     }
 
     /// The machine went down and came up again: nothing runs.
@@ -281,6 +314,10 @@ impl Runtime for FakeRuntime {
 
     fn subscribe(&self) -> broadcast::Receiver<InstanceEvent> {
         self.events.subscribe()
+    }
+
+    fn set_restart_guard(&self, guard: Weak<dyn RestartGuard>) {
+        *self.guard.lock() = Some(guard);
     }
 
     /// This machine has no tools.

@@ -7,7 +7,7 @@ use mainstay_model::{ClusterId, NodeId, Result, Time, route::RouteTarget};
 use mainstay_operations::{FaultAction, FaultInjector, FaultPoint, FaultTiming};
 use mainstay_testkit::{
     FakeWorld,
-    fake_engine::{GROUP, MEMBER, PAUSES, read_db, shards::SHARD_OF},
+    fake_engine::{GROUP, MEMBER, PAUSES, failures::loops, read_db, shards::SHARD_OF},
     fake_runtime::Process,
 };
 use parking_lot::Mutex;
@@ -205,6 +205,7 @@ fn takes_writes(process: &Process) -> bool {
     let paused = PAUSES.iter().any(|key| process.memory.contains_key(*key));
     let found = process.argument(GROUP).is_none() || process.memory.contains_key(MEMBER);
     process.runs()
+        && !loops(process)
         && process.argument("--listen").is_some()
         && !paused
         && found

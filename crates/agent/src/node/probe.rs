@@ -99,12 +99,11 @@ impl Agent {
             InstanceState::Crashed { .. } if let Some(loss) = &loss => {
                 no_process(EngineState::Crashed, clean(&loss.message))
             }
-            InstanceState::Stopped
-                if !record.initialised
-                    && record.asides.values().all(|is_complete| !is_complete) =>
-            {
+            InstanceState::Stopped if !record.initialised => {
+                let is_data_set_aside = record.asides.values().any(|is_complete| *is_complete);
                 NodeObservation {
-                    is_blank: true,
+                    is_blank: !is_data_set_aside,
+                    is_data_set_aside,
                     ..no_process(EngineState::Stopped, "stopped".into())
                 }
             }

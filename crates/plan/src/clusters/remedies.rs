@@ -59,6 +59,8 @@ pub struct Holder {
     /// Whether it replaces or deletes the cluster's data, which clients may have written to since
     /// it was requested.
     pub replaces_data: bool,
+    /// Whether all that it does is to start or restart nodes.
+    pub only_starts: bool,
     pub choices: AllowedActions,
     /// By then it has made progress, or has stalled.
     pub deadline: Time,
@@ -81,9 +83,11 @@ pub fn candidates(facts: &RemedyFacts) -> Vec<Remedy> {
     match &facts.holder {
         Some(holder) if holder.is_stuck => {
             all.extend(of_state(facts));
-            // Most operations fail again until every node has data.
-            let at =
-                if facts.nodes.iter().any(|node| node.seen.needs_data()) { all.len() } else { 0 };
+            // Most operations fail again until every node has data. The retry of a start is no
+            // more than the remedies of its nodes, which also lead further.
+            let is_futile =
+                holder.only_starts || facts.nodes.iter().any(|node| !node.seen.is_startable());
+            let at = if is_futile { all.len() } else { 0 };
             all.splice(at..at, operation::retry(holder));
             all.extend(operation::abandon(holder));
         }

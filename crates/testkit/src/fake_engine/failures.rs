@@ -22,8 +22,12 @@ pub(super) fn refuse_broken(data: &Path) -> Result<(), String> {
 
 /// Whether the process runs, and answers clients and other nodes.
 pub(super) fn works(process: &Process) -> bool {
-    let loops = process.argument("--data").is_some_and(|data| Path::new(data).join(LOOPS).exists());
-    process.runs() && !process.memory.contains_key(HANGS) && !loops
+    process.runs() && !process.memory.contains_key(HANGS) && !loops(process)
+}
+
+/// Whether the process never becomes ready, so that it cannot accept a write.
+pub fn loops(process: &Process) -> bool {
+    process.argument("--data").is_some_and(|data| Path::new(data).join(LOOPS).exists())
 }
 
 /// What a probe sees of a node that does not work.

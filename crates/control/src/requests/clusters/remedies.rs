@@ -4,6 +4,7 @@
 use crate::{
     Actor, App,
     ops::{
+        clusters::start_stop::{restart_node::RestartNode, start::StartCluster},
         clusters::{delete::cluster::DeleteCluster, upgrade::undo::UndoUpgrade},
         hosts::with_machines::WithMachines,
         restores::{
@@ -241,6 +242,7 @@ async fn holder(app: &App, cluster: &Cluster) -> Result<Option<Holder>> {
         is_stuck: operation.status == ExecutionStatus::Stuck,
         is_rolling_back: operation.status == ExecutionStatus::Unwinding,
         replaces_data: REPLACING.contains(&operation.kind.as_str()),
+        only_starts: [StartCluster::KIND, RestartNode::KIND].contains(&operation.kind.as_str()),
         id: operation.id,
         kind: operation.kind,
         is_exclusive,

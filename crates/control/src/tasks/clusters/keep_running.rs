@@ -184,9 +184,14 @@ fn is_well(app: &App, topology: &Topology, route: Option<&RouteState>) -> bool {
     let is_served = !topology.cluster.is_multi_primary()
         || topology.nodes.iter().any(|n| multi_primary::serves(app, n));
     is_served
-        && !topology.cluster.setup.is_start_due
+        && !is_start_due(app, &topology.cluster)
         && (topology.cluster.setup.attached || route.is_some_and(|route| !route.held))
         && all_run(app, topology)
+}
+
+fn is_start_due(app: &App, cluster: &Cluster) -> bool {
+    let has_returned = |node| app.with_observed(node, NodeObservation::is_serving);
+    cluster.setup.is_start_due || cluster.setup.missed_accounts.iter().any(has_returned)
 }
 
 fn all_run(app: &App, topology: &Topology) -> bool {
@@ -238,12 +243,12 @@ async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteState>) -> Resul
         .is_some_and(|primary| app.observed(primary).state == EngineState::Ready);
     let is_led = app.failover.leader_record(&cluster.id).is_some_and(|value| !value.record.paused)
         && route.is_some_and(|r| r.held || !primary_is_ready);
-    let is_due = cluster.setup.is_start_due;
+    let is_due = is_start_due(app, cluster);
     if cluster.phase.is_none() && !is_lost && (is_due || !is_led) && !cluster.setup.attached {
         // A node that was left stopped needs an operation. One that keeps crashing is started again
         // later; an operation could not do more.
         let is_left =
-            |seen: &NodeObservation| seen.state == EngineState::Stopped && !seen.needs_data();
+            |seen: &NodeObservation| seen.state == EngineState::Stopped && seen.is_startable();
         let left = !ended.is_empty()
             && down(app, &topology).await?.iter().any(|n| app.with_observed(&n.id, is_left));
         // Failover opens the endpoint of a primary that is held back.

@@ -132,7 +132,7 @@ impl Failures {
     }
 
     /// Returns whether the control plane must die.
-    pub fn inject(&self, failure: &Failure, place: &str) -> bool {
+    pub async fn inject(&self, failure: &Failure, place: &str) -> bool {
         self.tell(format!("FAILURE {} {place}", failure.name()));
         self.state.lock().unwrap().injected += 1;
         self.state.lock().unwrap().first_at.get_or_insert_with(mainstay_testkit::now);
@@ -141,20 +141,22 @@ impl Failures {
             node.host.iter().for_each(|host| self.world.hosts.silence(host));
         };
         match failure {
-            Failure::Crash(node) => self.world.outside.runtime.crash(&instance(&node.id)),
-            Failure::Break(node) => self.crash_with(&node.id, BROKEN),
+            Failure::Crash(node) => {
+                self.world.outside.runtime.crash_guarded(&instance(&node.id)).await
+            }
+            Failure::Break(node) => self.crash_with(&node.id, BROKEN).await,
             Failure::Hang(node) => {
                 self.world.outside.runtime.remember(&instance(&node.id), HANGS, Some("yes"))
             }
-            Failure::Loop(node) => self.crash_with(&node.id, LOOPS),
+            Failure::Loop(node) => self.crash_with(&node.id, LOOPS).await,
             Failure::LoseData(node) => {
-                self.crash_with(&node.id, BROKEN);
+                self.crash_with(&node.id, BROKEN).await;
                 std::fs::remove_dir_all(self.data(&node.id)).ok();
             }
             Failure::Partition(node) => silence(node),
             Failure::LoseHost(node) => {
                 silence(node);
-                self.crash_with(&node.id, BROKEN);
+                self.crash_with(&node.id, BROKEN).await;
                 self.state.lock().unwrap().lost.push(node.clone());
             }
             Failure::DamageBackup(id) => self.world.outside.storages.damage(id),
@@ -189,10 +191,10 @@ impl Failures {
         !is_lost && [BROKEN, LOOPS].iter().all(|file| !self.data(&node.id).join(file).exists())
     }
 
-    fn crash_with(&self, node: &NodeId, file: &str) {
+    async fn crash_with(&self, node: &NodeId, file: &str) {
         // An operation may have moved the directory, or removed the node.
         std::fs::write(self.data(node).join(file), "").ok();
-        self.world.outside.runtime.crash(&instance(node));
+        self.world.outside.runtime.crash_guarded(&instance(node)).await;
     }
 
     fn data(&self, node: &NodeId) -> PathBuf {
@@ -218,7 +220,7 @@ impl FaultInjector for Failures {
             point.kind
         );
         match self.take(false) {
-            Some(failure) if self.inject(&failure, &place) => FaultAction::Crash,
+            Some(failure) if self.inject(&failure, &place).await => FaultAction::Crash,
             _ => FaultAction::Proceed,
         }
     }

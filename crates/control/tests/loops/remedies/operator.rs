@@ -163,7 +163,7 @@ impl Operator {
     pub async fn inject_next(&mut self, place: &str) -> Result<bool> {
         let Some(failure) = self.failures.take(true) else { return Ok(false) };
         self.observe().await;
-        if self.failures.inject(&failure, place) {
+        if self.failures.inject(&failure, place).await {
             self.restart_control_plane().await?;
         }
         Ok(true)

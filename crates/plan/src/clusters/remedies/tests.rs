@@ -14,6 +14,7 @@ struct Case {
     unhealthy_for: i64,
     holder: Option<(bool, AllowedActions)>,
     is_rolling_back: bool,
+    only_starts: bool,
 }
 
 const ALL: AllowedActions = AllowedActions {
@@ -41,7 +42,15 @@ fn case(states: &[EngineState]) -> Case {
         mode: ClusterMode::PrimaryReplica,
         ..cluster("running", None)
     };
-    Case { cluster, nodes, silent: None, unhealthy_for: 100, holder: None, is_rolling_back: false }
+    Case {
+        cluster,
+        nodes,
+        silent: None,
+        unhealthy_for: 100,
+        holder: None,
+        is_rolling_back: false,
+        only_starts: false,
+    }
 }
 
 impl Case {
@@ -72,6 +81,7 @@ impl Case {
             is_rolling_back: self.is_rolling_back,
             is_exclusive: true,
             replaces_data: false,
+            only_starts: self.only_starts,
             choices,
             deadline: at(700),
         };
@@ -132,6 +142,14 @@ fn a_cluster_that_serves_gets_its_replicas_back() {
             case(&[Ready, Stopped])
                 .with(|c| (c.nodes[1].1.is_data_lost, c.holder) = (true, Some((true, ALL)))),
             "Resync:n2 Retry Abandon RemoveNode:n2",
+        ),
+        (
+            case(&[Ready, Stopped]).with(|c| c.nodes[1].1.is_data_set_aside = true),
+            "Resync:n2 RemoveNode:n2",
+        ),
+        (
+            case(&[Ready, Unknown]).with(|c| (c.only_starts, c.holder) = (true, Some((true, ALL)))),
+            "RestartNode:n2 Resync:n2 Retry Abandon RemoveNode:n2",
         ),
         (
             case(&[Ready, Ready]).with(|c| c.nodes[1].1.is_ahead = true),

@@ -20,7 +20,7 @@ pub(super) fn remedies(facts: &RemedyFacts, node: &NodeFacts) -> Vec<Remedy> {
     if node.node.is_fenced() {
         return rejoin(facts, node);
     }
-    if seen.needs_data() || node.node.phase.is_some() {
+    if !seen.is_startable() || node.node.phase.is_some() {
         return replace(facts, node, &format!("{name} has no complete data"));
     }
     if seen.is_ahead {

@@ -22,7 +22,7 @@ use crate::{
 use mainstay_model::{
     ErrorCode, Result,
     cluster::DesiredState,
-    node::{Node, NodeRole},
+    node::{EngineState, Node, NodeRole},
     output,
 };
 use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
@@ -167,17 +167,20 @@ async fn align_fences(cx: &StepContext<App>, topology: &Topology) -> Result<()> 
 /// accounts.
 async fn open_endpoint(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     let id = &topology.cluster.id;
-    if !topology.cluster.setup.is_start_due {
+    let setup = &topology.cluster.setup;
+    if !setup.is_start_due && setup.missed_accounts.is_empty() {
         return routes::route_by_role(cx, id).await;
     }
-    let looks = probe::probe_cluster(&cx.app, topology).await?;
-    let serving = topology
+    let observations = probe::probe_cluster(&cx.app, topology).await?;
+    let (serving, others): (Vec<_>, Vec<_>) = topology
         .nodes
         .iter()
-        .zip(looks)
-        .filter(|(node, seen)| node.phase.is_none() && seen.is_serving());
-    let (primaries, replicas): (Vec<_>, Vec<_>) =
-        serving.partition(|(node, _)| topology.cluster.role_of(&node.id) == NodeRole::Primary);
+        .zip(observations)
+        .filter(|(node, _)| node.phase.is_none())
+        .partition(|(_, seen)| seen.is_serving());
+    let (primaries, replicas): (Vec<_>, Vec<_>) = serving
+        .into_iter()
+        .partition(|(node, _)| topology.cluster.role_of(&node.id) == NodeRole::Primary);
     // The rules of a replica must limit a user before the primary creates it. A replica that fails
     // must not keep clients out.
     for (node, _) in replicas {
@@ -196,6 +199,12 @@ async fn open_endpoint(cx: &StepContext<App>, topology: &Topology) -> Result<()>
     let mut tx = cx.app.store.begin_write().await?;
     let mut cluster = store::clusters::get(&mut tx, id).await?;
     cluster.setup.is_start_due = false;
+    // A node without a process is started with the current accounts.
+    cluster.setup.missed_accounts = others
+        .into_iter()
+        .filter(|(_, seen)| matches!(seen.state, EngineState::Unknown | EngineState::Starting))
+        .map(|(node, _)| node.id.clone())
+        .collect();
     store::clusters::update(&mut tx, &cluster).await?;
     store::commit(tx).await
 }
