@@ -162,6 +162,7 @@ pub enum AlertKind {
 }
 
 impl AlertKind {
+    /// The kind's name in the API, such as `backup_overdue`.
     pub fn as_str(self) -> &'static str {
         match self {
             AlertKind::BackupOverdue => "backup_overdue",
@@ -253,8 +254,11 @@ pub struct AlertCondition {
     pub object_kind: String,
     /// Identifies the affected object, usually by its ID.
     pub object: String,
+    /// The display name of the affected object.
     pub object_name: String,
+    /// The cluster that the affected object is or belongs to. `None` if there is no single one.
     pub cluster: Option<ClusterId>,
+    /// The name of `cluster`.
     pub cluster_name: Option<String>,
     /// The affected clusters, if the object is something that they share.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -263,19 +267,24 @@ pub struct AlertCondition {
     pub sentence: String,
 }
 
-/// The stored alert.
+/// The stored alert: a problem, and when it was raised, acknowledged and cleared.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Alert {
     pub id: AlertId,
+    /// The problem, and the object that has it.
     #[serde(flatten)]
     pub condition: AlertCondition,
     pub raised_at: Time,
+    /// When a user acknowledged the alert. `None` if nobody has.
     pub acknowledged_at: Option<Time>,
+    /// The user or token that acknowledged the alert.
     pub acknowledged_by: Option<String>,
+    /// When the problem ended. `None` while the alert is active.
     pub cleared_at: Option<Time>,
 }
 
 impl AlertCondition {
+    /// A condition whose affected object is the cluster.
     pub fn for_cluster(cluster: &Cluster, kind: AlertKind, sentence: String) -> AlertCondition {
         AlertCondition {
             project: cluster.project.clone(),
@@ -290,6 +299,7 @@ impl AlertCondition {
         }
     }
 
+    /// A condition whose affected object is this node of the cluster.
     pub fn for_node(
         cluster: &Cluster,
         node: &Node,

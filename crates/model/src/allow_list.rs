@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr};
 
-/// Most entries a list may have.
+/// The maximum number of entries in a cluster's allow-list.
 pub const MAX_ENTRIES: usize = 1_000;
 
 /// An IP address or network that can connect to a cluster.

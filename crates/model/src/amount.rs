@@ -68,7 +68,7 @@ pub fn normalize_size(text: &str) -> Option<String> {
         .map(|bytes| if is_normalized(text, &SIZES) { text.into() } else { format_size(bytes) })
 }
 
-/// Normalizes a duration for storing, as `plain_size` does for a size.
+/// Normalizes a duration for storing, as `normalize_size` does for a size.
 pub fn normalize_duration(text: &str) -> Option<String> {
     parse_duration(text).map(|milliseconds| {
         if is_normalized(text, &DURATIONS) { text.into() } else { format_duration(milliseconds) }
@@ -126,7 +126,7 @@ pub fn approximate_size(bytes: u64) -> String {
     format_tenths(bytes, &SIZES, "")
 }
 
-/// Formats bytes per second in a form that [`rate`] parses: `1.5 GB/s`.
+/// Formats bytes per second in a form that `parse_rate` parses: `1.5 GB/s`.
 pub fn format_rate(bytes: u64) -> String {
     let is_short = |(_, factor): &&(&str, u64)| {
         bytes >= *factor && (bytes % factor * 10).is_multiple_of(*factor)

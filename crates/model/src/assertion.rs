@@ -15,11 +15,14 @@ pub const MAX_EXPECT_BYTES: usize = 1 << 10;
 /// The number of characters of a result that are shown.
 const MAX_SHOWN_CHARS: usize = 200;
 
+/// A user's check of a cluster's data: a query with its expected result, which every restore test
+/// runs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Assertion {
     pub name: Name,
     /// One query, or one command with its arguments.
     pub query: String,
+    /// The result that the query must give for the assertion to pass.
     pub expect: Expectation,
 }
 
@@ -41,7 +44,7 @@ impl Assertion {
         Ok(Assertion { name, query: query.into(), expect: expect.parse()? })
     }
 
-    /// The name of the check that reports this assertion's result.
+    /// The name of the restore test's check that reports this assertion's result: `assertion:NAME`.
     pub fn check_name(&self) -> String {
         format!("{CHECK_PREFIX}{}", self.name)
     }
@@ -59,10 +62,13 @@ pub const SKIPPED_CHECK: &str = "skipped_assertions";
 pub enum Expectation {
     /// The same text, or the same number.
     Equals(String),
+    /// The result is a number, and not less than this one.
     AtLeast(f64),
+    /// The result is a number, and not greater than this one.
     AtMost(f64),
     /// A regular expression that must match somewhere in the result.
     Matches(String),
+    /// The result has some text besides whitespace.
     NotEmpty,
 }
 

@@ -11,6 +11,7 @@ pub const MAX_TEXT: usize = 1_000;
 /// The maximum size of `detail` as JSON, in bytes.
 pub const MAX_DETAIL: usize = 16 * 1024;
 
+/// The outcome of an audited request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AuditResult {
@@ -35,24 +36,30 @@ impl AuditResult {
     }
 }
 
+/// An entry in the audit log: who did what, when, from where, and with what result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct AuditEntry {
     #[schema(value_type = String)]
     pub id: AuditId,
+    /// When the request was handled.
     #[schema(value_type = String, format = DateTime)]
     pub at: Time,
-    /// `token:admin`, `system`.
+    /// Who sent the request: `user:NAME`, `token:NAME`, `anonymous`, or `system` for Mainstay
+    /// itself.
     pub actor: String,
-    /// Verb and noun: `cluster.delete`.
+    /// What was requested, usually the operation ID of the API route, such as `createCluster`.
     pub action: String,
+    /// `None` if the action belongs to no project.
     #[schema(value_type = Option<String>)]
     pub project: Option<ProjectId>,
-    /// `cluster`, `backup`, ...; empty where nothing in particular was acted on.
+    /// The type of the action's object, such as `cluster` or `backup`. Empty if it has none.
     pub object_kind: String,
+    /// The ID of the action's object, if it has one.
     pub object_id: Option<String>,
+    /// The name of the action's object, if it has one.
     pub object_name: Option<String>,
     pub result: AuditResult,
-    /// The caller's address.
+    /// The caller's IP address. `None` for actions of Mainstay itself.
     pub from: Option<String>,
     /// What changed, or why it was refused. Never a secret.
     #[schema(value_type = Object)]

@@ -17,8 +17,11 @@ use std::collections::BTreeMap;
 pub enum BackupKind {
     Manual,
     Scheduled,
+    /// Made after a replica became the primary.
     Promotion,
+    /// Made before the cluster was deleted.
     Final,
+    /// A safety backup from before a restore, the deletion of a database, or a change of shards.
     PreRestore,
 }
 
@@ -54,9 +57,12 @@ pub enum BackupStatus {
     Running,
     /// Stored, read back and verified.
     Completed,
+    /// At least one copy is missing.
     Partial,
     Failed,
+    /// Marked for deletion.
     Deleting,
+    /// Deleted by the retention policy.
     Expired,
 }
 
@@ -66,9 +72,13 @@ pub enum BackupStatus {
 #[serde(rename_all = "snake_case")]
 #[schema(as = Proof)]
 pub enum Verification {
+    /// Not verified.
     None,
+    /// Read back after it was made.
     Verified,
+    /// A restore test has passed.
     Drilled,
+    /// Unexpectedly small or damaged, or a restore test has failed.
     Suspicious,
 }
 
@@ -101,6 +111,7 @@ impl Check {
         self.storage.as_deref().or_else(|| Some(self.detail.split_once(": ")?.0))
     }
 
+    /// A required check with its result.
     pub fn new(name: &str, ok: bool, detail: impl Into<String>) -> Self {
         Check { name: name.into(), ok, optional: false, detail: detail.into(), storage: None }
     }
@@ -110,6 +121,7 @@ impl Check {
         Check { name: name.into(), ok: false, optional: true, detail: detail.into(), storage: None }
     }
 
+    /// Whether the check is required and did not pass.
     pub fn failed(&self) -> bool {
         !self.ok && !self.optional
     }
@@ -193,10 +205,12 @@ pub struct RestoreTest {
     pub seconds: f64,
 }
 
-/// A pending deletion, which can be undone until `until`.
+/// A backup's pending deletion by retention, which can be undone until `until`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PendingDeletion {
+    /// The end of the grace period in which the deletion can be undone.
     pub until: Time,
+    /// Why retention deletes the backup.
     pub reason: String,
     /// The status that the backup gets back if the deletion is undone.
     #[serde(rename = "was")]
@@ -208,9 +222,11 @@ pub struct PendingDeletion {
 /// `rows.public.t`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct BackupMetadata {
+    /// The name of the database engine, such as `postgres`.
     pub engine: String,
+    /// The version of the database server that was backed up.
     pub engine_version: String,
-    /// The [builds](crate::build) that ran the server, where Mainstay installed it.
+    /// The IDs of the engine builds that ran the server. Empty if Mainstay did not install it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub builds: Vec<String>,
     /// For each build that consists of packages from the channel: their paths in the channel. This
@@ -223,9 +239,11 @@ pub struct BackupMetadata {
     pub start: Option<WalPosition>,
     /// The log position at which the backup ended.
     pub stop: Option<WalPosition>,
-    /// Counts that must be equal after a restore at this point.
+    /// Counts of rows or keys by name, such as `keys.db0`, that must be equal after a restore of
+    /// this backup.
     pub exact: BTreeMap<String, u64>,
-    /// Counts that only serve to notice a suspicious size.
+    /// Estimated counts by name, such as `rows.public.t`. They only serve to notice a suspicious
+    /// size.
     pub estimates: BTreeMap<String, u64>,
     /// The names of the database and the role at the source, so that a restore to another cluster
     /// can rename them.
@@ -247,11 +265,11 @@ pub struct BackupMetadata {
     /// The name of the node that the backup was read from. With shards, the names of all such
     /// nodes, separated by commas.
     pub node: String,
-    /// The role of that node during the backup.
+    /// Whether the node that the backup was read from was a primary or a replica, if that is known.
     pub role: Option<crate::node::NodeRole>,
     /// The versions of the programs that made the backup, by program name.
     pub tools: BTreeMap<String, String>,
-    /// When the backup reached the position `stop`.
+    /// When the backup reached its end position in the log, `stop`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped_at: Option<Time>,
     /// The backup has every write acknowledged before this time. It is close to `stopped_at`, and
@@ -339,8 +357,9 @@ pub struct Backup {
     pub project: ProjectId,
     pub cluster: ClusterId,
     pub cluster_name: ClusterName,
+    /// Why the backup was made.
     pub kind: BackupKind,
-    /// The schedule that made it.
+    /// The schedule that made the backup, if one did.
     #[serde(default)]
     pub schedule: Option<ScheduleId>,
     /// The group backup that this backup was started for. That group backup's `parts` say whether
@@ -351,11 +370,17 @@ pub struct Backup {
     /// How far the backup has been verified.
     #[serde(rename = "proof")]
     pub verification: Verification,
+    /// A free-text note about the backup.
     pub description: String,
+    /// The name of the database engine, such as `postgres`.
     pub engine: String,
+    /// The cluster's version when the backup was made, with the IDs of its builds if it has any.
     pub engine_version: String,
     pub created_at: Time,
+    /// When the backup ended. `None` while it runs.
     pub finished_at: Option<Time>,
+    /// A fixed time at which the backup expires, if it was given one. `retention` has its other
+    /// rules.
     pub expires_at: Option<Time>,
     /// The retention rules of its schedule when the backup was made (later edits do not apply), or
     /// those given for a manual backup. With `None`, the cluster's backup policy decides.
@@ -367,15 +392,20 @@ pub struct Backup {
     /// `None`, it no longer can.
     #[serde(default)]
     pub deleting: Option<PendingDeletion>,
-    /// The size before compression and deduplication.
+    /// The size of the data before compression and deduplication, once it is known.
     pub data_bytes: Option<u64>,
+    /// What was recorded at the source, such as log positions and row counts. `None` until the data
+    /// was read.
     #[serde(rename = "facts")]
     pub metadata: Option<BackupMetadata>,
+    /// The results of the checks that verified the backup.
     pub checks: Vec<Check>,
-    /// The last restore test.
+    /// The result of the last restore test. `None` if the backup was never tested.
     #[serde(rename = "drill")]
     pub restore_test: Option<RestoreTest>,
+    /// Why the backup failed or is incomplete.
     pub error: Option<String>,
+    /// The backup's copy in each of its storages.
     pub copies: Vec<StoredCopy>,
 }
 
@@ -384,7 +414,7 @@ pub struct Backup {
 pub struct StoredCopy {
     pub storage: StorageId,
     pub storage_name: String,
-    /// The storage's kind. Empty for copies from versions that did not record it.
+    /// The type of the storage. Empty for copies from versions that did not record it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub kind: String,
     pub status: BackupStatus,
@@ -392,14 +422,18 @@ pub struct StoredCopy {
     pub snapshot: Option<String>,
     /// Bytes that the copy added to the storage, after compression and deduplication.
     pub added_bytes: Option<u64>,
+    /// When the copy was last read back and found intact. `None` before that, and after damage was
+    /// found.
     pub verified_at: Option<Time>,
+    /// Why the copy failed or is damaged.
     pub error: Option<String>,
-    /// The number of automatic retries of a failed copy.
+    /// How often Mainstay has retried this copy automatically after it failed.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub tries: u32,
+    /// When the last automatic retry was started. `None` if there was none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tried_at: Option<Time>,
-    /// The object lock, if the storage supports it.
+    /// The object lock that protects the copy from deletion, if the storage supports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock: Option<ObjectLock>,
     /// When the copy may be deleted although its backup is kept. With `None`, it is kept as long as
@@ -421,7 +455,9 @@ pub struct ObjectLock {
     /// may change.
     #[serde(rename = "wanted")]
     pub requested_until: Time,
+    /// When Mainstay last tried to set or extend the lock.
     pub tried_at: Time,
+    /// Why the last attempt to set or extend the lock failed. `None` if it succeeded.
     pub error: Option<String>,
 }
 

@@ -4,21 +4,23 @@ use crate::{Error, ErrorCode, Result, row_selection::RowSelection};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Tables or keys on a page.
+/// The number of tables or keys on one page of the data browser.
 pub const ITEMS_PER_PAGE: usize = 100;
-/// Rows on a page.
+/// The number of rows on one page of the data browser.
 pub const ROWS_PER_PAGE: usize = 50;
 
 /// A request for one page of tables, keys or rows.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PageRequest {
-    /// `None` means the cluster's default database.
+    /// The database to browse. `None` means the cluster's default database.
     pub database: Option<String>,
     /// For a page of tables or keys: a pattern, which may be empty. For a page of rows: the name of
     /// the table or key.
     pub name: String,
+    /// The `next_cursor` of the previous page. `None` for the first page.
     pub cursor: Option<String>,
-    /// Older agents ignore this field, which [`DataRows::check_selection`] detects.
+    /// The filter and sort order of the rows. Older agents ignore this field, which
+    /// `DataRows::check_selection` detects.
     #[serde(default)]
     pub selection: RowSelection,
 }

@@ -11,25 +11,32 @@ use std::{
     collections::BTreeSet,
 };
 
+/// The number of hexadecimal digits in a build's ID.
 pub const ID_LENGTH: usize = 12;
 /// The hint in errors about a version that Mainstay has no build of.
 pub const OTHER_VERSIONS_HINT: &str = "other versions must be installed as packages of the machine";
 
-/// An entry of the catalogue: all that is needed to install the same files on any host.
+/// An engine build in the catalogue: all that is needed to install the same files on any host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Build {
-    /// Derived from the name, version and files, and computed whenever an entry is read.
+    /// The build's ID. It is derived from the name, version and files, and computed whenever an
+    /// entry is read.
     #[serde(default)]
     pub id: String,
     /// The name of an engine, or of a dependency such as `java`.
     pub name: String,
+    /// The display name, such as `PostgreSQL`.
     pub title: String,
     pub version: String,
+    /// The processor architecture that the build runs on.
     pub arch: String,
+    /// The database extensions that the build includes, besides the engine's own.
     #[serde(default)]
     pub extensions: Vec<String>,
+    /// The engine's license, as an SPDX expression. Empty for an uploaded archive.
     #[serde(default)]
     pub license: String,
+    /// The disk space that the installed build takes.
     pub disk_bytes: u64,
     /// A program in the build and its arguments, which must succeed after the install.
     #[serde(default)]
@@ -38,20 +45,22 @@ pub struct Build {
     /// packages from the download channel.
     #[serde(default)]
     pub is_archive: bool,
+    /// The packages or the archive to download.
     pub files: Vec<Package>,
 }
 
 /// One file to download for a build.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Package {
-    /// The path relative to the channel's URL.
+    /// The file's path, relative to the URL of the download channel.
     pub path: String,
+    /// The file's size in bytes.
     pub size: u64,
     pub sha256: String,
 }
 
 impl Build {
-    /// `PostgreSQL 18.6`
+    /// The title and version, for display: `PostgreSQL 18.6`.
     pub fn label(&self) -> String {
         format!("{} {}", self.title, self.version)
     }
@@ -116,7 +125,7 @@ impl EngineBuild {
         format!("{}@{}", self.name, self.pinned_version())
     }
 
-    /// `PostgreSQL 18.6 with pgvector`
+    /// The title, version and extensions, for display: `PostgreSQL 18.6 with pgvector`.
     pub fn label(&self) -> String {
         let with = if self.extensions.is_empty() {
             String::new()
@@ -152,14 +161,17 @@ pub struct InstallOffer {
 }
 
 impl InstallOffer {
+    /// The total download size of the missing builds.
     pub fn download_bytes(&self) -> u64 {
         self.builds.iter().map(|build| build.download_bytes).sum()
     }
 
+    /// The names of the missing builds for display, separated by commas.
     pub fn label(&self) -> String {
         self.builds.iter().map(EngineBuild::label).collect::<Vec<_>>().join(", ")
     }
 
+    /// The `mainstay engine install` command that installs the missing builds.
     pub fn command(&self) -> String {
         let hosts = self.hosts.iter().map(|host| format!("--host {host}"));
         format!(
@@ -169,6 +181,7 @@ impl InstallOffer {
     }
 }
 
+/// Whether the text has the form of a build ID: 12 lower-case hexadecimal digits.
 pub fn is_build_id(text: &str) -> bool {
     text.len() == ID_LENGTH && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
 }
@@ -192,6 +205,7 @@ pub fn build_ids(version: &str) -> Vec<&str> {
     split_version(version).1.map_or(vec![], |ids| ids.split('+').collect())
 }
 
+/// Whether the version ends with build IDs, as `18.6+3fa9c1d2e4b5` does.
 pub fn is_pinned(version: &str) -> bool {
     split_version(version).1.is_some()
 }
@@ -221,6 +235,7 @@ pub struct VersionRequirement {
 }
 
 impl VersionRequirement {
+    /// Parses a requirement such as `18+postgis`. `latest` and an empty text match any version.
     pub fn parse(text: &str) -> VersionRequirement {
         let mut parts = text.split('+').map(|part| part.trim().to_ascii_lowercase());
         let version = parts.next().filter(|version| version != "latest").unwrap_or_default();
@@ -230,7 +245,8 @@ impl VersionRequirement {
         }
     }
 
-    /// `15` matches 15.18, and `15.1` does not.
+    /// Whether the version begins with the required components, ignoring `tags`: `15` matches
+    /// 15.18, and `15.1` does not.
     pub fn matches_version(&self, version: &str) -> bool {
         let mut parts = plain_version(version).split('.');
         self.version.is_empty() || self.version.split('.').all(|part| parts.next() == Some(part))

@@ -3,16 +3,19 @@
 use crate::build::Build;
 use serde::{Deserialize, Serialize};
 
+/// The result of searching the download channel for a newer build of one engine build.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BuildSearch {
     /// The label of the build that the search started from: `PostgreSQL 18.6 with pgvector`.
     pub label: String,
+    /// Whether a newer build was found.
     pub outcome: SearchOutcome,
     /// A sentence about a newer release in the channel that is incompatible with the build's other
     /// packages.
     pub held_back: Option<String>,
 }
 
+/// Whether the download channel has a newer build of an engine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SearchOutcome {
@@ -25,12 +28,14 @@ pub enum SearchOutcome {
     Current,
     /// Mainstay has no recipe for the build, as for an uploaded archive.
     NotFromChannel,
+    /// The search failed, for the reason in `why`.
     Failed {
         why: String,
     },
 }
 
 impl BuildSearch {
+    /// The newer build that the search found, if any.
     pub fn newer_build(&self) -> Option<&Build> {
         match &self.outcome {
             SearchOutcome::Found { build, .. } => Some(build),
@@ -42,6 +47,7 @@ impl BuildSearch {
         matches!(self.outcome, SearchOutcome::Failed { .. })
     }
 
+    /// The result as a sentence for users.
     pub fn describe(&self) -> String {
         let label = &self.label;
         let sentence = match &self.outcome {

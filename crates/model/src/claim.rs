@@ -1,4 +1,4 @@
-//! Which control plane of an installation leads, if a recovery has made a second one.
+//! Which control plane of an installation is the active one, if a recovery has made a second one.
 
 use crate::{Error, ErrorCode, Time};
 use serde::{Deserialize, Serialize};
@@ -6,14 +6,16 @@ use std::net::IpAddr;
 
 const MAX_MACHINE_CHARS: usize = 63;
 
-/// A control plane's claim to lead the installation; the highest claim wins. The default is the
-/// claim of a control plane that has never replaced another one.
+/// A control plane's claim to be the active one of the installation; the highest claim wins. The
+/// default is the claim of a control plane that has never replaced another one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LeadershipClaim {
+    /// The rank of the claim: the higher number wins. 0 for a control plane that has never replaced
+    /// another one.
     pub number: i64,
     /// When the claim was made, by the clock of the claiming machine.
     pub at: Time,
-    /// The name of that machine, reduced to characters that are safe in file names.
+    /// The name of the claiming machine, reduced to characters that are safe in file names.
     pub machine: String,
 }
 
@@ -37,6 +39,7 @@ impl LeadershipClaim {
         format!("{}_{}_{}", self.number, self.at.micros(), self.machine)
     }
 
+    /// Parses the result of `encode`. `None` if the text is malformed.
     pub fn decode(text: &str) -> Option<LeadershipClaim> {
         let mut parts = text.splitn(3, '_');
         let number = parts.next()?.parse().ok()?;
@@ -45,7 +48,7 @@ impl LeadershipClaim {
     }
 }
 
-/// Why a control plane does not lead.
+/// Why a control plane is no longer the active one of its installation.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplacementCause {
@@ -57,6 +60,7 @@ pub enum ReplacementCause {
 }
 
 impl ReplacementCause {
+    /// The cause as a sentence for users.
     pub fn describe(&self) -> String {
         match self {
             ReplacementCause::By { claim, source } => {

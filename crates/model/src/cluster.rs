@@ -40,6 +40,7 @@ impl ClusterMode {
             ClusterMode::Sharded => "sharded",
         }
     }
+    /// Parses a mode's name. `cluster` is accepted for `multi-primary`.
     pub fn parse(s: &str) -> Option<ClusterMode> {
         let is_named = |m: &ClusterMode| m.as_str() == s || m.label(true) == s;
         ClusterMode::ALL.into_iter().chain([ClusterMode::Sharded]).find(is_named)
@@ -60,14 +61,17 @@ impl ClusterMode {
 pub enum ClusterStatus {
     Creating,
     Running,
+    /// Serves clients, but something is wrong.
     Degraded,
     Updating,
     Restoring,
     FailingOver,
+    /// The primary cannot be checked.
     Unreachable,
     Stopped,
     Deleting,
     Deleted,
+    /// Does not serve clients.
     Failed,
 }
 
@@ -88,9 +92,14 @@ pub struct Cluster {
     pub id: ClusterId,
     pub project: ProjectId,
     pub name: ClusterName,
+    /// The name of the database engine, such as `postgres`.
     pub engine: String,
+    /// The engine's version, with the IDs of its builds if Mainstay installed it:
+    /// `18.6+3fa9c1d2e4b5`.
     pub version: String,
+    /// The layout of the nodes: single, primary with replicas, multi-primary or sharded.
     pub mode: ClusterMode,
+    /// Whether the cluster should be running, stopped or deleted.
     #[serde(rename = "wanted")]
     pub desired_state: DesiredState,
     /// A status set by an operation (creating, restoring, deleting, failed). With `None`, the
@@ -98,19 +107,26 @@ pub struct Cluster {
     pub phase: Option<ClusterStatus>,
     /// The message that explains `phase`.
     pub phase_reason: Option<String>,
+    /// The node that the read-write endpoint routes to, if there is one. With shards, the primary
+    /// of the first shard.
     pub primary: Option<NodeId>,
     /// Termination protection: the cluster cannot be deleted or stopped.
     pub protected: bool,
+    /// Whether a replica becomes the primary automatically if the primary fails.
     pub auto_failover: bool,
+    /// The engine parameters that are set, by name, whether a user or Mainstay chose them.
     pub settings: BTreeMap<String, String>,
+    /// The addresses and networks that may connect to the endpoints. Empty allows all.
     pub allow_list: Vec<AllowEntry>,
     /// The address of the read-write endpoint. Endpoint addresses are allocated once and kept for
     /// the cluster's life.
     pub read_write: SocketAddress,
+    /// The address of the read-only endpoint, if the cluster has one.
     pub read_only: Option<SocketAddress>,
     /// The number the next node gets; a number is never reused.
     pub next_node: i64,
-    /// Bumped by every operation that acts on the cluster; agents refuse lower ones.
+    /// The fencing token. Every operation that changes the cluster increases it, and agents refuse
+    /// lower ones.
     pub generation: i64,
     pub created_at: Time,
     pub deleted_at: Option<Time>,
@@ -121,8 +137,10 @@ pub struct Cluster {
     #[serde(default)]
     #[serde(rename = "log")]
     pub pitr: Option<crate::wal::PitrConfig>,
+    /// The further configuration and state: size plan, maintenance, pooling, shards and more.
     #[serde(default)]
     pub setup: ClusterSetup,
+    /// The last automatic failover. `None` if there was none.
     #[serde(default)]
     pub failover: Option<LastFailover>,
 }
@@ -159,11 +177,12 @@ impl Cluster {
         self.mode == ClusterMode::Sharded
     }
 
-    /// Whether the engine itself decides which nodes serve when one fails.
+    /// Whether the engine itself, and not Mainstay, decides which nodes serve when one fails.
     pub fn has_own_failover(&self) -> bool {
         self.is_multi_primary() || self.is_sharded()
     }
 
+    /// The shard that the node belongs to. `None` if it is in none, as in a cluster without shards.
     pub fn shard_of(&self, node: &NodeId) -> Option<&Shard> {
         self.setup.shards.iter().find(|shard| shard.nodes.contains(node))
     }
@@ -197,11 +216,14 @@ impl Cluster {
         self.set_shards(shards);
     }
 
-    /// Whether anybody who reaches the machine can try to log in.
+    /// Whether anybody who reaches the machine can try to log in: the allow-list is empty, and the
+    /// endpoint is not on loopback. Always false for an attached cluster.
     pub fn is_open_to_all(&self) -> bool {
         self.allow_list.is_empty() && !self.read_write.is_local() && !self.setup.attached
     }
 
+    /// The node's role according to the stored cluster, not to a probe. In a multi-primary cluster,
+    /// every node is a primary.
     pub fn role_of(&self, node: &NodeId) -> NodeRole {
         if self.is_multi_primary() || self.primary_of(node) == Some(node) {
             NodeRole::Primary
@@ -214,6 +236,7 @@ impl Cluster {
 /// The last automatic failover, completed or only started.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LastFailover {
+    /// When the failover was recorded.
     pub at: Time,
     /// The primary that was lost.
     pub from: NodeId,
@@ -249,30 +272,36 @@ pub struct ClusterSetup {
     /// An upgrade that was rehearsed and waits for its window.
     #[serde(default)]
     pub planned_upgrade: Option<PlannedUpgrade>,
+    /// A restart or resize that a user has scheduled, and that waits for its window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<PlannedMaintenance>,
+    /// The recurring window in which Mainstay may restart and update the nodes by itself. `None` if
+    /// it is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance_window: Option<Box<MaintenanceWindow>>,
+    /// The running and the last work in the maintenance window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance_log: Option<Box<MaintenanceLog>>,
+    /// The rolling update to another version that is under way, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolling_update: Option<Box<RollingUpdate>>,
     /// Nodes that were added with another size than `plan`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub node_sizes: BTreeMap<NodeId, NodeSize>,
-    /// While this is set, the resize sets the limits of the nodes itself.
+    /// Whether a resize is under way. Meanwhile it sets the resource limits of the nodes itself.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_resizing: bool,
     /// The replication mode if the nodes are on several hosts. `None`: the engine's safest mode
     /// that does not wait for a lost replica.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<crate::leader::ReplicationMode>,
+    /// The configuration of connection pooling. `None` if it is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pooling: Option<crate::pooling::Pooling>,
     /// Whether its endpoints refuse clients that use plain text.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub require_tls: bool,
-    /// Set for a copy of another cluster, such as one for tests.
+    /// The source and options if this cluster is a copy of another one, such as one for tests.
     #[serde(default)]
     pub copy: Option<CopyConfig>,
     /// Whether the cluster runs without Mainstay, at the address `read_write`, and is only backed
@@ -283,7 +312,7 @@ pub struct ClusterSetup {
     /// themselves.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub node_endpoints: BTreeMap<String, SocketAddress>,
-    /// Empty unless the cluster is sharded.
+    /// The shards with their nodes. Empty unless the cluster is sharded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shards: Vec<Shard>,
     /// When it became sharded, if it was created without shards.
@@ -302,8 +331,8 @@ pub struct ClusterSetup {
     /// has decided which data counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interrupted_by: Option<String>,
-    /// Set if an operation that may have paused or refused clients was neither completed nor rolled
-    /// back. The next start admits them again.
+    /// Whether the cluster needs a start to admit clients again, because an operation that may have
+    /// paused or refused them was neither completed nor rolled back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_start_due: bool,
     /// The nodes that did not answer when such a start applied the stored passwords. Another start
@@ -355,6 +384,7 @@ impl ClusterSetup {
 /// The size of a node that differs from its cluster's plan.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeSize {
+    /// The node's own CPUs, memory and disk space.
     pub plan: SizePlan,
     /// Overrides of the cluster's settings, except those that a user chose. `None` resets a setting
     /// to its default.
@@ -364,9 +394,11 @@ pub struct NodeSize {
 /// A restart or resize that waits for its window.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PlannedMaintenance {
+    /// The recurring time window in which the work may start.
     pub window: RecurringWindow,
     /// The size to change to. `None` means a restart.
     pub size: Option<SizePlan>,
+    /// The user or token that scheduled the work.
     pub requested_by: String,
     /// Why the work did not start in the last window.
     pub problem: Option<String>,
@@ -375,6 +407,7 @@ pub struct PlannedMaintenance {
 /// The source and the options of a cluster that is a copy of another cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyConfig {
+    /// The cluster that this one is a copy of.
     pub source: ClusterId,
     /// Whether the copy and its refreshes get the present data of the source, and not that of its
     /// newest backup.
@@ -410,10 +443,14 @@ impl CopyConfig {
     }
 }
 
+/// An upgrade of a cluster's engine that was rehearsed and waits for its window.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PlannedUpgrade {
+    /// The version to upgrade to.
     pub version: String,
+    /// The recurring time window in which the upgrade may start.
     pub window: RecurringWindow,
+    /// The user or token that scheduled the upgrade.
     pub requested_by: String,
     /// How long clients will be paused, as measured by the upgrade's rehearsal.
     pub pause_seconds: Option<f64>,
@@ -423,6 +460,7 @@ pub struct PlannedUpgrade {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionConfig {
     pub version: String,
+    /// The engine parameters for this version, by name.
     pub settings: BTreeMap<String, String>,
 }
 
@@ -430,10 +468,11 @@ pub struct VersionConfig {
 /// the newer one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreviousVersion {
+    /// The engine version and the settings that belong to the kept data.
     pub release: VersionConfig,
     /// The node that holds this version's data.
     pub node: NodeId,
-    /// The name of the directory with that data.
+    /// The name of the directory in which `node` keeps this version's data.
     pub label: String,
     /// When the version was replaced. Its data lacks all later writes.
     pub since: Time,
@@ -449,12 +488,15 @@ pub struct RecycleBinEntry {
     pub until: Option<Time>,
     /// The number of nodes that the cluster had.
     pub nodes: u32,
+    /// The number of shards that the cluster had. `None` if it was not sharded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<u32>,
 }
 
+/// A host name or IP address with a TCP port.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct SocketAddress {
+    /// A host name or an IP address.
     pub host: String,
     pub port: u16,
 }

@@ -31,6 +31,7 @@ pub fn parse_lifetime(text: &str) -> Result<Option<i64>> {
 pub struct CopyScope {
     /// The name of the token.
     pub token: String,
+    /// The only cluster that the token may copy.
     pub source: ClusterId,
     /// The name that the source had when the token was created.
     pub source_name: String,
@@ -45,6 +46,7 @@ pub struct CopyScope {
     pub latest: bool,
     /// The default and maximum lifetime of a copy.
     pub lifetime_seconds: i64,
+    /// The most copies that the token may have at a time.
     pub max_copies: u32,
 }
 

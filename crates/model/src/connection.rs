@@ -51,20 +51,27 @@ pub struct SessionClient {
 pub struct ConnectionReport {
     /// Whether the gateway has a certificate to show to clients.
     pub has_certificate: bool,
+    /// The client connections that are open now.
     pub open: Vec<OpenConnection>,
+    /// The recent connection attempts, accepted or refused, grouped by hour.
     pub log: Vec<LoggedConnections>,
     /// The connections that other hosts have opened to the nodes of this host.
     pub tunnels: Vec<TunnelEnd>,
 }
 
+/// A connection to a cluster's endpoint that a gateway is forwarding now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenConnection {
     /// The client's address. `None` for the pooler's own connections to the primary; `tls` is then
     /// `None` too.
     pub client: Option<IpAddr>,
+    /// Whether the client uses TLS. `None` for the pooler's own connections.
     pub tls: Option<bool>,
+    /// The endpoint that the client connected to.
     pub endpoint: EndpointKind,
+    /// The address of the node that the connection is forwarded to.
     pub node: SocketAddress,
+    /// How the gateway reaches that node: directly, or through a tunnel to another host.
     pub link: NodeLink,
 }
 
@@ -85,6 +92,7 @@ pub type TunnelId = [u8; 16];
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TunnelEnd {
     pub id: TunnelId,
+    /// The address of the node that the tunnel's connection goes to.
     pub node: SocketAddr,
     /// The address that the node sees as the client's address.
     pub from: SocketAddr,
@@ -93,18 +101,26 @@ pub struct TunnelEnd {
 /// An entry of the connection log: all connections within one hour that differ only in their time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoggedConnections {
+    /// The client address, endpoint, use of TLS and outcome that these connections share.
     pub attempt: ConnectionAttempt,
+    /// The time of the first of these connections.
     pub first_at: Time,
+    /// The time of the last of these connections.
     pub last_at: Time,
+    /// The number of connections in this entry.
     pub count: u64,
 }
 
+/// A client's attempt to connect to an endpoint, as the gateway logs it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ConnectionAttempt {
+    /// The client's IP address.
     pub address: IpAddr,
+    /// The endpoint that the client connected to.
     pub endpoint: EndpointKind,
-    /// `None` if the client was refused before it had sent anything.
+    /// Whether the client used TLS. `None` if it was refused before it had sent anything.
     pub tls: Option<bool>,
+    /// Whether the gateway accepted the connection, or why it did not.
     pub outcome: ConnectionOutcome,
 }
 

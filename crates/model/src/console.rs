@@ -9,11 +9,11 @@ use utoipa::ToSchema;
 
 /// Longest line, and longest statement of several lines, in bytes.
 pub const MAX_STATEMENT_BYTES: usize = 64 << 10;
-/// Rows, or elements of a reply, that one statement shows.
+/// The most rows, or elements of a reply, that are shown for one statement.
 pub const MAX_SHOWN_ROWS: usize = 1_000;
-/// Bytes of values that one statement shows.
+/// The most bytes of values that are shown for one statement.
 pub const MAX_SHOWN_BYTES: usize = 1 << 20;
-/// Characters of one value that are shown.
+/// The most characters of one value that are shown.
 pub const MAX_VALUE_CHARS: usize = 8 << 10;
 /// A console is closed after this many seconds without input.
 pub const IDLE_TIMEOUT_SECONDS: u64 = 15 * 60;
@@ -235,6 +235,7 @@ impl ConsoleEnded {
 }
 
 impl ConsoleOutput {
+    /// A `Notice` message with this text.
     pub fn notice(text: impl Into<String>) -> Self {
         ConsoleOutput::Notice { text: text.into() }
     }

@@ -11,10 +11,12 @@ const KEY_PREFIX: &str = "mscp_";
 /// any cluster existed.
 const REPOSITORY_PREFIX: &str = "cl_00ma1nstay";
 
+/// Makes a control-plane key from a random secret, by adding the prefix that marks such keys.
 pub fn new_key(random: &Secret) -> Secret {
     Secret::new(format!("{KEY_PREFIX}{}", random.reveal()))
 }
 
+/// Whether the secret has the prefix of a control-plane key, unlike a project's recovery key.
 pub fn is_key(key: &Secret) -> bool {
     key.reveal().starts_with(KEY_PREFIX)
 }

@@ -6,17 +6,21 @@ use serde::{Deserialize, Serialize};
 /// The cluster's own user, the one `cluster credentials` shows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credentials {
+    /// The name of the database user.
     pub user: String,
     pub password: Secret,
-    /// `None` for engines without named databases.
+    /// The database that clients connect to. `None` for engines without named databases.
     pub database: Option<String>,
 }
 
 /// Every account on a cluster's nodes. `admin` and `replication` never leave Mainstay.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Accounts {
+    /// The login of the cluster's own user, which clients use.
     pub user: Credentials,
+    /// The password of the account with which Mainstay administers the nodes.
     pub admin: Secret,
+    /// The password of the account with which replicas connect to their primary.
     pub replication: Secret,
     /// The further database users that Mainstay manages.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -24,11 +28,12 @@ pub struct Accounts {
 }
 
 impl Accounts {
+    /// The managed database user with this name, among `users`.
     pub fn find(&self, name: &str) -> Option<&DbAccount> {
         self.users.iter().find(|account| account.user.name == name)
     }
 
-    /// Whether a user has this name, or logs in with it.
+    /// Whether a managed database user has this name, or has it as its second login.
     pub fn has_login(&self, name: &str) -> bool {
         self.users.iter().any(|account| account.logins().contains(&name))
     }
@@ -40,6 +45,7 @@ impl Accounts {
         self.users.sort_by(|a, b| a.user.name.cmp(&b.user.name));
     }
 
+    /// Whether any managed database user has replication access, for change data capture.
     pub fn has_replication_user(&self) -> bool {
         self.users.iter().any(|account| account.user.is_replication_user())
     }

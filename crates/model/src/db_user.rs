@@ -22,7 +22,9 @@ const MAX_OVERLAP_SECONDS: u32 = 30 * 86_400;
 pub enum DbAccess {
     ReadOnly,
     ReadWrite,
+    /// May also create and drop tables.
     Owner,
+    /// May read all data, and follow its changes.
     Replication,
 }
 
@@ -144,6 +146,7 @@ impl DbUser {
         self
     }
 
+    /// Whether the user has a connection limit or a statement timeout.
     pub fn has_limits(&self) -> bool {
         self.connection_limit.is_some() || self.has_statement_timeout()
     }
@@ -152,6 +155,7 @@ impl DbUser {
         self.statement_timeout_ms > Some(0)
     }
 
+    /// Whether both users have the same access level, databases and key patterns.
     pub fn has_same_rights(&self, other: &DbUser) -> bool {
         let same = |a: &[String], b: &[String]| BTreeSet::from_iter(a) == BTreeSet::from_iter(b);
         self.access == other.access
@@ -159,7 +163,7 @@ impl DbUser {
             && same(&self.keys, &other.keys)
     }
 
-    /// The name that the current password belongs to.
+    /// The name to log in with, using the current password: `login` if it is set, else `name`.
     pub fn login_name(&self) -> &str {
         self.login.as_deref().unwrap_or(&self.name)
     }
@@ -188,7 +192,9 @@ pub fn check_name(field: &str, name: &str) -> Result<()> {
 /// A managed database user with its passwords.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DbAccount {
+    /// The user's name, rights and limits.
     pub user: DbUser,
+    /// The current password.
     pub password: Secret,
     /// The password from before the last rotation. It is valid until the user's
     /// `old_password_until`.
@@ -222,6 +228,7 @@ impl DbAccount {
         DbAccount { user, password, old_password: Some(self.password), second_login }
     }
 
+    /// The account without the password from before its last rotation.
     pub fn without_old_password(mut self) -> DbAccount {
         self.old_password = None;
         self.user.old_password_until = None;
@@ -289,6 +296,7 @@ pub struct ReplicationSlot {
 }
 
 impl ReplicationSlot {
+    /// Whether the slot is a physical one, and not one for logical decoding.
     pub fn is_physical(&self) -> bool {
         self.database.is_empty()
     }

@@ -8,9 +8,12 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DiskUseKind {
+    /// The WAL or binary log of a node.
     Log,
+    /// WAL that waits for its upload to a backup storage.
     WalBuffer,
     TemporaryFiles,
+    /// Old data that is kept after a restore, an upgrade or a failover.
     ReplacedData,
 }
 

@@ -86,6 +86,7 @@ pub struct EngineEntry {
 }
 
 impl EngineEntry {
+    /// Whether the engine's clusters run without Mainstay, which only backs them up.
     pub fn is_attached(&self) -> bool {
         self.capabilities.iter().any(|capability| capability == "attached")
     }
@@ -102,6 +103,7 @@ impl EngineEntry {
         versions
     }
 
+    /// A warning that the engine is experimental, with what was tested. `None` for other engines.
     pub fn experimental_note(&self) -> Option<String> {
         self.experimental.as_ref().map(|tested| format!("{} is experimental. {tested}", self.title))
     }
@@ -125,6 +127,7 @@ pub struct Parameter {
 /// The settings of an engine, and which defaults apply to the parameters that are not set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EngineConfig {
+    /// The engine parameters that are set, by name.
     pub settings: BTreeMap<String, String>,
     /// Whether parameters that are not set use the server's own defaults, instead of the values
     /// that Mainstay used to write.
@@ -148,7 +151,9 @@ impl EngineConfig {
 /// Settings that a node failed to start with, and the previous settings that it runs with instead.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusedSettings {
+    /// The settings with which the node did not start.
     pub refused: EngineConfig,
+    /// The previous settings, with which the node runs instead.
     pub runs_with: EngineConfig,
     /// The error of the failed start.
     pub why: String,

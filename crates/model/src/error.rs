@@ -23,10 +23,13 @@ pub enum ErrorKind {
     Stale,
     /// A precondition header is required and absent.
     PreconditionRequired,
+    /// The input exceeds a size limit.
     TooLarge,
+    /// A rate limit, or a limit on concurrent use, was reached; trying again later may work.
     TooMany,
     /// Not reachable now; trying again later may work.
     Unavailable,
+    /// A disk or a storage is full.
     NoSpace,
     /// Stored or restored data is corrupt, or fails a check.
     Integrity,
@@ -67,8 +70,11 @@ impl ErrorKind {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
+    /// The category, from which the HTTP status and the exit code are derived.
     pub kind: ErrorKind,
+    /// The specific, stable code that programs match on.
     pub code: ErrorCode,
+    /// The text for users. It is safe to show.
     pub message: String,
     /// Internal details, for the log only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -95,6 +101,8 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Turns the `NotFound` error of a lookup into `Ok(None)`.
 pub trait OptionalExtension<T> {
+    /// Returns `Ok(None)` for a `NotFound` error and `Ok(Some(_))` for a value. Other errors are
+    /// kept.
     fn optional(self) -> Result<Option<T>>;
 }
 
@@ -121,16 +129,19 @@ impl Error {
             install: None,
         }
     }
+    /// An error for a request field with an invalid value.
     pub fn invalid(field: &str, message: impl Into<String>) -> Self {
         Error {
             field: Some(field.into()),
             ..Error::new(ErrorKind::Invalid, ErrorCode::InvalidField, message)
         }
     }
+    /// An error for input that cannot be parsed.
     pub fn malformed(message: impl Into<String>) -> Self {
         Error::new(ErrorKind::Malformed, ErrorCode::Malformed, message)
     }
-    /// `noun` is what was looked for ("cluster"), `name` what the caller called it.
+    /// An error for a missing object. `noun` is its type, such as `cluster`, and `name` what the
+    /// caller called it.
     pub fn not_found(noun: &str, name: &str) -> Self {
         Error::new(
             ErrorKind::NotFound,
@@ -143,25 +154,31 @@ impl Error {
     pub fn no_such_id(noun: &str, id: &str, verb: &str) -> Self {
         Error::not_found(noun, id).with_hint(format!("`mainstay {verb}` shows the IDs"))
     }
+    /// An error for an object that is locked or in use, or whose state does not allow the action.
     pub fn conflict(code: ErrorCode, message: impl Into<String>) -> Self {
         Error::new(ErrorKind::Conflict, code, message)
     }
+    /// An error for a caller that lacks the permission.
     pub fn forbidden(message: impl Into<String>) -> Self {
         Error::new(ErrorKind::Forbidden, ErrorCode::Forbidden, message)
     }
+    /// A transient error: something is not reachable now, and a retry may work.
     pub fn unavailable(code: ErrorCode, message: impl Into<String>) -> Self {
         Error::new(ErrorKind::Unavailable, code, message)
     }
+    /// An error for stored or restored data that is corrupt or fails a check.
     pub fn integrity(message: impl Into<String>) -> Self {
         Error::new(ErrorKind::Integrity, ErrorCode::Integrity, message)
     }
+    /// An error for a tool or an engine that failed at its job.
     pub fn failed(code: ErrorCode, message: impl Into<String>) -> Self {
         Error::new(ErrorKind::Failed, code, message)
     }
     pub fn timed_out(message: impl Into<String>) -> Self {
         Error::new(ErrorKind::TimedOut, ErrorCode::TimedOut, message)
     }
-    /// A bug or an impossible state: the caller sees a plain sentence, the log sees `inside`.
+    /// An error for a bug or an impossible state. The caller sees a generic message, and only the
+    /// log has `detail`.
     pub fn internal(detail: impl std::fmt::Display) -> Self {
         Error {
             internal_detail: Some(detail.to_string()),
@@ -176,14 +193,17 @@ impl Error {
         self.code = code;
         self
     }
+    /// Sets the request field at fault.
     pub fn with_field(mut self, field: &str) -> Self {
         self.field = Some(field.into());
         self
     }
+    /// Sets the ID of the operation that the error refers to, such as the holder of a lock.
     pub fn with_operation(mut self, operation: impl Into<String>) -> Self {
         self.operation = Some(operation.into());
         self
     }
+    /// Sets the seconds after which the same call may succeed.
     pub fn with_retry_after(mut self, seconds: u64) -> Self {
         self.retry_after = Some(seconds);
         self
@@ -203,6 +223,7 @@ impl Error {
         self.message = format!("{}; {hint}", self.message);
         self
     }
+    /// Whether the same call may succeed later without any change.
     pub fn is_transient(&self) -> bool {
         self.kind.is_transient()
     }

@@ -5,6 +5,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use strum::{AsRefStr, EnumString};
 
+/// The specific, stable code of an error, which programs match on instead of its message.
 #[derive(Debug, Clone, PartialEq, Eq, AsRefStr, EnumString)]
 #[strum(serialize_all = "snake_case")]
 #[rustfmt::skip]
@@ -80,6 +81,7 @@ pub enum ErrorCode {
 }
 
 impl ErrorCode {
+    /// The code as the API shows it, in snake_case.
     pub fn as_str(&self) -> &str {
         self.as_ref()
     }

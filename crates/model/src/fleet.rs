@@ -30,12 +30,13 @@ const MAX_LABELS: usize = 32;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Host {
     pub id: HostId,
-    /// Empty for the first host until it is given a name; until then it has the name of its
-    /// machine.
+    /// The host's name. Empty for the first host until it is given one; until then it has the name
+    /// of its machine.
     pub name: String,
     /// The address at which other hosts reach this host. The first host has none until it is given
     /// one.
     pub address: Option<IpAddr>,
+    /// The host's region, if one is set. The nodes of a cluster are spread over regions.
     pub region: Option<String>,
     /// The address to listen on, if `address` is on none of the host's interfaces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -43,9 +44,10 @@ pub struct Host {
     /// The SSH login at which the host accepts Mainstay's own key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ssh: Option<SshLogin>,
+    /// Free-form labels for the user's own purposes.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
-    /// A drained host gets no new nodes.
+    /// Whether the host is drained, and so gets no new nodes.
     pub drained: bool,
     /// Whether the host may take over the control plane, and so become the first host.
     #[serde(default)]
@@ -59,9 +61,11 @@ pub struct Host {
     pub joined_at: Time,
 }
 
+/// The user, address and host key with which Mainstay connects to a machine over SSH.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SshLogin {
     pub user: String,
+    /// The machine's host name or IP address.
     pub host: String,
     pub port: u16,
     /// The fingerprint of the SSH host key, such as `SHA256:…`.
@@ -122,8 +126,11 @@ impl std::fmt::Display for SshLogin {
 /// host.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StandbyConfig {
+    /// The standby host's own ID.
     pub host: HostId,
+    /// The standby host's name.
     pub name: String,
+    /// The address at which other hosts reach the standby host.
     pub address: IpAddr,
     /// The store's credentials, the CA and the flags. Only the program that starts a control plane
     /// parses this text.
@@ -135,11 +142,12 @@ pub struct StandbyConfig {
 pub struct HostIdentity {
     /// The host's public key, hexadecimal. The private key never leaves the host.
     pub public_key: String,
+    /// When the host's certificate expires.
     pub certificate_until: Time,
 }
 
 impl Host {
-    /// The host as `Node::host_name` refers to it: its ID, or `None` for the first host.
+    /// The host as `Node::host` refers to it: its ID, or `None` for the first (control-plane) host.
     pub fn id_unless_first(&self) -> Option<HostId> {
         self.member.as_ref().map(|_| self.id.clone())
     }
@@ -161,15 +169,18 @@ pub enum HostStatus {
     Unknown,
 }
 
-/// Lets one machine join, and tells it which server to trust.
+/// The token that lets one machine join the installation as a host, and tells it which server to
+/// trust.
 #[derive(Debug, Clone, PartialEq)]
 pub struct JoinToken {
     /// SHA-256 of the CA's certificate, hexadecimal.
     pub fingerprint: String,
+    /// The secret with which the machine proves that it may join.
     pub secret: Secret,
 }
 
 impl JoinToken {
+    /// The token as text for the user, including its secret: `msj_FINGERPRINT_SECRET`.
     pub fn reveal(&self) -> String {
         format!("msj_{}_{}", self.fingerprint, self.secret.reveal())
     }
@@ -201,14 +212,17 @@ pub struct TunnelConfig {
     /// The address at which the gateway accepts tunnels from other gateways. `None` if there is no
     /// other host.
     pub listen: Option<SocketAddr>,
+    /// The nodes on other hosts to which this gateway forwards connections.
     #[serde(rename = "far")]
     pub outbound: Vec<OutboundTunnel>,
+    /// The nodes on this host that other hosts may reach through this gateway.
     #[serde(rename = "near")]
     pub inbound: Vec<InboundTunnel>,
-    /// Nodes with further ports. The agent turns these into entries of `far` and `near`.
+    /// Nodes with further ports. The agent turns these into entries of `outbound` and `inbound`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub peers: Vec<MultiPortNode>,
-    /// See [`SharedAddress::floating`].
+    /// The installation's floating IP address, if it has one. Endpoints that are open to other
+    /// machines listen on it too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub floating: Option<IpAddr>,
 }
@@ -217,7 +231,7 @@ pub struct TunnelConfig {
 /// host.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharedAddress {
-    /// A DNS name.
+    /// A DNS name by which clients reach the endpoints, if one is configured.
     pub name: Option<String>,
     /// A floating IP address. Endpoints that are open to other machines listen on it too, on every
     /// host, whether or not the host has the address now.
@@ -225,6 +239,7 @@ pub struct SharedAddress {
 }
 
 impl SharedAddress {
+    /// Validates and normalizes the DNS name and the floating address.
     pub fn new(name: Option<&str>, floating: Option<IpAddr>) -> Result<SharedAddress> {
         let name =
             name.map(|name| crate::host_name::parse("endpoint_name", name.trim())).transpose()?;
@@ -263,19 +278,21 @@ impl SharedAddress {
 /// A node whose engine has further ports, for the other nodes of its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MultiPortNode {
+    /// The name of the node's engine.
     pub engine: String,
     pub node: NodeId,
-    /// The node's address, as in `TunnelConfig::far` or `TunnelConfig::near`.
+    /// The node's address, as in `TunnelConfig::outbound` or `TunnelConfig::inbound`.
     pub address: SocketAddr,
 }
 
-/// A node on another host.
+/// A tunnel from this host's gateway to a node on another host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutboundTunnel {
     pub cluster: ClusterId,
     pub node: NodeId,
     /// The node's loopback address, at which this host's gateway listens.
     pub address: SocketAddr,
+    /// The host on which the node runs.
     pub host: HostId,
     /// The tunnel address of the gateway on the node's host.
     pub gateway: SocketAddr,
@@ -284,7 +301,9 @@ pub struct OutboundTunnel {
 /// A node on this host, and the hosts that may connect to it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InboundTunnel {
+    /// The node's loopback address on this host.
     pub address: SocketAddr,
+    /// The hosts that may connect to the node.
     pub from: Vec<HostId>,
 }
 

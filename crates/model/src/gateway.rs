@@ -38,6 +38,7 @@ impl GatewayState {
         (open > 0).then(|| format!("a replaced gateway on host {host} still holds {connections}; to close them now, run {command}"))
     }
 
+    /// The total number of connections that replaced gateways still hold.
     pub fn draining_connections(&self) -> u64 {
         self.draining.iter().map(|gateway| gateway.connections).sum()
     }

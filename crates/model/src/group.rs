@@ -12,12 +12,13 @@ use std::collections::BTreeMap;
 /// other.
 pub const MAX_MEMBERS: usize = 8;
 
+/// A set of clusters that are backed up and restored together, at one consistent point.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Group {
     pub id: GroupId,
     pub project: ProjectId,
     pub name: Name,
-    /// At least two, in the order in which they were named.
+    /// The clusters of the group: at least two, in the order in which they were named.
     pub members: Vec<ClusterId>,
     pub created_at: Time,
 }
@@ -44,21 +45,25 @@ pub struct GroupBackup {
     pub group: GroupId,
     pub group_name: Name,
     pub status: GroupBackupStatus,
+    /// A free-text note about the group backup.
     pub description: String,
     pub created_at: Time,
+    /// When the group backup ended. `None` while it runs.
     pub finished_at: Option<Time>,
+    /// The backup of each member cluster.
     pub parts: Vec<MemberBackup>,
     /// How often the backups of all members were restarted, because they did not reach one
     /// consistent point.
     pub round: u32,
-    /// The days to keep each part.
+    /// The days to keep each member's backup, if that is set.
     pub retention_days: Option<i64>,
     /// The full retention rules of the parts, if a schedule made the group backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<Retention>,
+    /// The schedule that made the group backup, if one did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<ScheduleId>,
-    /// The names or IDs of the storages.
+    /// The names or IDs of the storages that the members' backups are written to.
     pub storages: Vec<String>,
     /// The days to keep the copies, for the storages that have their own retention.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -68,6 +73,7 @@ pub struct GroupBackup {
     #[serde(default)]
     #[serde(rename = "met")]
     pub is_consistent: bool,
+    /// Why the group backup failed or is incomplete.
     pub error: Option<String>,
 }
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// Damage is reported for this many seconds after the server last read a damaged page.
 pub const DAMAGE_REPORT_SECONDS: u64 = 3600;
-/// Shorter transactions and waits are not reported.
+/// A transaction or a wait for a lock is reported once it has lasted this long.
 pub const SLOW_SESSION_SECONDS: u64 = 30;
 
 /// The health findings in each probe of a node. A value is `None` if it was not checked yet, or
@@ -13,10 +13,12 @@ pub const SLOW_SESSION_SECONDS: u64 = 30;
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HealthFindings {
-    /// The limits that the probe itself measures.
+    /// The usage of the resource limits that each probe measures itself.
     pub limits: Vec<NodeLimit>,
+    /// The latest result of the slower check that runs in the background. `None` if there is none.
     pub report: Option<Box<HealthReport>>,
-    /// The sequence that is closest to exhaustion. Empty if there is none, and for a replica.
+    /// The usage of the sequence that is closest to exhaustion. Empty if there is none, and for a
+    /// replica. `None` if it was not checked.
     pub sequences: Option<Vec<NodeLimit>>,
     /// Why a replica has stopped receiving changes. The data that it has received still matches the
     /// primary's.
@@ -33,18 +35,24 @@ pub struct HealthFindings {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HealthReport {
+    /// The usage of the resource limits that the background check measures.
     pub limits: Vec<NodeLimit>,
     /// The place of a damaged page that the server read recently: `database shop`.
     pub damage: Option<String>,
+    /// The prepared (two-phase) transactions that are neither committed nor rolled back.
     pub prepared: Vec<PreparedTransaction>,
+    /// The session with the oldest open transaction, if that has lasted `SLOW_SESSION_SECONDS`.
     pub longest_transaction: Option<SlowSession>,
+    /// The session that has waited longest for a lock, if that has lasted `SLOW_SESSION_SECONDS`.
     pub longest_lock_wait: Option<SlowSession>,
 }
 
 /// A session of a client, and for how long it has been in a transaction or has waited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlowSession {
+    /// The session's number on its node: the process ID or connection ID.
     pub session: u64,
+    /// How long the session has been in its transaction, or has waited for the lock.
     pub seconds: u64,
     /// The holder of the lock that the session waits for, directly or through other waiting
     /// sessions.
@@ -52,6 +60,8 @@ pub struct SlowSession {
     pub lock_holder: Option<LockHolder>,
 }
 
+/// The holder of a lock that a session waits for: another session, by its number, or a prepared
+/// transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LockHolder {
@@ -60,6 +70,7 @@ pub enum LockHolder {
 }
 
 impl HealthReport {
+    /// Whether the report has a long transaction or a long wait for a lock.
     pub fn has_slow_session(&self) -> bool {
         self.longest_transaction.is_some() || self.longest_lock_wait.is_some()
     }
@@ -87,10 +98,12 @@ impl HealthReport {
 }
 
 impl HealthFindings {
+    /// Whether nothing was found or measured.
     pub fn is_empty(&self) -> bool {
         *self == HealthFindings::default()
     }
 
+    /// The usage of all resource limits: from the probe, the background check and the sequences.
     pub fn all_limits(&self) -> impl Iterator<Item = &NodeLimit> {
         let reported = self.report.iter().flat_map(|report| &report.limits);
         self.limits.iter().chain(reported).chain(self.sequences.iter().flatten())

@@ -32,14 +32,18 @@ fn is_body(s: &str) -> bool {
 
 macro_rules! id {
     ($name:ident, $prefix:literal) => {
+        /// A typed ID: a two-letter prefix, an underscore, and a UUIDv7 in 26 characters.
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
         #[serde(try_from = "String")]
         pub struct $name([u8; LENGTH]);
         impl $name {
+            /// The two letters that IDs of this type begin with.
             pub const PREFIX: &'static str = $prefix;
+            /// Generates a new unique ID.
             pub fn new() -> Self {
                 Self(encode($prefix, uuid::Uuid::now_v7().as_u128()))
             }
+            /// `None` unless the text is an ID of this type.
             pub fn parse(s: &str) -> Option<Self> {
                 s.strip_prefix($prefix)?.strip_prefix('_').filter(|b| is_body(b))?;
                 s.as_bytes().try_into().ok().map(Self)

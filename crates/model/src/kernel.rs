@@ -4,7 +4,7 @@
 use crate::{Time, amount};
 use serde::{Deserialize, Serialize};
 
-/// The result of the agent's latest check.
+/// The agent's latest check of a node's firewall rules, resource limits and out-of-memory kills.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KernelReport {
@@ -22,7 +22,7 @@ pub struct KernelReport {
 /// The kernel killed one or more processes of a node for lack of memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemoryKill {
-    /// When it was noticed.
+    /// When the agent noticed the kill.
     pub at: Time,
     /// The limit that the node had reached. `None` if the host ran out of memory.
     pub limit_bytes: Option<u64>,

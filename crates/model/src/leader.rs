@@ -33,9 +33,13 @@ pub fn etcd_version_problem(version: &str) -> Option<String> {
 #[serde(rename_all = "snake_case")]
 #[schema(as = Replication)]
 pub enum ReplicationMode {
+    /// A write is acknowledged when the primary has it.
     #[default]
     Async,
+    /// A write is acknowledged when a replica on another host has it too. Without such a replica,
+    /// the primary continues alone.
     Sync,
+    /// Like `Sync`, but writes wait for a replica.
     Strict,
 }
 
@@ -66,6 +70,7 @@ pub enum LeaderPhase {
 pub struct LeaderRecord {
     /// Increases with each attempt to change the primary.
     pub epoch: u64,
+    /// The state of the primary role: open to clients, vacant, or in a step of a failover.
     pub phase: LeaderPhase,
     /// The primary, or during a failover the node that `phase` describes.
     pub node: NodeId,
@@ -75,8 +80,9 @@ pub struct LeaderRecord {
     /// The failover candidates: replicas that may take over without the control plane.
     #[serde(rename = "heirs")]
     pub candidates: BTreeSet<NodeId>,
-    /// Whether at least one candidate has each acknowledged write.
+    /// Whether at least one failover candidate has each acknowledged write.
     pub confirmed: bool,
+    /// The cluster's replication mode: asynchronous, synchronous or strict.
     pub replication: ReplicationMode,
     /// Automatic failover is paused: the control plane decides the roles, and no agent takes over.
     pub paused: bool,
@@ -102,10 +108,12 @@ pub struct FailoverTimings {
 }
 
 impl FailoverTimings {
+    /// The timings of a failover whose election has just begun.
     pub fn new(noticed_ms: u64) -> FailoverTimings {
         FailoverTimings { noticed_ms, chosen_ms: None, promoted_ms: None }
     }
 
+    /// The total duration of the steps that have ended.
     pub fn total_ms(self) -> u64 {
         self.noticed_ms + self.chosen_ms.unwrap_or(0) + self.promoted_ms.unwrap_or(0)
     }
@@ -139,7 +147,7 @@ impl LeaderRecord {
         }
     }
 
-    /// Whether `by` holds the primary role now, and failover is not paused.
+    /// Whether `last_primary` holds the primary role now, and failover is not paused.
     pub fn has_leader(&self) -> bool {
         !self.paused && matches!(self.phase, LeaderPhase::Held | LeaderPhase::Open)
     }
@@ -154,6 +162,7 @@ impl LeaderRecord {
 /// A leader record with its revision in etcd.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct VersionedRecord {
+    /// The etcd revision of the record, for compare-and-swap. A higher one is newer.
     pub revision: i64,
     #[serde(rename = "key")]
     pub record: LeaderRecord,
@@ -164,6 +173,7 @@ pub struct VersionedRecord {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClusterMembers {
     pub cluster: ClusterId,
+    /// The cluster's nodes that have data, each with its host and address.
     pub nodes: BTreeMap<NodeId, MemberNode>,
     /// The replication mode that the primary uses while the leader record is missing or paused.
     #[serde(default)]
@@ -174,15 +184,18 @@ pub struct ClusterMembers {
     pub leaving: BTreeSet<NodeId>,
 }
 
+/// A node of a cluster, as the agents need to know it for failover.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MemberNode {
     pub name: String,
     pub host: HostId,
+    /// The region of the node's host, if one is set.
     pub region: Option<String>,
+    /// The address at which the node's engine is reached.
     pub address: SocketAddr,
 }
 
-/// The hosts of the installation, and its etcd.
+/// The configuration of failover between hosts: the hosts of the installation, and its etcd.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CoordinationConfig {
     /// Increases each time etcd is set up again without its data. All state from a lower value is
@@ -194,6 +207,7 @@ pub struct CoordinationConfig {
     /// The members of the user's own etcd, each a host and a port. They are used instead of `etcd`.
     #[serde(default)]
     pub external: Vec<String>,
+    /// The IP address of each host.
     pub hosts: BTreeMap<HostId, IpAddr>,
     /// The address that the receiving host listens on, if that is not its address in `hosts`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -201,8 +215,9 @@ pub struct CoordinationConfig {
     /// The address of the first host, which changes when a standby takes over.
     #[serde(default)]
     pub first: Option<IpAddr>,
-    /// Overrides [`DEFAULT_LEASE_MS`]. It changes only together with `life`: a host that assumed a
-    /// shorter lease than the primary's would take over too early.
+    /// The lease of primaries, if not [`DEFAULT_LEASE_MS`]. It changes only together with
+    /// `incarnation`: a host that assumed a shorter lease than the primary's would take over too
+    /// early.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_ms: Option<u64>,
     /// The public keys of hosts that were removed. etcd refuses their certificates.
@@ -212,9 +227,11 @@ pub struct CoordinationConfig {
 
 /// The default lease of a primary: how long clients reach it after its last confirmed renewal.
 pub const DEFAULT_LEASE_MS: u64 = 4500;
+/// The longest lease of a primary that can be configured.
 pub const MAX_LEASE_MS: u64 = 60_000;
 
 impl CoordinationConfig {
+    /// The lease of primaries that is in force: the configured one, or the default.
     pub fn lease_ms(&self) -> u64 {
         self.lease_ms.unwrap_or(DEFAULT_LEASE_MS)
     }
@@ -224,6 +241,7 @@ impl CoordinationConfig {
         self.etcd.iter().map(ToString::to_string).chain(self.external.iter().cloned()).collect()
     }
 
+    /// Whether an etcd is configured, either Mainstay's own or the user's.
     pub fn has_etcd(&self) -> bool {
         !self.etcd.is_empty() || !self.external.is_empty()
     }
@@ -232,13 +250,15 @@ impl CoordinationConfig {
 /// The TLS credentials for the user's own etcd, in PEM format.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct EtcdLogin {
+    /// The CA certificate with which etcd's servers are verified.
     pub ca: String,
-    /// A certificate and its key.
+    /// The client certificate and its private key, if etcd requires one.
     pub client: Option<(String, Secret)>,
 }
 
-/// The port of etcd for clients. Its members call each other on `ETCD_PEER_PORT`.
+/// The port on which Mainstay's own etcd accepts clients.
 pub const ETCD_PORT: u16 = 8422;
+/// The port on which the members of Mainstay's own etcd call each other.
 pub const ETCD_PEER_PORT: u16 = 8423;
 
 /// A node's reply in an election, sent after it has cut itself off from the old primary.
@@ -254,7 +274,9 @@ pub enum ElectionReply {
 /// `until`, in milliseconds since boot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseGate {
+    /// The address of the node whose connections the lease guards.
     pub address: SocketAddr,
+    /// When the lease expires and the gate closes, in milliseconds since the host's boot.
     pub until: u64,
     /// The node runs on this host, and its processes are frozen while the gate is closed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

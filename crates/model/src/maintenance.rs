@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 /// When Mainstay may restart a cluster's nodes by itself, and what for.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MaintenanceWindow {
+    /// The days, start time and length of the window.
     pub window: RecurringWindow,
     /// Whether patch releases and replaced packages are applied in the window.
     pub auto_upgrade: bool,
@@ -22,17 +23,22 @@ pub struct MaintenanceWindow {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MaintenanceLog {
+    /// The work that is under way, if any.
     pub run: Option<MaintenanceRun>,
+    /// The result of the last maintenance window.
     pub last: Option<LastMaintenance>,
     /// The start of the last window in which the nodes restarted.
     pub restarted_in: Option<Time>,
+    /// A version with which a node failed to start, and that is not tried again.
     pub bad_build: Option<BadBuild>,
 }
 
 /// The work on a cluster in one window: an operation for each stage.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MaintenanceRun {
+    /// The start of the maintenance window in which the work runs.
     pub begins: Time,
+    /// The end of the maintenance window in which the work runs.
     pub ends: Time,
     /// The cluster's version before the work.
     pub from: String,
@@ -40,15 +46,21 @@ pub struct MaintenanceRun {
     pub to: Option<String>,
     /// The work in words, such as `the update from version 18.4 to 18.6`.
     pub what: String,
+    /// The current stage of the work: install, backup or restart.
     pub stage: MaintenanceStage,
+    /// The operation that performs the current stage.
     pub operation: OperationId,
 }
 
+/// A stage of the work in a maintenance window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MaintenanceStage {
+    /// The new build of the engine is installed.
     Install,
+    /// The cluster is backed up before its nodes restart.
     Backup,
+    /// The nodes restart, with the new version if there is one.
     Restart,
 }
 
@@ -63,12 +75,16 @@ pub enum MaintenanceResult {
     Failed,
 }
 
+/// The result of a cluster's last maintenance window.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LastMaintenance {
+    /// When the result was recorded.
     pub at: Time,
     pub result: MaintenanceResult,
+    /// The result as a message for users.
     pub sentence: String,
-    /// Set if work was left undone: an alert stays active while the cluster has this version.
+    /// The cluster's version, if work was left undone. An alert stays active while the cluster has
+    /// this version.
     pub alert_for: Option<String>,
 }
 
@@ -76,14 +92,18 @@ pub struct LastMaintenance {
 /// the version `from`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct BadBuild {
+    /// The version that the cluster had before the failed update.
     pub from: String,
+    /// The version with which a node failed to start.
     pub to: String,
+    /// The error of the failed update.
     pub why: String,
 }
 
 /// A rolling update that is under way. If it fails, the cluster is rolled back to `from`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RollingUpdate {
+    /// The version and settings from before the update, to which a failure rolls back.
     pub from: VersionConfig,
     /// The primary when the update began.
     pub primary: Option<NodeId>,

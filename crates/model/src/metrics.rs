@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 pub struct MetricsBucket {
     /// The start of the interval, in seconds since 1970.
     pub at: i64,
-    /// The length of the interval.
+    /// The length of the interval, in seconds.
     pub seconds: i64,
-    /// Nodes without any sample in the interval are omitted.
+    /// The averages and maxima of each node. Nodes without any sample in the interval are omitted.
     pub nodes: BTreeMap<NodeId, MetricValues>,
 }
 
@@ -19,6 +19,10 @@ pub struct MetricsBucket {
 /// measured.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct MetricValues {
+    /// The average of each metric, by its position in the list of metrics. `None` if it was not
+    /// measured.
     pub average: Vec<Option<f64>>,
+    /// The maximum of each metric, by its position in the list of metrics. `None` if it was not
+    /// measured.
     pub maximum: Vec<Option<f64>>,
 }

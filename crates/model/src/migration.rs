@@ -8,8 +8,10 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SourceTls {
+    /// TLS with a valid certificate.
     #[default]
     Verify,
+    /// TLS with any certificate.
     Require,
     Off,
 }
@@ -19,7 +21,9 @@ pub enum SourceTls {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MigrationMethod {
+    /// Applications keep writing during the copy.
     Live,
+    /// Writes stop during the copy.
     Once,
 }
 
@@ -32,6 +36,7 @@ pub enum MigrationMethod {
 pub enum MigrationCheckResult {
     Ok,
     Warning,
+    /// The migration cannot start.
     Stop,
 }
 
@@ -49,6 +54,7 @@ pub struct MigrationCheck {
 }
 
 impl MigrationCheck {
+    /// A check that passed.
     pub fn ok(name: &str, detail: impl Into<String>) -> Self {
         MigrationCheck {
             name: name.into(),
@@ -57,6 +63,7 @@ impl MigrationCheck {
             fix: None,
         }
     }
+    /// A check that found a problem which does not block the migration.
     pub fn warning(name: &str, detail: impl Into<String>, fix: &str) -> Self {
         MigrationCheck {
             name: name.into(),
@@ -65,6 +72,7 @@ impl MigrationCheck {
             fix: Some(fix.into()),
         }
     }
+    /// A check that found a problem which blocks the migration.
     pub fn stop(name: &str, detail: impl Into<String>, fix: &str) -> Self {
         MigrationCheck {
             result: MigrationCheckResult::Stop,

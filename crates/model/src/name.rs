@@ -30,6 +30,7 @@ fn check(field: &str, s: &str) -> Result<()> {
 
 macro_rules! name {
     ($name:ident, $field:literal) => {
+        /// A validated name: 2 to 40 lower-case letters, digits and dashes.
         #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[serde(try_from = "String", into = "String")]
         pub struct $name(String);

@@ -27,11 +27,15 @@ pub enum NodeRole {
 #[serde(rename_all = "snake_case")]
 pub enum NodeStatus {
     Creating,
+    /// Data is being copied to the node, or its server is starting.
     Seeding,
     Running,
+    /// A replica that is behind or disconnected.
     Lagging,
+    /// A replica with writes that its primary lacks.
     Ahead,
     Stopped,
+    /// A former primary that must be rebuilt before it runs again.
     Fenced,
     Failed,
     Unknown,
@@ -43,12 +47,14 @@ pub enum NodeStatus {
 pub struct Node {
     pub id: NodeId,
     pub cluster: ClusterId,
-    /// `<cluster>-<number>`.
+    /// The node's name: `<cluster>-<number>`.
     pub name: String,
+    /// The node's number in its cluster. A number is never reused.
     pub number: i64,
-    /// `None` is the first host.
+    /// The host that runs the node. `None` is the first (control-plane) host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostId>,
+    /// The address on which the node's engine listens. Clients use the cluster's endpoints instead.
     pub address: SocketAddress,
     /// A status set by an operation while the node does not serve yet, or no longer does.
     pub phase: Option<NodeStatus>,
@@ -68,10 +74,13 @@ impl Node {
 #[derive(Debug, Clone, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[schema(as = Position)]
 pub struct WalPosition {
+    /// Identifies the log: a system identifier and timeline, or a replication ID. Only positions
+    /// with the same history can be compared.
     pub history: String,
     /// The position in the engine's notation, such as an LSN or an offset.
     pub text: String,
-    /// The position as a number, so that lag can be computed. A transaction counts as 1024.
+    /// The position as a number, so that lag can be computed. If the engine counts transactions,
+    /// each counts as 1024.
     pub bytes: u64,
     /// The unit in which the engine counts. Absent for bytes.
     #[serde(default, skip_serializing_if = "PositionUnit::is_bytes")]
@@ -122,6 +131,7 @@ impl PartialEq for WalPosition {
 }
 
 impl WalPosition {
+    /// A position of an engine that counts its log in bytes.
     pub fn from_bytes(
         history: impl Into<String>,
         text: impl Into<String>,
@@ -130,6 +140,7 @@ impl WalPosition {
         WalPosition { history: history.into(), text: text.into(), bytes, unit: PositionUnit::Bytes }
     }
 
+    /// A position of an engine that counts transactions, after `count` of them.
     pub fn from_transactions(history: String, text: String, count: u64) -> WalPosition {
         WalPosition {
             history,
@@ -161,9 +172,13 @@ pub struct Crash {
 /// looks healthy.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeObservation {
+    /// When the node was probed.
     pub at: Time,
+    /// Whether the engine is ready, starting, stopped or crashed.
     pub state: EngineState,
+    /// The role that the engine itself reports. `None` if it is unknown.
     pub role: Option<NodeRole>,
+    /// The node's position in the replication log. `None` if it is unknown.
     pub position: Option<WalPosition>,
     /// Whether a replica is connected to its upstream.
     pub link_up: Option<bool>,
@@ -171,8 +186,12 @@ pub struct NodeObservation {
     /// the primary's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub apply_error: Option<String>,
+    /// How far a replica is behind its primary, as a difference of `WalPosition::bytes`. `None` if
+    /// it is unknown.
     pub lag_bytes: Option<u64>,
+    /// A replica's replication lag in seconds. `None` if it is unknown.
     pub lag_seconds: Option<f64>,
+    /// The number of client connections. `None` if it is unknown.
     pub connections: Option<u64>,
     /// The names of the replicas that are connected to this primary, or of the other primaries in a
     /// multi-primary cluster.
@@ -204,6 +223,7 @@ pub struct NodeObservation {
     /// Why the node answers but refuses writes, and what to do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked: Option<String>,
+    /// Findings about how well the server serves: resource limits, long transactions, damage.
     #[serde(default, skip_serializing_if = "HealthFindings::is_empty")]
     pub health: HealthFindings,
     /// A problem of a running node that repeating the steps after a start may fix. The cluster is
@@ -248,6 +268,7 @@ pub struct NodeObservation {
 }
 
 impl NodeObservation {
+    /// The unit in which the engine counts its position and lag. Bytes if the position is unknown.
     pub fn lag_unit(&self) -> PositionUnit {
         self.position.as_ref().map(|position| position.unit).unwrap_or_default()
     }
@@ -287,6 +308,7 @@ impl NodeObservation {
         self.blocked.clone().or_else(|| reached.map(NodeLimit::reason))
     }
 
+    /// The observation of a node whose state could not be determined, with the reason.
     pub fn unknown(at: Time, why: impl Into<String>) -> Self {
         NodeObservation {
             at,
@@ -323,6 +345,7 @@ impl NodeObservation {
     }
 }
 
+/// The state of a node's database server, as a probe found it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EngineState {

@@ -56,10 +56,13 @@ pub struct NodeLimit {
 /// A sequence or auto-increment column that does not cycle.
 #[derive(Debug, Clone, Copy)]
 pub struct Sequence {
-    /// The last value that was generated.
+    /// The last value that the sequence has generated.
     pub last: i128,
+    /// The increment between two values. Negative for a descending sequence.
     pub step: i128,
+    /// The lowest value that the sequence can generate.
     pub min: i128,
+    /// The highest value that the sequence can generate.
     pub max: i128,
 }
 
@@ -78,7 +81,7 @@ impl LimitName {
 }
 
 impl LimitEffect {
-    /// The effect, worded to follow the name of a node.
+    /// The effect, worded to follow the name of a node in a message: `refuses writes`.
     pub fn present_tense(self) -> &'static str {
         match self {
             LimitEffect::RefusesConnections => "refuses new connections",
@@ -118,6 +121,7 @@ impl NodeLimit {
         }
     }
 
+    /// How much of the limit is used, from 0 to 100.
     pub fn percent(&self) -> f64 {
         self.used as f64 * 100.0 / self.max.max(1) as f64
     }

@@ -24,19 +24,27 @@ use std::collections::BTreeSet;
 #[schema(as = NoticeKind)]
 pub enum NotificationKind {
     BackupFailed,
+    /// A backup was made, but a copy is missing in a storage.
     BackupPartial,
     BackupOverdue,
     BackupSucceeded,
+    /// A restore test has failed.
     DrillFailed,
     /// A restore or its undo has ended, successfully or not.
     RestoreDone,
+    /// A promotion has ended, successfully or not.
     PromotionDone,
+    /// The rebuild of a replica has ended, successfully or not.
     ResyncDone,
+    /// An upgrade, resize, change of shards or maintenance has ended, successfully or not.
     UpgradeDone,
+    /// A migration has ended, successfully or not.
     MigrationDone,
+    /// A primary was lost: a replica took over, or a user must decide.
     Failover,
     AlertRaised,
     AlertCleared,
+    /// The health check of a backup storage has failed.
     StorageUnwell,
     /// Sent every minute while Mainstay runs, to channels that have only this event.
     Heartbeat,
@@ -93,6 +101,7 @@ pub enum EventFilter {
     /// Notifications that need attention, and those that an alert was cleared.
     #[default]
     Problems,
+    /// Only notifications of these kinds, and test notifications.
     Only(BTreeSet<NotificationKind>),
 }
 
@@ -100,6 +109,7 @@ const ALL: &str = "all";
 const PROBLEMS: &str = "problems";
 
 impl EventFilter {
+    /// Parses the event names that a user chose: `all`, `problems`, `heartbeat`, or names of kinds.
     pub fn parse(names: &[String]) -> Result<EventFilter> {
         if names.is_empty() {
             return Err(Error::invalid(
@@ -144,6 +154,7 @@ impl EventFilter {
         names.iter().map(kind).collect::<Result<_>>().map(EventFilter::Only)
     }
 
+    /// The filter as event names, in the form that `parse` accepts.
     pub fn names(&self) -> Vec<String> {
         match self {
             EventFilter::All => vec![ALL.into()],
@@ -152,6 +163,7 @@ impl EventFilter {
         }
     }
 
+    /// Whether a channel with this filter receives the notification.
     pub fn includes(&self, notice: &Notification) -> bool {
         let is_routine = notice.good
             && !matches!(notice.kind, NotificationKind::AlertCleared | NotificationKind::Test);
@@ -174,18 +186,21 @@ pub struct Notification {
     pub id: NotificationId,
     pub project: ProjectId,
     pub kind: NotificationKind,
+    /// When the event happened.
     pub at: Time,
     /// The cluster's name, if the notification is about a cluster.
     pub cluster: Option<String>,
     /// The type of the object that the notification is about, such as `backup`, `restore`,
-    /// `cluster` or `storage`. `object` is its ID.
+    /// `cluster` or `storage`.
     pub object_kind: String,
+    /// The ID of the object that the notification is about.
     pub object: String,
-    /// Whether the notification needs no action.
+    /// Whether the notification reports good news, and so needs no action.
     pub good: bool,
-    /// One line.
+    /// The subject of the notification, in one line.
     pub title: String,
-    /// A few sentences. Always plain text, whatever the names and messages in it contain.
+    /// The body, in a few sentences. Always plain text, whatever the names and messages in it
+    /// contain.
     pub text: String,
     /// The URL of the related dashboard page. Set when the notification is sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]

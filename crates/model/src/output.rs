@@ -42,6 +42,7 @@ pub enum RebuildMethod {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RebuildResult {
+    /// How the node got its primary's data: by a full copy, a rewind, or only resuming replication.
     pub method: RebuildMethod,
     /// Why everything was copied although a rewind was wanted.
     pub reason: Option<String>,
@@ -50,129 +51,188 @@ pub struct RebuildResult {
 }
 
 impl RebuildResult {
+    /// The result of a rebuild that copied all data instead of rewinding, with the reason.
     pub fn copy(reason: &str, kept_in: Option<String>) -> RebuildResult {
         RebuildResult { method: RebuildMethod::Copy, reason: Some(reason.into()), kept_in }
     }
 }
 
+/// The result of rebuilding one node from its primary's data.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct NodeRebuilt {
     pub cluster: ClusterId,
     pub node: NodeId,
+    /// How the node was rebuilt, and where its old data is kept.
     #[serde(flatten)]
     pub rebuild: RebuildResult,
 }
 
 results! {
-    /// The `Of…` results only name the object that the operation acted on.
+    /// The result of an operation that only names its cluster.
     ClusterOutput { cluster: ClusterId }
+    /// The result of an operation that only names its node.
     NodeOutput { cluster: ClusterId, node: NodeId }
+    /// The result of an operation that only names its backup.
     BackupOutput { backup: BackupId }
+    /// The result of an operation that only names its group backup.
     GroupBackupOutput { group_backup: GroupBackupId }
+    /// The result of an operation that only names its host.
     HostOutput { host: HostId }
+    /// The result of changing engine settings. With `restart_needed`, some take effect only after a
+    /// restart.
     ClusterConfigured { cluster: ClusterId; restart_needed: bool }
+    /// The result of changing a cluster's size plan. `restarted` says whether the nodes had to
+    /// restart.
     ClusterResized { cluster: ClusterId; restarted: bool }
-    /// `indexes` is the number of rebuilt indexes.
+    /// The result of rebuilding a cluster's indexes. `indexes` is their number.
     ClusterReindexed { cluster: ClusterId; indexes: u64 }
+    /// The result of rebuilding the replicas in `nodes`. `rebuilt` says how each got its data.
     NodesResynced { cluster: ClusterId; nodes: Vec<NodeId>, rebuilt: Vec<NodeRebuilt> }
+    /// The result of moving a node to another host. `node` is the new node that replaces it.
     NodeMoved { cluster: ClusterId; node: Option<NodeId> }
-    /// `destroyed_machines` and `kept_machines` are as in `ClusterDeleted`.
+    /// The result of removing a node. `destroyed_machines` and `kept_machines` are as in
+    /// `ClusterDeleted`.
     NodeRemoved { cluster: ClusterId, node: NodeId; destroyed_machines: Vec<String>, kept_machines: Vec<String> }
-    /// `backup` is the base backup for point-in-time recovery.
+    /// The result of changing point-in-time recovery. `backup` is its base backup, if one was made.
     PitrSet { cluster: ClusterId; backup: Option<BackupId> }
+    /// The result of changing a database extension. With `restart_needed`, the change takes effect
+    /// only after a restart.
     ExtensionSet { cluster: ClusterId, extension: String; restart_needed: bool }
-    /// `created` is `false` if the database was deleted. `backup` is the safety backup from before
-    /// the deletion.
+    /// The result of creating or deleting a database. `created` is `false` if it was deleted, and
+    /// `backup` is the safety backup from before the deletion.
     DatabaseSet { cluster: ClusterId, database: String; created: bool, backup: Option<BackupId> }
+    /// The result of changing a database user. With `restart_needed`, the change needs a restart to
+    /// take full effect.
     DbUserSet { cluster: ClusterId, user: String, change: DbUserChange; restart_needed: bool }
-    /// The fields that only a planned promotion reports. `connections` is a sentence about
-    /// `sessions`.
+    /// The fields that only a planned promotion reports. `lost_slots` is a sentence about the
+    /// replication slots that were lost. `sessions` counts the client sessions that were moved or
+    /// closed, and `connections` is a sentence about them.
     PlannedPromotion { ; lost_slots: Option<String>, sessions: Option<MovedSessions>, connections: Option<String> }
-    /// The fields that only a forced promotion reports.
+    /// The fields that only a forced promotion reports. `fenced` lists the old primary and the
+    /// nodes that were ahead of the new one.
     ForcedPromotion { lost: DataLoss; fenced: Vec<NodeId> }
-    /// `slots_moved` is absent if the cluster was converted to shards.
+    /// The result of changing the number of shards, or of converting a cluster to shards.
     ClusterResharded {
         cluster: ClusterId;
+        /// The number of shards afterwards.
         shards: usize,
+        /// The number of hash slots that moved to another shard. Absent if the cluster was
+        /// converted to shards.
         #[serde(skip_serializing_if = "Option::is_none")] slots_moved: Option<usize>,
+        /// The backup that was made before the change, if any.
         safety_backup: Option<BackupId>
     }
+    /// The result of a rolling update of a cluster's engine to the minor release `version`.
     MinorUpgrade { cluster: ClusterId, version: String }
-    /// `away_seconds` is the downtime. `backup` is the first backup of the new version.
+    /// The result of an upgrade to the major release `version`. `away_seconds` is the downtime.
+    /// `backup` is the first backup of the new version.
     MajorUpgrade { cluster: ClusterId, version: String; away_seconds: Option<f64>, warnings: Vec<String>, backup: Option<BackupId> }
-    /// `pause_seconds` is the expected downtime. `broken` describes what works only with the old
-    /// version.
+    /// The result of a trial upgrade to `version`. `pause_seconds` is the expected downtime.
+    /// `broken` describes what works only with the old version.
     UpgradeRehearsal { cluster: ClusterId, version: String; pause_seconds: Option<f64>, warnings: Vec<String>, broken: Vec<String> }
+    /// The result of undoing an upgrade. `version` is the one that the cluster has returned to, and
+    /// `backup` its first backup since.
     UpgradeUndone { cluster: ClusterId, version: String; warnings: Vec<String>, backup: Option<BackupId> }
+    /// The result of migrating an external database into a cluster.
     ClusterMigrated { cluster: ClusterId, #[serde(flatten)] summary: MigrationSummary }
-    /// `paused_seconds` is how long writes were stopped. `to_allow_writes` is what a user runs at
-    /// the source to allow writes there again.
+    /// What a migration has copied, and how long it stopped writes.
     MigrationSummary {
         ;
+        /// The number of tables that were copied, if it is known.
         tables: Option<u64>,
+        /// The number of rows that were copied, if it is known.
         rows: Option<u64>,
+        /// How long writes were stopped.
         paused_seconds: Option<f64>,
+        /// What the migration left out or a user should know, one sentence each.
         notes: Vec<String>,
+        /// What a user runs at the source database to allow writes there again.
         to_allow_writes: Option<String>
     }
-    /// `stays` lists the storages that refused a deletion, and why. `destroyed_machines` has names,
-    /// and `kept_machines` a sentence for each rented machine that is still paid for.
+    /// The result of deleting a cluster.
     ClusterDeleted {
         cluster: ClusterId;
+        /// The final backup, if one was made.
         backup: Option<BackupId>,
+        /// The storages that refused to delete the cluster's backups, each with the reason.
         stays: BTreeMap<StorageId, String>,
+        /// The names of the rented machines that were destroyed.
         #[serde(skip_serializing_if = "Vec::is_empty")] destroyed_machines: Vec<String>,
+        /// A sentence for each rented machine that was kept, and is still paid for.
         #[serde(skip_serializing_if = "Vec::is_empty")] kept_machines: Vec<String>
     }
     /// A cluster was deleted permanently from the recycle bin. In every result, `stays` is as in
     /// `ClusterDeleted`.
     ClusterPurged { cluster: ClusterId; stays: BTreeMap<StorageId, String> }
-    /// `address` is the read-write endpoint now, and `address_before` the one before the deletion.
+    /// The result of restoring a cluster from the recycle bin. `address` is the read-write endpoint
+    /// now, and `address_before` the one before the deletion.
     ClusterUndeleted { restore: RestoreId, cluster: ClusterId; address: Option<String>, address_before: String }
+    /// The result of deleting a backup. `stays` has the storages that refused, each with the
+    /// reason.
     BackupDeleted { backup: BackupId; stays: BTreeMap<StorageId, String> }
+    /// The result of deleting expired backups, and expired single copies of other backups. `stays`
+    /// has the storages that refused, each with the reason.
     BackupsExpired { ; backups: Vec<BackupId>, copies: Vec<(BackupId, StorageId)>, stays: BTreeMap<StorageId, String> }
+    /// The result of a restore test. `seconds` is its duration.
     RestoreTested { backup: BackupId; seconds: Option<f64> }
     /// A table or some keys were copied from a backup into a running cluster.
     DataExtracted { backup: BackupId; copied: Option<CopiedItem>, restored: Option<RestoredFiles> }
-    /// `away_seconds` is the downtime. `emptied` is a sentence about the tables that are empty now.
+    /// The result of a restore that replaced the data of an existing cluster.
     RestoredInPlace {
         restore: RestoreId, cluster: ClusterId;
+        /// The cluster's downtime during the restore.
         away_seconds: Option<f64>,
+        /// The backup that was made before the data was replaced, if any.
         safety_backup: Option<BackupId>,
+        /// A sentence about the tables that are empty now, because backups lack their rows.
         emptied: Option<String>,
+        /// The bytes that were fetched and kept, if only the differences were restored.
         #[serde(skip_serializing_if = "Option::is_none")] delta: Option<DeltaBytes>,
+        /// The bytes that were fetched and kept for each replica that got only the differences, by
+        /// its name.
         #[serde(skip_serializing_if = "BTreeMap::is_empty")] replica_deltas: BTreeMap<String, DeltaBytes>,
+        /// Remarks for the user, one sentence each.
         notes: Vec<String>
     }
-    /// `passed_over` lists the newer, damaged backups that a recovery skipped.
+    /// The result of a restore to a new cluster.
     RestoredToNew {
         restore: RestoreId, cluster: ClusterId;
+        /// A sentence about the tables that are empty now, because backups lack their rows.
         emptied: Option<String>,
+        /// Remarks for the user, one sentence each.
         notes: Vec<String>,
+        /// The bytes that were fetched and kept, if only the differences were restored.
         #[serde(skip_serializing_if = "Option::is_none")] delta: Option<DeltaBytes>,
+        /// The newer, damaged backups that a recovery skipped.
         #[serde(skip_serializing_if = "Vec::is_empty")] passed_over: Vec<SkippedBackup>
     }
-    /// `doubt` says why the backup was skipped.
+    /// A backup that a recovery did not use. `doubt` says why it was skipped.
     SkippedBackup { backup: BackupId, doubt: String }
+    /// The result of undoing a restore: the cluster has its previous data again.
     RestoreUndone { restore: RestoreId, cluster: ClusterId }
+    /// The result of restoring a group backup. `restores` has the restore of each member.
     GroupRestored { group_backup: GroupBackupId; restores: Vec<RestoreId> }
-    /// `lost` lists the backups and WAL parts that could not be repaired.
+    /// The result of repairing a backup storage. `lost` lists the backups and WAL parts that could
+    /// not be repaired.
     StorageRepaired { storage: StorageId, #[serde(flatten)] summary: StorageRepair; lost: Vec<BackupId> }
-    /// `damaged_files` includes missing packs. `repaired` lists the backups whose copies are good
-    /// again.
+    /// What the repair of a storage found and fixed. `damaged_files` includes missing packs.
+    /// `repaired` lists the backups whose copies are good again.
     StorageRepair { ; damaged_files: Vec<String>, repaired: Vec<BackupId>, repaired_wal_parts: usize }
-    /// `storage` replaces the storage `before`. `clusters` is the number of clusters that continue
-    /// in new repositories.
+    /// The result of changing a storage's encryption keys: `storage` replaces the storage `before`.
+    /// `clusters` is the number of clusters that continue in new repositories.
     StorageRekeyed { storage: StorageId, before: StorageId; clusters: u64 }
     /// Objects in a versioned bucket were brought back to their state at `as_of`.
     StorageUndeleted { storage: StorageId, as_of: Time; objects: u64 }
+    /// The result of changing a project's recovery keys. `repositories` is the number of
+    /// repositories whose keys were brought up to date.
     RecoveryKeysSet { project: ProjectId; repositories: u64 }
-    /// `builds` are the IDs of the builds. `repaired` is the number of their files that were
-    /// repaired.
+    /// The result of installing engine builds. `builds` are their IDs, and `repaired` is the number
+    /// of their files that were repaired.
     EngineInstalled { ; builds: Vec<String>, repaired: u64 }
+    /// The result of uninstalling the engine build `build`.
     EngineRemoved { build: String }
-    /// `builds` are the IDs of the new builds, and `removed` those of old ones. `summary` has a
-    /// sentence for each build that was checked.
+    /// The result of updating engine builds. `builds` are the IDs of the new ones, and `removed`
+    /// those of old ones. `summary` has a sentence for each build that was checked.
     EnginesUpdated { ; builds: Vec<String>, summary: Vec<String>, removed: Vec<String> }
 }
 
@@ -180,17 +240,21 @@ results! {
 #[derive(Serialize, Deserialize)]
 pub struct NodePromoted {
     pub cluster: ClusterId,
+    /// The new primary.
     pub node: NodeId,
     /// How long clients could not write.
     pub gap_seconds: Option<f64>,
     /// The backup of the new primary.
     pub backup: Option<BackupId>,
-    /// A sentence about the tables that are empty now.
+    /// A sentence about the tables that are empty on the new primary, because their rows are not
+    /// replicated.
     pub emptied: Option<String>,
     /// Why the new primary has no backup: it has tables that cannot be backed up.
     pub backup_refused: Option<String>,
+    /// The details of a planned promotion. `None` for a forced one.
     #[serde(flatten)]
     pub planned: Option<PlannedPromotion>,
+    /// The details of a forced promotion. `None` for a planned one.
     #[serde(flatten)]
     pub forced: Option<ForcedPromotion>,
 }
@@ -198,8 +262,9 @@ pub struct NodePromoted {
 /// A table or key that was copied out of a backup. Its rows were counted on both sides.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopiedItem {
-    /// Its full name in the backup.
+    /// The full name of the table or key in the backup.
     pub name: String,
+    /// The number of rows that were copied.
     #[serde(default)]
     pub rows: u64,
     /// One sentence for each thing that could not be copied, such as a reference to a table that
@@ -219,6 +284,7 @@ pub enum RestoredFiles {
 }
 
 impl RestoredFiles {
+    /// All files were restored, for this reason.
     pub fn full(reason: impl Into<String>) -> Self {
         RestoredFiles::Full { reason: reason.into() }
     }
@@ -232,9 +298,9 @@ pub struct DataLoss {
     pub bytes: Option<u64>,
     /// Seconds since the primary was last seen. Later writes are unknown.
     pub seconds: Option<f64>,
-    /// The primary's last seen position.
+    /// The old primary's last seen log position, in the engine's notation.
     pub primary: Option<String>,
-    /// The current position of the promoted node.
+    /// The promoted node's current log position, in the engine's notation.
     pub node: Option<String>,
     /// Whether the node got the primary's remaining log. Then `bytes` is the exact loss.
     #[serde(default)]
@@ -242,6 +308,7 @@ pub struct DataLoss {
     /// Why the node had stopped applying changes. Then `bytes` is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub apply_error: Option<String>,
+    /// The unit in which the engine counts, for showing `bytes` to users.
     #[serde(default, skip_serializing_if = "PositionUnit::is_bytes")]
     pub unit: PositionUnit,
 }
@@ -314,6 +381,7 @@ pub fn apply_error_message(error: &str) -> String {
     format!("it has stopped applying changes ({error}), so its data may differ from the primary's")
 }
 
+/// The change that an operation makes to a managed database user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DbUserChange {

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 /// The name of the project that exists from the start, and is used if none is named.
 pub const DEFAULT_NAME: &str = "default";
 
+/// A project: the owner of clusters and backup storages, with its own members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Project {
     #[schema(value_type = String)]

@@ -4,16 +4,17 @@ use crate::{HostId, MachineId, ProviderId, Time, size_plan::SizePlan};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
+/// The default limit on the machines that Mainstay may rent through one provider account.
 pub const DEFAULT_MAX_MACHINES: u32 = 10;
 /// Converts an hourly price to a monthly one, for providers that publish only the former.
 pub const HOURS_PER_MONTH: f64 = 730.0;
 
-/// An account at a provider. Its token or secret key is kept with the secrets.
+/// An account at a cloud provider. Its token or secret key is kept with the secrets.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ProviderAccount {
     pub id: ProviderId,
     pub name: String,
-    /// The name of the provider's driver.
+    /// The name of the provider's driver, such as `hetzner`.
     pub kind: String,
     /// Overrides the URL of the provider's API.
     pub endpoint: Option<String>,
@@ -23,6 +24,7 @@ pub struct ProviderAccount {
     pub image: Option<String>,
     /// Public keys with which people sign in to new machines.
     pub ssh_keys: Vec<String>,
+    /// The most machines that Mainstay may have in this account.
     pub max_machines: u32,
     pub created_at: Time,
 }
@@ -108,10 +110,12 @@ impl MachinePlan {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Machine {
     pub id: MachineId,
+    /// The provider account through which the machine is rented.
     pub provider: ProviderId,
     pub name: String,
+    /// The provider's name of the region that the machine is in.
     pub region: String,
-    /// The plan as it was when the machine was ordered.
+    /// The machine's size and price, as they were when it was ordered.
     pub plan: MachinePlan,
     /// The host ID with which the machine joins the installation.
     pub host: HostId,
@@ -120,7 +124,7 @@ pub struct Machine {
     pub requested_at: Option<Time>,
     /// The provider's ID of the machine.
     pub remote_id: Option<String>,
-    /// Set once the provider has reported the machine's address.
+    /// The machine's IP address. `None` until the provider has reported it.
     pub address: Option<IpAddr>,
     /// The spread group or the zone that it was ordered in.
     #[serde(default)]
@@ -143,6 +147,7 @@ impl Machine {
         self.remote_id.as_ref().map_or(label == Some(&self.id), |own| own == remote_id)
     }
 
+    /// The machine's price per month and per hour, as text for users.
     pub fn format_cost(&self) -> String {
         Price::format_total(self.plan.price.as_ref(), 1)
     }
@@ -157,9 +162,14 @@ impl Machine {
 pub enum MachineStatus {
     Creating,
     InUse,
+    /// The machine's host has no nodes.
     Idle,
+    /// The machine's host was removed, and the machine is still paid for.
     NoHost,
+    /// The provider does not list the machine.
     Missing,
+    /// The machine has the label of this installation, but Mainstay has no record of it.
     Foreign,
+    /// The provider could not be asked.
     Unknown,
 }

@@ -105,7 +105,8 @@ impl RehearsalResult {
 }
 
 impl Rehearsal {
-    /// Why the rehearsal did not pass.
+    /// Why the rehearsal did not pass: its own error and those of its clusters. `None` if there are
+    /// none.
     pub fn failure(&self) -> Option<String> {
         let failed =
             self.clusters.iter().filter(|cluster| cluster.result == RehearsalResult::Failed);

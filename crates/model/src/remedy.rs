@@ -18,23 +18,27 @@ pub enum RemedyAction {
     Start,
     RestartNode,
     Promote,
+    /// Rebuild a node from its primary.
     Resync,
     Rewind,
     RemoveNode,
     Restore,
     UndoRestore,
+    /// Start the cluster without its data.
     StartEmpty,
     Retry,
     Cancel,
     ForceCancel,
     Abandon,
     RemoveHost,
+    /// Mainstay is at work, so check again later.
     Wait,
+    /// Work outside of Mainstay.
     Manual,
 }
 
 impl RemedyAction {
-    /// Whether Mainstay has a request that performs it.
+    /// Whether an API request performs the action, unlike waiting and manual work.
     pub fn is_request(self) -> bool {
         !matches!(self, RemedyAction::Wait | RemedyAction::Manual)
     }
@@ -58,6 +62,7 @@ impl RemedyAction {
 #[serde(rename_all = "snake_case")]
 pub enum RemedyLoss {
     None,
+    /// At most the writes after `Remedy::loses_after` are lost.
     After,
     Unknown,
 }
@@ -104,6 +109,7 @@ impl Remedy {
         (self.action, &self.target, &self.reason) == (other.action, &other.target, &other.reason)
     }
 
+    /// The writes that the remedy loses, worded for a message: `loses nothing`.
     pub fn describe_loss(&self) -> String {
         match (self.loss, self.loses_after) {
             (RemedyLoss::None, _) => "loses nothing".into(),

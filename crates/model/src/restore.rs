@@ -25,16 +25,21 @@ pub enum RestoreStatus {
 pub struct Restore {
     pub id: RestoreId,
     pub project: crate::ProjectId,
+    /// The backup that is restored.
     pub backup: BackupId,
+    /// The cluster that receives the data.
     pub target: ClusterId,
+    /// The name of the cluster that receives the data.
     pub target_name: String,
     /// Whether the target existed before and its data was replaced.
     pub in_place: bool,
     pub status: RestoreStatus,
     pub started_at: Time,
+    /// When the restore ended. `None` while it runs.
     pub finished_at: Option<Time>,
     /// The name of the directory in which `previous_node` keeps the replaced data.
     pub previous_label: Option<String>,
+    /// The node that keeps the replaced data, so that the restore can be undone.
     pub previous_node: Option<crate::NodeId>,
     /// For engines with a quorum, the replaced data is that of all nodes: these nodes keep theirs
     /// under `previous_label` too.
@@ -43,27 +48,32 @@ pub struct Restore {
     /// After a delta restore, this backup holds the replaced data instead of a directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_backup: Option<BackupId>,
-    /// Until when the replaced data is kept.
+    /// Until when the replaced data is kept, and so the restore can be undone.
     pub previous_until: Option<Time>,
     /// The backup of the target that was made before its data was replaced.
     pub safety_backup: Option<BackupId>,
+    /// Why the restore failed.
     pub error: Option<String>,
-    /// The target time of a point-in-time recovery.
+    /// The target time of a point-in-time recovery. `None` restores the backup as it is.
     #[serde(default)]
     pub until: Option<Time>,
-    /// Counts that differ from those of the backup, which a user has accepted.
+    /// The counts of rows or keys that differ from those of the backup, which a user has accepted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differences: Vec<String>,
     /// The delta restore that this one undoes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undoes: Option<RestoreId>,
+    /// Whether the user chose to make no backup of the target before its data was replaced.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skipped_safety_backup: bool,
 }
 
-/// How much of a backup was fetched, and how much was in the existing files already.
+/// How much a delta restore fetched from the backup, and how much was in the existing files
+/// already.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeltaBytes {
+    /// The bytes that differed, and were fetched from the backup.
     pub fetched_bytes: u64,
+    /// The bytes that the existing files had already.
     pub kept_bytes: u64,
 }

@@ -23,12 +23,14 @@ pub struct RestoreTestRecord {
     pub id: RestoreTestId,
     pub project: ProjectId,
     pub cluster: ClusterId,
+    /// The backup that was tested.
     pub backup: BackupId,
     /// The storage whose copy was restored, and its name at that time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<(StorageId, String)>,
     /// The version of the server that ran on the restored data.
     pub engine_version: String,
+    /// When the result was recorded.
     pub at: Time,
     pub result: RestoreTestOutcome,
     /// The time from the start of the restore to the end of the checks. `None` unless the test
@@ -36,6 +38,7 @@ pub struct RestoreTestRecord {
     pub seconds: Option<f64>,
     /// Why the test failed or could not run.
     pub reason: Option<String>,
+    /// The results of the individual checks on the restored data.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checks: Vec<Check>,
 }

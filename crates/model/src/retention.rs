@@ -45,6 +45,7 @@ pub struct Gfs {
 }
 
 impl Retention {
+    /// Rules that keep backups for this many days, and have no other condition.
     pub fn from_days(days: i64) -> Self {
         Retention { days: Some(days), ..Retention::default() }
     }
@@ -61,7 +62,7 @@ pub struct BackupPolicy {
     pub manual_limit: bool,
     /// The number of the newest good backups that retention never deletes.
     pub min_keep: u32,
-    /// The node that backups are read from.
+    /// Whether backups are read from a replica or from the primary.
     pub from: ReadPreference,
 }
 

@@ -13,10 +13,15 @@ use std::{collections::BTreeMap, net::IpAddr};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterRoute {
     pub cluster: ClusterId,
+    /// The fencing token: the gateway refuses a route with a lower one than it has applied.
     pub generation: i64,
+    /// The addresses and networks that may connect. Empty allows all.
     pub allow_list: Vec<AllowEntry>,
+    /// The address and target of the read-write endpoint.
     pub read_write: Route,
+    /// The address and target of the read-only endpoint, if the cluster has one.
     pub read_only: Option<Route>,
+    /// The addresses of the pooled endpoint. `None` if connection pooling is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pooled: Option<PooledRoute>,
     /// One route for each node, for engines whose clients connect to every node themselves.
@@ -57,6 +62,7 @@ pub type PasswordVerifiers = BTreeMap<String, Secret>;
 /// Counts the open sessions that a planned promotion moved to the new primary, or closed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MovedSessions {
+    /// The number of sessions that moved to the new primary and stayed open.
     pub kept: u64,
     /// The number of closed sessions, by the reason why they could not move.
     pub closed: BTreeMap<String, u64>,
@@ -65,6 +71,7 @@ pub struct MovedSessions {
 }
 
 impl MovedSessions {
+    /// Returns the sum of both counts.
     pub fn merge(mut self, other: MovedSessions) -> MovedSessions {
         other.closed.into_iter().for_each(|(why, n)| *self.closed.entry(why).or_default() += n);
         MovedSessions {
@@ -74,6 +81,7 @@ impl MovedSessions {
         }
     }
 
+    /// The counts as a sentence for users.
     pub fn describe(&self) -> String {
         let reasons: Vec<_> = self.closed.iter().map(|(why, n)| format!("{why}: {n}")).collect();
         let reasons =
@@ -95,12 +103,14 @@ impl MovedSessions {
 /// client that begins with a TLS record needs no entry in `requests`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientTls {
+    /// The messages with which a client may ask for encryption, each with the gateway's answer.
     #[serde(default)]
     pub requests: Vec<EncryptionRequest>,
     /// Protocols that clients name in the handshake (ALPN) and expect to be confirmed.
     #[serde(default)]
     pub protocols: Vec<String>,
-    /// Set for engines whose server sends the first message and terminates TLS itself.
+    /// The bit with which a client announces TLS. Set for engines whose server sends the first
+    /// message and terminates TLS itself.
     #[serde(default)]
     pub flag: Option<TlsFlag>,
 }
@@ -108,14 +118,18 @@ pub struct ClientTls {
 /// The bit in a client's answer to the server's greeting that says that a TLS handshake follows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TlsFlag {
+    /// The index of the byte with the flag, in the client's first message.
     pub offset: usize,
+    /// The flag's bit in that byte. If it is set, a TLS handshake follows.
     pub mask: u8,
 }
 
 /// A client's first message that asks for encryption, and its answer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EncryptionRequest {
+    /// The bytes with which the client asks for encryption.
     pub message: Vec<u8>,
+    /// The bytes that the gateway sends in reply.
     pub answer: Vec<u8>,
     /// Whether the client begins the TLS handshake after the answer. Otherwise the answer is a
     /// refusal, and the client goes on without that encryption or asks for another.
@@ -125,10 +139,13 @@ pub struct EncryptionRequest {
 /// One endpoint: the address that the gateway listens on, and what it does with connections.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
+    /// The address on which the gateway accepts clients.
     pub listen: SocketAddress,
+    /// Whether connections are forwarded to nodes, held, or closed.
     pub target: RouteTarget,
 }
 
+/// What the gateway does with the connections to an endpoint: forward, hold or close them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RouteTarget {
@@ -153,14 +170,17 @@ impl RouteTarget {
 /// The gateway's status report for one cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteStatus {
+    /// The generation of the route that the gateway has applied.
     pub generation: i64,
+    /// The number of open sessions on the read-write endpoint.
     pub read_write_sessions: u64,
+    /// The number of open sessions on the read-only endpoint.
     pub read_only_sessions: u64,
     /// The number of connections that wait for a target.
     pub waiting: u64,
     /// The number of connections that were not accepted so far.
     pub refused: u64,
-    /// Set if a listener could not be opened. Says who holds the address.
+    /// Why a listener could not be opened, and who holds its address. `None` if all are open.
     pub problem: Option<String>,
     /// Whether new connections to `read_write` wait until the route gets a target.
     #[serde(default)]
@@ -189,7 +209,9 @@ pub struct RouteStatus {
 /// gateway started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeTraffic {
+    /// The bytes that the node has received from this gateway's clients.
     pub received: u64,
+    /// The bytes that the node has sent to this gateway's clients.
     pub sent: u64,
 }
 

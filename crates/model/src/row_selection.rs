@@ -7,22 +7,28 @@ use serde::{Deserialize, Serialize};
 const MAX_CHARS: usize = 4_000;
 const SIGNS: &str = "=!<>";
 
+/// The filter and sort order for browsing the rows of a table.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowSelection {
-    /// A row has to meet all of these.
+    /// The conditions, all of which a row has to meet.
     pub filter: Vec<RowCondition>,
+    /// The columns to sort by, most significant first.
     pub sort: Vec<SortKey>,
 }
 
+/// One condition of a row filter: a column, and a test of its value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowCondition {
     pub column: String,
+    /// The test that the column's value must pass.
     pub predicate: RowPredicate,
 }
 
+/// The test of a column's value in a row filter.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RowPredicate {
+    /// The value is compared with this literal.
     Compare(RowOperator, String),
     /// The value, as text, contains this substring, ignoring case.
     Contains(String),
@@ -30,6 +36,7 @@ pub enum RowPredicate {
     IsNotNull,
 }
 
+/// A comparison operator in a row filter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RowOperator {
@@ -57,6 +64,7 @@ impl RowOperator {
     }
 }
 
+/// A column by which rows are sorted, and the direction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SortKey {
     pub column: String,
@@ -73,6 +81,7 @@ impl RowSelection {
         })
     }
 
+    /// Whether there is neither a filter nor a sort order.
     pub fn is_empty(&self) -> bool {
         self.filter.is_empty() && self.sort.is_empty()
     }

@@ -26,18 +26,21 @@ impl ScheduleOwner {
             ScheduleOwner::Group { group, .. } => group.as_str(),
         }
     }
+    /// The name of the cluster or group.
     pub fn name(&self) -> &str {
         match self {
             ScheduleOwner::Cluster { cluster_name, .. } => cluster_name.as_str(),
             ScheduleOwner::Group { group_name, .. } => group_name.as_str(),
         }
     }
+    /// The cluster that is backed up. `None` for a group's schedule.
     pub fn cluster(&self) -> Option<&ClusterId> {
         match self {
             ScheduleOwner::Cluster { cluster, .. } => Some(cluster),
             ScheduleOwner::Group { .. } => None,
         }
     }
+    /// The group that is backed up. `None` for a cluster's schedule.
     pub fn group(&self) -> Option<&GroupId> {
         match self {
             ScheduleOwner::Cluster { .. } => None,
@@ -91,23 +94,28 @@ impl OverlapPolicy {
     }
 }
 
-/// The stored schedule.
+/// The stored backup schedule of a cluster or group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Schedule {
     pub id: ScheduleId,
     pub project: ProjectId,
+    /// The cluster or group that the schedule backs up.
     #[serde(flatten)]
     pub owner: ScheduleOwner,
     pub name: Name,
+    /// `false` while the schedule is paused.
     pub enabled: bool,
+    /// The days and times of day at which backups start.
     pub timing: Timing,
+    /// The rules for how long the schedule's backups are kept.
     pub retention: Retention,
-    /// Never empty.
+    /// The storages that each backup is written to. Never empty.
     pub storages: Vec<StorageId>,
     /// The days to keep the copies in some storages, if shorter than the backups' retention. At
     /// least one storage keeps its copies as long as the backups.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub copy_retention: BTreeMap<StorageId, i64>,
+    /// Whether a run is skipped or queued if the previous backup is still running.
     #[serde(default)]
     pub overlap: OverlapPolicy,
     /// Every run up to this time was started, or recorded as missed or skipped.
@@ -140,11 +148,14 @@ pub struct ScheduleRun {
     /// The scheduled time, in UTC. Together with the schedule's ID it identifies the run.
     pub nominal: Time,
     pub status: RunStatus,
+    /// Why the run was missed or skipped. `None` if it was started.
     pub reason: Option<String>,
+    /// The backup that the run started, if any.
     pub backup: Option<BackupId>,
     /// The group backup that the run started, if the schedule belongs to a group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group_backup: Option<GroupBackupId>,
+    /// When the run's status was recorded.
     pub recorded_at: Time,
 }
 

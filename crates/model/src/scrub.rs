@@ -11,7 +11,9 @@ pub struct ScrubRecord {
     pub cluster_name: String,
     pub storage: StorageId,
     pub storage_name: String,
+    /// The backup whose data was read.
     pub backup: BackupId,
+    /// The time of the latest attempt.
     pub at: Time,
     /// When all data was last read without an error.
     pub good_at: Option<Time>,

@@ -41,7 +41,7 @@ pub trait SecretCipher: Send + Sync {
     /// Encrypts `plain`, bound to `owner` and `kind`: it can only be decrypted with the same two
     /// values.
     fn encrypt(&self, owner: &str, kind: &str, plain: &[u8]) -> Result<String>;
-    /// Decrypts the result of `seal`.
+    /// Decrypts the result of `encrypt`, given the same `owner` and `kind`.
     fn decrypt(&self, owner: &str, kind: &str, sealed: &str) -> Result<Vec<u8>>;
 }
 

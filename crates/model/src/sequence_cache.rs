@@ -10,8 +10,9 @@ const READS_PER_ROUND: usize = 50;
 /// A sequence that is this full is read in every round, so that its alert clears soon after a fix.
 const ALWAYS_READ_PERCENT: f64 = 75.0;
 
-/// In each round, a driver asks [`Self::is_due`] about every sequence, records those that are, and
-/// calls [`Self::finish_round`].
+/// The last reading of each database sequence of a server, so that a check need not read them all.
+/// In each round, an engine's driver calls `mark_and_check_due` for every sequence, records those
+/// that are due, and calls `finish_round`.
 #[derive(Debug, Default)]
 pub struct SequenceCache {
     entries: HashMap<String, Entry>,

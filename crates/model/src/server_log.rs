@@ -36,22 +36,26 @@ pub struct LogEntry {
 pub struct LogFilter {
     /// A text that the entries must contain, ignoring case.
     pub grep: Option<String>,
+    /// Only entries from this time on match. `None` sets no limit.
     pub since: Option<Time>,
+    /// Only entries up to this time match. `None` sets no limit.
     pub until: Option<Time>,
     /// The minimum severity.
     pub severity: LogSeverity,
+    /// Whether only entries about slow queries or commands match.
     pub only_slow: bool,
     /// Whether queries and their values are removed from the entries. That happens first, so they
     /// are not searched either.
     pub hides_queries: bool,
 }
 
+/// The entries of a node's server log that match a filter.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogSearchResult {
     /// The newest matching entries, oldest first.
     pub entries: Vec<LogEntry>,
     /// The total number of matching entries.
     pub matches: u64,
-    /// A cursor for the current end of the logs.
+    /// A cursor for the current end of the logs, from which a later search can continue.
     pub cursor: String,
 }

@@ -5,7 +5,9 @@ use crate::{Error, NodeId, Result, backup::BackupMetadata};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, ops::RangeInclusive, str::FromStr};
 
+/// The number of hash slots that the shards of a cluster divide among them.
 pub const SLOT_COUNT: u16 = 16384;
+/// The maximum number of shards of a cluster.
 pub const MAX_SHARDS: u32 = 32;
 
 /// A set of hash slots, written as ranges: `0-5460,7000`.
@@ -14,6 +16,7 @@ pub const MAX_SHARDS: u32 = 32;
 pub struct HashSlots(Vec<RangeInclusive<u16>>);
 
 impl HashSlots {
+    /// The set of all 16,384 hash slots.
     pub fn all() -> HashSlots {
         HashSlots(vec![0..=SLOT_COUNT - 1])
     }
@@ -29,10 +32,12 @@ impl HashSlots {
         &self.0
     }
 
+    /// Each slot number in the set, in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = u16> + '_ {
         self.0.iter().cloned().flatten()
     }
 
+    /// The number of slots in the set, not of its ranges.
     pub fn len(&self) -> usize {
         self.0.iter().map(ExactSizeIterator::len).sum()
     }
@@ -51,6 +56,7 @@ impl HashSlots {
         self.iter().filter(|slot| other.contains(*slot)).collect()
     }
 
+    /// The slots of this set that are not in `other`.
     pub fn without(&self, other: &HashSlots) -> HashSlots {
         self.iter().filter(|slot| !other.contains(*slot)).collect()
     }
@@ -130,9 +136,11 @@ impl TryFrom<String> for HashSlots {
 /// The stored shard. The engine decides which slots it has and which node is its primary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shard {
+    /// The shard's number in its cluster, from 1.
     pub number: u32,
     /// The shard's primary as last observed.
     pub primary: NodeId,
+    /// All nodes of the shard, including its primary.
     pub nodes: Vec<NodeId>,
 }
 
@@ -145,8 +153,11 @@ pub struct ShardState {
     pub open: HashSlots,
     /// The node's configuration epoch. If two nodes claim a slot, the higher epoch wins.
     pub epoch: u64,
+    /// The number of keys that the node holds.
     pub keys: u64,
+    /// The memory that the node uses, rounded up to whole MiB.
     pub memory_bytes: u64,
+    /// The node's memory limit (`maxmemory`). `None` if it has none.
     pub memory_limit_bytes: Option<u64>,
     /// Whether the node serves keys. It does not while it cannot reach a majority of the primaries.
     pub is_up: bool,
@@ -163,7 +174,9 @@ pub struct ShardState {
 /// The backup metadata of one shard.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ShardMetadata {
+    /// The shard's number in its cluster.
     pub number: u32,
+    /// What the backup recorded about this shard, such as its hash slots and key counts.
     #[serde(rename = "facts")]
     pub metadata: BackupMetadata,
 }
@@ -174,6 +187,7 @@ impl ShardMetadata {
         format!("shard-{number:02}")
     }
 
+    /// The hash slots that the shard had in the backup. Empty if none were recorded.
     pub fn slots(&self) -> HashSlots {
         self.metadata.slots.clone().unwrap_or_default()
     }

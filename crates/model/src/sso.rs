@@ -14,25 +14,33 @@ const MAX_RETURN_ADDRESS_BYTES: usize = 2000;
 pub struct SsoSettings {
     /// The provider's name on the button of the sign-in page.
     pub name: String,
+    /// The identity provider's issuer URL.
     pub issuer: String,
+    /// Mainstay's client ID at the identity provider.
     pub client_id: String,
     /// The scopes to request besides `openid`, which is always requested.
     pub scopes: Vec<String>,
+    /// The name of the claim that lists a person's groups.
     pub groups_claim: String,
     /// Certificates in PEM format that are trusted in addition to those of the system.
     pub ca: Option<String>,
     /// Whether single sign-on is required, so that passwords are refused.
     pub required: bool,
+    /// The rights that the provider's groups give in Mainstay.
     pub mappings: Vec<GroupMapping>,
 }
 
 /// Grants a right to the members of a group at the identity provider.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupMapping {
+    /// The group's name at the identity provider.
     pub group: String,
+    /// The right that the group's members get.
     pub grant: GroupGrant,
 }
 
+/// The right that a group at the identity provider gives: administrator of the installation, or a
+/// role in one project.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum GroupGrant {
@@ -40,14 +48,17 @@ pub enum GroupGrant {
     Member { project: ProjectId, role: Role },
 }
 
-/// The link between a user and a person at the provider.
+/// The link between a Mainstay user and a person at the identity provider.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkedAccount {
     pub user: UserId,
+    /// The issuer URL of the identity provider that the person belongs to.
     pub issuer: String,
+    /// The person's ID at the identity provider (the `sub` claim).
     pub subject: String,
     /// The person's groups, as the provider last reported them.
     pub groups: Vec<String>,
+    /// When the person last signed in through the identity provider.
     pub signed_in_at: Time,
     /// When the provider last confirmed the person. `None` after it has refused to.
     pub confirmed_at: Option<Time>,
@@ -58,7 +69,9 @@ pub struct LinkedAccount {
 /// A user's rights in the installation and in each project.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct UserRights {
+    /// Whether the user administers the whole installation.
     pub administrator: bool,
+    /// The user's role in each project.
     pub roles: BTreeMap<ProjectId, Role>,
 }
 
@@ -108,6 +121,7 @@ impl LinkedAccount {
         self.confirmed_at.map(|at| at.plus_seconds(CONFIRMATION_HOURS * 3600))
     }
 
+    /// Whether the identity provider has confirmed the person within the last `CONFIRMATION_HOURS`.
     pub fn is_confirmed(&self, now: Time) -> bool {
         self.confirmed_until().is_some_and(|until| now < until)
     }
@@ -125,6 +139,7 @@ impl UserRights {
         self.administrator || self.roles.get(project).is_some_and(|role| role.covers(needed))
     }
 
+    /// Whether the user is no administrator and has no role in any project.
     pub fn is_empty(&self) -> bool {
         !self.administrator && self.roles.is_empty()
     }

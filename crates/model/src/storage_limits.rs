@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// The limits of one storage. `None` means unlimited.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StorageLimits {
-    /// Bytes per second, for uploads and downloads together.
+    /// The limit in bytes per second, for uploads and downloads together. `None` means unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth: Option<u64>,
     /// The number of backups and copies that may be written to the storage at the same time.
@@ -32,6 +32,7 @@ pub fn default_read_budget(is_offsite: bool) -> Option<u32> {
 pub const NO_LIMIT: &str = "none";
 
 impl StorageLimits {
+    /// An error if a limit is outside its allowed range.
     pub fn validate(&self) -> Result<()> {
         if self.bandwidth.is_some_and(|b| !BANDWIDTH_RANGE.contains(&b)) {
             return Err(Error::invalid(

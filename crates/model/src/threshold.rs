@@ -4,31 +4,45 @@ use crate::{Error, Result, amount, error::sanitize};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// An alert threshold that users can set. `ALL` has the default and the description of each.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Threshold {
+    /// The disk usage for the first alert.
     DiskPercent,
+    /// The disk usage for the second alert.
     DiskCriticalPercent,
     CpuPercent,
     MemoryPercent,
+    /// How long CPU or memory usage must stay above its threshold.
     UsageMinutes,
     LagBytes,
     LagSeconds,
+    /// How long replication lag must stay above its threshold.
     LagMinutes,
+    /// How long a transaction may be open.
     TransactionMinutes,
+    /// How long a session may wait for a lock.
     LockWaitMinutes,
+    /// How long a transaction may stay prepared.
     PreparedMinutes,
+    /// How many days before a certificate expires the alert is raised.
     CertificateDays,
 }
 
 /// The definition of a threshold: its name, default, allowed range and description.
 pub struct ThresholdSpec {
+    /// The threshold that this defines.
     pub threshold: Threshold,
+    /// The name in the API and the CLI, such as `disk_percent`. Its last word is the unit.
     pub name: &'static str,
+    /// The value if none is set, in the unit that ends `name`.
     pub default: u64,
+    /// The lowest value that can be set, in the unit that ends `name`.
     pub min: u64,
+    /// The highest value that can be set, in the unit that ends `name`.
     pub max: u64,
     pub description: &'static str,
 }
@@ -142,18 +156,19 @@ pub const ALL: [ThresholdSpec; 12] = [
     ),
 ];
 
-/// The thresholds that were set.
+/// The alert thresholds that were set for one project or cluster, with their values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Thresholds(BTreeMap<Threshold, u64>);
 
 impl Threshold {
-    /// The threshold's definition.
+    /// The threshold's name, default, allowed range and description.
     pub fn spec(self) -> &'static ThresholdSpec {
         // A test checks that `ALL` has every threshold.
         ALL.iter().find(|row| row.threshold == self).unwrap_or(&ALL[0])
     }
 
+    /// The definition of the threshold with this name. An error lists the valid names.
     pub fn parse(name: &str) -> Result<&'static ThresholdSpec> {
         ALL.iter().find(|row| row.name == name).ok_or_else(|| {
             let known: Vec<_> = ALL.iter().map(|row| row.name).collect();
@@ -170,6 +185,7 @@ impl Threshold {
 }
 
 impl Thresholds {
+    /// The value that was set. `None` if it is inherited or the default applies.
     pub fn get(&self, threshold: Threshold) -> Option<u64> {
         self.0.get(&threshold).copied()
     }
@@ -212,6 +228,7 @@ impl Thresholds {
         self.get(threshold).unwrap_or(threshold.spec().default)
     }
 
+    /// The values that were set, by the name of their threshold.
     pub fn by_name(&self) -> BTreeMap<String, u64> {
         self.0
             .iter()

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+/// An instant, in microseconds since 1970 in UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Time(pub i64);
 
@@ -9,6 +10,7 @@ impl Time {
     pub const fn from_micros(micros: i64) -> Self {
         Time(micros)
     }
+    /// The microseconds since 1970.
     pub const fn micros(self) -> i64 {
         self.0
     }
@@ -22,6 +24,7 @@ impl Time {
     pub fn seconds_since(self, earlier: Time) -> f64 {
         (self.0 - earlier.0) as f64 / 1e6
     }
+    /// Parses an RFC 3339 time. `None` if the text is not one.
     pub fn parse(text: &str) -> Option<Self> {
         text.parse::<jiff::Timestamp>().ok().map(|t| Time(t.as_microsecond()))
     }

@@ -22,8 +22,8 @@ fn invalid_time(why: String) -> Error {
     Error::invalid("time", why).with_code(ErrorCode::InvalidTime)
 }
 
-/// `here` is the user's time zone. If it is unknown, the text must contain one. The result has the
-/// time zone that was used.
+/// Parses a point in time that a user entered. `here` is the user's time zone. If it is unknown,
+/// the text must contain one. The result has the time zone that was used.
 pub fn parse(text: &str, now: Time, here: Option<&TimeZone>) -> Result<Zoned> {
     let text = text.trim();
     let unread = || invalid_time(format!("\"{}\" is not a valid time; {FORMS}", sanitize(text)));

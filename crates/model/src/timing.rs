@@ -48,6 +48,7 @@ impl Weekday {
     const NAMES: [&str; 7] =
         ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
 
+    /// The first three letters of the day's name: `mon`.
     pub fn as_str(self) -> &'static str {
         &Weekday::NAMES[self as usize][..3]
     }
@@ -169,6 +170,7 @@ pub struct TimeOfDay {
 }
 
 impl TimeOfDay {
+    /// The start of this hour. `None` unless the hour is 0 to 23.
     pub fn from_hour(hour: u8) -> Option<TimeOfDay> {
         (hour < 24).then_some(TimeOfDay { hour, minute: 0 })
     }
@@ -201,6 +203,7 @@ impl TimeOfDay {
         (self.minute == 0).then_some(self.hour)
     }
 
+    /// This time of day on the date, without a time zone.
     pub fn on_date(self, date: jiff::civil::Date) -> jiff::civil::DateTime {
         date.at(self.hour as i8, self.minute as i8, 0, 0)
     }
@@ -248,21 +251,23 @@ impl From<TimeOfDay> for String {
     }
 }
 
-/// Days of the week and local times of day, at least one of each. Every day is stored as all 7
-/// days, and every hour as all 24 hours.
+/// When something recurs: days of the week and local times of day, at least one of each. Every day
+/// is stored as all 7 days, and every hour as all 24 hours.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timing {
+    /// The days of the week on which the times apply.
     pub days: BTreeSet<Weekday>,
-    /// The times that are on the hour.
+    /// The times of day that are on the hour, as hours from 0 to 23.
     pub hours: BTreeSet<u8>,
-    /// The times that are not on the hour.
+    /// The times of day that are not on the hour, such as 03:30.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub between: BTreeSet<TimeOfDay>,
-    /// The zone's name in the IANA database.
+    /// The IANA name of the time zone that the days and times are in.
     pub time_zone: String,
 }
 
 impl Timing {
+    /// A timing at full hours. An error without a day or an hour, or for an hour above 23.
     pub fn new(days: BTreeSet<Weekday>, hours: BTreeSet<u8>, time_zone: &str) -> Result<Timing> {
         let times: Option<BTreeSet<_>> = hours.into_iter().map(TimeOfDay::from_hour).collect();
         let times = times.filter(|times| !times.is_empty());
@@ -275,6 +280,7 @@ impl Timing {
         )
     }
 
+    /// A timing at any times of day. An error without a day or a time.
     pub fn from_times(
         days: BTreeSet<Weekday>,
         times: BTreeSet<TimeOfDay>,
@@ -315,15 +321,18 @@ impl Timing {
             .chain(self.between.iter().copied())
             .collect()
     }
+    /// All 7 days of the week.
     pub fn every_day() -> BTreeSet<Weekday> {
         BTreeSet::from(Weekday::ALL)
     }
+    /// All hours of the day, 0 to 23.
     pub fn every_hour() -> BTreeSet<u8> {
         (0..24).collect()
     }
     pub fn is_every_day(&self) -> bool {
         self.days.len() == 7
     }
+    /// Whether the times of day are exactly the 24 full hours.
     pub fn is_every_hour(&self) -> bool {
         self.hours.len() == 24 && self.between.is_empty()
     }
@@ -348,11 +357,14 @@ impl std::fmt::Display for Timing {
 /// recurs daily.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecurringWindow {
+    /// The days and the local time of day at which the window opens.
     pub begins: Timing,
+    /// The length of the window.
     pub minutes: i64,
 }
 
 impl RecurringWindow {
+    /// Parses a window such as `sun 03:00-05:00` or `mon-fri 22-4`.
     pub fn parse(typed: &str, time_zone: &str) -> Result<RecurringWindow> {
         let bad = || {
             let sentence = format!(

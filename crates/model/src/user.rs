@@ -22,8 +22,10 @@ pub struct User {
     /// An administrator of the whole installation, who may see and do everything.
     pub administrator: bool,
     pub created_at: Time,
+    /// When the user was disabled. `None` if the user is enabled.
     #[serde(default)]
     pub disabled_at: Option<Time>,
+    /// When the user was last active. `None` if never.
     #[serde(default)]
     pub last_seen_at: Option<Time>,
     /// The user's dashboard preferences. The server does not interpret them.
@@ -38,6 +40,7 @@ pub struct User {
 const MAX_ADDRESSES: usize = 20;
 
 impl User {
+    /// Puts the address first in `signed_in_from`, and keeps the newest 20.
     pub fn record_sign_in(&mut self, from: IpAddr) {
         self.signed_in_from.retain(|known| *known != from);
         self.signed_in_from.insert(0, from);
@@ -45,11 +48,13 @@ impl User {
     }
 }
 
+/// A user's session, which begins with a sign-in to Mainstay.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UserSession {
     pub id: SessionId,
     pub user: UserId,
     pub created_at: Time,
+    /// When the session was last used.
     pub last_seen_at: Time,
     pub expires_at: Time,
     /// The client address at sign-in.
@@ -71,17 +76,23 @@ pub enum LinkKind {
     Password,
 }
 
-/// A single-use link, which is deleted when it is used.
+/// A single-use link for the first administrator, an invitation or a new password. It is deleted
+/// when it is used.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OneTimeLink {
     pub id: LinkId,
     pub kind: LinkKind,
+    /// The project that an invitation is for. `None` for other links.
     pub project: Option<ProjectId>,
+    /// The role that an invitation gives. `None` for other links.
     pub role: Option<Role>,
+    /// The e-mail address of the person who is invited, or whose password the link sets.
     pub email: Option<String>,
+    /// The user whose password the link sets. `None` for other links.
     pub user: Option<UserId>,
     pub created_at: Time,
     pub expires_at: Time,
+    /// The name of whoever created the link.
     pub made_by: String,
 }
 

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 /// A cluster's configuration of point-in-time recovery.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PitrConfig {
+    /// The storages that the WAL is archived to.
     pub storages: Vec<StorageId>,
     /// The minimum recovery window, in days.
     pub keep_days: i64,
@@ -23,6 +24,7 @@ pub struct PitrConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WalChain {
     pub id: String,
+    /// When the archiving of this chain began.
     pub started_at: Time,
 }
 
@@ -32,7 +34,8 @@ pub struct WalArchiveState {
     /// The current WAL chain. `None` until the next archiving attempt begins a new one.
     #[serde(rename = "line")]
     pub chain: Option<WalChain>,
-    /// The host that has the spool. `None` is the first host.
+    /// The host that has the spool, where WAL waits for its upload. `None` is the first
+    /// (control-plane) host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<crate::HostId>,
     /// The primary whose WAL was last received.
@@ -41,10 +44,10 @@ pub struct WalArchiveState {
     /// Why the spool must be rebuilt from the current primary's WAL. Cleared when that is done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resuming: Option<String>,
-    /// The position at the end of the part that was stored last.
+    /// The WAL position at the end of the part of the archive that was stored last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored: Option<crate::node::WalPosition>,
-    /// How far the spool has received the WAL.
+    /// How far the WAL was received into the spool, where it waits for its upload.
     #[serde(rename = "reached")]
     pub received: Option<WalProgress>,
     /// The error of the last attempt to receive WAL into the spool.
@@ -64,21 +67,27 @@ pub struct WalArchiveState {
 /// (`at`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WalProgress {
+    /// The WAL position, as in `WalPosition::bytes`.
     pub bytes: u64,
+    /// The WAL before the position has every write up to this time.
     pub at: Time,
 }
 
 /// An ongoing archiving failure: when it began, and its latest error message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveFailure {
+    /// When archiving began to fail.
     pub since: Time,
+    /// The latest error message.
     pub sentence: String,
 }
 
 /// The end of a WAL chain: when it ended, and why.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WalChainBreak {
+    /// When the WAL chain ended.
     pub at: Time,
+    /// Why the WAL chain ended, as a message for users.
     pub sentence: String,
 }
 
@@ -91,14 +100,17 @@ pub struct StorageArchiveState {
     /// Parts that wait for deletion, because a newer part has their WAL too.
     #[serde(default)]
     pub garbage: Vec<SupersededPart>,
+    /// The ongoing failure to archive WAL to this storage, if any.
     #[serde(rename = "trouble")]
     pub last_error: Option<ArchiveFailure>,
 }
 
-/// A superseded part that is to be deleted.
+/// A part of the WAL archive that is to be deleted, because a newer part has its WAL too.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SupersededPart {
+    /// The ID of the `WalPart`.
     pub part: BackupId,
+    /// The ID of the snapshot that holds the part in the repository.
     pub snapshot: String,
 }
 
@@ -109,10 +121,12 @@ pub struct WalPart {
     pub id: BackupId,
     pub cluster: ClusterId,
     pub storage: StorageId,
+    /// The ID of the snapshot that holds the part in the repository.
     pub snapshot: String,
-    /// The ID of the WAL chain.
+    /// The ID of the WAL chain (one unbroken history of the data) that the part belongs to.
     #[serde(rename = "line")]
     pub chain_id: String,
+    /// When the archiving of the part's WAL chain began.
     #[serde(rename = "line_started_at")]
     pub chain_started_at: Time,
     /// The `WalPosition::history` at the end of the part.
@@ -124,8 +138,9 @@ pub struct WalPart {
     /// Every write acknowledged until this time is in this part or in earlier ones.
     pub until: Time,
     pub stored_at: Time,
-    /// The name of the part's first WAL file; `last` is that of its last one.
+    /// The name of the part's first WAL file.
     pub first: String,
+    /// The name of the part's last WAL file.
     pub last: String,
     /// The number of WAL files.
     #[serde(rename = "pieces")]

@@ -101,6 +101,7 @@ pub struct QueryStats {
 }
 
 impl QueryStats {
+    /// Adds the calls, time and rows of `more` to these. `rows` becomes unknown if either is.
     pub fn add(&mut self, more: &QueryStats) {
         self.calls += more.calls;
         self.total_seconds += more.total_seconds;
@@ -134,6 +135,7 @@ pub struct LargeItem {
 }
 
 impl LargeItem {
+    /// The value of `kind` for a table, as opposed to a key.
     pub const TABLE: &str = "table";
 }
 
@@ -148,8 +150,11 @@ impl LargestItems {
 /// A server's recent activity. `None` means unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct ActivityRates {
+    /// Transactions, statements or commands per second, depending on the engine.
     pub operations_per_second: Option<f64>,
+    /// The share of recent reads that hit the server's cache.
     pub cache_hit_percent: Option<f64>,
+    /// Keys per second that were evicted for lack of memory. `None` if it is unknown.
     pub evictions_per_second: Option<f64>,
     /// The size of all databases, without the server's logs.
     pub data_bytes: Option<u64>,
@@ -164,16 +169,24 @@ pub struct ActivityRates {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ActivityCounters {
-    /// Transactions, statements or commands.
+    /// The number of transactions, statements or commands, depending on the engine.
     pub operations: u64,
+    /// The number of page reads that hit the buffer cache, or of key lookups that found their key.
     pub cache_hits: u64,
+    /// The number of page reads that missed the buffer cache, or of key lookups that found no key.
     pub cache_misses: u64,
+    /// The number of keys that were evicted for lack of memory.
     pub evictions: Option<u64>,
+    /// The number of keys that expired.
     pub expirations: Option<u64>,
+    /// The number of transactions that were rolled back.
     pub rollbacks: Option<u64>,
     pub deadlocks: Option<u64>,
+    /// The number of waits for a row lock.
     pub lock_waits: Option<u64>,
+    /// The bytes that queries wrote to temporary files.
     pub temp_file_bytes: Option<u64>,
+    /// The number of connections that the server refused at its connection limit.
     pub rejected_connections: Option<u64>,
 }
 
