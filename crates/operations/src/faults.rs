@@ -16,6 +16,7 @@ pub enum FaultTiming {
     AfterEffectBeforeRecord,
     /// A journal write is complete but not committed.
     BeforeCommit,
+    /// A journal write has just been committed.
     AfterCommit,
 }
 
@@ -23,19 +24,22 @@ pub enum FaultTiming {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct FaultPoint {
     pub operation: OperationId,
+    /// The operation's kind, such as `back_up`.
     pub kind: String,
-    /// A step's name, or one of the names below for the journal's own writes.
+    /// The step's name, or `ADOPT`, `CHILD` or `FINISH` for the journal's own writes.
     pub step: String,
+    /// Whether the step is being undone.
     pub undo: bool,
+    /// The moment within the step or the journal write.
     pub when: FaultTiming,
 }
 
 impl FaultPoint {
-    /// A runner adopts the operation.
+    /// The `step` of the point at which a runner adopts the operation.
     pub const ADOPT: &'static str = "(adopt)";
-    /// A step submits a child operation; the point names the parent.
+    /// The `step` of the point at which a child operation is submitted. The point names the parent.
     pub const CHILD: &'static str = "(child)";
-    /// The operation ends, or is stuck.
+    /// The `step` of the point at which the operation ends or gets stuck.
     pub const FINISH: &'static str = "(finish)";
 }
 
@@ -55,6 +59,7 @@ pub enum FaultAction {
 /// Decides which fault is injected at each point.
 #[async_trait]
 pub trait FaultInjector: Send + Sync + 'static {
+    /// Returns the fault to inject at this point, or `Proceed` for none.
     async fn fault_at(&self, point: FaultPoint) -> FaultAction;
 }
 

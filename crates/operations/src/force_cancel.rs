@@ -16,8 +16,8 @@ use futures::FutureExt;
 use mainstay_model::{Error, ErrorCode, OperationId, Result};
 
 impl<W: Send + Sync + 'static> OperationRunner<W> {
-    /// Drops the running step of the operation and of its children. It changes nothing if the
-    /// operation is stuck already.
+    /// Interrupts the running step of the operation and of its children, and leaves them stuck. It
+    /// changes nothing if the operation is stuck already.
     pub async fn force_cancel(
         &self,
         id: &OperationId,

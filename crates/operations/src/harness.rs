@@ -32,8 +32,10 @@ use tokio_util::sync::CancellationToken;
 /// dominate the tests' compile time.
 #[async_trait(?Send)]
 pub trait FaultScenario: Send + Sync {
+    /// The shared services that the operation's steps use.
     type AppUnderTest: Send + Sync + 'static;
 
+    /// The kind of the operation under test.
     fn kind(&self) -> &'static str;
 
     /// Creates a fresh environment with everything that the operation needs. Two fresh environments
@@ -48,6 +50,7 @@ pub trait ScenarioEnv<W>: Send + Sync {
     /// `options` unchanged. Does not start it.
     async fn boot(&self, options: RunnerOptions) -> Result<BootedRunner<W>>;
 
+    /// Submits the operation under test to the runner.
     async fn submit(&self, runner: &OperationRunner<W>) -> Result<OperationId>;
 
     /// The environment's state and the relevant rows as comparable text, without IDs, times and
@@ -65,6 +68,7 @@ pub struct BootedRunner<W> {
 /// The result of one fault test that passed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FaultTestReport {
+    /// The kind of the operation that was tested.
     pub kind: &'static str,
     /// The name of the fault test.
     pub check: &'static str,

@@ -13,6 +13,7 @@ use std::sync::Arc;
 /// The database that holds the journal.
 #[async_trait]
 pub trait JournalDatabase: Send + Sync {
+    /// The connection pool, for reads outside a write transaction.
     fn pool(&self) -> &sqlx::AnyPool;
     /// Begins a write transaction: immediate on SQLite, serializable on PostgreSQL. Shared and
     /// exclusive locks rely on this isolation.

@@ -16,18 +16,23 @@ use mainstay_model::{Error, ErrorCode, text::operation_title};
 /// The project that an operation belongs to, and the cluster that it may lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OperationSubject {
+    /// The project's ID.
     pub project: String,
-    /// The cluster's name, for display.
+    /// The name of the cluster or group, for display. Empty if the operation has neither.
     pub cluster: String,
-    /// The lock key: the cluster's ID.
+    /// The key that the operation locks: usually the cluster's ID, else for example that of a
+    /// backup or group.
     pub key: String,
 }
 
+/// The lock that an operation holds on its subject, usually a cluster, until it ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LockMode {
+    /// No lock: the operation runs beside any other.
     None,
     /// Compatible with other shared locks, but not with an exclusive one. Used for backups.
     Shared,
+    /// Compatible with no other lock.
     Exclusive,
     /// An exclusive lock that can be taken while shared ones are held. For operations that do not
     /// harm a running backup, such as a start or a new allow-list.

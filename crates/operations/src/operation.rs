@@ -15,6 +15,7 @@ use std::{collections::BTreeMap, sync::Arc};
 /// record that it ran commit together.
 pub type Tx = sqlx::AnyConnection;
 
+/// Whether a step runs in the journal's database transaction, or has effects outside it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StepKind {
     /// Runs in the journal's own transaction, so it commits exactly once.
@@ -37,8 +38,11 @@ pub enum Undo {
 /// `stop_writes`, `wait_for_position`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Step {
+    /// The step's identifier in the journal, such as `stop_writes`.
     pub name: &'static str,
+    /// Whether the step runs in the journal's transaction, or has effects outside the database.
     pub kind: StepKind,
+    /// Whether a rollback undoes the step, or why it has no undo.
     pub undo: Undo,
     /// From the moment this step starts the operation only goes forward.
     pub point_of_no_return: bool,
@@ -48,11 +52,12 @@ pub struct Step {
     /// Marks a run of consecutive steps. From the start of the first to the end of the last, node
     /// roles or data may differ from what the control plane has stored.
     pub diverges: bool,
-    /// What the step does, for `--dry-run`.
+    /// What the step does, in words for users. Progress and `--dry-run` show it.
     pub title: &'static str,
 }
 
 impl Step {
+    /// A step that runs in the journal's transaction, and so commits exactly once.
     pub const fn db(name: &'static str, title: &'static str, undo: Undo) -> Self {
         Step {
             name,
@@ -64,6 +69,7 @@ impl Step {
             title,
         }
     }
+    /// A step that changes something outside the database, and must be idempotent.
     pub const fn effect(name: &'static str, title: &'static str, undo: Undo) -> Self {
         Step {
             name,
@@ -80,10 +86,13 @@ impl Step {
         self.point_of_no_return = true;
         self
     }
+    /// Marks the step as one from which on clients may be paused or refused.
     pub const fn disrupts(mut self) -> Self {
         self.disrupts = true;
         self
     }
+    /// Marks the step as one during which node roles or data may differ from what the control plane
+    /// has stored.
     pub const fn diverges(mut self) -> Self {
         self.diverges = true;
         self
@@ -95,19 +104,20 @@ impl Step {
 /// It does not use `async_trait`, which makes the compiler prove again for each method that
 /// everything it calls is `Send`.
 pub trait Operation: Send + Sync + 'static {
-    /// The shared services that steps use, as `cx.world`.
+    /// The shared services that steps use, as `cx.app`.
     type AppState: Send + Sync + 'static;
     /// The request and the results of earlier steps. It is the only data passed between steps, and
     /// is stored after each one.
     type State: Serialize + DeserializeOwned + Send + Sync + 'static;
-    /// The enum that [`steps!`](crate::steps) defines, or a [`ChainedSteps`](crate::Chain) of two.
+    /// The enum that [`steps!`](crate::steps) defines, or a `ChainedSteps` of two.
     type Steps: StepTable;
 
     /// The operation's name in the journal and the registry.
     const KIND: &'static str;
-    /// Increase it when steps change their meaning. An unfinished operation of another version
-    /// becomes stuck instead of continuing.
+    /// The version of the operation's steps. Increase it when they change their meaning. An
+    /// unfinished operation of another version becomes stuck instead of continuing.
     const VERSION: i64 = 1;
+    /// All steps of the operation, in their order.
     const STEPS: &'static [Step] = <Self::Steps as StepTable>::ALL;
     /// The lock that the operation takes on its subject by default. As a child it takes none.
     const LOCK: LockMode = LockMode::Exclusive;
@@ -199,7 +209,7 @@ pub trait Operation: Send + Sync + 'static {
         true
     }
 
-    /// The names of the steps that are not needed.
+    /// The names of the steps that this request does not need, according to `needs_step`.
     fn skipped_steps(&self, state: &Self::State) -> Vec<&'static str> {
         let names = Self::STEPS.iter().map(|step| step.name);
         names
@@ -217,9 +227,13 @@ pub trait Operation: Send + Sync + 'static {
     }
 }
 
+/// The enum of the `effect` steps of the operation `O`.
 pub type EffectStep<O> = <<O as Operation>::Steps as StepTable>::Effect;
+/// The enum of the `db` steps of the operation `O`.
 pub type DbStep<O> = <<O as Operation>::Steps as StepTable>::Db;
+/// The enum of the `effect` steps of the operation `O` that have an undo.
 pub type UndoEffectStep<O> = <<O as Operation>::Steps as StepTable>::UndoEffect;
+/// The enum of the `db` steps of the operation `O` that have an undo.
 pub type UndoDbStep<O> = <<O as Operation>::Steps as StepTable>::UndoDb;
 
 /// Fails the build if an operation leaves out a method for which it has steps.
@@ -241,6 +255,7 @@ pub enum OperationOutcome<'a> {
     Succeeded,
     /// Failed and fully undone.
     Failed(&'a Error),
+    /// Cancelled and fully undone.
     Cancelled,
     /// Failed past the point of no return, failed in an undo, or was interrupted. A user must
     /// retry, skip or abandon it.
@@ -268,14 +283,19 @@ impl OperationOutcome<'_> {
 #[derive(Debug, Clone, Copy)]
 pub struct EndedOperation<'a> {
     pub id: &'a OperationId,
+    /// The operation's kind, such as `back_up`.
     pub kind: &'a str,
-    /// `project`, `cluster` and `key` are those of the operation's subject, if it has one.
+    /// The ID of the project of the operation's subject, if it has one.
     pub project: Option<&'a str>,
+    /// The name of the cluster or group that the operation worked on, if it has a subject.
     pub cluster: Option<&'a str>,
+    /// The lock key of the operation's subject, if it has one: usually the cluster's ID.
     pub lock_key: Option<&'a str>,
     /// The parent, if this is a child operation.
     pub parent: Option<&'a OperationId>,
+    /// The user or token that requested the operation, or Mainstay itself.
     pub requested_by: &'a str,
+    /// The operation's `State` as JSON: its request and the results of its steps.
     pub state: &'a serde_json::Value,
     pub outcome: OperationOutcome<'a>,
 }
@@ -284,6 +304,7 @@ pub struct EndedOperation<'a> {
 /// the operation was abandoned.
 #[derive(Debug, Clone, Copy)]
 pub struct UnfinishedOperation<'a> {
+    /// The operation's kind, such as `promote`.
     pub kind: &'a str,
     /// The lock key of the operation's subject, if it has one.
     pub lock_key: Option<&'a str>,
@@ -300,8 +321,8 @@ pub trait OperationListener<W>: Send + Sync + 'static {
     /// operation. An error fails that transaction, so write only what must not be lost.
     async fn on_ended(&self, ended: &EndedOperation<'_>, app: &W, tx: &mut Tx) -> Result<()>;
 
-    /// Runs after [`Operation::finished`] in the transaction that ends the operation, if it is
-    /// `UnfinishedOperation`.
+    /// Runs after [`Operation::finished`] in the transaction that ends the operation, if it has
+    /// disrupted clients and was abandoned or had a step skipped by a user.
     async fn on_unfinished(
         &self,
         _unfinished: &UnfinishedOperation<'_>,
@@ -320,12 +341,15 @@ pub trait OperationListener<W>: Send + Sync + 'static {
 pub struct StepContext<W> {
     /// The shared services. In the control plane, this is the `App`.
     pub app: Arc<W>,
+    /// The ID of the operation that the step belongs to.
     pub operation: OperationId,
     /// The fencing token to send with every effect. It grows each time a runner adopts any
     /// operation, also across restarts and after the database was restored from an older copy.
     pub generation: i64,
+    /// The user or token that requested the operation, or Mainstay itself.
     pub requested_by: String,
     pub(crate) handle: Arc<dyn RunnerHandle>,
+    /// Which steps may have had an effect so far.
     pub(crate) extent: StepEffects,
 }
 
@@ -401,7 +425,8 @@ impl<W> StepContext<W> {
     }
 }
 
-/// See [`StepContext::aside`].
+/// The guard from `StepContext::release_slot`. Until it is dropped, the operation does not count
+/// towards `max_parallel`.
 pub struct ReleasedSlot(Arc<dyn RunnerHandle>);
 
 impl Drop for ReleasedSlot {
@@ -451,12 +476,15 @@ impl<W: Send + Sync + 'static> OperationRegistry<W> {
         self.listener = Some(Arc::new(listener));
         self
     }
+    /// The names of all registered kinds of operation.
     pub fn kinds(&self) -> impl Iterator<Item = &'static str> + '_ {
         self.entries.keys().copied()
     }
+    /// The `Operation::VERSION` of this kind. `None` if the kind is not registered.
     pub fn version(&self, kind: &str) -> Option<i64> {
         self.entries.get(kind).map(|o| o.version())
     }
+    /// The steps of an operation of this kind. `None` if the kind is not registered.
     pub fn steps(&self, kind: &str) -> Option<&'static [Step]> {
         self.entries.get(kind).map(|o| o.steps())
     }

@@ -34,9 +34,11 @@ pub(crate) struct OperationRecord {
     pub version: i64,
     pub project: Option<String>,
     pub cluster: Option<String>,
+    /// The lock key of the operation's subject: usually the cluster's ID.
     pub cluster_key: Option<String>,
     pub lock: LockMode,
     pub parent: Option<OperationId>,
+    /// The key that identifies a child among those of its parent.
     pub child_key: Option<String>,
     pub status: ExecutionStatus,
     /// Set from the moment the rollback begins.
@@ -45,6 +47,7 @@ pub(crate) struct OperationRecord {
     pub past_no_return: bool,
     /// Who cancelled the operation. Only the runner reads it.
     pub cancelled_by: Option<String>,
+    /// The operation's `State` as JSON.
     pub state: Value,
     pub steps: Vec<StepView>,
     pub percent: u8,
@@ -58,9 +61,11 @@ pub(crate) struct OperationRecord {
     /// The error that made the operation stuck.
     pub stuck_error: Option<Error>,
     pub output: Value,
+    /// The fencing token of the current run. A write with another one is refused.
     pub generation: i64,
     /// The ID of the runner that holds the lease.
     pub owner: Option<String>,
+    /// When the owner's lease ends, after which another runner may adopt the operation.
     pub lease_until: Time,
 }
 

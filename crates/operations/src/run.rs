@@ -1,9 +1,9 @@
 //! A run: one runner's work on one operation, from its adoption until it ends, is stuck, or is
 //! left to be adopted again.
 //!
-//! The loop asks [`next`] what to do, does it, and records it in the journal. `record` is updated
-//! only after the commit, so it never differs from the journal. A write with an unknown outcome
-//! ends the run, and the next run starts from what the journal holds.
+//! The loop asks `next_action` what to do, does it, and records it in the journal. `record` is
+//! updated only after the commit, so it never differs from the journal. A write with an unknown
+//! outcome ends the run, and the next run starts from what the journal holds.
 
 use crate::{
     faults::{FaultAction, FaultPoint, FaultTiming},

@@ -26,6 +26,7 @@ pub struct RetryPolicy {
     pub max_attempts: u32,
     /// The wait after the first failure; it doubles with each further one.
     pub base: Duration,
+    /// The longest wait between two attempts.
     pub max: Duration,
 }
 
@@ -48,13 +49,15 @@ impl RetryPolicy {
     }
 }
 
+/// The configuration of an `OperationRunner`: concurrency, retries, leases and timeouts.
 #[derive(Clone)]
 pub struct RunnerOptions {
     /// Fault injection for tests.
     pub faults: Arc<dyn FaultInjector>,
     /// How many operations run at once. Children do not count, as their parents wait for them. Nor
-    /// do operations that wait in `StepContext::aside`.
+    /// do operations that have called `StepContext::release_slot`.
     pub max_parallel: usize,
+    /// How often a failed step is attempted, and the waits in between.
     pub retry: RetryPolicy,
     /// How long a runner keeps an operation without a heartbeat. After that, another runner may
     /// adopt it.
@@ -187,6 +190,7 @@ impl<W> Clone for OperationRunner<W> {
 }
 
 impl<W: Send + Sync + 'static> OperationRunner<W> {
+    /// Creates a runner for the journal. It runs nothing before `set_app` and `start`.
     pub async fn new(
         journal: Journal,
         registry: OperationRegistry<W>,
@@ -213,7 +217,7 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
         Ok(OperationRunner { inner: Arc::new(inner) })
     }
 
-    /// Sets the shared services that steps get as `cx.world`. The reference is weak because the
+    /// Sets the shared services that steps get as `cx.app`. The reference is weak because the
     /// services own the runner.
     pub fn set_app(&self, app: Weak<W>) {
         *self.inner.app.write() = app;
@@ -223,7 +227,7 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
         self.inner.app.read().upgrade()
     }
 
-    /// The highest generation that was assigned so far, according to the database.
+    /// The highest generation (fencing token) that was assigned so far, according to the database.
     pub async fn last_generation(&self) -> Result<i64> {
         self.inner.journal.last_generation().await
     }
@@ -233,6 +237,7 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
         self.inner.registry.steps(kind)
     }
 
+    /// The names of all registered kinds of operation.
     pub fn kinds(&self) -> impl Iterator<Item = &'static str> + '_ {
         self.inner.registry.kinds()
     }
@@ -243,6 +248,7 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
         self.inner.wakeup.notify_one();
     }
 
+    /// The operation's current status and progress. A `NotFound` error if it does not exist.
     pub async fn get(&self, id: &OperationId) -> Result<OperationView> {
         let record = self.inner.journal.get(id).await?;
         record
@@ -250,7 +256,8 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
             .ok_or_else(|| Error::not_found("operation", id.as_str()))
     }
 
-    /// Newest first; `cursor` is a page's `next`.
+    /// Lists one page of the operations that match the filter, newest first. `cursor` is the
+    /// previous page's `next`.
     pub async fn list(
         &self,
         filter: OperationFilter,
@@ -341,7 +348,7 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
         self.inner.tasks.close();
     }
 
-    /// How long a step may go without progress.
+    /// How long a step may go without reporting progress before it times out.
     pub fn stall_timeout(&self) -> Duration {
         self.options().stall_timeout
     }

@@ -5,10 +5,13 @@ use crate::operation::Step;
 
 /// An enum of steps. The journal stores their names.
 pub trait StepEnum: Copy + Send + Sync + 'static {
+    /// The number of steps in the enum.
     const COUNT: usize;
 
+    /// The step with this name in the journal. `None` if the enum has none.
     fn parse(name: &str) -> Option<Self>;
 
+    /// The step's name in the journal.
     fn name(self) -> &'static str;
 }
 
@@ -18,9 +21,13 @@ pub trait StepTable: StepEnum {
     /// All steps in their order.
     const ALL: &'static [Step];
 
+    /// The enum of the steps that have effects outside the database.
     type Effect: StepEnum;
+    /// The enum of the steps that run in the journal's transaction.
     type Db: StepEnum;
+    /// The enum of the `effect` steps that have an undo.
     type UndoEffect: StepEnum;
+    /// The enum of the `db` steps that have an undo.
     type UndoDb: StepEnum;
 }
 

@@ -16,11 +16,16 @@ use serde_json::Value;
 /// A request to run an operation.
 #[derive(Debug, Clone)]
 pub struct Submission {
+    /// The `Operation::KIND` of the operation to run.
     pub kind: &'static str,
     /// The operation's `State` as JSON.
     pub state: Value,
+    /// The project and the cluster or other object that the operation works on. Required if it
+    /// takes a lock.
     pub subject: Option<OperationSubject>,
+    /// The lock that the operation takes on its subject.
     pub lock: LockMode,
+    /// The user or token that requests the operation, or Mainstay itself.
     pub requested_by: String,
 }
 
@@ -98,8 +103,8 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
         .await
     }
 
-    /// An error if the operation could not finish now. See
-    /// [`Operation::check`](crate::Operation::check).
+    /// Checks the preconditions of a request without submitting it: an error if the operation could
+    /// not finish now. See [`Operation::check`](crate::Operation::check).
     pub async fn check(&self, submit: &Submission) -> Result<()> {
         match self.entry(submit.kind).zip(self.app()) {
             Some((entry, world)) => entry.check(&world, &submit.state).await,

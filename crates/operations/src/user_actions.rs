@@ -27,8 +27,11 @@ const ABANDONED: ErrorCode = ErrorCode::Abandoned;
 /// The actions that are allowed on an operation now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AllowedActions {
+    /// Whether a cancel would be accepted, and roll the operation back.
     pub may_cancel: bool,
+    /// Whether the operation is stuck and can be retried now.
     pub may_retry: bool,
+    /// Whether the operation and all its active descendants are stuck, so that it can be given up.
     pub may_abandon: bool,
     /// Whether the operation, if stuck, would be abandoned automatically for another one that needs
     /// its lock.
@@ -39,6 +42,7 @@ pub struct AllowedActions {
 }
 
 impl<W: Send + Sync + 'static> OperationRunner<W> {
+    /// Whether the operation can be cancelled, retried or abandoned now.
     pub async fn allowed_actions(&self, id: &OperationId) -> Result<AllowedActions> {
         let mut connection =
             self.inner.journal.pool().acquire().await.map_err(journal::store_error)?;

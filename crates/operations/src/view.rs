@@ -3,6 +3,7 @@
 use mainstay_model::{Error, OperationId, Time};
 use serde::{Deserialize, Serialize};
 
+/// The status of an operation as a whole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ExecutionStatus {
@@ -16,6 +17,7 @@ pub enum ExecutionStatus {
     /// Can neither continue nor roll back. Holds its lock until a user chooses retry, skip or
     /// abandon.
     Stuck,
+    /// Cancelled and rolled back.
     Cancelled,
 }
 
@@ -44,6 +46,7 @@ impl ExecutionStatus {
     pub fn parse(s: &str) -> Option<ExecutionStatus> {
         ExecutionStatus::ALL.into_iter().find(|v| v.as_str() == s)
     }
+    /// Whether the operation has ended: succeeded, failed or cancelled. A stuck one has not.
     pub fn is_final(self) -> bool {
         matches!(
             self,
@@ -57,6 +60,7 @@ impl ExecutionStatus {
     }
 }
 
+/// The status of one step of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StepStatus {
@@ -74,11 +78,16 @@ pub enum StepStatus {
 /// One step as it is shown, and as it is kept in the journal.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StepView {
+    /// The step's identifier in the journal, such as `stop_writes`.
     pub name: String,
+    /// What the step does, in words for users.
     pub title: String,
     pub status: StepStatus,
+    /// When the step was first started. `None` if it never was.
     pub started_at: Option<Time>,
+    /// When the step completed, or was skipped by a user. `None` before that.
     pub finished_at: Option<Time>,
+    /// The error with which the step or its undo failed.
     pub error: Option<Error>,
 }
 
@@ -86,39 +95,52 @@ pub struct StepView {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct OperationView {
     pub id: OperationId,
+    /// The operation's kind, such as `back_up`.
     pub kind: String,
+    /// The ID of the project that the operation belongs to, if any.
     pub project: Option<String>,
-    /// The cluster's name.
+    /// The name of the cluster or group that the operation works on, if it has a subject.
     pub cluster: Option<String>,
-    /// The lock key: the cluster's ID.
+    /// The lock key of the operation's subject, if it has one: usually the cluster's ID.
     pub cluster_key: Option<String>,
+    /// The operation that started this one as its child, if any.
     pub parent: Option<OperationId>,
     pub status: ExecutionStatus,
-    /// The step that runs, is undone, or failed.
+    /// The name of the step that runs, is being undone, or has failed, if any.
     pub step: Option<String>,
+    /// The progress of the whole operation. It is 100 only after success.
     pub percent: u8,
     /// The latest progress message, for users.
     pub sentence: String,
-    /// Machine-readable details that the running step has set with
-    /// [`StepContext::set_facts`](crate::Cx::set_facts).
+    /// Machine-readable details that the running step has set with `StepContext::set_details`, else
+    /// null.
     pub facts: serde_json::Value,
+    /// The user or token that requested the operation, or Mainstay itself.
     pub requested_by: String,
     pub created_at: Time,
+    /// When the operation ended. `None` while it is active or stuck.
     pub finished_at: Option<Time>,
+    /// The error that made the operation stuck, or else the one that made it fail.
     pub error: Option<Error>,
     /// The result of an operation that has succeeded, else null.
     pub output: serde_json::Value,
+    /// All steps in their order, each with its status.
     pub steps: Vec<StepView>,
+    /// Whether the operation can no longer be cancelled or rolled back.
     pub point_of_no_return_passed: bool,
 }
 
 /// Selects operations to list. A field that is `None` matches all.
 #[derive(Debug, Clone, Default)]
 pub struct OperationFilter {
+    /// Only operations of the project with this ID. `None` matches all.
     pub project: Option<String>,
+    /// Only operations with this lock key, usually a cluster's ID. `None` matches all.
     pub cluster_key: Option<String>,
+    /// Only operations of this kind, such as `back_up`. `None` matches all.
     pub kind: Option<String>,
     pub status: Option<ExecutionStatus>,
+    /// Whether only operations that have not ended match, including stuck ones.
     pub active_only: bool,
 }
 
@@ -126,5 +148,6 @@ pub struct OperationFilter {
 #[derive(Debug, Clone)]
 pub struct OperationPage<T> {
     pub items: Vec<T>,
+    /// The cursor of the next page. `None` on the last page.
     pub next: Option<String>,
 }

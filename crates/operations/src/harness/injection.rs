@@ -17,9 +17,13 @@ const FAULTS_PER_RUN: usize = 4;
 /// A fault point without the operation's ID, so that it is the same in every run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PointOccurrence {
+    /// The operation's kind.
     pub kind: String,
+    /// The step's name, as in `FaultPoint::step`.
     pub step: String,
+    /// Whether the step is being undone.
     pub undo: bool,
+    /// The moment within the step or the journal write.
     pub when: FaultTiming,
     /// How often it was passed before.
     times: usize,
