@@ -63,23 +63,23 @@ pub struct ControlOptions {
     pub hold_ms: u64,
     /// How far a node may be behind and still be promoted, in bytes.
     pub promote_max_lag_bytes: u64,
-    /// How long a planned promotion waits until the replica has received everything.
+    /// How long a planned promotion waits for the replica to receive all of the primary's writes.
     pub catch_up_ms: u64,
     /// How long nodes may take to run again after they were started. Other waits for nodes are
-    /// parts or multiples of it.
+    /// fractions or multiples of it.
     pub node_start_timeout: Duration,
-    /// How long the data that a restore replaced is kept.
+    /// How long the data that a restore replaced is kept, so that the restore can be undone.
     pub replaced_data_days: i64,
     /// How long the final backup of a deleted cluster is kept, and the safety backups that
     /// operations make.
     pub final_backup_days: i64,
-    /// How far a replica may fall behind while a backup reads from it. Beyond it, the backup
-    /// pauses.
+    /// The replication lag in bytes above which a backup that reads from that replica pauses.
     pub backup_lag_bytes: u64,
+    /// The replication lag in seconds above which a backup that reads from that replica pauses.
     pub backup_lag_seconds: f64,
-    /// The longest pause. After it, the backup reads from the primary.
+    /// How long a backup may pause for a lagging replica. After that, it reads from the primary.
     pub backup_pause_seconds: u64,
-    /// How far apart the members of a group may start their backups.
+    /// How far apart in time the clusters of a backup group may start their backups.
     pub group_barrier_ms: u64,
     /// How late a scheduled backup may start. After a longer downtime it is skipped.
     pub schedule_catch_up_seconds: i64,
@@ -91,7 +91,8 @@ pub struct ControlOptions {
     pub restore_test_delay_seconds: i64,
     /// The days between scrubs, which read all data in the storages again; 0 is never.
     pub scrub_interval_days: i64,
-    /// How long after a failed copy the first retry starts.
+    /// The delay before the first retry of a backup's copy that could not be written to its
+    /// storage.
     pub copy_retry_seconds: i64,
     /// The lease of primaries, if not the default. Read only when etcd is first set up; later it is
     /// changed with `coordination set`.
@@ -112,18 +113,19 @@ pub struct ControlOptions {
     pub self_backup_dir: Option<std::path::PathBuf>,
     /// Mainstay backs itself up after this many seconds without a change.
     pub self_backup_delay_seconds: f64,
-    /// The addresses of the control plane itself: notifications are not sent there.
+    /// The addresses of the control plane itself, to which notifications must not be sent.
     pub own_addresses: Vec<SocketAddr>,
-    /// For links in notifications.
+    /// The dashboard's base URL, for links in notifications.
     pub dashboard_url: Option<String>,
     /// The certificate of the control plane's HTTPS server, if there is one.
     pub certificate: Option<certificate::Certificate>,
     /// The certificate of the installation's CA in PEM format. Clients use it to verify the
     /// clusters' endpoints.
     pub ca_certificate: Option<String>,
-    /// The directory of the storage `local`.
+    /// The directory of the built-in backup storage `local`.
     pub default_storage: std::path::PathBuf,
-    /// The operator's plans for new clusters. Without it, there are only the defaults.
+    /// The file with the operator's size plans for new clusters. Without it, there are only the
+    /// default plans.
     pub plans_file: Option<std::path::PathBuf>,
     /// Project owners may add storages on this host only below these directories. Empty: only below
     /// that of `local`.
@@ -177,28 +179,39 @@ impl Default for ControlOptions {
 
 /// The dependencies from which an `App` is built.
 pub struct AppDependencies {
+    /// Mainstay's own database.
     pub store: Store,
     /// The client of the first host's agent.
     pub agent: AgentClient,
     pub clock: Arc<dyn Clock>,
     pub options: ControlOptions,
+    /// The configuration of the runner of durable operations.
     pub runner_options: RunnerOptions,
+    /// Creates the senders of notification channels, such as e-mail and webhooks.
     pub notifiers: Arc<dyn NotifierFactory>,
+    /// Creates the API clients of cloud providers.
     pub providers: Arc<dyn ProviderFactory>,
+    /// Connects to machines over SSH, to install and upgrade Mainstay there.
     pub ssh: Arc<dyn SshClient>,
 }
 
 /// The running control plane: its services and its in-memory state.
 pub struct App {
+    /// Mainstay's own database.
     pub store: Store,
+    /// Runs the durable operations, such as backups and promotions.
     pub runner: OperationRunner<App>,
     /// The clients of the agents of all hosts.
     pub agent: agents::AgentRouter,
     pub clock: Arc<dyn Clock>,
     pub options: ControlOptions,
+    /// Creates the senders of notification channels, such as e-mail and webhooks.
     pub notifiers: Arc<dyn NotifierFactory>,
+    /// Creates the API clients of cloud providers.
     pub providers: Arc<dyn ProviderFactory>,
+    /// Connects to machines over SSH, to install and upgrade Mainstay there.
     pub ssh: Arc<dyn SshClient>,
+    /// Wakes background tasks before their next period.
     pub signals: TaskSignals,
     /// The rules last sent to each provider region's firewall. Locked during an update, so that
     /// older rules never overwrite newer ones.
@@ -228,12 +241,13 @@ pub struct App {
     pub failover: failover_state::FailoverState,
     /// Whether this control plane is the active one of its installation.
     pub leadership: Arc<leadership::Leadership>,
+    /// The hosts that have announced their shutdown.
     pub(crate) shutdowns: shutdowns::HostShutdowns,
     /// The cache of all clusters, with the sequence number of the last change that it includes.
     pub(crate) cluster_cache: tokio::sync::Mutex<Option<(i64, Arc<cluster_cache::ClusterCache>)>>,
-    /// The sequence number at which the census last found a change of each cluster, its backups or
-    /// its restore tests. Data that was read after getting the number is valid as long as the
-    /// number is unchanged.
+    /// The sequence number at which the cluster cache last found a change of each cluster, its
+    /// backups or its restore tests. Data that was read after getting the number is valid as long
+    /// as the number is unchanged.
     pub(crate) last_changes: SharedMap<ClusterId, i64>,
     /// The value of `last_changes` up to which each cluster's restore test results were written to
     /// the storages.
@@ -257,15 +271,21 @@ pub struct App {
     pub(crate) public_certificate: Mutex<Option<PublicCertificate>>,
     /// Why the identity provider with this issuer could not be reached at the last attempt.
     pub(crate) sso_failures: SharedMap<String, String>,
+    /// The usage history of the disks, for forecasts and alerts.
     pub disks: disks::DiskHistories,
     /// The CPU and memory use of each host.
     pub host_usage: host_usage::HostUsageHistory,
     /// The node metrics of the last hour.
     pub metrics: recent_metrics::RecentMetrics,
+    /// Limits how many operations write to each backup storage at once.
     pub write_queue: write_queue::WriteQueue,
+    /// The database consoles that users have open.
     pub terminals: terminals::OpenTerminals,
+    /// The CLI logins that wait for a signed-in user's approval.
     pub cli_logins: cli_logins::CliLogins,
+    /// The last result and the panics of each background task.
     pub task_results: task_results::TaskResults,
+    /// The result of the latest health probe of each node.
     pub probes: probes::ProbeResults,
     description: Mutex<Option<AgentDescription>>,
 }
@@ -273,14 +293,16 @@ pub struct App {
 /// Notifications that wake a background task before its next period.
 #[derive(Default)]
 pub struct TaskSignals {
+    /// Wakes the task that starts scheduled backups, after a schedule has changed.
     pub schedules_changed: Notify,
-    /// Wakes the task that backs up the control plane.
+    /// Wakes the task that backs up Mainstay's own database.
     pub control_plane_changed: Notify,
-    /// Wakes the task that starts restore tests.
+    /// Wakes the task that starts restore tests, after one has ended.
     pub restore_test_ended: Notify,
     /// Wakes the task for backup alerts, for example after an operation has ended.
     pub backup_alerts_due: Notify,
-    /// The first host got its first address, so its port can be opened.
+    /// Signals that the first (control-plane) host got its first address, so its port can be
+    /// opened.
     pub host_address_set: Notify,
 }
 
@@ -288,7 +310,9 @@ type RegionKey = (ProviderId, String);
 
 /// The last update of a provider's firewall in one region.
 pub(crate) struct FirewallUpdate {
+    /// The rules that were sent to the provider.
     pub rules: Vec<FirewallRule>,
+    /// When the update was made.
     pub at: Time,
     /// The firewall's ID at the provider, or the error of the update.
     pub result: Result<String>,
@@ -298,19 +322,23 @@ pub(crate) struct FirewallUpdate {
 /// role.
 #[derive(Debug, Clone)]
 pub struct Actor {
-    /// For example `token:admin`: for the audit log and the operation's `requested_by`.
+    /// The caller's name in the audit log and in an operation's `requested_by`, such as
+    /// `token:admin`.
     pub name: String,
+    /// The API token that authenticated the request, if one did.
     pub token: Option<TokenId>,
+    /// Whether the caller administers the whole installation, and so is an owner of every project.
     pub administrator: bool,
     /// The project that a token is limited to; `None` is all projects.
     pub project: Option<mainstay_model::ProjectId>,
-    /// The role in the requested project.
+    /// The caller's role in the project that the request is about.
     pub role: Role,
     /// The client's IP address.
     pub client_ip: Option<IpAddr>,
-    /// Set for a user with a session, not for a token.
+    /// The user and the session behind the request. `None` for a token.
     pub signed_in: Option<Box<SignedInUser>>,
-    /// Set for a token that is limited to copies of one cluster.
+    /// The limits of a token that may only manage masked copies of one cluster. `None` for any
+    /// other caller.
     pub copy_scope: Option<Box<mainstay_model::cluster_copy::CopyScope>>,
 }
 
@@ -329,7 +357,7 @@ impl Actor {
         }
     }
 
-    /// `None` if the caller cannot see the project.
+    /// The caller's role in the project. `None` if the caller cannot see the project.
     pub fn role_in(&self, project: &mainstay_model::ProjectId) -> Option<Role> {
         match &self.signed_in {
             _ if self.administrator => Some(Role::Owner),
@@ -338,6 +366,7 @@ impl Actor {
         }
     }
 
+    /// Whether the caller has any role in the project.
     pub fn can_see(&self, project: &mainstay_model::ProjectId) -> bool {
         self.role_in(project).is_some()
     }
@@ -400,8 +429,8 @@ impl App {
         self.clock.now()
     }
 
-    /// The first host's description, including its engines. Cached until
-    /// [`App::forget_description`].
+    /// The description of the first (control-plane) host's agent, including its engines. Cached
+    /// until `invalidate_description`.
     pub async fn first_host_description(&self) -> Result<AgentDescription> {
         if let Some(d) = self.description.lock().clone() {
             return Ok(d);
@@ -411,6 +440,7 @@ impl App {
         Ok(fresh)
     }
 
+    /// Whether the engine has this capability, such as `pooling`, according to the first host.
     pub(crate) async fn engine_supports(&self, engine: &str, capability: &str) -> Result<bool> {
         let can = |d: &AgentDescription| {
             d.engines
@@ -424,7 +454,7 @@ impl App {
         }
     }
 
-    /// Call this after an engine was installed: the next [`App::description`] asks the agent again.
+    /// Drops the cached `first_host_description`. Call it after an engine was installed.
     pub fn invalidate_description(&self) {
         *self.description.lock() = None;
     }
@@ -446,8 +476,8 @@ impl App {
     }
 }
 
-/// Sends a verb (an RPC request) to the responsible agent with the step's operation ID and
-/// generation, and reports its progress.
+/// Sends an RPC request to the responsible agent with the step's operation ID and generation, and
+/// reports its progress.
 pub(crate) async fn call_agent<V: Verb>(cx: &StepContext<App>, verb: V) -> Result<V::Reply> {
     cx.app
         .agent
@@ -455,7 +485,7 @@ pub(crate) async fn call_agent<V: Verb>(cx: &StepContext<App>, verb: V) -> Resul
         .await
 }
 
-/// Like `act`, but on the given host. `None` is the first host.
+/// Like `call_agent`, but on the given host. `None` is the first host.
 pub(crate) async fn call_agent_on<V: Verb>(
     cx: &StepContext<App>,
     host: Option<&HostId>,
@@ -476,7 +506,7 @@ pub(crate) fn report_progress(
     cx.progress((p.total > 0).then(|| (p.done as f64 / p.total as f64).min(1.0)), &p.sentence);
 }
 
-/// A password of 28 characters that are easy to tell apart.
+/// Generates a random password of 28 characters that are easy to tell apart.
 pub fn new_password() -> Secret {
     Secret::generate(28, rand::random::<u8>)
 }
@@ -495,11 +525,12 @@ pub(crate) fn require_confirmation(typed: Option<&str>, name: &str) -> Result<()
 pub struct SignedInUser {
     pub user: User,
     pub session: UserSession,
-    /// The current role in each project.
+    /// The user's current role in each project of which the user is a member.
     pub memberships: Vec<(ProjectId, Role)>,
 }
 
 impl SignedInUser {
+    /// The user's role as a member of the project. `None` for a non-member, even an administrator.
     pub fn role_in(&self, project: &ProjectId) -> Option<Role> {
         self.memberships.iter().find(|(p, _)| p == project).map(|(_, role)| *role)
     }

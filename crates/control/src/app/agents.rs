@@ -1,4 +1,4 @@
-//! Clients for the agents of all hosts. A verb (an RPC request) about a node goes to that node's
+//! Clients for the agents of all hosts. An RPC request (a `Verb`) about a node goes to that node's
 //! host, any other to the first host. Where a host is an `Option<HostId>`, `None` is the first
 //! host.
 
@@ -34,6 +34,7 @@ const TICKET_DAYS: i64 = 7;
 
 /// Connects to other hosts, and signs certificates with the installation's CA.
 pub trait HostNetwork: Send + Sync {
+    /// Creates an RPC client for the agent on this host.
     fn agent_client(&self, host: &Host) -> AgentClient;
     /// The fingerprint of the CA certificate.
     fn ca_fingerprint(&self) -> Result<String>;
@@ -47,14 +48,17 @@ pub trait HostNetwork: Send + Sync {
 /// A host that has joined, with its agent's client and its last known state.
 #[derive(Clone)]
 pub struct HostEntry {
+    /// The host's stored row.
     pub host: Host,
     pub(crate) agent: AgentClient,
+    /// The host's state at the last health checks.
     pub last_seen: HostObservation,
 }
 
 /// The last known state of a host. It is kept only in memory.
 #[derive(Debug, Clone, Default)]
 pub struct HostObservation {
+    /// When the host's agent last answered. `None` if it has not since Mainstay started.
     pub answered_at: Option<Time>,
     /// When the host first answered, or last answered again after being unreachable.
     pub reachable_since: Option<Time>,
@@ -65,19 +69,23 @@ pub struct HostObservation {
     pub tunnel_error: Option<String>,
     /// The problem with one of the host's endpoints, if any.
     pub endpoint_error: Option<String>,
-    /// Whether the host was last told to be a standby. `None` before it was told.
+    /// Whether the host was last configured as a standby of the control plane. `None` if nothing
+    /// was sent to it yet.
     pub standby: Option<bool>,
     /// The last instruction sent to the host about monitoring the first host. `Some(None)` is not
     /// to monitor it.
     pub watch: Option<Option<FirstHostWatch>>,
     /// Whether the host's certificate is known to include the names of the shared address.
     pub has_shared_names: bool,
+    /// The host's CPUs, memory and disk space, as it last reported them.
     pub facts: Option<HostResources>,
+    /// The agent's description of itself, with its protocol version and engines. `None` before the
+    /// host has answered.
     pub description: Option<AgentDescription>,
 }
 
 impl HostObservation {
-    /// `None` before the host has answered.
+    /// The version of the RPC protocol that the host's agent speaks. `None` before it has answered.
     pub fn protocol(&self) -> Option<u32> {
         self.description.as_ref().map(|description| description.protocol)
     }
@@ -94,13 +102,14 @@ pub struct AgentRouter {
     /// The tunnel table that each host's gateway has confirmed. Locked during an update, so that an
     /// older table never overwrites a newer one.
     pub(crate) tunnels: tokio::sync::Mutex<HashMap<Option<HostId>, TunnelConfig>>,
-    /// The census's `nodes_version` and the hosts from which the tunnel tables were last computed.
+    /// The cluster cache's `nodes_version` and the hosts from which the tunnel tables were last
+    /// computed.
     pub(crate) tunnel_inputs: Mutex<(u64, Vec<Host>)>,
     /// The nodes that each host has reported and that have no row in the store.
     pub(crate) unknown_nodes: Mutex<BTreeMap<Option<HostId>, Vec<HostedNode>>>,
 }
 
-/// The agent of one host.
+/// A handle that sends RPC requests to the agent of one chosen host.
 #[derive(Clone, Copy)]
 pub struct HostAgent<'a> {
     agents: &'a AgentRouter,
@@ -128,10 +137,12 @@ impl AgentRouter {
         }
     }
 
+    /// Enables calls to other hosts. Only the first call has an effect.
     pub(crate) fn set_network(&self, network: Arc<dyn HostNetwork>) {
         let _ = self.network.set(network);
     }
 
+    /// The network of hosts. An error if this server does not support other hosts.
     pub(crate) fn network(&self) -> Result<&dyn HostNetwork> {
         self.network.get().map(|network| &**network).ok_or_else(|| {
             Error::conflict(ErrorCode::NoHosts, "this server does not support other hosts")
@@ -158,6 +169,7 @@ impl AgentRouter {
         Ok(())
     }
 
+    /// Forgets the host's cached row, client and state.
     pub(crate) fn remove_host(&self, id: &HostId) {
         self.hosts.lock().remove(id);
     }
@@ -173,16 +185,18 @@ impl AgentRouter {
         }
     }
 
-    /// All hosts except the first one.
+    /// All hosts except the first (control-plane) host, each with its last known state.
     pub fn joined_hosts(&self) -> Vec<HostEntry> {
         self.hosts.lock().values().cloned().collect()
     }
 
+    /// The host with its last known state. `None` if it is unknown, or is the first (control-plane)
+    /// host.
     pub fn joined_host(&self, id: &HostId) -> Option<HostEntry> {
         self.hosts.lock().get(id).cloned()
     }
 
-    /// Whether the first host is the only host.
+    /// Whether the first (control-plane) host is the only host.
     pub fn is_single_host(&self) -> bool {
         self.hosts.lock().is_empty()
     }
@@ -195,7 +209,8 @@ impl AgentRouter {
         })
     }
 
-    /// The first host, and the others that answer.
+    /// The first (control-plane) host (as `None`), and the hosts whose last health check did not
+    /// fail.
     pub fn reachable_hosts(&self) -> Vec<Option<HostId>> {
         std::iter::once(None)
             .chain(
@@ -245,7 +260,8 @@ impl AgentRouter {
         }
     }
 
-    /// Addresses calls to this host, regardless of the verb's node.
+    /// Returns a handle that sends requests to this host, whichever node they are about. `None` is
+    /// the first host.
     pub fn on<'a>(&'a self, host: Option<&'a HostId>) -> HostAgent<'a> {
         HostAgent { agents: self, host }
     }
@@ -262,8 +278,8 @@ impl AgentRouter {
         })
     }
 
-    /// Sends the verb to its node's host, or else to the first host, on behalf of an operation.
-    /// `generation` is the fencing token.
+    /// Sends an RPC request on behalf of an operation to its node's host, or else to the first
+    /// host, and waits for the reply. `generation` is the fencing token.
     pub async fn perform<V: Verb>(
         &self,
         operation: &str,
@@ -275,13 +291,13 @@ impl AgentRouter {
         self.on(host.as_ref()).perform(operation, generation, verb, progress).await
     }
 
-    /// Like `perform`, without an operation, generation or progress. Not read-only: the verb may
-    /// change or delete data.
+    /// Sends an RPC request that belongs to no operation to its node's host, or else to the first
+    /// host. Not read-only: the request may change or delete data.
     pub async fn call<V: Verb>(&self, verb: &V) -> Result<V::Reply> {
         self.perform("", 0, verb, |_| {}).await
     }
 
-    /// Sends a verb whose reply is a stream.
+    /// Sends an RPC request whose reply is a stream of chunks.
     pub async fn chunks<V: Verb>(&self, verb: &V) -> Result<ChunkStream> {
         self.client(self.host_of(verb.node()).await?.as_ref())?.call_streaming(verb).await
     }
@@ -312,8 +328,8 @@ impl AgentRouter {
 }
 
 impl HostAgent<'_> {
-    /// Sends the verb to this host on behalf of an operation. A dry run ends here unless the verb
-    /// is read-only.
+    /// Sends an RPC request to this host on behalf of an operation, and waits for the reply. A dry
+    /// run ends here unless the request is read-only.
     pub async fn perform<V: Verb>(
         self,
         operation: &str,
@@ -335,15 +351,15 @@ impl HostAgent<'_> {
             .await
     }
 
-    /// Like `perform`, without an operation, generation or progress. Not read-only: the verb may
-    /// change or delete data.
+    /// Sends an RPC request that belongs to no operation to this host. Not read-only: the request
+    /// may change or delete data.
     pub async fn call<V: Verb>(self, verb: &V) -> Result<V::Reply> {
         self.perform("", 0, verb, |_| {}).await
     }
 }
 
-/// Whether a call has failed because the host is too old for its verb. A host whose version is not
-/// known yet says so itself.
+/// Whether a call has failed because the host is too old for the request. A host whose version is
+/// not known yet says so itself.
 pub(crate) fn is_unsupported_verb(e: &Error) -> bool {
     matches!(e.code, ErrorCode::HostOutdated | ErrorCode::Malformed)
 }

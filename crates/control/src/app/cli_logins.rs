@@ -5,10 +5,12 @@ use mainstay_model::{Error, ErrorCode, ErrorKind, Result, SessionId, Time};
 use parking_lot::Mutex;
 use std::net::IpAddr;
 
+/// How long a CLI login stays valid after it was started.
 pub const LIFETIME_SECONDS: i64 = 600;
 const MAX_PENDING: usize = 1000;
 const MAX_PER_NETWORK: usize = 20;
 
+/// A CLI login that waits for a signed-in user's approval, or for the CLI to fetch the decision.
 #[derive(Debug, Clone)]
 pub struct PendingLogin {
     /// The code that the user types, in capitals and without the hyphen.
@@ -17,13 +19,16 @@ pub struct PendingLogin {
     pub secret_hash: String,
     /// The user and machine name that the CLI claims. They are not verified.
     pub client: String,
+    /// The address from which the CLI started the login.
     pub client_ip: IpAddr,
-    /// The network of `from`, for the limit on pending logins from one network.
+    /// The network of `client_ip`, for the limit on pending logins from one network.
     pub network: IpAddr,
     pub created_at: Time,
+    /// `None` until a user has approved or denied the login.
     pub decision: Option<LoginDecision>,
 }
 
+/// A signed-in user's answer to a CLI login.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LoginDecision {
     /// Approved by the user of this session.
@@ -41,10 +46,13 @@ impl PendingLogin {
     }
 }
 
+/// The pending CLI logins, kept in memory.
 #[derive(Default)]
 pub struct CliLogins(Mutex<Vec<PendingLogin>>);
 
 impl CliLogins {
+    /// Adds a login and drops the expired ones. An error if too many are pending, or if its code is
+    /// in use.
     pub fn add(&self, login: PendingLogin) -> Result<()> {
         let mut all = self.0.lock();
         all.retain(|other| login.created_at < other.expires_at());

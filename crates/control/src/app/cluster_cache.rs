@@ -1,6 +1,5 @@
-//! The census: a cache of all clusters that are not deleted, for tasks that scan them every few
-//! seconds. A task that finds something to do reads that cluster from the store again before it
-//! acts.
+//! A cache of all clusters that are not deleted, for tasks that scan them every few seconds. A task
+//! that finds something to do reads that cluster from the store again before it changes anything.
 
 use crate::plan::clusters::topology::Topology;
 use mainstay_model::{
@@ -16,11 +15,12 @@ pub struct ClusterCache {
     /// Each cluster with its version. Versions are random, so that they also differ from those of
     /// an earlier control plane.
     clusters: BTreeMap<ClusterId, (Arc<Topology>, u64)>,
-    /// Grows whenever a node has changed.
+    /// A counter that increases whenever the stored nodes of any cluster change.
     pub nodes_version: u64,
 }
 
 impl ClusterCache {
+    /// The cached cluster with its nodes. `None` if it is deleted or unknown.
     pub fn get(&self, id: &ClusterId) -> Option<&Topology> {
         self.clusters.get(id).map(|(topology, _)| &**topology)
     }
@@ -36,6 +36,7 @@ impl ClusterCache {
         self.clusters.values().map(|(topology, version)| (&**topology, *version))
     }
 
+    /// The row of each cached cluster, without its nodes.
     pub fn clusters(&self) -> impl Iterator<Item = &Cluster> {
         self.all().map(|topology| &topology.cluster)
     }

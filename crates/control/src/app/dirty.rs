@@ -4,6 +4,7 @@ use mainstay_model::ClusterId;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 
+/// The clusters whose backups changed since the retention task last checked them.
 #[derive(Default)]
 pub struct DirtyClusters {
     clusters: Mutex<BTreeSet<ClusterId>>,
@@ -18,6 +19,7 @@ impl DirtyClusters {
         self.wakeup.notify_one();
     }
 
+    /// Returns the marked clusters and clears the set.
     pub(crate) fn take(&self) -> BTreeSet<ClusterId> {
         std::mem::take(&mut *self.clusters.lock())
     }

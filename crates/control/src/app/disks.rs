@@ -22,8 +22,9 @@ pub struct DiskHistories(Mutex<Vec<DiskHistory>>);
 
 /// The latest measurement of one disk, with its history.
 pub(crate) struct DiskHistory {
-    /// The disk's `nodes` are sorted.
+    /// The latest measurement. Its `nodes` are sorted.
     pub(crate) disk: DiskStatus,
+    /// When the disk was last measured.
     pub(crate) at: Time,
     /// The history: pairs of Unix time in seconds and percent used.
     pub(crate) history: Vec<(f64, f64)>,

@@ -17,8 +17,7 @@ use std::{
     sync::Arc,
 };
 
-/// The persistent state of failover. A cluster's *key* is its leader record in etcd. A *life* lasts
-/// from one rebuild of etcd to the next.
+/// The persistent state of failover between hosts.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StoredFailover {
@@ -27,7 +26,7 @@ pub struct StoredFailover {
     pub coordination: CoordinationConfig,
     /// Whether a rebuild of etcd is requested or in progress.
     pub is_rebuilding: bool,
-    /// The lease to use after the next rebuild of etcd, if a user has chosen one.
+    /// The lease of primaries to use after the next rebuild of etcd, if a user has chosen one.
     pub next_lease_ms: Option<u64>,
     /// The public keys of removed hosts, each with the expiry of its last certificate.
     pub removed: BTreeMap<String, Time>,
@@ -37,15 +36,15 @@ pub struct StoredFailover {
     pub hostless_nodes: BTreeSet<NodeId>,
     /// The primaries at the last rebuild of etcd.
     pub primaries: Vec<NodeId>,
-    /// Clusters whose key may be active (not paused), so that the agents may be deciding their
-    /// roles.
+    /// Clusters whose leader record in etcd may be active (not paused), so that the agents may be
+    /// deciding their roles.
     #[serde(rename = "led")]
     pub agent_managed: BTreeSet<ClusterId>,
     /// Clusters that had a failover during an operation, each with the ID of that operation, which
     /// does not know of it.
     #[serde(rename = "overtaken")]
     pub failed_over_during: Vec<(ClusterId, String)>,
-    /// Clusters whose new primary was not backed up yet.
+    /// Clusters that need a backup, because their new primary has none yet.
     pub to_back_up: BTreeSet<ClusterId>,
     /// The clusters in `to_back_up` whose new primary came from a planned promotion, not from a
     /// failover.
@@ -61,7 +60,7 @@ pub struct StoredFailover {
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     #[serde(rename = "to_release")]
     pub to_unfence: BTreeSet<NodeId>,
-    /// The last failover of each cluster by the agents.
+    /// The last failover of each cluster that the agents performed without the control plane.
     pub takeovers: BTreeMap<ClusterId, Takeover>,
 }
 
@@ -70,10 +69,12 @@ pub struct StoredFailover {
 pub struct ReplacedNodeData {
     pub cluster: ClusterId,
     pub node: NodeId,
+    /// The name of the directory in which the node keeps the old data.
     pub label: String,
+    /// When the old data was replaced.
     pub since: Time,
-    /// The alert's text if the data may have writes that exist nowhere else, and nobody was told
-    /// that they are lost.
+    /// The alert's text if the data may have writes that exist nowhere else, and whose loss was not
+    /// reported to a user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub risk: Option<String>,
 }
@@ -83,6 +84,7 @@ pub struct ReplacedNodeData {
 pub struct FailoverState {
     /// A cache of the persistent state, with the version at which it was read.
     pub(crate) stored: Mutex<Option<(Option<String>, Arc<StoredFailover>)>>,
+    /// The clusters whose failover configuration is up to date on the hosts.
     pub(crate) synced: Mutex<SyncedClusters>,
     records: Mutex<LeaderRecords>,
     /// Held while control of a cluster's roles passes between the agents and the control plane, and
@@ -97,12 +99,12 @@ pub struct FailoverState {
 
 #[derive(Default)]
 struct LeaderRecords {
-    /// The newest known key of each cluster, without its `position`, as lease renewals are not
-    /// tracked.
+    /// The newest known leader record of each cluster, without its `position`, as lease renewals
+    /// are not tracked.
     newest: HashMap<ClusterId, VersionedRecord>,
-    /// The digests of the hosts whose keys all equal the newest ones. Any other host has to send
-    /// its keys again: a key can return to an earlier value, and then only its revision tells that
-    /// it is new.
+    /// The digests of the hosts whose leader records all equal the newest ones. Any other host has
+    /// to send its records again: a record can return to an earlier value, and then only its
+    /// revision tells that it is new.
     digests: HashMap<HostId, u64>,
 }
 
@@ -128,6 +130,7 @@ impl LeaderRecords {
 /// skips them until an input changes.
 #[derive(Default)]
 pub(crate) struct SyncedClusters {
+    /// The rows of all hosts when the clusters were found up to date.
     pub hosts: Vec<Host>,
     /// The hosts that have the configuration of all these clusters.
     pub synced_hosts: Vec<HostId>,
@@ -140,6 +143,7 @@ pub(crate) struct SyncedClusters {
 #[derive(Clone)]
 pub(crate) struct SyncedCluster {
     pub topology: Arc<Topology>,
+    /// The cluster's leader record, if it had one.
     pub record: Option<LeaderRecord>,
     /// The generation of the route, and whether it pauses clients.
     pub route: Option<(i64, bool)>,
@@ -162,10 +166,11 @@ impl PartialEq for SyncedCluster {
 /// The configuration that one host has confirmed.
 #[derive(Default, Clone)]
 pub(crate) struct LastSent {
+    /// The etcd configuration that the host has confirmed, if any.
     pub coordination: Option<CoordinationConfig>,
-    /// Shared by all hosts. A route is that of the first host, and comes with the address of the
-    /// host that got it.
+    /// The member list of each cluster. All hosts share the same value.
     pub members: HashMap<ClusterId, Arc<ClusterMembers>>,
+    /// The route of each cluster as on the first host, with the address of the host that got it.
     pub routes: HashMap<ClusterId, (Arc<ClusterRoute>, Option<IpAddr>)>,
 }
 
@@ -193,13 +198,14 @@ impl FailoverState {
         }
     }
 
-    /// The digest of the host's keys when they last equalled the newest ones. While it is
+    /// The digest of the host's leader records when they last equalled the newest ones. While it is
     /// unchanged, the host need not send them.
     pub(crate) fn digest(&self, host: &HostId) -> Option<u64> {
         self.records.lock().digests.get(host).copied()
     }
 
-    /// Forgets all keys and what the hosts have confirmed. Call it after etcd was rebuilt.
+    /// Forgets all leader records and what the hosts have confirmed. Call it after etcd was
+    /// rebuilt.
     pub(crate) fn clear_records(&self) {
         *self.records.lock() = LeaderRecords::default();
         self.last_sent.lock().clear();

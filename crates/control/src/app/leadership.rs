@@ -12,12 +12,15 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
+/// Whether this control plane is the active one of its installation, or was replaced by another
+/// one.
 #[derive(Default)]
 pub struct Leadership {
-    /// This control plane's claim to lead, a fencing token that is sent with every call to another
-    /// host.
+    /// This control plane's claim to be the active one: a fencing token that is sent with every
+    /// call to another host.
     pub claim: SharedClaim,
-    /// Cancelled when the process has to start again, because it was replaced or takes over.
+    /// Cancelled when the process has to restart, because this control plane was replaced or takes
+    /// over.
     pub restart: CancellationToken,
     /// The check of the claims in the backup storages.
     pub(crate) storage_claims: OnceLock<Arc<dyn StorageClaims>>,
@@ -27,8 +30,8 @@ pub struct Leadership {
 }
 
 impl Leadership {
-    /// Set if another control plane has replaced this one. It then stays set for as long as the
-    /// process runs.
+    /// Why this control plane is no longer the active one. `None` while it is. Once set, it stays
+    /// set for as long as the process runs.
     pub fn replaced(&self) -> Option<ReplacementCause> {
         let known = self.replaced.lock().clone();
         known.or_else(|| self.storage_claims.get()?.replaced())

@@ -5,6 +5,7 @@ use mainstay_model::{NodeId, Time, node::NodeObservation};
 use parking_lot::Mutex;
 use std::{collections::HashMap, time::Instant};
 
+/// The result of the latest health probe of each node, kept in memory.
 #[derive(Default)]
 pub struct ProbeResults(Mutex<HashMap<NodeId, LastProbe>>);
 
@@ -32,6 +33,7 @@ impl LastProbe {
 }
 
 impl ProbeResults {
+    /// Calls `read` on the node's latest result, under the lock. `None` if it was never probed.
     pub(super) fn with_latest<T>(
         &self,
         node: &NodeId,
@@ -70,6 +72,7 @@ impl ProbeResults {
         has_changed
     }
 
+    /// When the node was last seen connected to its primary.
     pub(crate) fn connected_at(&self, node: &NodeId) -> Option<Time> {
         self.0.lock().get(node)?.connected_at
     }
@@ -91,10 +94,12 @@ impl ProbeResults {
             .or_else(|| earlier_position.clone())
     }
 
+    /// The number of nodes that have a result.
     pub(crate) fn count(&self) -> usize {
         self.0.lock().len()
     }
 
+    /// Forgets the results of the nodes that `keep` rejects.
     pub(crate) fn retain(&self, keep: impl Fn(&NodeId) -> bool) {
         self.0.lock().retain(|node, _| keep(node));
     }

@@ -50,7 +50,7 @@ const DISK: usize = 3;
 const HOST_CPU: usize = 9;
 const NETWORK: usize = 11;
 
-/// One measurement, with the counters that rates are computed from.
+/// One measurement of a node's metrics, with the counters that rates are computed from.
 #[derive(Debug, Clone)]
 pub struct NodeSample {
     at: Time,
@@ -265,6 +265,7 @@ impl RecentMetrics {
         node.last = Some(sample);
     }
 
+    /// Drops the samples of all nodes except these.
     pub fn retain_nodes(&self, nodes: &[NodeId]) {
         let nodes: std::collections::HashSet<_> = nodes.iter().collect();
         self.lock().retain(|id, _| nodes.contains(id));
@@ -292,7 +293,7 @@ impl RecentMetrics {
             .collect()
     }
 
-    /// The current values of a node.
+    /// The node's latest value of each known metric, by name. Empty if its last sample is too old.
     pub fn current_values(&self, node: &NodeId, now: Time) -> Vec<(&'static str, f64)> {
         let nodes = self.lock();
         let Some((at, values)) = nodes.get(node).and_then(|n| n.kept.back()) else { return vec![] };
@@ -307,13 +308,14 @@ impl RecentMetrics {
             .collect()
     }
 
-    /// The current counters of a node's server.
+    /// The activity counters in the node's last sample. `None` if it has none or is too old.
     pub fn counters(&self, node: &NodeId, now: Time) -> Option<ActivityCounters> {
         let nodes = self.lock();
         let last = nodes.get(node)?.last.as_ref()?;
         last.counters.filter(|_| now.seconds_since(last.at) <= self.max_gap())
     }
 
+    /// Days until the node's disk is full, by the trend of the last hour. `None` without a trend.
     pub(crate) fn days_to_full(&self, node: &NodeId) -> Option<f64> {
         let points: Vec<(f64, f64)> = self
             .lock()
@@ -379,22 +381,26 @@ pub(crate) fn stored_series(
 #[derive(Debug, Clone)]
 pub struct NodeChart {
     pub node: NodeId,
+    /// The node's name.
     pub name: String,
     pub is_primary: bool,
-    /// Each series has one value for each of [`ChartData::times`]; `None` is a gap.
+    /// The values of each metric by its name, one for each of `ChartData::times`. `None` is a gap.
     pub series: SeriesMap,
-    /// The maximum of each step, for ranges whose steps are long enough to hide peaks.
+    /// The maximum of each metric in each interval, for time ranges whose intervals are long enough
+    /// to hide peaks.
     pub maxima: SeriesMap,
-    /// The forecast of when the node's disk is full.
+    /// Days until the node's disk is forecast to be full. `None` if there is no such trend.
     pub days_to_full: Option<f64>,
 }
 
 /// The chart data of several nodes on one time axis.
 #[derive(Debug, Clone)]
 pub struct ChartData {
+    /// The time between two points of the charts.
     pub step_seconds: i64,
-    /// Seconds since 1970.
+    /// The time of each point of the charts, in seconds since 1970.
     pub times: Vec<i64>,
+    /// The metrics of each node at these times.
     pub nodes: Vec<NodeChart>,
 }
 

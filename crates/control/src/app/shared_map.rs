@@ -3,6 +3,7 @@
 use parking_lot::Mutex;
 use std::{collections::HashMap, hash::Hash};
 
+/// A hash map behind a mutex, for in-memory state that tasks and requests share.
 pub struct SharedMap<K, V>(Mutex<HashMap<K, V>>);
 
 impl<K: Eq + Hash, V: Clone> SharedMap<K, V> {
@@ -10,6 +11,7 @@ impl<K: Eq + Hash, V: Clone> SharedMap<K, V> {
         SharedMap(Mutex::default())
     }
 
+    /// A clone of the key's value.
     pub fn get(&self, key: &K) -> Option<V> {
         self.0.lock().get(key).cloned()
     }

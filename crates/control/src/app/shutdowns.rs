@@ -11,6 +11,7 @@ pub(crate) struct HostShutdowns(pub(crate) Mutex<HashMap<Option<HostId>, Announc
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AnnouncedShutdown {
+    /// When the host announced its shutdown.
     pub since: Time,
     /// A host that still answers after this time has not gone down.
     pub until: Time,

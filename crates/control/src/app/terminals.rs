@@ -8,15 +8,19 @@ use tokio_util::task::TaskTracker;
 /// User and node of each terminal, by its ID.
 type TerminalMap = HashMap<String, (String, NodeId)>;
 
-/// Limits for one user or token, for one node, and in total.
+/// The most terminals that one user or token may have open.
 pub const MAX_PER_USER: usize = 5;
+/// The most terminals that may be open on one node.
 pub const MAX_PER_NODE: usize = 10;
+/// The most terminals that may be open in total.
 pub const MAX_TERMINALS: usize = 100;
 
+/// The open terminals (interactive database consoles), counted to enforce their limits.
 #[derive(Default)]
 pub struct OpenTerminals {
     all: Arc<Mutex<TerminalMap>>,
-    /// Tracks the connections, so that a server that stops can tell the clients why.
+    /// Tracks the tasks that serve the terminals' connections, so that a server that stops can tell
+    /// the clients why.
     pub connections: TaskTracker,
 }
 

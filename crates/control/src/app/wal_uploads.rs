@@ -4,6 +4,7 @@ use mainstay_model::{ClusterId, StorageId};
 use parking_lot::Mutex;
 use std::collections::HashSet;
 
+/// The pairs of cluster and storage that have a WAL upload in progress.
 #[derive(Default)]
 pub struct WalUploads(Mutex<HashSet<(ClusterId, StorageId)>>);
 
@@ -16,6 +17,7 @@ impl WalUploads {
     pub fn is_uploading(&self, cluster: &ClusterId) -> bool {
         self.0.lock().iter().any(|(busy, _)| busy == cluster)
     }
+    /// Marks the cluster's upload to this storage as ended.
     pub(crate) fn end(&self, cluster: &ClusterId, storage: &StorageId) {
         self.0.lock().remove(&(cluster.clone(), storage.clone()));
     }

@@ -11,6 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, HashMap};
 use tokio::sync::Notify;
 
+/// The queue that limits how many operations write to each backup storage at once.
 #[derive(Default)]
 pub struct WriteQueue {
     state: Mutex<WriteQueueState>,
@@ -75,7 +76,8 @@ impl WriteQueue {
         self.state.lock()
     }
 
-    /// Updates the storage's limits.
+    /// Updates from the storage's row how many operations may write to it at once, and admits
+    /// waiting ones that now fit.
     pub fn set_limit(&self, row: &StorageRow) {
         let mut state = self.state();
         state.limits.insert(row.id.clone(), (row.name.to_string(), max_writers(row)));
