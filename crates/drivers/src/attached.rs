@@ -2,9 +2,10 @@
 //! node, no process and no endpoint. Its settings hold its location, with the main address in
 //! [`URL_SETTING`]. Its user is the login that Mainstay was given, if any.
 //!
-//! Its engine implements backups but no [`Server`](crate::engine::Server). The node's directory
-//! holds only the engine's own state, and [`Engine::started`](crate::engine::Engine::started)
-//! cleans up after an interrupted backup.
+//! Its engine implements backups but no [`ManagedServer`](crate::engine::ManagedServer). The node's
+//! directory holds only the engine's own state, and
+//! [`Engine::after_start`](crate::engine::Engine::after_start) cleans up after an interrupted
+//! backup.
 
 use crate::{Result, location::S3Location, node::Node};
 use async_trait::async_trait;
@@ -17,6 +18,7 @@ use std::{collections::BTreeMap, io::Read, sync::Arc, time::Duration};
 /// The name of the setting that holds an attached cluster's main address.
 pub const URL_SETTING: &str = "url";
 
+/// The extra methods of an engine whose clusters Mainstay does not run, but only backs up.
 #[async_trait]
 pub trait AttachedBackups: Send + Sync {
     /// Checks that a backup could be made, and changes nothing. The error names the setting at
@@ -34,12 +36,13 @@ pub trait AttachedBackups: Send + Sync {
 }
 
 /// Read access to the S3 prefix to which an attached cluster writes its own backups. Calls block,
-/// as those of a [`Source`](crate::storage::Source) do.
+/// as those of a [`SnapshotSource`](crate::storage::SnapshotSource) do.
 pub trait BucketReader: Send + Sync {
     /// Returns the size of each object, by its key without the prefix.
     fn list(&self) -> Result<BTreeMap<String, u64>>;
 
-    /// The reader fails if the object has fewer than `size` bytes.
+    /// Opens the object `key` for reading. The reader fails if the object has fewer than `size`
+    /// bytes.
     fn open(self: Arc<Self>, key: &str, size: u64) -> Box<dyn Read + Send>;
 }
 

@@ -32,11 +32,12 @@ pub fn exclude_one_cpu() {
     }
 }
 
-/// The CPU that [`leave_a_processor`] excluded.
+/// The CPU that [`exclude_one_cpu`] keeps free of background work.
 pub struct SpareCpu(CpuSet);
 
 impl SpareCpu {
-    /// `None` if the calling thread may use all processors of its process.
+    /// Finds the CPU that was excluded for the calling thread. `None` if the thread may use all
+    /// processors of its process.
     pub fn find() -> Option<SpareCpu> {
         let mine = sched_getaffinity(None).ok()?;
         let mut spare = sched_getaffinity(Some(rustix::process::getpid())).ok()?;

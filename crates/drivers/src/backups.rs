@@ -38,7 +38,7 @@ pub trait Backups: Send + Sync {
         Ok(vec![])
     }
 
-    /// `None` if a stopped node cannot be backed up.
+    /// The engine's support for backing up a stopped node; `None` if it has none.
     fn cold_backups(&self) -> Option<&dyn ColdBackups> {
         None
     }
@@ -48,23 +48,25 @@ pub trait Backups: Send + Sync {
         None
     }
 
-    /// `None` if a restore must never overwrite the files of a node.
+    /// How a delta restore treats the node's existing files. `None` if a restore must never
+    /// overwrite the files of a node.
     fn delta_method(&self) -> Option<DeltaMethod> {
         None
     }
 
-    /// Fails if [`Self::prepare`] would refuse the backup because of the node's binaries. Called
-    /// before any file is overwritten.
+    /// Fails if [`Self::prepare_restore`] would refuse the backup because of the node's binaries.
+    /// Called before any file is overwritten.
     async fn check_compatible(&self, _node: &Node, _facts: &BackupMetadata) -> Result<()> {
         Ok(())
     }
 
+    /// The engine's support for building a replica from a stored backup; `None` if it has none.
     fn replicas_from_backups(&self) -> Option<&dyn ReplicasFromBackups> {
         None
     }
 
-    /// Returns hooks for one restore, if the engine can do part of [`Self::prepare`] and
-    /// [`Self::settle`] while the files are written.
+    /// Returns hooks for one restore, if the engine can do part of [`Self::prepare_restore`] and
+    /// [`Self::finish_restore`] while the files are written.
     fn begin_restore(&self, _node: &Node) -> Option<Arc<dyn RestoreHooks>> {
         None
     }
@@ -80,9 +82,9 @@ pub trait Backups: Send + Sync {
     /// could not run; a check that ran and failed is in the list with `ok: false`.
     async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>>;
 
-    /// Runs the further checks of a restore test with the engine's own tools, after [`Self::check`]
-    /// and with the same `facts`. Only for a throw-away instance, as the tools may write to it. A
-    /// tool that is not installed gives a `Check::skipped`, not an error.
+    /// Runs the further checks of a restore test with the engine's own tools, after
+    /// [`Self::check_restore`] and with the same `facts`. Only for a throw-away instance, as the
+    /// tools may write to it. A tool that is not installed gives a `Check::skipped`, not an error.
     async fn run_test_checks(&self, _node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
         Ok(vec![])
     }
@@ -118,10 +120,12 @@ pub trait RestoreHooks: Send + Sync {
     /// the returned sink.
     fn wrap_file(&self, path: &Path, out: Box<dyn FileSink>) -> io::Result<Box<dyn FileSink>>;
 
-    /// Called instead of [`Backups::prepare`].
+    /// Makes the restored files a startable data directory, and checks them. Called instead of
+    /// [`Backups::prepare_restore`].
     async fn prepare_restore(&self, facts: &BackupMetadata) -> Result<Vec<Check>>;
 
-    /// Called instead of [`Backups::settle`].
+    /// Makes the checked data ready for a normal start as a primary. Called instead of
+    /// [`Backups::finish_restore`].
     async fn finish_restore(&self) -> Result<()>;
 }
 
@@ -129,15 +133,16 @@ pub trait RestoreHooks: Send + Sync {
 /// works only on the same host.
 #[async_trait]
 pub trait ReplicaSeeding: Send + Sync {
-    /// Does the rest of [`Replicas::join`](crate::engine::Replicas::join), after
-    /// [`Backups::prepare`] ran on a capture of `upstream` in `paths.data`.
+    /// Turns a capture of `upstream` in `paths.data` into a replica's data, after
+    /// [`Backups::prepare_restore`] ran on it. This is the rest of
+    /// [`Replicas::join`](crate::engine::Replicas::join).
     async fn make_replica(&self, node: &Node, upstream: &ClusterPeer) -> Result<()>;
 }
 
 /// Cold backups, for data that can be read consistently only while no server has it open.
 #[async_trait]
 pub trait ColdBackups: Send + Sync {
-    /// [`Backups::capture`] of a node that a user has stopped. The source fails if the node starts
-    /// meanwhile.
+    /// Starts a backup of a node that a user has stopped, like [`Backups::capture`]. The source
+    /// fails if the node starts meanwhile.
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>>;
 }

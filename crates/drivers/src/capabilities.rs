@@ -44,7 +44,7 @@ pub trait AssertionQueries: Send + Sync {
 
     /// Runs the query read-only, as the cluster's user. Returns one row per line with tab-separated
     /// columns and null as empty text, at most [`MAX_RESULT_BYTES`]. The server itself enforces the
-    /// timeout `within`, even if the agent dies. A missing table or key is an error with the code
+    /// `timeout`, even if the agent dies. A missing table or key is an error with the code
     /// [`NOT_THERE`], and damaged data one of the kind `Integrity`. Other errors say nothing about
     /// the data.
     async fn run_query(&self, node: &Node, query: &str, timeout: Duration) -> Result<String>;
@@ -70,9 +70,9 @@ pub trait IncrementalBackups: Send + Sync {
     /// The paths of the base backup's files whose content the engine needs, such as its manifest.
     fn manifest_paths(&self) -> &'static [&'static str];
 
-    /// Like [`Backups::capture`](crate::engine::Backups::capture) (or with a gate,
-    /// [`WriteBarrier::capture_at`]), with `known` as the base. The engine checks whether it can
-    /// use the base, and otherwise reads in full.
+    /// Starts a backup like [`Backups::capture`](crate::engine::Backups::capture) (or with a gate,
+    /// [`WriteBarrier::capture_at_gate`]), but reads only what changed since `base`. The engine
+    /// checks whether it can use the base, and otherwise reads in full.
     async fn capture_incremental(
         &self,
         node: &Node,
@@ -85,17 +85,18 @@ pub trait IncrementalBackups: Send + Sync {
 /// A write barrier, which lets the clusters of a group be backed up at one consistent point.
 #[async_trait]
 pub trait WriteBarrier: Send + Sync {
-    /// Whether `hold` waits for open transactions. Such engines are held first, so that a client in
-    /// the middle of a transaction can still finish its work on the group's other clusters.
+    /// Whether `hold_writes` waits for open transactions. Such engines are held first, so that a
+    /// client in the middle of a transaction can still finish its work on the group's other
+    /// clusters.
     fn waits_for_transactions(&self) -> bool;
 
     /// Blocks writes: the running primary `node` acknowledges none until the hold is released or
-    /// dropped, or `at_most` has passed. Writers wait and get no error. The server itself ends the
+    /// dropped, or `timeout` has passed. Writers wait and get no error. The server itself ends the
     /// hold on timeout or when the holding session closes, as the agent may have died.
     async fn hold_writes(&self, node: &Node, timeout: Duration) -> Result<Box<dyn WriteHold>>;
 
-    /// Like [`Backups::capture`](crate::engine::Backups::capture), but fixes the backup's point
-    /// between `gate.pass()` and `gate.passed()`.
+    /// Starts a backup like [`Backups::capture`](crate::engine::Backups::capture), but fixes its
+    /// point in time between `gate.wait_until_open()` and `gate.report_point_fixed()`.
     async fn capture_at_gate(
         &self,
         node: &Node,

@@ -11,10 +11,13 @@ use std::io::{self, Read};
 /// not match the stored ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChunkerParams {
+    /// The minimum chunk size, in bytes.
     pub min: usize,
+    /// The target average chunk size, in bytes.
     pub average: usize,
+    /// The maximum chunk size, in bytes.
     pub max: usize,
-    /// The Rabin polynomial, unless all chunks have the same size.
+    /// The Rabin polynomial for content-defined chunking. `None` if all chunks have the same size.
     pub polynomial: Option<u64>,
 }
 
@@ -30,16 +33,20 @@ pub trait ChunkIndex: Send + Sync {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ChunkHeader {
     pub id: ChunkId,
+    /// The length of the chunk's content in bytes, whether it is sent or not.
     pub size: u32,
+    /// Whether the content follows this header. `false` if the repository already has the chunk.
     pub has_content: bool,
 }
 
 impl ChunkHeader {
+    /// Encodes the header for the wire: the content flag, the big-endian size, and the ID.
     pub fn to_bytes(self) -> Vec<u8> {
         [&[u8::from(self.has_content)][..], &self.size.to_be_bytes(), &self.id].concat()
     }
 
-    /// Returns `None` at the end of the reader. A truncated header is an error.
+    /// Reads the next header. Returns `None` at the end of the reader. A truncated header is an
+    /// error.
     pub fn read(reader: &mut impl Read) -> io::Result<Option<ChunkHeader>> {
         let mut flag = vec![];
         if reader.by_ref().take(1).read_to_end(&mut flag)? == 0 {

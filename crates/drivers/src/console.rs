@@ -10,8 +10,10 @@ use async_trait::async_trait;
 use mainstay_model::console::{ConsoleLanguage, ConsoleOpened, ConsoleOutput, ConsolePrompt};
 use std::sync::Arc;
 
+/// An engine's interactive console, which runs a user's statements on a running node.
 #[async_trait]
 pub trait Console: Send + Sync {
+    /// Whether the console takes SQL statements or one command per line.
     fn language(&self) -> ConsoleLanguage;
 
     /// Opens a session as the cluster's user. It keeps one connection, so a transaction can span
@@ -22,8 +24,10 @@ pub trait Console: Send + Sync {
 /// One console session.
 #[async_trait]
 pub trait ConsoleSession: Send {
+    /// The details shown when the console opens: node, engine version, user and database.
     fn greeting(&self) -> ConsoleOpened;
 
+    /// The current prompt, with whether a statement is unfinished or a transaction is open.
     fn prompt(&self) -> ConsolePrompt;
 
     /// Adds a line of input, and returns the statements that are now complete, in order. An error
@@ -39,15 +43,16 @@ pub trait ConsoleSession: Send {
         false
     }
 
-    /// Runs one statement and sends its output to `to`, ending with one `Done` or `Error`. The
-    /// listener limits the total output; this method limits each message, and reports what it
-    /// omitted in `cut`. An `Err` means that the session is over.
+    /// Runs one statement and sends its output to `output`, ending with one `Done` or `Error`. The
+    /// sink limits the total output; this method limits each message, and reports what it omitted
+    /// in `cut`. An `Err` means that the session is over.
     async fn run(&mut self, statement: &str, output: &mut dyn ConsoleSink) -> Result<()>;
 
     /// Waits for a message that the server sends unasked between statements, possibly forever. An
     /// error means that the connection has ended. The future may be dropped at any time.
     async fn wait_for_message(&mut self) -> Result<ConsoleOutput>;
 
+    /// Returns a handle with which another task can cancel this session's running statement.
     fn interrupter(&self) -> Arc<dyn Interrupter>;
 }
 
@@ -57,7 +62,8 @@ pub trait ConsoleSink: Send {
     /// Delivers one message. Fails if the reader is gone.
     async fn send(&mut self, message: ConsoleOutput) -> Result<()>;
 
-    /// Raw output, such as that of `COPY … TO STDOUT`: one row, or a part of a very large one.
+    /// Delivers raw output, such as that of `COPY … TO STDOUT`: one row, or a part of a very large
+    /// one.
     async fn send_raw(&mut self, bytes: &[u8]) -> Result<()> {
         self.send(ConsoleOutput::text(bytes)).await
     }

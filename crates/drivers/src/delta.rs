@@ -13,8 +13,8 @@ use std::{collections::BTreeMap, ops::Range, path::PathBuf};
 #[serde(rename_all = "snake_case")]
 pub enum DeltaMethod {
     /// The backup holds the data directory's files, so existing files are compared with it.
-    /// [`Restore::file`](crate::engine::Restore::file) must then only observe: it may see the
-    /// beginning of a file before it sees the whole file.
+    /// [`RestoreHooks::wrap_file`](crate::engine::RestoreHooks::wrap_file) must then only observe:
+    /// it may see the beginning of a file before it sees the whole file.
     Compare,
     /// The backup has another format, so existing files are deleted and everything is fetched.
     Replace,
@@ -34,24 +34,28 @@ pub trait ReplicasFromBackups: Send + Sync {
 /// the size of the whole file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ContentSelection {
-    /// The content of each file is the list of its [`ChunkChecksum`]s.
+    /// In place of each file's content, the storage returns the list of its [`ChunkChecksum`]s.
     ChunkSums,
     /// Only these byte ranges of these files. The ranges are in order and consist of whole chunks.
     Ranges(BTreeMap<PathBuf, Vec<Range<u64>>>),
 }
 
+/// The size and hash of one chunk of a backed-up file, to compare with an existing file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ChunkChecksum {
+    /// The chunk's length in bytes.
     pub size: u32,
     pub sha256: [u8; 32],
 }
 
 impl ChunkChecksum {
+    /// Appends this checksum's binary form to `list`: the big-endian size, then the hash.
     pub fn append_to(&self, list: &mut Vec<u8>) {
         list.extend(self.size.to_be_bytes());
         list.extend(self.sha256);
     }
 
+    /// Decodes checksums that `append_to` wrote. An incomplete last entry is ignored.
     pub fn parse_list(list: &[u8]) -> Vec<ChunkChecksum> {
         let parse = |&[a, b, c, d, sha256 @ ..]: &[u8; 36]| ChunkChecksum {
             size: u32::from_be_bytes([a, b, c, d]),

@@ -8,6 +8,7 @@ use std::{fs::File, io, ops::Range, os::unix::fs::FileExt, path::Path};
 /// Direct reads need offsets, lengths and buffers that are multiples of this.
 const ALIGNMENT: usize = 4096;
 
+/// Reads a file from the disk itself, bypassing the page cache (`O_DIRECT`) where possible.
 pub struct DirectReader {
     file: File,
     buffer: Vec<u8>,
@@ -21,7 +22,7 @@ impl DirectReader {
         Ok(DirectReader { file, buffer: vec![] })
     }
 
-    /// The result is shorter than the range if the file ends before.
+    /// Reads this byte range. The result is shorter if the file ends before the range does.
     pub fn read(&mut self, range: Range<u64>) -> io::Result<&[u8]> {
         let skipped = range.start as usize % ALIGNMENT;
         let start = range.start - skipped as u64;

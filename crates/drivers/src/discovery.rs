@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "result", content = "reason")]
 pub enum TestVerdict {
+    /// The backup passed its restore test.
     Passed,
     /// The backup does not restore, or restores to wrong data.
     Damaged(String),
@@ -23,25 +24,31 @@ pub enum TestVerdict {
 /// metadata.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DiscoveredWalPart {
+    /// The repository's ID of the snapshot that holds this part of the WAL archive.
     pub snapshot: String,
+    /// Mainstay's ID of this part of the WAL archive.
     pub part: BackupId,
     /// The ID of the WAL chain that the part belongs to. A restore, or WAL that was lost at its
     /// source, begins a new chain.
     #[serde(rename = "line")]
     pub chain: BackupId,
+    /// The replication history of the WAL, such as PostgreSQL's system identifier and timeline.
     pub history: String,
-    /// The start of the part, as `WalPosition::bytes`. `to` is its end.
+    /// The WAL position at which the part starts, as `WalPosition::bytes`.
     pub from: u64,
+    /// The WAL position at which the part ends, as `WalPosition::bytes`.
     pub to: u64,
     /// Every write acknowledged up to this time is in this part or an earlier one.
     pub until: Time,
     pub stored_at: Time,
-    /// The name of the first segment. `last` is that of the last one.
+    /// The name of the part's first WAL segment.
     pub first: String,
+    /// The name of the part's last WAL segment.
     pub last: String,
-    /// The number of segments.
+    /// The number of WAL segments in the part.
     #[serde(rename = "pieces")]
     pub segments: u64,
+    /// The total size of the part's files, before compression.
     pub bytes: u64,
 }
 
@@ -50,9 +57,11 @@ pub struct DiscoveredWalPart {
 pub struct DiscoveredRepository {
     pub project: ProjectId,
     pub cluster: ClusterId,
+    /// Which of the cluster's repositories in this storage it is: 1, and higher for each new master
+    /// key.
     #[serde(default = "first")]
     pub edition: u32,
-    /// Whether the key opens the repository.
+    /// Whether the recovery key opens the repository.
     pub opens: bool,
     /// Whether opening failed for another reason than the key, which may therefore be the right
     /// one.
@@ -61,10 +70,11 @@ pub struct DiscoveredRepository {
     /// Whether more keys could be added. `false` if the storage cannot be written to.
     #[serde(default = "yes")]
     pub takes_keys: bool,
+    /// Whether the repository has backups of a cluster, of the control plane, or no usable ones.
     pub holds: RepositoryContent,
     /// The cluster's name according to the newest usable backup.
     pub name: String,
-    /// Oldest first.
+    /// The backups found in the repository, oldest first.
     pub backups: Vec<DiscoveredBackup>,
     /// The parts of the WAL archive, if they were requested.
     #[serde(default)]
@@ -88,8 +98,8 @@ pub fn describe_unopened(found: &[DiscoveredRepository]) -> String {
     locked.into_iter().chain(unchecked).collect()
 }
 
-/// An error if a later repository of the same cluster could not be read, as the newest backup may
-/// be in that one.
+/// Fails if a newer repository of the same cluster than `chosen` could not be read, as the newest
+/// backup may be in that one.
 pub fn check_later_editions(
     found: &[DiscoveredRepository],
     chosen: &DiscoveredRepository,
@@ -118,20 +128,27 @@ fn yes() -> bool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RepositoryContent {
+    /// The repository has backups of a database cluster.
     Cluster,
+    /// The repository has backups of Mainstay's own database.
     ControlPlane,
     /// The repository has no backup that can be trusted.
     Nothing,
 }
 
+/// A backup found by scanning a repository, as its own snapshot describes it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DiscoveredBackup {
+    /// The repository's ID of the snapshot that holds the backup.
     pub snapshot: String,
     pub backup: BackupId,
+    /// The kind in the snapshot's label, such as `manual` or `scheduled`.
     pub kind: String,
     pub description: String,
     pub created_at: Time,
+    /// The total size of the backup's files, before compression and deduplication.
     pub data_bytes: u64,
+    /// The engine's metadata of the backup: version, WAL positions and counts.
     pub facts: BackupMetadata,
     /// Why the backup must not be used.
     pub error: Option<String>,

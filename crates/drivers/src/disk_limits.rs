@@ -12,6 +12,7 @@ use std::path::Path;
 
 const MB: u64 = 1 << 20;
 
+/// Measures and limits the disk space of an engine's WAL and temporary files.
 #[async_trait]
 pub trait DiskLimits: Send + Sync {
     /// The size of the node's WAL, or of its binary and relay logs.
@@ -29,9 +30,13 @@ pub trait DiskLimits: Send + Sync {
     async fn cancel_spilling_query(&self, node: &Node) -> Result<bool>;
 }
 
+/// The inputs from which an engine derives one node's limits for WAL and temporary files.
 pub struct LimitRequest<'a> {
+    /// The size and free space of the node's disk.
     pub space: DiskSpace,
+    /// How aggressively to delete WAL.
     pub goal: CleanupLevel,
+    /// The replicas and other consumers that need the node's WAL.
     pub readers: &'a [WalConsumer],
     /// The directory in which this node's WAL is buffered for the WAL archive.
     pub spool: Option<&'a Path>,
@@ -43,11 +48,11 @@ pub struct LimitRequest<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CleanupLevel {
-    /// WAL that no reader needs is limited to [`DiskSpace::for_spare_log`].
+    /// WAL that no reader needs is limited to [`DiskSpace::spare_wal_limit`].
     Routine,
     /// All WAL that no reader needs is deleted.
     DeleteSpare,
-    /// WAL that a reader needs is deleted too, down to [`DiskSpace::room`].
+    /// WAL that a reader needs is deleted too, down to [`DiskSpace::max_size`].
     Emergency,
 }
 
@@ -76,7 +81,8 @@ impl From<&HostResources> for DiskSpace {
 }
 
 impl DiskSpace {
-    /// The bytes that stay free for the databases.
+    /// The bytes to keep free for the databases: 5% of the disk, between 128 MiB and 2 GiB, but at
+    /// most a quarter of it.
     pub fn margin(self) -> u64 {
         (self.total_bytes / 20).clamp(128 * MB, 2048 * MB).min(self.total_bytes / 4)
     }
@@ -87,6 +93,7 @@ impl DiskSpace {
         self.margin() / 4
     }
 
+    /// Whether less space is free than the `margin` that is kept for the databases.
     pub fn is_almost_full(self) -> bool {
         self.free_bytes < self.margin()
     }
@@ -97,17 +104,17 @@ impl DiskSpace {
     }
 
     /// The size to which files that now take `used` bytes may grow, so that the margin stays free.
-    /// At least the allowance.
+    /// At least `min_limit`.
     pub fn max_size(self, used: u64) -> u64 {
         (used + self.free_bytes).saturating_sub(self.margin()).max(self.min_limit())
     }
 
-    /// The limit for WAL that no reader needs.
+    /// The size limit in bytes for WAL that no reader needs, if the WAL now takes `used` bytes.
     pub fn spare_wal_limit(self, used: u64) -> u64 {
         ((used + self.free_bytes).saturating_sub(self.margin()) / 2).min(self.total_bytes / 10)
     }
 
-    /// The limit for temporary files.
+    /// The size limit in bytes for temporary files that now take `used` bytes.
     pub fn temporary_files_limit(self, used: u64) -> u64 {
         round_down_to_step(self.max_size(used) / 2)
     }
@@ -138,8 +145,8 @@ mod tests {
 
     #[test]
     fn limits_follow_the_disk() {
-        // In megabytes: size, free and used; then whether it is almost full, the room, and the
-        // limits of spare WAL and temporary files.
+        // In megabytes: size, free and used; then whether it is almost full, the maximum size, and
+        // the limits of spare WAL and temporary files.
         for (given, expected) in [
             ((600, 400, 0), (false, 272, 60, 128)),
             ((600, 100, 300), (true, 272, 60, 128)),

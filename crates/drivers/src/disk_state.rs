@@ -10,22 +10,27 @@ use serde::{Deserialize, Serialize};
 /// The role and data that a node would start with.
 #[derive(Debug, Clone, PartialEq)]
 pub struct NodeDiskState {
+    /// Whether the node's files would make it start as a primary or as a replica.
     pub role: NodeRole,
+    /// How much data the node's files hold: none, a snapshot, or WAL up to a position.
     pub data: DataOnDisk,
 }
 
+/// The data that a node's files hold, as far as it can be compared with that of replicas.
 #[derive(Debug, Clone, PartialEq)]
 pub enum DataOnDisk {
     /// The WAL or the data files are missing.
     Nothing,
     /// Only an earlier snapshot of the data, without a log of the writes since.
     Snapshot,
+    /// The data with its WAL, which ends at this position.
     Wal(WalEnd),
 }
 
 /// The end of the WAL in a node's files: the position that a start would recover to.
 #[derive(Debug, Clone, PartialEq)]
 pub struct WalEnd {
+    /// The WAL position that a start from these files would recover to.
     pub position: WalPosition,
     /// How many bytes a replica can be ahead of `position` without having an additional write.
     pub slack: u64,
@@ -35,6 +40,7 @@ pub struct WalEnd {
 }
 
 impl WalEnd {
+    /// A WAL end at `position`, without slack or former histories.
     pub fn new(position: WalPosition) -> WalEnd {
         WalEnd { position, slack: 0, former_histories: vec![] }
     }
@@ -54,10 +60,11 @@ fn origin(position: &WalPosition) -> Option<&str> {
     position.history.split('/').next()
 }
 
-/// The positions of a replica that has data.
+/// How far a replica's WAL reaches, according to its running server and to its files.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReplicaPositions {
     pub node: NodeId,
+    /// The replica's node name.
     pub name: String,
     /// The position that the replica's running server reports.
     pub running: Option<WalPosition>,

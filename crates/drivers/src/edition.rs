@@ -3,7 +3,7 @@
 
 use mainstay_model::{ClusterId, ProjectId};
 
-/// The number of the first edition.
+/// The edition number of a cluster's first repository in a storage.
 pub fn first() -> u32 {
     1
 }
@@ -14,7 +14,7 @@ pub fn directory_name(cluster: &ClusterId, edition: u32) -> String {
     if edition <= 1 { cluster.to_string() } else { format!("{cluster}.{edition}") }
 }
 
-/// The inverse of `directory_name`.
+/// Parses a repository's directory name into cluster and edition; the inverse of `directory_name`.
 pub fn parse_directory(name: &str) -> Option<(ClusterId, u32)> {
     let (cluster, edition) = match name.split_once('.') {
         None => (ClusterId::parse(name)?, 1),

@@ -22,18 +22,21 @@ const METADATA_ADDRESSES: [IpAddr; 3] = [
 
 /// How an HTTP request gets to its host.
 pub enum EgressRoute {
+    /// Connect without a proxy, to these resolved and checked addresses.
     Direct(Vec<SocketAddr>),
-    /// The URL of a proxy.
+    /// Connect through the proxy with this URL.
     Proxy(&'static Secret),
 }
 
+/// Guards outgoing connections against SSRF: refuses link-local, cloud metadata and Mainstay's own
+/// addresses.
 #[derive(Debug, Clone, Default)]
 pub struct EgressPolicy {
     own: Vec<SocketAddr>,
 }
 
 impl EgressPolicy {
-    /// `own` are the addresses Mainstay itself listens on.
+    /// Creates a policy that also refuses `own`, the addresses that Mainstay itself listens on.
     pub fn new(own: Vec<SocketAddr>) -> Self {
         EgressPolicy { own }
     }

@@ -16,6 +16,7 @@ use mainstay_model::{
 };
 use std::{collections::BTreeMap, net::SocketAddr};
 
+/// Controls this host's gateway, the proxy process that forwards client connections to nodes.
 #[async_trait]
 pub trait GatewayControl: Send + Sync {
     /// Replaces a cluster's route. A lower generation than the applied one is refused; the same
@@ -54,6 +55,7 @@ pub trait GatewayControl: Send + Sync {
         Ok(false)
     }
 
+    /// Reports whether the gateway is outdated, and which replaced gateways still hold connections.
     async fn gateway_state(&self) -> Result<GatewayState> {
         Ok(GatewayState::default())
     }

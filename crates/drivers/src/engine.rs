@@ -47,8 +47,10 @@ use async_trait::async_trait;
 use mainstay_model::{Error, ErrorCode, Time, node::NodeObservation};
 use std::path::PathBuf;
 
+/// The driver for one kind of database, such as PostgreSQL. It runs inside the agent.
 #[async_trait]
 pub trait Engine: SettingsManager {
+    /// The engine's static properties, such as its name and default port.
     fn info(&self) -> EngineInfo;
 
     /// Finds the versions installed on this machine, newest first. Searches well-known paths and
@@ -65,6 +67,7 @@ pub trait Engine: SettingsManager {
         Ok(())
     }
 
+    /// The optional features that this engine implements.
     fn capabilities(&self) -> Capabilities<'_>;
 }
 
@@ -72,42 +75,76 @@ pub trait Engine: SettingsManager {
 /// are derived from it.
 #[derive(Default)]
 pub struct Capabilities<'a> {
-    /// `None` for a cluster that is [`attached`](Self::attached).
+    /// Initializes and runs the engine's server. `None` for a cluster that is
+    /// [`attached`](Self::attached).
     pub server: Option<&'a dyn ManagedServer>,
+    /// Adds and removes replicas.
     pub replicas: Option<&'a dyn Replicas>,
+    /// Moves the primary role to a replica, in a switchover or failover.
     pub failover: Option<&'a dyn FailoverControl>,
+    /// Turns a former primary into a replica without a full copy, like `pg_rewind`.
     pub rewind: Option<&'a dyn Rewinder>,
+    /// Reads a node's data for a backup, and restores it.
     pub backups: Option<&'a dyn Backups>,
+    /// Creates the cluster's database accounts and sets their passwords.
     pub accounts: Option<&'a dyn AccountManager>,
+    /// Installs TLS certificates on nodes that terminate TLS themselves.
     pub certificates: Option<&'a dyn NodeCertificates>,
+    /// Makes backups that read only what changed since a base backup.
     pub incremental: Option<&'a dyn IncrementalBackups>,
+    /// Briefly blocks writes, so that several clusters are backed up at one consistent point.
     pub write_barrier: Option<&'a dyn WriteBarrier>,
+    /// Runs a user's read-only queries that check the data, as in restore tests.
     pub assertion_queries: Option<&'a dyn AssertionQueries>,
+    /// Archives and replays WAL for point-in-time recovery.
     pub wal_archive: Option<&'a dyn WalArchiver>,
+    /// Limits the disk space of WAL and temporary files.
     pub disk_limits: Option<&'a dyn DiskLimits>,
+    /// Runs a user's statements interactively.
     pub console: Option<&'a dyn Console>,
+    /// Lists, creates and drops database extensions.
     pub extensions: Option<&'a dyn Extensions>,
+    /// Copies one table, database or set of keys from a backup into a running cluster.
     pub extract: Option<&'a dyn Extractor>,
+    /// Converts the data for a newer version of the engine.
     pub upgrades: Option<&'a dyn Upgrades>,
+    /// Does routine repairs on a running server, and reindexes after collation changes.
     pub maintenance: Option<&'a dyn ServerMaintenance>,
+    /// Runs a user's script, such as for masking, on restored data before clients can connect.
     pub scripts: Option<&'a dyn ScriptRunner>,
+    /// Imports data from an external database or a dump.
     pub migration: Option<&'a dyn Migrator>,
+    /// Configures and monitors synchronous replication.
     pub synchronous: Option<&'a dyn SyncReplication>,
+    /// Configures the engine's connection pooler, such as PgBouncer.
     pub pooler: Option<&'a dyn Pooler>,
+    /// Moves open client sessions to the new primary in a switchover.
     pub sessions: Option<&'a dyn SessionHandover>,
+    /// Supports clusters that Mainstay does not run, but only backs up.
     pub attached: Option<&'a dyn AttachedBackups>,
+    /// Manages the members of clusters in which every node accepts writes.
     pub multi_primary: Option<&'a dyn MultiPrimary>,
+    /// Forms sharded clusters, and moves hash slots between their shards.
     pub sharding: Option<&'a dyn Sharding>,
+    /// Manages additional database users.
     pub users: Option<&'a dyn UserManager>,
+    /// Lists, creates and drops databases.
     pub databases: Option<&'a dyn DatabaseManager>,
+    /// Manages the replication slots of change data capture consumers.
     pub slots: Option<&'a dyn SlotManager>,
+    /// Reports a running server's sessions, query statistics and sizes.
     pub workload: Option<&'a dyn WorkloadInspector>,
+    /// Runs the health checks that cost too much for each probe.
     pub health: Option<&'a dyn HealthChecks>,
+    /// Reads tables and keys page by page for the data browser.
     pub browse: Option<&'a dyn DataBrowser>,
+    /// Parses and redacts the server's log.
     pub log_format: Option<&'a dyn LogFormat>,
 }
 
 impl dyn Engine + '_ {
+    /// The engine's `server` capability, or an error if Mainstay does not run this engine's
+    /// servers.
     pub fn server(&self) -> Result<&dyn ManagedServer> {
         let sentence = || {
             format!(
@@ -118,6 +155,7 @@ impl dyn Engine + '_ {
         self.capabilities().server.ok_or_else(|| Error::conflict(ErrorCode::Attached, sentence()))
     }
 
+    /// The engine's `replicas` capability, or an error if it has none.
     pub fn replicas(&self) -> Result<&dyn Replicas> {
         self.capabilities().replicas.ok_or_else(|| {
             Error::conflict(

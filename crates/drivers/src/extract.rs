@@ -18,7 +18,7 @@ use std::fs::File;
 /// The table, keys or database to copy, and the name of the copy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExtractSpec {
-    /// The database; `None` is the cluster's own.
+    /// The database to copy from; `None` is the cluster's own.
     pub database: Option<String>,
     /// A table or a key pattern, as the user typed it. `None` is the whole database.
     pub name: Option<String>,
@@ -42,6 +42,7 @@ pub enum ExtractAction {
     Finish,
 }
 
+/// Copies a part of a restored backup (a table, keys or a database) to a running cluster or a file.
 #[async_trait]
 pub trait Extractor: Send + Sync {
     /// Fails if the running primary `target` cannot accept the part, for example because its name
@@ -85,7 +86,8 @@ pub trait Extractor: Send + Sync {
         output: File,
     ) -> Result<()>;
 
-    /// `None` if the isolated instance needs all files of a backup.
+    /// The engine's support for restoring only the files that one table or database needs. `None`
+    /// if the isolated instance needs all files of a backup.
     fn partial_restores(&self) -> Option<&dyn PartialRestores> {
         None
     }

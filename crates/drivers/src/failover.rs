@@ -11,9 +11,11 @@ use serde::{Deserialize, Serialize};
 use std::{path::Path, time::Duration};
 
 /// The steps of a promotion. In a planned switchover the control plane calls `stop_writes(old)`,
-/// `position(old)`, `wait_for(new, position)`, `promote(new)` and `follow(…)`, in this order.
+/// `position(old)`, `wait_for_position(new, position)`, `promote(new)` and `follow(…)`, in this
+/// order.
 #[async_trait]
 pub trait FailoverControl: Send + Sync {
+    /// Reads the node's current WAL position.
     async fn position(&self, node: &Node) -> Result<WalPosition>;
     /// Does work in advance that shortens a following `stop_writes`. Clients are not interrupted,
     /// and nothing has to be undone.
@@ -79,6 +81,7 @@ pub struct SalvagedWal {
     pub unreadable: u64,
 }
 
+/// The state of the old primary after it stopped accepting writes for a switchover.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct WritesStopped {
     /// The last position of the old primary, which the new primary must have reached.

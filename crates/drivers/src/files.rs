@@ -61,6 +61,7 @@ fn open_with(path: &Path, flags: OFlags) -> Result<File> {
     Ok(file)
 }
 
+/// Opens a file or directory for reading, following no symlink that an engine could plant.
 pub fn open(path: impl AsRef<Path>) -> Result<File> {
     open_with(path.as_ref(), OFlags::RDONLY)
 }
@@ -70,6 +71,7 @@ pub fn open_rw(path: impl AsRef<Path>) -> Result<File> {
     open_with(path.as_ref(), OFlags::RDWR)
 }
 
+/// Opens a file for reading and writing, and creates it if it is missing. Does not truncate.
 pub fn open_or_create(path: impl AsRef<Path>) -> Result<File> {
     open_with(path.as_ref(), OFlags::RDWR | OFlags::CREATE)
 }
@@ -91,11 +93,12 @@ pub fn read_to_string(path: impl AsRef<Path>) -> Result<String> {
     std::io::read_to_string(open(path)?)
 }
 
+/// Writes `content` to a new file, which replaces any existing one. Neither atomic nor synced.
 pub fn write(path: impl AsRef<Path>, content: impl AsRef<[u8]>) -> Result<()> {
     create(path)?.write_all(content.as_ref())
 }
 
-/// Does not follow a symlink, like `std::fs::symlink_metadata`.
+/// Reads the metadata of `path` itself, without following a symlink.
 pub fn metadata(path: impl AsRef<Path>) -> Result<Metadata> {
     let (dir, name) = locate(path.as_ref())?;
     File::from(openat(
@@ -119,6 +122,7 @@ pub fn exists(path: impl AsRef<Path>) -> bool {
     metadata(path).is_ok()
 }
 
+/// An entry that `read_dir` returns. Its `metadata` follows no symlink.
 pub struct DirEntry(PathBuf);
 
 impl DirEntry {

@@ -2,15 +2,18 @@
 
 use crate::Result;
 
-/// A capture in a group first does all it can without fixing its point, then waits at the gate. The
-/// gate opens when all members have arrived and none acknowledges writes. Each capture then fixes
-/// its point and reports that; when all have, writes resume.
+/// The barrier at which the backups of a group of clusters get one common point in time. A capture
+/// first does all it can without fixing its point, then waits at the gate. The gate opens when all
+/// members have arrived and none acknowledges writes. Each capture then fixes its point and reports
+/// that; when all have, writes resume.
 ///
-/// Synchronous, like the [`Source`](crate::storage::Source) that calls it on a storage's thread.
+/// Synchronous, like the [`SnapshotSource`](crate::storage::SnapshotSource) that calls it on a
+/// storage's thread.
 pub trait CaptureGate: Send + Sync {
-    /// Blocks until the capture may fix its point. An error (a member did not arrive, a hold
-    /// failed, the backup was cancelled) ends the capture.
+    /// Blocks until all members of the backup group hold their writes, so that this backup may fix
+    /// its point in time. An error (a member did not arrive, a hold failed, the backup was
+    /// cancelled) ends the capture.
     fn wait_until_open(&self) -> Result<()>;
-    /// Reports that the point is fixed: later writes are not in the backup.
+    /// Reports that the backup's point in time is fixed: later writes are not in the backup.
     fn report_point_fixed(&self);
 }

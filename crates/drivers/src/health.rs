@@ -8,6 +8,7 @@ use mainstay_model::{
     workload::PreparedTransaction,
 };
 
+/// Checks of a running server that cost too much for each probe.
 #[async_trait]
 pub trait HealthChecks: Send + Sync {
     /// Checks a primary or a replica. The cost does not grow with the data.

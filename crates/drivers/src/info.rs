@@ -14,19 +14,23 @@ use serde::{Deserialize, Serialize};
 /// The static properties of an engine.
 #[derive(Debug, Clone)]
 pub struct EngineInfo {
-    /// As written in `--engine`.
+    /// The engine's identifier, as written in `--engine`.
     pub name: &'static str,
+    /// The engine's display name, such as `PostgreSQL`.
     pub title: &'static str,
     /// The section of the catalogue that lists the engine.
     pub category: EngineCategory,
-    /// One sentence: what people choose it for.
+    /// One sentence for users on what the engine is typically used for.
     pub purpose: &'static str,
     pub default_port: u16,
+    /// The cluster modes (topologies) that the engine supports.
     pub modes: &'static [ClusterMode],
     /// One line on how to get the engine from its vendor. With an `archive`, it says which file to
     /// download.
     pub install_hint: &'static str,
+    /// The Linux distribution packages that provide the engine.
     pub packages: DistroPackages,
+    /// The layout of the vendor's `.tar.gz`, if the engine can be installed from one.
     pub archive: Option<VendorArchive>,
     /// How storages should split this engine's data into chunks.
     pub chunking: Chunking,
@@ -72,6 +76,7 @@ pub struct EngineInfo {
     /// Whether a second server, with its own OS user, runs beside the primary, as Keycloak's
     /// database does.
     pub has_companion: bool,
+    /// Which nodes clients connect to: by role, only the primary, or every node.
     pub clients: ClientRouting,
     /// The ports between nodes. With `None`, a multi-primary cluster, or one whose `clients` is not
     /// `ByRole`, must be on one host.
@@ -88,7 +93,9 @@ pub struct EngineInfo {
     pub patch_numbers: Option<usize>,
     /// Version prefixes, each with the end-of-life date that the vendor has published.
     pub end_of_life: &'static [(&'static str, &'static str)],
+    /// The unit of the engine's replication positions: bytes, transactions or changes.
     pub position_unit: PositionUnit,
+    /// The details of the engine's client protocol that the gateway needs.
     pub wire: WireProtocol,
     /// The name of the engine whose client programs and libraries work with this one, such as
     /// `redis`.
@@ -174,8 +181,9 @@ impl EngineInfo {
 /// How to install an engine on one machine.
 #[derive(Debug, PartialEq, Eq)]
 pub struct InstallAdvice {
-    /// A command that can be pasted into a shell, or empty.
+    /// The install command, which can be pasted into a shell. Empty if there is none.
     pub command: String,
+    /// The installation instructions, as text for users.
     pub hint: String,
 }
 
@@ -188,20 +196,22 @@ pub struct WireProtocol {
     /// Encodes an error message for a client that has not logged in. Returns nothing if the
     /// protocol has no such message.
     pub refusal: fn(&str) -> Vec<u8>,
-    /// Like `refusal`, for a client that has sent its first message in plain text although TLS is
-    /// required.
+    /// Encodes the error message for a client that has sent its first message in plain text
+    /// although TLS is required. Returns nothing if the protocol has no such message.
     pub plain_text_refusal: fn(&str) -> Vec<u8>,
     /// How clients negotiate TLS. The gateway terminates it; the nodes get plain text.
     pub client_tls: fn() -> ClientTls,
 }
 
 impl WireProtocol {
+    /// The default: a protocol without cancel requests, whose refused clients get no error message.
     pub const PLAIN: WireProtocol = WireProtocol {
         cancel_request_code: None,
         refusal: |_| vec![],
         plain_text_refusal: |_| vec![],
         client_tls: ClientTls::default,
     };
+    /// HTTP/1.1. Where TLS is required, a plain-text client gets a 403 response.
     pub const HTTP: WireProtocol = WireProtocol {
         plain_text_refusal: http_forbidden,
         client_tls: || ClientTls { protocols: vec!["http/1.1".into()], ..ClientTls::default() },
@@ -226,7 +236,7 @@ pub enum Chunking {
 /// Which nodes clients connect to. Except with `ByRole`, a cluster has no read-only endpoint.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClientRouting {
-    /// The read-write endpoint leads to the primary, the read-only one to the others.
+    /// The read-write endpoint routes to the primary, the read-only one to the others.
     #[default]
     ByRole,
     /// Clients connect only to the primary.

@@ -31,6 +31,7 @@ impl Distribution {
         }
     }
 
+    /// This machine's Linux distribution; `None` if it is not a known one.
     pub fn detect() -> Option<Distribution> {
         Distribution::from_os_release(&std::fs::read_to_string("/etc/os-release").ok()?)
     }
@@ -39,14 +40,17 @@ impl Distribution {
 /// The distribution packages that provide a supported version of an engine.
 #[derive(Debug, Clone, Copy)]
 pub struct DistroPackages {
+    /// The package names, as arguments of `apt install`.
     pub names: &'static str,
+    /// The distributions that have these packages.
     pub distributions: &'static [Distribution],
 }
 
 impl DistroPackages {
+    /// For an engine that no known distribution packages.
     pub const NONE: DistroPackages = DistroPackages { names: "", distributions: &[] };
 
-    /// The command that installs the packages; `None` if the distribution `here` lacks them.
+    /// The command that installs the packages; `None` if `distribution` lacks them.
     pub fn install_command(&self, distribution: Option<Distribution>) -> Option<String> {
         distribution
             .filter(|distribution| self.distributions.contains(distribution))
@@ -60,11 +64,12 @@ impl DistroPackages {
 pub struct VendorArchive {
     /// The name of the archive's single top-level directory, without the version at its end.
     pub folder: &'static str,
-    /// Where that directory goes below the build's directory, so that `discover` finds it.
+    /// Where the archive's top-level directory goes below the build's directory, so that `discover`
+    /// finds it.
     pub home: &'static str,
     /// Directories in the archive that are not unpacked.
     pub unused: &'static [&'static str],
-    /// As [`mainstay_model::build::Build::check`].
+    /// A program in the build and its arguments, which must succeed after the install.
     pub check: &'static [&'static str],
     /// Returns the names of the builds that must be installed first.
     pub missing_builds: fn(&[PathBuf]) -> Vec<&'static str>,
@@ -73,6 +78,7 @@ pub struct VendorArchive {
 }
 
 impl VendorArchive {
+    /// Empty defaults for the fields that an engine does not set.
     pub const DEFAULT: VendorArchive = VendorArchive {
         folder: "",
         home: "",

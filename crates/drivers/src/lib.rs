@@ -1,6 +1,6 @@
 //! The contracts between Mainstay and the outside: engines, runtimes, storages, notifiers,
 //! providers and the endpoint. Besides traits and their plain data, the crate has only the rules
-//! for background CPU use ([`background`]), outgoing connections ([`outgoing`]) and file access
+//! for background CPU use ([`background`]), outgoing connections ([`egress`]) and file access
 //! ([`files`]). Implementations live in `engines`, `runtimes`, `storages`, `notifiers` and
 //! `providers`.
 //!

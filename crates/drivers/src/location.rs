@@ -26,18 +26,20 @@ pub enum StorageLocation {
 /// A bucket of any S3-compatible server.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct S3Location {
-    /// `http(s)://host[:port]`, without bucket.
+    /// The S3 server's URL: `http(s)://host[:port]`, without bucket.
     pub endpoint: String,
     pub bucket: String,
-    /// Without leading or trailing slashes; empty for the bucket's root.
+    /// The key prefix in the bucket, without leading or trailing slashes; empty for the root.
     #[serde(default)]
     pub prefix: String,
     /// The region for signing requests. If it is not set, the server is asked, with `us-east-1` as
     /// the fallback.
     #[serde(default)]
     pub s3_region: Option<String>,
+    /// Whether requests name the bucket in the URL's path or in its host name.
     #[serde(default)]
     pub path_style: PathStyle,
+    /// The access key ID. The secret key is stored separately.
     pub access_key: String,
     /// PEM certificates to trust beside the system's.
     #[serde(default)]
@@ -75,7 +77,9 @@ pub enum PathStyle {
     /// Virtual-host style if the endpoint's host is a name and supports it, otherwise path style.
     #[default]
     Auto,
+    /// Path style: `https://host/bucket/key`.
     On,
+    /// Virtual-host style: `https://bucket.host/key`.
     Off,
 }
 
@@ -85,7 +89,7 @@ pub struct SftpLocation {
     pub host: String,
     pub port: u16,
     pub user: String,
-    /// Absolute, on that host.
+    /// The storage's absolute directory on the SFTP server.
     pub path: String,
     /// The host's public key as `known_hosts` has it (`ssh-ed25519 AAAA…`): any other is refused.
     pub host_key: String,
@@ -94,7 +98,8 @@ pub struct SftpLocation {
 /// The parent directory of Borg repositories, one for each cluster. The `borg` program writes them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct BorgLocation {
-    /// `ssh://user@host[:port]/path`, or an absolute directory.
+    /// The parent directory of the repositories: `ssh://user@host[:port]/path`, or an absolute
+    /// local path.
     pub repository: String,
     /// The host's public key as `known_hosts` has it, for `ssh://`.
     #[serde(default)]
@@ -106,6 +111,7 @@ pub struct BorgLocation {
 pub const REFLINK_KIND: &str = "snapshot";
 
 impl StorageLocation {
+    /// The name of the storage's kind: `local`, `s3`, `sftp`, `borg` or `snapshot` (reflinks).
     pub fn kind(&self) -> &'static str {
         match self {
             StorageLocation::Local { .. } => "local",
@@ -134,6 +140,7 @@ impl StorageLocation {
         }
     }
 
+    /// The past time at which a versioned S3 bucket is read; `None` if the current state is read.
     pub fn as_of(&self) -> Option<Time> {
         if let StorageLocation::S3(place) = self { place.as_of } else { None }
     }

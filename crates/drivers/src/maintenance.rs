@@ -3,6 +3,7 @@
 use crate::{Result, node::Node, progress::Progress};
 use async_trait::async_trait;
 
+/// Routine maintenance of a running server: repairs, drift and changed collations.
 #[async_trait]
 pub trait ServerMaintenance: Send + Sync {
     /// Corrects what an earlier version of Mainstay has left in the data of the running `node`.

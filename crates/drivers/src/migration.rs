@@ -24,6 +24,7 @@ pub struct SourceDatabase {
     pub database: String,
     pub user: String,
     pub password: Secret,
+    /// The TLS mode for connections to the source.
     pub tls: SourceTls,
     /// PEM certificates to trust in place of the system's.
     pub ca: Option<String>,
@@ -36,9 +37,11 @@ pub struct SourceDatabase {
 /// The result of checking source and target before a migration.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MigrationPreflight {
+    /// The result of each check. A failed one is an obstacle to the migration.
     pub checks: Vec<MigrationCheck>,
-    /// Size of the source; 0 where it is not known.
+    /// The size of the source database; 0 if it is unknown.
     pub bytes: u64,
+    /// The number of tables in the source; 0 if it is unknown.
     pub tables: u64,
     /// The source's original state, which [`Migrator::allow_writes`] and [`LiveMigration`] need to
     /// restore it. Opaque to the caller.
@@ -51,8 +54,9 @@ pub struct MigrationPreflight {
 /// The contents of the target after a copy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MigratedData {
+    /// The number of tables in the target.
     pub tables: u64,
-    /// Rows or keys; `None` if they were not counted.
+    /// The number of rows or keys in the target; `None` if they were not counted.
     #[serde(default)]
     pub rows: Option<u64>,
     /// What the source has and the target lacks, such as a grant; a sentence each.
@@ -64,8 +68,9 @@ pub struct MigratedData {
 /// source's WAL.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LiveVerification {
+    /// The tables and rows that the target had at the comparison.
     pub arrived: MigratedData,
-    /// An opaque marker with which [`LiveMigration::hand_over`] detects later changes that the WAL
+    /// An opaque marker with which [`LiveMigration::cut_over`] detects later changes that the WAL
     /// does not carry.
     pub mark: String,
 }
@@ -73,12 +78,14 @@ pub struct LiveVerification {
 /// The result of finding that source and target have the same rows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MigrationComparison {
+    /// The tables and rows that the target had at the comparison.
     #[serde(flatten)]
     pub arrived: MigratedData,
     /// The command that a user runs at the source to allow writes there again.
     pub to_allow_writes: String,
 }
 
+/// Imports an external database (the source), or a dump of one, into a cluster (the target).
 #[async_trait]
 pub trait Migrator: Send + Sync {
     /// Checks source and target, and changes nothing. An obstacle is a failed check, not an error.
@@ -93,7 +100,8 @@ pub trait Migrator: Send + Sync {
     /// marker for [`Self::compare`].
     async fn stop_writes(&self, node: &Node, source: &SourceDatabase) -> Result<String>;
 
-    /// Undoes [`Self::stop_writes`]. `before` is `MigrationPreflight::before`.
+    /// Makes the source writable again after [`Self::stop_writes`]. `before` is
+    /// `MigrationPreflight::before`.
     async fn allow_writes(
         &self,
         node: &Node,
@@ -118,11 +126,12 @@ pub trait Migrator: Send + Sync {
         progress: &Progress,
     ) -> Result<Vec<String>>;
 
-    /// Like `copy`, from a dump that the engine's own tools made, compressed or not.
+    /// Loads a dump that the engine's own tools made, compressed or not, into the target. Otherwise
+    /// like `copy`.
     async fn load_dump(&self, node: &Node, dump: &Path, progress: &Progress)
     -> Result<Vec<String>>;
 
-    /// Counts the target's contents after [`Self::load`].
+    /// Counts the target's contents after [`Self::load_dump`].
     async fn count_target(&self, node: &Node) -> Result<MigratedData>;
 
     /// Deletes all data in the target's database.
@@ -139,6 +148,7 @@ pub trait Migrator: Send + Sync {
         quickly: bool,
     ) -> Result<MigratedData>;
 
+    /// The engine's support for migrating while the source takes writes; `None` if it has none.
     fn live(&self) -> Option<&dyn LiveMigration> {
         None
     }

@@ -17,13 +17,15 @@ use async_trait::async_trait;
 use mainstay_model::{Error, node::WalPosition};
 use serde::{Deserialize, Serialize};
 
+/// Manages the members of a cluster in which every node accepts writes and a quorum commits them.
 #[async_trait]
 pub trait MultiPrimary: Send + Sync {
-    /// What this mode does and does not guarantee, for users who are about to choose it. One
-    /// sentence each.
+    /// What multi-primary mode does and does not guarantee, for users who are about to choose it.
+    /// One sentence each.
     fn notes(&self) -> &'static [&'static str];
 
-    /// `None` if the nodes vote, and so need no bootstrap after all were down.
+    /// The engine's way to start the cluster again after all nodes were down. `None` if the nodes
+    /// need none, as they find the newest data by a vote.
     fn bootstrap(&self) -> Option<&dyn ClusterBootstrap>;
 
     /// Prepares `paths.data` (empty or absent) so that the node can join the cluster of the running
@@ -67,7 +69,7 @@ pub trait MultiPrimary: Send + Sync {
     }
 
     /// Serves the files of `node` that a node on another host requests through
-    /// [`RemoteFiles`](crate::peers::FarFiles). The name is input from that host.
+    /// [`RemoteFiles`](crate::peers::RemoteFiles). The name is input from that host.
     async fn serve_files(&self, node: &Node, _name: &str) -> Result<Box<dyn SnapshotSource>> {
         Err(Error::forbidden(format!("{} has no files for other nodes", node.plan.name)))
     }
@@ -79,8 +81,9 @@ pub trait MultiPrimary: Send + Sync {
 /// For engines in which one node must bootstrap the cluster after all nodes were down.
 #[async_trait]
 pub trait ClusterBootstrap: Send + Sync {
-    /// Like `Server::service`, for the node that bootstraps the cluster: it looks for no other
-    /// nodes. Its process is not restarted automatically, as it would bootstrap a second cluster.
+    /// Like `ManagedServer::service`, the files and process for the node that bootstraps the
+    /// cluster: it joins no other nodes. Its process is not restarted automatically, as it would
+    /// bootstrap a second cluster.
     fn bootstrap_service(&self, node: &Node) -> ServiceSpec;
 
     /// The last position in the data of the stopped `node`. Positions of the same history are
@@ -91,20 +94,24 @@ pub trait ClusterBootstrap: Send + Sync {
 /// Why a node is about to be stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StopReason {
+    /// The node starts again with its data.
     Restart,
     /// The node rejoins without its data.
     Resync,
+    /// The node leaves the cluster permanently.
     Removal,
     /// The node is removed after a new node has joined.
     Move,
 }
 
+/// One node's view of its membership in a multi-primary cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub struct QuorumStatus {
     /// Whether the node belongs to the majority and accepts writes.
     pub serves: bool,
     /// The names of the other nodes that this node is connected to.
     pub others: Vec<String>,
+    /// The node's current replication position, if it is known.
     pub position: Option<WalPosition>,
     /// One sentence that describes a problem, if there is one.
     pub detail: Option<String>,

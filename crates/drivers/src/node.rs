@@ -23,8 +23,9 @@ use std::{
 pub struct InstalledEngine {
     /// The full version as the server reports it: `15.18`, `7.0.15`.
     pub version: String,
+    /// The directory of the engine's executables.
     pub bin_dir: PathBuf,
-    /// The package's OS user, where there is one.
+    /// The OS user that runs the engine's programs, if there is one.
     pub user: Option<String>,
     /// Environment variables that its programs need, such as `LD_LIBRARY_PATH` of an unpacked
     /// package.
@@ -35,16 +36,20 @@ pub struct InstalledEngine {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodePlan {
     pub id: NodeId,
-    /// `<cluster>-<number>`.
+    /// The node's name: `<cluster>-<number>`.
     pub name: String,
     pub cluster: ClusterId,
     pub cluster_name: ClusterName,
+    /// The engine's name, as in `EngineInfo::name`.
     pub engine: String,
-    /// As chosen at deploy, with its [builds](mainstay_model::build); matched against
-    /// [`InstalledEngine::version`] by prefix.
+    /// The engine version as chosen at deploy, with its [builds](mainstay_model::build); matched
+    /// against [`InstalledEngine::version`] by prefix.
     pub version: String,
+    /// The IP address that the node's server listens on.
     pub address: IpAddr,
+    /// The port on which the node's server accepts clients.
     pub port: u16,
+    /// The engine parameters that are set for the node, by name.
     pub settings: BTreeMap<String, String>,
     /// Whether unset settings have the server's own defaults, not the values that earlier versions
     /// of Mainstay wrote.
@@ -54,6 +59,8 @@ pub struct NodePlan {
     /// engine choose.
     #[serde(default)]
     pub locale: Option<String>,
+    /// The database logins with their passwords: the cluster's user, admin, replication and
+    /// additional users.
     pub accounts: Accounts,
     /// Whether WAL archiving is enabled. A node that becomes the primary then retains its WAL from
     /// the first byte.
@@ -63,6 +70,7 @@ pub struct NodePlan {
     /// The other nodes of a multi-primary cluster. `None` in every other mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peers: Option<Vec<ClusterPeer>>,
+    /// The node's shard and the cluster's other nodes. `None` if the cluster is not sharded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard: Option<ShardPlan>,
     /// The host of each of the cluster's nodes that is on another host. Set only if the engine
@@ -70,7 +78,7 @@ pub struct NodePlan {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(rename = "far")]
     pub remote_nodes: BTreeMap<NodeId, HostId>,
-    /// Where clients reach this node, in a sharded cluster and with [`Clients::EveryNode`].
+    /// Where clients reach this node, in a sharded cluster and with `ClientRouting::EveryNode`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<SocketAddress>,
     /// The CPU and memory limits for the node's first start.
@@ -83,6 +91,7 @@ pub struct NodePlan {
 }
 
 impl NodePlan {
+    /// The plan's `settings` and `server_defaults`, as one `EngineConfig`.
     pub fn tuning(&self) -> EngineConfig {
         EngineConfig { settings: self.settings.clone(), server_defaults: self.server_defaults }
     }
@@ -118,14 +127,17 @@ pub struct ShardPlan {
 /// Where a node's files are. All below `root`, which is 0700 and owned by the engine's user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodePaths {
+    /// The node's own directory, with mode 0700 and owned by the engine's user.
     pub root: PathBuf,
     /// The data directory to work on: `root/data`, or a sibling while a restore is checked beside
     /// the live data.
     pub data: PathBuf,
+    /// The server's working directory, for generated configuration and other run-time files.
     pub run: PathBuf,
+    /// The directory of the server's log files.
     pub log: PathBuf,
-    /// Short enough for Unix sockets (at most 90 bytes with the socket's own name), private to the
-    /// user.
+    /// The directory for Unix sockets, private to the engine's user. Its path is short enough: at
+    /// most 90 bytes with the socket's own name.
     pub sockets: PathBuf,
 }
 
@@ -143,26 +155,32 @@ pub enum Exposure {
 /// tools.
 #[derive(Clone)]
 pub struct Node {
+    /// The node's desired state, as the control plane sent it.
     pub plan: NodePlan,
+    /// The node's directories on this host.
     pub paths: NodePaths,
+    /// The installed engine version whose programs the node runs.
     pub installed: InstalledEngine,
+    /// Whether clients can reach this instance, or only the agent, as during a restore.
     pub exposure: Exposure,
+    /// Runs the node's processes and tools, and writes its files.
     pub runtime: Arc<dyn Runtime>,
+    /// The sandbox and the companion's OS user, which separate the node's processes from others.
     pub isolation: Isolation,
-    /// Access to the files of nodes on other hosts. `None` if `plan.far` is empty.
+    /// Access to the files of nodes on other hosts. `None` if `plan.remote_nodes` is empty.
     pub remote_files: Option<Arc<dyn RemoteFiles>>,
 }
 
 /// How a node's processes are isolated from others, besides by [`InstalledEngine::user`].
 #[derive(Debug, Clone, Default)]
 pub struct Isolation {
-    /// Used if the agent is not root. Its writable paths are the directories of the cluster's
-    /// nodes; tools get all, a server only its own.
+    /// The file access rules that apply if the agent is not root. The writable paths are the
+    /// directories of the cluster's nodes; tools get all, a server only its own.
     pub sandbox: Option<Sandbox>,
-    /// The OS user of the companion server (see
-    /// [`Info::has_companion`](crate::engine::Info::has_companion)). `companion_dir` is its
-    /// directory.
+    /// The OS user of the companion, a second server that runs beside the node (see
+    /// [`EngineInfo::has_companion`](crate::engine::EngineInfo::has_companion)).
     pub companion_user: Option<String>,
+    /// The directory of the companion, a second server that runs beside the node.
     pub companion_dir: PathBuf,
 }
 
@@ -227,15 +245,16 @@ impl Node {
     }
 }
 
-/// A node that answers a probe within this time is slow, not dead. The agent reports its state long
-/// before the timeout.
+/// The time limit of one health probe. A node that answers within it is slow, not dead. The agent
+/// reports its state long before the timeout.
 pub const PROBE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// The files to write and the process to start for a node.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ServiceSpec {
-    /// Written before the start.
+    /// The files to write before the start, such as the server's configuration.
     pub files: Vec<FileSpec>,
+    /// The server process to start.
     pub spec: InstanceSpec,
     /// How long the start may take until `probe` reports ready, if no recovery is needed.
     pub ready_within: Duration,
@@ -243,7 +262,10 @@ pub struct ServiceSpec {
 
 /// The names and settings of the cluster that a backup is to be restored to.
 pub struct TargetCluster<'a> {
+    /// The name of the target cluster's database user.
     pub user: &'a str,
+    /// The name of the target cluster's database; `None` if the engine has no named databases.
     pub database: Option<&'a str>,
+    /// The target cluster's engine parameters, by name.
     pub settings: &'a BTreeMap<String, String>,
 }

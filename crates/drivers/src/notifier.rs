@@ -15,11 +15,13 @@ use std::{net::SocketAddr, sync::Arc};
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NotifierSpec {
     pub name: String,
+    /// Where the messages go: to e-mail recipients or to a webhook.
     pub channel: NotificationChannel,
     /// The password of `email`, the signing secret of `webhook`, or the access token of `ntfy`.
     pub secret: Option<Secret>,
 }
 
+/// Where a notifier sends its messages.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum NotificationChannel {
@@ -29,10 +31,14 @@ pub enum NotificationChannel {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct EmailChannel {
-    /// `smtps://host[:port]` for TLS from the first byte, `smtp://host[:port]` for STARTTLS.
+    /// The mail server's URL: `smtps://host[:port]` for TLS from the first byte,
+    /// `smtp://host[:port]` for STARTTLS.
     pub smtp: String,
+    /// The sender's address.
     pub from: String,
+    /// The recipients' addresses.
     pub to: Vec<String>,
+    /// The SMTP login; `None` sends without authentication.
     pub username: Option<String>,
     /// PEM certificates to trust beside the system's.
     pub ca: Option<String>,
@@ -40,11 +46,11 @@ pub struct EmailChannel {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct WebhookChannel {
-    /// `http(s)://…`
+    /// The `http(s)://…` URL that messages are posted to.
     pub url: String,
     /// PEM certificates to trust beside the system's.
     pub ca: Option<String>,
-    /// `None` is Mainstay's own signed JSON.
+    /// The chat service whose message format is used. `None` is Mainstay's own signed JSON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chat: Option<ChatService>,
 }
@@ -74,6 +80,7 @@ impl ChatService {
 }
 
 impl NotificationChannel {
+    /// The name of the channel's kind: `email`, `webhook`, or a chat service such as `slack`.
     pub fn kind(&self) -> &'static str {
         match self {
             NotificationChannel::Email(_) => "email",
@@ -87,14 +94,16 @@ impl NotificationChannel {
 /// The result of a message that the server accepted for at least one recipient.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct SendReceipt {
-    /// The server's response.
+    /// The response of the mail server or webhook.
     pub response: String,
     /// For each recipient that does not get the message: its address and the reason.
     pub refusals: Vec<String>,
 }
 
+/// Sends notifications over one configured channel.
 #[async_trait]
 pub trait Notifier: Send + Sync {
+    /// The name that the user gave the notifier.
     fn name(&self) -> &str;
 
     /// The destination, without any secret that would let others send there.
@@ -114,6 +123,7 @@ pub trait NotifierFactory: Send + Sync {
     /// The supported kinds of channel.
     fn kinds(&self) -> Vec<&'static str>;
 
-    /// Fails if the spec is malformed. `own` are Mainstay's own addresses, which are never sent to.
+    /// Creates the notifier for `spec`. Fails if the spec is malformed. `own` are Mainstay's own
+    /// addresses, which are never sent to.
     fn open(&self, spec: &NotifierSpec, own: Vec<SocketAddr>) -> Result<Arc<dyn Notifier>>;
 }

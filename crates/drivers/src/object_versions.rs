@@ -3,11 +3,12 @@
 use mainstay_model::{ClusterId, ProjectId, Time};
 use serde::{Deserialize, Serialize};
 
-/// What the catalogue expects one repository to hold.
+/// The snapshots that one repository should hold, according to the control plane's database.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ExpectedRepository {
     pub project: ProjectId,
     pub cluster: ClusterId,
+    /// The IDs of the snapshots that should exist.
     pub snapshots: Vec<String>,
     /// When the oldest backup whose copy in this repository is damaged was finished.
     pub damaged: Option<Time>,
@@ -23,8 +24,10 @@ pub struct ForeignDeletion {
     pub at: Time,
 }
 
+/// The result of restoring the earlier object versions of a versioned bucket.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct UndeleteReport {
+    /// The number of objects that were restored.
     pub objects: u64,
     /// Repositories that were skipped, because a new one was created at the same path.
     pub skipped: Vec<String>,

@@ -47,7 +47,7 @@ pub trait PartialRestores: Send + Sync {
     /// data is an error. Fails if it cannot guarantee that.
     async fn remove_placeholders(&self, node: &Node, omitted: &OmittedFiles) -> Result<()>;
 
-    /// Asks the running server which of the omitted files the subset needs.
+    /// Asks the running server which of the omitted files the requested table or database needs.
     async fn missing_files(
         &self,
         node: &Node,

@@ -18,7 +18,7 @@ pub struct PeerPorts {
 }
 
 impl PeerPorts {
-    /// For nodes that talk to each other on the client port.
+    /// No extra ports, for nodes that talk to each other on the client port.
     pub const NONE: PeerPorts = PeerPorts { addresses: |_, _| vec![], require_auth: true };
 
     /// Combines each port with the IP of `address`.
@@ -30,7 +30,8 @@ impl PeerPorts {
 /// Access to the files of nodes on other hosts.
 #[async_trait]
 pub trait RemoteFiles: Send + Sync {
-    /// Copies the files that [`MultiPrimary::lend`](crate::multi_primary::MultiPrimary::lend)
-    /// serves on `peer` as `name` into the empty directory `into`.
+    /// Copies the files that
+    /// [`MultiPrimary::serve_files`](crate::multi_primary::MultiPrimary::serve_files) serves on
+    /// `peer` as `name` into the empty directory `into`.
     async fn fetch(&self, peer: &NodeId, name: &str, into: &Path) -> Result<()>;
 }

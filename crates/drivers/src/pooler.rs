@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use mainstay_model::{Secret, pooling::Pooling};
 use std::path::{Path, PathBuf};
 
+/// Finds and configures an engine's connection pooler, such as PgBouncer.
 #[async_trait]
 pub trait Pooler: Send + Sync {
     /// Finds the pooler's binary. The error says how to install it. `extra` are directories of
@@ -24,6 +25,8 @@ pub trait Pooler: Send + Sync {
     /// the user file is left out.
     fn config_files(&self, dir: &Path, pooling: &Pooling, users: Option<&Secret>) -> Vec<FileSpec>;
 
+    /// Describes the pooler's process, which runs as the OS user `user` with its configuration in
+    /// `dir`.
     fn instance_spec(
         &self,
         program: PathBuf,

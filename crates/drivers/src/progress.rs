@@ -7,6 +7,7 @@ use std::sync::{
     atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
+/// A shared handle through which long-running work reports its progress and learns of cancellation.
 #[derive(Debug, Clone, Default)]
 pub struct Progress(Arc<Inner>);
 
@@ -26,16 +27,20 @@ struct Inner {
 /// One sample of a [`Progress`]: bytes done, total bytes (0 if unknown) and the current activity.
 #[derive(Debug, Clone, Default, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct ProgressSample {
+    /// The bytes processed so far in the current phase.
     pub done: u64,
+    /// The total bytes of the current phase; 0 if unknown.
     pub total: u64,
+    /// The current activity, as text for users.
     pub sentence: String,
 }
 
 impl Progress {
-    /// Sets the total of the current phase.
+    /// Sets the total bytes of the current phase.
     pub fn set_total(&self, bytes: u64) {
         self.0.total.store(bytes, Ordering::Relaxed);
     }
+    /// Counts `bytes` more as done in the current phase.
     pub fn add(&self, bytes: u64) {
         self.0.done.fetch_add(bytes, Ordering::Relaxed);
     }
@@ -79,9 +84,11 @@ impl Progress {
         self.set_background();
         self
     }
+    /// Marks the work as background work, like `into_background`, but in place.
     pub fn set_background(&self) {
         self.0.background.store(true, Ordering::Relaxed);
     }
+    /// Whether nobody waits for this work, so that it should leave a CPU to other work.
     pub fn is_background(&self) -> bool {
         self.0.background.load(Ordering::Relaxed)
     }

@@ -15,15 +15,18 @@ use std::{
     sync::Arc,
 };
 
-/// The label on every resource that Mainstay creates. Its value is [`ProviderSpec::installation`].
+/// The name of the label on every cloud resource that Mainstay creates. Its value is
+/// [`ProviderSpec::installation`].
 pub const INSTALLATION_LABEL: &str = "mainstay-installation";
-/// The label on a machine and its disk. Its value is a [`MachineId`].
+/// The name of the label on a rented machine and its disk. Its value is a [`MachineId`].
 pub const MACHINE_LABEL: &str = "mainstay-machine";
 
+/// All that is needed to call a cloud provider's API for one account.
 #[derive(Debug, Clone)]
 pub struct ProviderSpec {
+    /// The account's settings, such as the kind of provider and its API URL, without the secret.
     pub account: ProviderAccount,
-    /// The token, or the secret key that belongs to the access key.
+    /// The API token, or the secret key that belongs to the access key.
     pub secret: Secret,
     /// Identifies this installation of Mainstay, in lower-case letters and digits.
     pub installation: String,
@@ -34,27 +37,31 @@ pub struct ProviderSpec {
     pub is_saved: bool,
 }
 
+/// The order for one machine at a cloud provider.
 #[derive(Debug, Clone)]
 pub struct NewMachine {
+    /// Mainstay's own ID for the machine, which goes into its label.
     pub id: MachineId,
     /// The name of the machine's host. The machine's name at the provider begins with it.
     pub name: String,
     pub region: String,
+    /// The machine type (size) to order.
     pub plan: MachinePlan,
     /// The firewall's ID, as [`Provider::set_firewall`] returned it.
     pub firewall: String,
-    /// A cloud-config.
+    /// The cloud-init configuration for the machine's first boot.
     pub user_data: Secret,
     /// The machine's placement group or zone; see [`SpreadStrategy`].
     pub placement: Option<String>,
-    /// A public key whose private key nobody has. Some providers give root an expired password
+    /// An SSH public key whose private key nobody has. Some providers give root an expired password
     /// unless the order names a key.
     pub root_key: String,
 }
 
-/// An order that the provider has accepted.
+/// An order for a machine that the provider has accepted.
 #[derive(Debug, Clone)]
 pub struct AcceptedOrder {
+    /// The provider's ID of the new machine.
     pub remote_id: String,
     /// The IDs of the provider's asynchronous actions for the order, for [`Provider::has_started`].
     pub actions: Vec<String>,
@@ -68,39 +75,45 @@ pub enum SpreadStrategy {
     Groups(usize),
     /// Machines in different zones are on different servers.
     Zones(Vec<String>),
+    /// The provider offers no way to keep machines on different servers.
     Unsupported,
 }
 
 /// A machine as the provider shows it now.
 #[derive(Debug, Clone, PartialEq)]
 pub struct FoundMachine {
+    /// The provider's ID of the machine.
     pub remote_id: String,
+    /// The machine's name at the provider.
     pub name: String,
     pub region: String,
+    /// The provider's name of the machine type (size).
     pub plan: String,
     /// The machine's state, in the provider's own terms.
     pub state: String,
-    /// Its public IPv4 address.
+    /// The machine's public IPv4 address, if it has one.
     pub address: Option<IpAddr>,
     /// Mainstay's ID of the machine, taken from its label or else from its name.
     pub machine: Option<MachineId>,
-    /// Whether it has both labels, that of this installation and that of `machine`.
+    /// Whether the machine has both labels, that of this installation and that of `machine`.
     pub is_labelled: bool,
 }
 
 /// Allows incoming TCP connections.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FirewallRule {
+    /// The TCP ports that the rule opens.
     pub ports: RangeInclusive<u16>,
-    /// IPv4 or IPv6 networks, such as `192.0.2.7/32`. At least one.
+    /// The networks that may connect, IPv4 or IPv6, such as `192.0.2.7/32`. At least one.
     pub sources: Vec<String>,
 }
 
+/// The API client for one account at a cloud provider, where Mainstay rents machines.
 #[async_trait]
 pub trait Provider: Send + Sync {
     async fn regions(&self) -> Result<Vec<ProviderRegion>>;
 
-    /// Lists the region's plans, including sold-out ones, which have `unavailable` set.
+    /// Lists the region's machine types, including sold-out ones, which have `unavailable` set.
     async fn plans(&self, region: &str) -> Result<Vec<MachinePlan>>;
 
     /// The provider's name for the image that new machines get. An error if there is none.
@@ -116,6 +129,7 @@ pub trait Provider: Send + Sync {
     /// to no machine, such as `volume 17`.
     async fn orphaned_resources(&self) -> Result<Vec<String>>;
 
+    /// How machines of this type in this region can be kept on different physical servers.
     async fn spread_strategy(&self, region: &str, plan: &str) -> Result<SpreadStrategy>;
 
     /// Fails if ordering this many machines is known not to work while the firewall has these
@@ -124,7 +138,7 @@ pub trait Provider: Send + Sync {
         Ok(vec![])
     }
 
-    /// Sends at most one request that may create a machine, with labels and firewall.
+    /// Orders a machine, with labels and firewall. Sends at most one request that may create one.
     async fn create(&self, new: &NewMachine) -> Result<AcceptedOrder>;
 
     /// Whether the actions of an order have finished successfully. The error `MachineSilent` means
@@ -151,7 +165,9 @@ pub trait Provider: Send + Sync {
     async fn has_firewall(&self, region: &str) -> Result<bool>;
 }
 
+/// Creates the API clients for cloud provider accounts.
 pub trait ProviderFactory: Send + Sync {
-    /// Fails if the spec is malformed. Sends no request.
+    /// Creates the API client for the account in `spec`. Fails if the spec is malformed. Sends no
+    /// request.
     fn open(&self, spec: &ProviderSpec) -> Result<Arc<dyn Provider>>;
 }

@@ -11,7 +11,8 @@ use async_trait::async_trait;
 use mainstay_model::{Error, ErrorCode, node::NodeRole, output::RebuildMethod};
 use std::path::Path;
 
-/// If any method fails, the node gets a full copy, and the error's message is shown as the reason.
+/// Turns a former primary into a replica by reusing its data, like `pg_rewind`. If any method
+/// fails, the node gets a full copy, and the error's message is shown as the reason.
 #[async_trait]
 pub trait Rewinder: Send + Sync {
     /// Grants or revokes the access to the running primary that other nodes need for a rewind.
@@ -33,6 +34,7 @@ pub trait Rewinder: Send + Sync {
     }
 }
 
+/// A rewind of a former primary that was planned and can now be applied.
 #[async_trait]
 pub trait RewindPlan: Send + Sync {
     /// Creates `into` from the files of `old`, durable and ready to start as a replica. Writes that

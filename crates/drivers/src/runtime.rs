@@ -16,7 +16,8 @@ use std::{
 };
 use tokio::sync::broadcast;
 
-/// Names one instance: a node's id, or a node's id and a purpose (`nd_….check`).
+/// Identifies one instance (a long-running process): a node's ID, or a node's ID and a purpose
+/// (`nd_….check`).
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct InstanceId(pub String);
 
@@ -39,6 +40,7 @@ impl std::fmt::Display for InstanceId {
 /// input never becomes a program or a flag.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstanceSpec {
+    /// The absolute path of the executable.
     pub program: PathBuf,
     pub args: Vec<String>,
     /// The whole environment: nothing is inherited.
@@ -51,6 +53,7 @@ pub struct InstanceSpec {
     /// A slow log that the program writes by itself. It is rotated in the same way.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slow_log_file: Option<PathBuf>,
+    /// The signal that asks the process to shut down gracefully.
     pub stop_signal: Signal,
     /// How long a stopping instance may be idle before it is killed. It is not killed while it
     /// writes.
@@ -68,6 +71,7 @@ pub struct InstanceSpec {
     /// before the start.
     #[serde(default)]
     pub lock_files: Vec<PathBuf>,
+    /// The file access rules for the process; `None` runs it without a sandbox.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sandbox: Option<Sandbox>,
 }
@@ -85,29 +89,37 @@ impl InstanceSpec {
 /// `writable` may be below `hidden`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sandbox {
+    /// The paths that the process may not read.
     pub hidden: Vec<PathBuf>,
+    /// The paths that the process may read even if they are below a `hidden` one.
     pub readable: Vec<PathBuf>,
+    /// The only paths below which the process may write.
     pub writable: Vec<PathBuf>,
 }
 
+/// The CPU and memory limits for all processes of an instance together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourceLimits {
+    /// The most CPU time that the instance may use, in whole CPUs.
     pub cpus: u64,
     pub memory_bytes: u64,
 }
 
 impl ResourceLimits {
+    /// No limit on CPU or memory.
     pub const NONE: ResourceLimits = ResourceLimits { cpus: u64::MAX, memory_bytes: u64::MAX };
 }
 
+/// The result of checking an instance's CPU and memory limits.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct LimitsReport {
-    /// Why the limits could not be reapplied.
+    /// Why the CPU and memory limits could not be reapplied; `None` if they were.
     pub problem: Option<String>,
     /// The most recent out-of-memory kills, oldest first.
     pub kills: Vec<MemoryKill>,
 }
 
+/// A Unix signal that stops a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Signal {
     Term,
@@ -116,22 +128,27 @@ pub enum Signal {
     Kill,
 }
 
+/// Whether an instance's process runs, and if not, why.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InstanceState {
     Running,
     /// Exited unexpectedly, and has no `restarts` left.
     Crashed {
+        /// How the process ended, or why it may not restart.
         detail: String,
     },
     /// Stopped on request, or never started.
     Stopped,
 }
 
+/// The current state of an instance's process, and its crash counts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstanceStatus {
     pub id: InstanceId,
     pub state: InstanceState,
+    /// The ID of the main process; `None` if it is not running.
     pub pid: Option<i32>,
+    /// When the current main process started; `None` if it is not running.
     pub started_at: Option<Time>,
     /// The number of restarts since the instance last ran steadily.
     pub restarted: u32,
@@ -149,10 +166,13 @@ pub struct InstanceStatus {
 /// A change of an instance's state. The kernel reports exits immediately; nothing is polled.
 #[derive(Debug, Clone)]
 pub enum InstanceEvent {
+    /// The process ended; `detail` says how. `will_restart` says whether the runtime restarts it.
     Exited { id: InstanceId, detail: String, will_restart: bool },
+    /// The runtime has started the instance again after a crash.
     Restarted { id: InstanceId },
 }
 
+/// Whether an instance is shut down gracefully or killed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StopMode {
     /// Sends the spec's stop signal, and kills the instance only if it is idle for `grace`.
@@ -167,8 +187,10 @@ pub enum StopMode {
 pub struct ToolCommand {
     pub program: PathBuf,
     pub args: Vec<String>,
+    /// The tool's environment variables.
     pub env: BTreeMap<String, String>,
     pub working_dir: PathBuf,
+    /// The OS user to run as if the agent is root; `None` is Mainstay's own user.
     pub user: Option<String>,
     /// Written to standard input, then closed. Secrets go here or into a 0600 file, never into
     /// `args`.
@@ -176,8 +198,10 @@ pub struct ToolCommand {
     /// How long the tool may be idle before it is killed. It is not killed while it reads, writes
     /// or computes.
     pub timeout: Duration,
-    /// Like `InstanceSpec::background`, for the tool and its children.
+    /// Whether the tool and its children are background work, which the kernel kills first when
+    /// memory runs out.
     pub background: bool,
+    /// The file access rules for the tool; `None` runs it without a sandbox.
     pub sandbox: Option<Sandbox>,
 }
 
@@ -203,13 +227,16 @@ impl ToolCommand {
 /// Open files or pipe ends to use as a tool's standard input and output.
 #[derive(Debug, Default)]
 pub struct ToolStreams {
+    /// The tool's standard input, in place of `ToolCommand::stdin`.
     pub input: Option<File>,
+    /// The tool's standard output, in place of `ToolOutput::stdout`.
     pub output: Option<File>,
 }
 
+/// The exit status and captured output of a tool that has ended.
 #[derive(Debug, Clone)]
 pub struct ToolOutput {
-    /// Exit code, or -signal.
+    /// The exit code, or the negated number of the signal that killed the tool.
     pub status: i32,
     pub stdout: Vec<u8>,
     pub stderr: String,
@@ -221,33 +248,48 @@ pub struct ToolOutput {
 pub struct FileSpec {
     pub path: PathBuf,
     pub content: Vec<u8>,
+    /// The Unix permission bits, such as `0o600`.
     pub mode: u32,
 }
 
 /// The resource usage of an instance. CPU time is counted since its start.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ResourceUsage {
+    /// The CPU time that the instance's processes have used since their start.
     pub cpu_seconds: f64,
+    /// The resident memory of the instance's processes, with shared memory counted once.
     pub memory_bytes: u64,
+    /// The number of open file descriptors of the instance's processes; `None` if unknown.
     pub open_files: Option<u64>,
-    /// Disk I/O since the instance started; `None` if the agent may not read these counters.
+    /// The bytes read from disk since the instance started; `None` if the agent may not read this
+    /// counter.
     #[serde(default)]
     pub disk_read_bytes: Option<u64>,
+    /// The bytes written to disk since the instance started; `None` if the agent may not read this
+    /// counter.
     #[serde(default)]
     pub disk_written_bytes: Option<u64>,
 }
 
+/// The CPUs and memory of a host, and the space on one of its file systems.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct HostResources {
+    /// The number of CPUs that the agent may use.
     pub cpus: u32,
+    /// The host's total memory, or the agent's cgroup limit if that is lower.
     pub memory_bytes: u64,
+    /// The size of the measured file system, without the blocks reserved for root.
     pub disk_total_bytes: u64,
+    /// The free space of the measured file system, without the blocks reserved for root.
     pub disk_free_bytes: u64,
+    /// The kernel's boot ID, which changes with every reboot.
     pub boot_id: String,
+    /// Whether the agent runs as root.
     pub is_root: bool,
     /// Used memory, without the page cache.
     #[serde(default)]
     pub memory_used_bytes: Option<u64>,
+    /// The host's busy and total CPU time since boot; `None` if unknown.
     #[serde(default)]
     pub processors: Option<CpuTime>,
 }
@@ -255,7 +297,9 @@ pub struct HostResources {
 /// The CPU time of all processors together since boot, in the kernel's ticks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CpuTime {
+    /// The ticks since boot that all CPUs spent neither idle nor waiting for I/O.
     pub busy: u64,
+    /// The ticks since boot of all CPUs, busy or not.
     pub total: u64,
 }
 
@@ -267,8 +311,10 @@ pub trait RestartGuard: Send + Sync {
     async fn veto_reason(&self, instance: &InstanceId) -> Option<String>;
 }
 
+/// Starts, stops and supervises an engine's processes (instances), and runs its tools.
 #[async_trait]
 pub trait Runtime: Send + Sync {
+    /// The name of this kind of runtime, such as `process`.
     fn name(&self) -> &'static str;
 
     /// Starts the instance, unless it already runs with the same spec. A recorded process that is
@@ -306,6 +352,7 @@ pub trait Runtime: Send + Sync {
     /// Lists all recorded instances. Called when the agent starts, to adopt them.
     async fn list(&self) -> Result<Vec<InstanceStatus>>;
 
+    /// Returns a receiver for the exits and restarts of all instances.
     fn subscribe(&self) -> broadcast::Receiver<InstanceEvent>;
 
     /// Registers the guard to ask before each automatic restart. Only for runtimes that restart
@@ -328,6 +375,7 @@ pub trait Runtime: Send + Sync {
     /// The last `lines` lines of the instance's log file. The caller must strip control characters.
     async fn logs(&self, id: &InstanceId, lines: usize) -> Result<Vec<String>>;
 
+    /// Measures the instance's CPU time, memory, open files and disk I/O.
     async fn usage(&self, id: &InstanceId) -> Result<ResourceUsage>;
 
     /// The programs and libraries that the instance's main process runs, and that were replaced on

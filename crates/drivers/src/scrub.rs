@@ -22,7 +22,9 @@ pub enum ScrubDepth {
     Unread,
 }
 
+/// The snapshots of a repository, and the snapshot records that could not be read.
 pub struct SnapshotListing {
+    /// The snapshots whose records are intact, oldest first.
     pub snapshots: Vec<Snapshot>,
     /// An error for each record that cannot be decrypted.
     pub damaged: Vec<Error>,

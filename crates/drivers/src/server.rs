@@ -7,6 +7,7 @@ use crate::{
 };
 use async_trait::async_trait;
 
+/// Initializes a node's data and describes its server process, for engines that Mainstay runs.
 #[async_trait]
 pub trait ManagedServer: Send + Sync {
     /// Returns the node with its settings raised to what its data requires, for
@@ -40,6 +41,7 @@ pub trait ManagedServer: Send + Sync {
     }
 }
 
+/// Adds replicas to a primary, and removes them.
 #[async_trait]
 pub trait Replicas: Send + Sync {
     /// Prepares `paths.data` (empty or absent) to start as a replica of `upstream`, and copies the

@@ -1,36 +1,40 @@
 //! Moving open client sessions to the new primary in a planned promotion.
 //!
 //! The gateway passes all bytes of a session through a [`SessionTracker`]. When sessions are
-//! paused, the gateway holds the client as soon as its session is idle, calls `leave` on the old
-//! primary, and later `arrive` on the new one. No statement of the client is ever sent twice, and
-//! any failure ends the session.
+//! paused, the gateway holds the client as soon as its session is idle, calls `save_state` on the
+//! old primary, and later `restore_state` on the new one. No statement of the client is ever sent
+//! twice, and any failure ends the session.
 
 use crate::{Result, node::Node};
 use async_trait::async_trait;
 use mainstay_model::route::PasswordVerifiers;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+/// An engine's support for moving open client sessions to the new primary in a switchover.
 #[async_trait]
 pub trait SessionHandover: Send + Sync {
-    /// Returns the factory for one cluster's followers. State that they share stays within that
-    /// cluster.
+    /// Returns the factory for one cluster's session trackers. State that they share stays within
+    /// that cluster.
     fn tracker_factory(&self) -> TrackerFactory;
 
-    /// Reads the password verifiers that followers need to repeat a login from the running primary.
-    /// They alone must not allow a login.
+    /// Reads the password verifiers from the running primary that session trackers need to repeat a
+    /// login. They alone must not allow a login.
     async fn verifiers(&self, _node: &Node) -> Result<PasswordVerifiers> {
         Ok(PasswordVerifiers::new())
     }
 }
 
-/// Creates the follower for a new client, before the client has sent anything.
+/// Creates the session tracker for a new client, before the client has sent anything.
 pub type TrackerFactory = Box<dyn Fn() -> Box<dyn SessionTracker> + Send + Sync>;
 
-/// Why a session cannot move, as a noun: `temporary tables`.
+/// Why a client session cannot move to another node, as a noun: `temporary tables`.
 pub type PinReason = &'static str;
 
+/// A session cannot move because its tracker did not understand the traffic.
 pub const UNKNOWN_PROTOCOL: PinReason = "unknown protocol";
+/// A session cannot move because the old or the new node did not answer.
 pub const NO_ANSWER: PinReason = "no answer from the node";
+/// A session cannot move because its login cannot be repeated on the new node.
 pub const LOGIN_REFUSED: PinReason = "login no longer valid";
 
 /// Whether a session can move to another node now.
@@ -44,6 +48,7 @@ pub enum SessionMobility {
     Pinned(PinReason),
 }
 
+/// A two-way async byte stream, such as a connection to a node.
 pub trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Duplex for T {}
@@ -59,8 +64,10 @@ pub trait SessionTracker: Send {
     /// `is_pausing`. The rest is passed in again.
     fn client_sent(&mut self, bytes: &mut [u8], is_pausing: bool) -> usize;
 
+    /// Inspects bytes that the node sent to the client, to track the protocol state.
     fn node_sent(&mut self, bytes: &[u8]);
 
+    /// Whether the session can move to another node now, later or not at all.
     fn mobility(&self) -> SessionMobility;
 
     /// Reads the state that the session needs on the new primary from the old one. Called only

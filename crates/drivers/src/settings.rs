@@ -10,12 +10,15 @@ use std::collections::BTreeMap;
 /// uses them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResourceNeed {
+    /// The amount of memory or disk space that the settings need.
     pub bytes: u64,
+    /// Whether the need is for memory or for disk space.
     pub resource: Resource,
     /// The settings that cause the need, the largest contributor first.
     pub settings: Vec<&'static str>,
 }
 
+/// A resource of the host that engine settings can use up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resource {
     Memory,
@@ -25,20 +28,26 @@ pub enum Resource {
 /// The share of a machine's resources that one node may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ResourceShare {
+    /// The memory that one node may use.
     pub memory_bytes: u64,
+    /// The disk space that one node may use.
     pub disk_bytes: u64,
+    /// The number of CPUs that one node may use.
     pub cpus: u32,
 }
 
 /// The result of applying settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConfigureOutcome {
+    /// Applying the settings changed nothing in the server.
     Unchanged,
+    /// The new settings are in effect, without a restart.
     Reloaded,
-    /// Written; takes effect at the next start.
+    /// The settings were written, and take effect at the next start.
     RestartNeeded,
 }
 
+/// Lists, validates and applies an engine's configuration parameters.
 #[async_trait]
 pub trait SettingsManager: Send + Sync {
     /// The parameters that a user may set for `version`. All others are refused.

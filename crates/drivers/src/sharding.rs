@@ -16,27 +16,33 @@ use std::path::PathBuf;
 
 /// The restored files of one shard, or of an unsharded cluster.
 pub struct RestoredShard {
+    /// The directory with the shard's restored files.
     pub directory: PathBuf,
+    /// The backup's metadata for this shard, such as its counts.
     pub facts: BackupMetadata,
 }
 
 /// Keys so large that moving them blocks the clients of both shards.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LargeKeys {
+    /// The keys that were found to be too large to move without blocking clients.
     pub keys: Vec<LargeKey>,
     /// Whether there were too many keys to measure all.
     pub is_partial: bool,
 }
 
+/// A key so large that moving it to another shard blocks clients.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LargeKey {
     /// The key, formatted for display.
     pub name: String,
+    /// The key's size, with its value.
     pub bytes: u64,
 }
 
-/// Unless a method says otherwise, `node` is running and has a shard in its plan. Errors that a
-/// failover may have caused are transient.
+/// Forms a sharded cluster and moves hash slots between its shards. Unless a method says otherwise,
+/// `node` is running and has a shard in its plan. Errors that a failover may have caused are
+/// transient.
 #[async_trait]
 pub trait Sharding: Send + Sync {
     /// Fails if the data of this primary of an unsharded cluster cannot be sharded.
@@ -83,8 +89,9 @@ pub trait Sharding: Send + Sync {
         Ok(LargeKeys::default())
     }
 
-    /// Loads the remaining parts into the isolated `node`, which was started with the first part.
-    /// Keeps only the keys of `slots`, or with `None` all keys. The returned checks compare counts.
+    /// Merges restored shards: loads the remaining `parts` into the isolated `node`, which was
+    /// started with the first one. Keeps only the keys of `slots`, or with `None` all keys. The
+    /// returned checks compare counts.
     async fn merge(
         &self,
         node: &Node,

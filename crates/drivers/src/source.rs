@@ -11,12 +11,15 @@ use std::{
     sync::Arc,
 };
 
-/// One entry of a source. Paths are relative and come in path order (`a`, `a/b`, `b`), directories
-/// before their contents.
+/// A file, directory or symlink to back up. Paths are relative and come in path order (`a`, `a/b`,
+/// `b`), directories before their contents.
 pub struct SourceEntry {
+    /// The entry's relative path in the snapshot.
     pub path: PathBuf,
+    /// The Unix permission bits.
     pub mode: u32,
     pub mtime: Time,
+    /// Whether the entry is a directory, a symlink, or a file with its content.
     pub kind: SourceEntryKind,
 }
 
@@ -26,28 +29,32 @@ pub enum SourceEntryKind {
         target: PathBuf,
     },
     File {
-        /// `None` for streams.
+        /// The file's size in bytes; `None` for a stream of unknown length.
         size: Option<u64>,
         /// If set, a file that is gone when opened is skipped instead of failing the backup. Only
         /// for files whose absence WAL replay repairs.
         may_vanish: bool,
+        /// Opens the file's content for reading.
         open: FileOpener,
+        /// Which bytes are unchanged, and so are taken from the base backup.
         reuse: BaseReuse,
     },
 }
 
-/// Which bytes of a file the storage reuses from the base backup (see `Base`), because they are
-/// unchanged. If every storage has the base (`Known::everywhere`), the reader yields only the other
-/// bytes, in order. Otherwise it yields the whole file, and the agent passes to each storage what
-/// that storage lacks.
+/// Which bytes of a file the storage reuses from the base backup (see `BaseSnapshot`), because they
+/// are unchanged. If every storage has the base (`BaseBackup::is_in_all_storages`), the reader
+/// yields only the other bytes, in order. Otherwise it yields the whole file, and the agent passes
+/// to each storage what that storage lacks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BaseReuse {
+    /// Reuses nothing from the base backup: the whole file is read.
     #[default]
     Nothing,
+    /// Reuses the whole file from the base backup, as it is unchanged.
     Whole,
     /// Reuses all but these changed ranges; only if every storage has the base. The ranges are
-    /// sorted and disjoint, and each begins and ends at a chunk boundary (`Held::piece`) or at the
-    /// end of the file.
+    /// sorted and disjoint, and each begins and ends at a chunk boundary (`BaseFile::chunk_size`)
+    /// or at the end of the file.
     Except(Vec<Range<u64>>),
 }
 
@@ -88,9 +95,9 @@ pub trait SnapshotSource: Send {
     fn finish(&mut self) -> Result<BackupMetadata>;
     /// Bytes expected, where known, for the progress bar.
     fn expected_bytes(&self) -> Option<u64>;
-    /// Offers a reflink `Reflinker`, before the first entry is taken. A source that reads plain
-    /// files passes each through it when opening it. Other sources ignore it, and are read and
-    /// stored as usual.
+    /// Offers a `Reflinker`, before the first entry is taken. A source that reads plain files
+    /// passes each through it when opening it. Other sources ignore it, and are read and stored as
+    /// usual.
     fn offer_reflinker(&mut self, reflinker: Arc<dyn Reflinker>) {
         drop(reflinker);
     }

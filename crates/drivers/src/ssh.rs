@@ -5,6 +5,7 @@ use async_trait::async_trait;
 use mainstay_model::{HostId, Secret, fleet::SshLogin};
 use std::net::{IpAddr, SocketAddr};
 
+/// The secret for an SSH login.
 #[derive(Debug, Clone)]
 pub enum SshCredential {
     /// A private key.
@@ -14,7 +15,7 @@ pub enum SshCredential {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SshPublicKey {
-    /// As in `authorized_keys`.
+    /// The public key as a line of `authorized_keys`.
     pub line: String,
     pub fingerprint: String,
 }
@@ -26,15 +27,16 @@ pub struct MachineInspection {
     pub architecture: String,
     /// The glibc version; `None` with another C library.
     pub glibc: Option<String>,
-    /// How far the machine's clock is ahead of the local one.
+    /// How many seconds the machine's clock is ahead of the local one; negative if it is behind.
     pub clock_seconds: i64,
     pub has_systemd: bool,
     /// Whether Mainstay is installed as a package.
     pub is_packaged: bool,
     /// Whether the installed Mainstay binary is the same as that of this process.
     pub has_program: bool,
-    /// Whether the machine's Mainstay service is running that binary.
+    /// Whether the machine's Mainstay service is running the same binary as this process.
     pub runs_program: bool,
+    /// Whether Mainstay's data directory on the machine has records of database nodes.
     pub has_nodes: bool,
     /// The host ID with which the machine has joined this or another installation.
     pub host: Option<HostId>,
@@ -43,8 +45,9 @@ pub struct MachineInspection {
 /// The etcd that a machine has installed, or can install.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MachineEtcd {
-    /// The version of the installed program.
+    /// The version of the installed etcd; `None` if there is none.
     pub installed: Option<String>,
+    /// Whether the machine has the `apt` package manager.
     pub has_apt: bool,
     /// The version that apt would install. `None` also while apt has no lists of packages.
     pub package: Option<String>,
@@ -53,18 +56,23 @@ pub struct MachineEtcd {
 /// The arguments with which a machine joins an installation.
 #[derive(Debug, Clone)]
 pub struct JoinArguments {
+    /// The address of the control-plane host to join.
     pub server: IpAddr,
+    /// The join token that admits the machine as a host.
     pub token: Secret,
+    /// The name that the machine gets as a host.
     pub name: String,
     /// The machine's own address. `None` is the address from which it reaches `server`.
     pub address: Option<IpAddr>,
 }
 
+/// Generates SSH keys, and connects to machines that are to be set up as hosts.
 #[async_trait]
 pub trait SshClient: Send + Sync {
     /// Generates a private key.
     fn generate_key(&self) -> Result<Secret>;
 
+    /// Derives the public key and its fingerprint from a private key.
     fn public_key(&self, private: &Secret) -> Result<SshPublicKey>;
 
     /// Signs in only if the machine presents the host key of `to`. The errors `HostKeyUnknown` and
@@ -85,8 +93,10 @@ pub trait RemoteMachine: Send + Sync {
     /// The local and the remote address of the connection.
     fn addresses(&self) -> (IpAddr, IpAddr);
 
+    /// Reads the machine's architecture, clock and state of Mainstay. Changes nothing.
     async fn inspect(&self) -> Result<MachineInspection>;
 
+    /// Reads which etcd version the machine has installed, or could install.
     async fn inspect_etcd(&self) -> Result<MachineEtcd>;
 
     /// Adds the key to the user's `authorized_keys`.
@@ -95,20 +105,23 @@ pub trait RemoteMachine: Send + Sync {
     /// Removes the lines with this key from the user's `authorized_keys`, and no other line.
     async fn revoke(&self, key: &SshPublicKey) -> Result<()>;
 
+    /// Installs `private` as the machine's Ed25519 SSH host key, and reloads its SSH server.
     async fn replace_host_key(&self, private: &Secret) -> Result<()>;
 
     /// Copies the binary of this process to the machine, and adds its service. The previous binary
     /// is kept for [`RemoteMachine::roll_back`].
     async fn install(&self, progress: &Progress) -> Result<()>;
 
+    /// Puts back the Mainstay binary that `install` replaced, and restarts the service.
     async fn roll_back(&self) -> Result<()>;
 
+    /// Runs `mainstay agent join` on the machine, which registers it as a host of the installation.
     async fn join(&self, joining: &JoinArguments) -> Result<()>;
 
-    /// Starts or restarts the service.
+    /// Starts or restarts Mainstay's service on the machine.
     async fn restart(&self) -> Result<()>;
 
-    /// The last error in the service's log, or else its last line.
+    /// The last error in the log of Mainstay's service, or else that log's last line.
     async fn last_log_message(&self) -> Result<String>;
 
     /// Stops Mainstay permanently, if the machine has joined as this host.

@@ -43,6 +43,7 @@ use std::{
 pub struct StorageSpec {
     pub id: StorageId,
     pub name: String,
+    /// The storage's kind and location, such as a directory or an S3 bucket.
     pub place: StorageLocation,
     /// The credential: the secret access key of `s3`, or the private key (OpenSSH, PEM) of `sftp`
     /// and of `borg` over SSH. The control plane stores it encrypted. The agent keeps it only in
@@ -83,13 +84,18 @@ pub fn refuses_deletion(e: &Error) -> bool {
 /// The prefix that marks the secret of an SFTP storage as a password instead of a private key.
 pub const PASSWORD_PREFIX: &str = "password:";
 
-/// One repository: `<prefix>/<project id>/<cluster id>/`.
+/// All that is needed to open one cluster's backup repository, at
+/// `<prefix>/<project id>/<cluster id>/` in its storage.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RepositoryRef {
+    /// The storage that holds the repository, with its credential.
     pub storage: StorageSpec,
     pub project: ProjectId,
+    /// The cluster whose backups the repository holds.
     pub cluster: ClusterId,
+    /// How files are split into chunks for deduplication.
     pub chunking: Chunking,
+    /// The passwords that open the encrypted repository.
     pub keys: RepositoryKeys,
 }
 
@@ -113,10 +119,11 @@ pub struct RepositoryKeys {
 /// An earlier snapshot in one storage, as the base of an incremental backup.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct BaseSnapshot {
+    /// The engine's metadata of the base backup, such as its WAL positions.
     pub facts: BackupMetadata,
     /// The files whose content can be reused, because all their chunks are in the storage now.
     pub files: HashMap<PathBuf, BaseFile>,
-    /// The full content of the files that `IncrementalBackups::lists` names.
+    /// The full content of the files that `IncrementalBackups::manifest_paths` names.
     #[serde(rename = "lists")]
     pub manifests: HashMap<PathBuf, Vec<u8>>,
 }
@@ -124,7 +131,9 @@ pub struct BaseSnapshot {
 /// A file of a base snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BaseFile {
+    /// The file's size in the base snapshot, in bytes.
     pub size: u64,
+    /// The file's modification time, as the base snapshot records it.
     pub mtime: Time,
     /// The size of all the file's chunks but the last, if parts of the file can be reused.
     #[serde(rename = "piece")]
@@ -134,7 +143,9 @@ pub struct BaseFile {
 /// The base backup of an incremental capture, reduced to what all storages that have it agree on.
 #[derive(Debug, Clone)]
 pub struct BaseBackup {
+    /// The ID of the backup that serves as the base.
     pub backup: BackupId,
+    /// The base backup's metadata and reusable files.
     pub base: BaseSnapshot,
     /// Whether every storage of this capture has the base. If so, the source's readers leave out
     /// the reused bytes.
@@ -142,22 +153,29 @@ pub struct BaseBackup {
 }
 
 /// The identity of a snapshot, recorded in its tags and in its last file, `mainstay.json`, so that
-/// the catalogue can be rebuilt from the storage alone.
+/// the list of backups can be rebuilt from the storage alone.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SnapshotLabel {
+    /// Mainstay's ID of the backup, or of the WAL archive part, that the snapshot holds.
     pub backup: BackupId,
     pub cluster: ClusterId,
     pub cluster_name: String,
+    /// A backup's kind, such as `manual` or `scheduled`, or `WAL_KIND`, `CONTROL_PLANE_KIND` or
+    /// `TEST_RESULTS_KIND`.
     pub kind: String,
+    /// The backup's free-text description.
     pub description: String,
     pub created_at: Time,
 }
 
+/// A snapshot as its repository lists it: one stored backup, or one part of a WAL archive.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Snapshot {
     /// The repository's own id of the snapshot.
     pub id: String,
+    /// Mainstay's tags on the snapshot: backup ID, cluster, kind and creation time.
     pub label: SnapshotLabel,
+    /// The storage's own timestamp of the snapshot. For restic, when the backup ended.
     pub time: Time,
 }
 
@@ -165,8 +183,11 @@ pub struct Snapshot {
 /// before use.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SnapshotDescription {
+    /// Mainstay's tags on the snapshot: backup ID, cluster, kind and creation time.
     pub label: SnapshotLabel,
+    /// The engine's metadata of the backup: version, WAL positions and counts.
     pub facts: BackupMetadata,
+    /// The total size of the snapshot's files, before compression and deduplication.
     pub data_bytes: u64,
 }
 
@@ -176,25 +197,34 @@ pub const WAL_KIND: &str = "log";
 /// The kind of the control plane's backups of itself.
 pub const CONTROL_PLANE_KIND: &str = "control_plane";
 
-/// The result of `Storage::put`.
+/// A snapshot that was written, read back and published: the result of `Storage::put`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StoredSnapshot {
+    /// The repository's ID of the new snapshot.
     pub snapshot: String,
+    /// The engine's metadata of the backup: version, WAL positions and counts.
     pub facts: BackupMetadata,
     /// Bytes read from the source.
     pub data_bytes: u64,
     /// Bytes this backup added to the storage.
     pub added_bytes: u64,
+    /// The number of files in the snapshot.
     pub files: u64,
+    /// The results of the checks made while storing, such as reading the data back.
     pub checks: Vec<Check>,
+    /// When the stored data was read back and found intact.
     pub verified_at: Time,
 }
 
+/// A file, directory or symlink in a stored snapshot.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SnapshotEntry {
+    /// The entry's relative path in the snapshot.
     pub path: PathBuf,
+    /// The Unix permission bits.
     pub mode: u32,
     pub mtime: Time,
+    /// Whether the entry is a directory, a symlink or a file.
     pub kind: SnapshotEntryKind,
 }
 
@@ -208,7 +238,7 @@ pub enum SnapshotEntryKind {
 /// The destination of `Storage::get`. Called from several threads; a directory comes before its
 /// entries.
 pub trait SnapshotSink: Send + Sync {
-    /// `false` leaves the entry out.
+    /// Whether to restore this entry. `false` skips it.
     fn wants(&self, entry: &SnapshotEntry) -> bool {
         let _ = entry;
         true
@@ -220,7 +250,9 @@ pub trait SnapshotSink: Send + Sync {
     fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>>;
 }
 
+/// Receives the content of one file that is being restored.
 pub trait FileSink: Send {
+    /// Appends all of `bytes` to the file.
     fn write(&mut self, bytes: &[u8]) -> io::Result<()>;
     /// Takes the whole content as a reflink of `file`, and returns the file to read for
     /// verification. `None` if that is not possible here: write the bytes instead. Called before
@@ -229,23 +261,31 @@ pub trait FileSink: Send {
         let _ = file;
         Ok(None)
     }
+    /// Completes the file, after its last byte was written.
     fn finish(self: Box<Self>) -> io::Result<()>;
 }
 
 /// The result of a storage health check. Each failed row says what to do.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StorageReport {
+    /// The result of each step of the storage's health check.
     pub rows: Vec<Check>,
+    /// The storage's free space; `None` if it does not report it.
     pub free_bytes: Option<u64>,
+    /// The storage's capacity; `None` if it does not report it.
     pub total_bytes: Option<u64>,
 }
 
+/// The size of one repository, and its number of snapshots.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct StorageUsage {
+    /// The space that the repository takes in its storage.
     pub repository_bytes: u64,
+    /// The number of snapshots in the repository.
     pub snapshots: u64,
 }
 
+/// One opened backup repository: stores, reads, verifies and deletes a cluster's snapshots.
 #[async_trait]
 pub trait Storage: Send + Sync {
     /// Stores what `source` yields, reads it back, and then publishes the snapshot. After an error
@@ -269,8 +309,8 @@ pub trait Storage: Send + Sync {
         progress: &Progress,
     ) -> Result<()>;
 
-    /// Like [`Self::get`], for a part of the files' content. The error [`ErrorCode::NotSupported`]
-    /// comes before any entry.
+    /// Like [`Self::get`], but streams only chunk checksums or selected byte ranges of the files.
+    /// The error [`ErrorCode::NotSupported`] comes before any entry.
     async fn get_selection(
         &self,
         _snapshot: &str,
@@ -296,7 +336,7 @@ pub trait Storage: Send + Sync {
     /// Reads the snapshot's label and backup metadata.
     async fn metadata(&self, snapshot: &str) -> Result<(SnapshotLabel, BackupMetadata)>;
 
-    /// Reads all that is needed to add an unknown snapshot to the catalogue.
+    /// Reads all that is needed to add an unknown snapshot to the control plane's list of backups.
     async fn describe(&self, snapshot: &str) -> Result<SnapshotDescription> {
         let (label, facts) = self.metadata(snapshot).await?;
         let size = |e: &SnapshotEntry| {
@@ -347,6 +387,7 @@ pub trait Storage: Send + Sync {
         true
     }
 
+    /// Measures the repository's size, and counts its snapshots.
     async fn usage(&self) -> Result<StorageUsage>;
 
     /// The free space in bytes; `None` if the storage does not report it.
@@ -389,7 +430,7 @@ pub trait Storage: Send + Sync {
     }
 }
 
-/// The keys that open a repository.
+/// Manages the keys that open an encrypted repository.
 #[async_trait]
 pub trait KeyManager: Send + Sync {
     /// Adds and removes keys, so that exactly these open the repository.
@@ -407,7 +448,8 @@ pub trait KeyManager: Send + Sync {
         Ok(None)
     }
 
-    /// Like `key_export`, for the WAL archive if it has a repository of its own.
+    /// Like `export_key`, exports the Borg key of the WAL archive, if that has a repository of its
+    /// own.
     async fn export_wal_key(&self) -> Result<Option<Secret>> {
         Ok(None)
     }
@@ -417,16 +459,16 @@ pub trait KeyManager: Send + Sync {
 #[async_trait]
 pub trait BaseSnapshots: Send + Sync {
     /// Returns what a new snapshot can reuse from this one, and the content of the files in
-    /// `lists`. After an error the backup only has to read all data.
+    /// `manifest_paths`. After an error the backup only has to read all data.
     async fn load_base(&self, snapshot: &str, manifest_paths: &[&str]) -> Result<BaseSnapshot>;
 }
 
 /// Object locks, which keep anybody from deleting a snapshot before a time.
 #[async_trait]
 pub trait ObjectLocks: Send + Sync {
-    /// Locks the snapshot and all data that it needs for `keep`, by the storage's own clock, and
-    /// returns when the lock ends. `None` if the storage cannot lock. Another call can extend the
-    /// lock, but never shortens it.
+    /// Locks the snapshot and all data that it needs for `duration`, by the storage's own clock,
+    /// and returns when the lock ends. `None` if the storage cannot lock. Another call can extend
+    /// the lock, but never shortens it.
     async fn lock(&self, snapshot: &str, duration: Duration) -> Result<Option<Time>>;
 }
 
@@ -468,6 +510,7 @@ pub trait Storages: Send + Sync {
     fn traffic(&self) -> Vec<crate::traffic::MeterReading> {
         vec![]
     }
+    /// Support for finding and undoing deletions in versioned buckets; `None` if there is none.
     fn versions(&self) -> Option<&dyn ObjectVersions> {
         None
     }

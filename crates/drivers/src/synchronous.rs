@@ -8,6 +8,8 @@ use async_trait::async_trait;
 use mainstay_model::node::WalPosition;
 use std::collections::BTreeMap;
 
+/// Configures and monitors synchronous replication, in which a write is acknowledged only when a
+/// replica has it too.
 #[async_trait]
 pub trait SyncReplication: Send + Sync {
     /// Sets the primary's synchronous replicas, and returns the position from which that applies. A

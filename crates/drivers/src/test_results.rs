@@ -18,10 +18,11 @@ use std::{
 /// The kind of the snapshots with test results. They are not backups.
 pub const TEST_RESULTS_KIND: &str = "restore_tests";
 
+/// The restore test result of each backup.
 pub type TestVerdicts = BTreeMap<BackupId, TestVerdict>;
 
-/// A `SnapshotSource` that stores test results twice: in the snapshot's facts for Mainstay, and as
-/// a file for people.
+/// A `SnapshotSource` that stores test results twice: in the snapshot's metadata for Mainstay, and
+/// as a file for people.
 pub struct TestResultsSource {
     facts: BackupMetadata,
     file: Option<Vec<u8>>,
@@ -29,6 +30,8 @@ pub struct TestResultsSource {
 }
 
 impl TestResultsSource {
+    /// Creates the source of a snapshot that records `tests`. `at` is the modification time of its
+    /// file.
     pub fn new(
         tests: &TestVerdicts,
         engine: &str,

@@ -6,19 +6,25 @@ use serde::{Deserialize, Serialize};
 /// Bytes sent and received, and numbers of requests. Requests are counted for S3 only.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrafficCounters {
+    /// The bytes uploaded to the storage.
     pub sent: u64,
+    /// The bytes downloaded from the storage.
     pub received: u64,
-    /// Requests that write or list.
+    /// The number of S3 requests that write or list.
     pub writes: u64,
+    /// The number of S3 requests that read.
     pub reads: u64,
+    /// The number of S3 requests that delete.
     pub deletes: u64,
 }
 
 impl TrafficCounters {
+    /// The sum of each counter, saturating.
     pub fn plus(self, other: TrafficCounters) -> TrafficCounters {
         self.combine(other, u64::saturating_add)
     }
 
+    /// The difference of each counter, at least zero.
     pub fn minus(self, other: TrafficCounters) -> TrafficCounters {
         self.combine(other, u64::saturating_sub)
     }
@@ -40,5 +46,6 @@ pub struct MeterReading {
     pub storage: StorageId,
     /// The meter's ID, which distinguishes it from the meters of earlier processes.
     pub meter: u64,
+    /// The storage's bytes and requests since the meter was created.
     pub total: TrafficCounters,
 }

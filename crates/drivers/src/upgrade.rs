@@ -16,6 +16,7 @@ pub struct UpgradePlan {
     pub restart_only: bool,
     /// The cluster's settings without those that this version does not know.
     pub settings: BTreeMap<String, String>,
+    /// Warnings about the upgrade, for the user.
     pub warnings: Vec<String>,
 }
 

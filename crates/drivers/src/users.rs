@@ -5,8 +5,8 @@ use async_trait::async_trait;
 use mainstay_model::db_user::{Database, DbUser, ReplicationSlot};
 
 /// Manages the database users in the plan's accounts.
-/// [`AccountManager::ensure`](crate::engine::AccountKeeper::ensure) applies all of them to a served
-/// node.
+/// [`AccountManager::ensure`](crate::engine::AccountManager::ensure) applies all of them to a
+/// served node.
 #[async_trait]
 pub trait UserManager: Send + Sync {
     /// Whether users are stored with the data, so that replicas and backups have them.
@@ -66,7 +66,7 @@ pub trait DatabaseManager: Send + Sync {
 /// Manages the replication slots of change data capture consumers.
 #[async_trait]
 pub trait SlotManager: Send + Sync {
-    /// The settings that a replication user needs.
+    /// The engine parameters, as name and value, that must be set for a replication user.
     fn required_settings(&self) -> &'static [(&'static str, &'static str)];
     /// Lists the slots. `failover` says only that a slot is marked to be synced to replicas. A
     /// replica lists its fully synced slots.

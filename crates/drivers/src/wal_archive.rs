@@ -22,13 +22,17 @@ use std::path::{Path, PathBuf};
 /// The directory that holds the segments, in a part's snapshot and in its fetched copy.
 pub const SEGMENTS_DIR: &str = "log";
 
-/// The keys in a part's facts: its start position, the time up to which it is complete, its first
-/// and last segment, its WAL chain, and its number of segments.
+/// The metadata key for the WAL position at which a part of the archive starts.
 pub const KEY_FROM: &str = "from";
+/// The metadata key for the time up to which a part of the archive is complete.
 pub const KEY_UNTIL: &str = "until";
+/// The metadata key for the name of a part's first WAL segment.
 pub const KEY_FIRST_SEGMENT: &str = "first";
+/// The metadata key for the name of a part's last WAL segment.
 pub const KEY_LAST_SEGMENT: &str = "last";
+/// The metadata key for the ID of the WAL chain (an unbroken run of WAL) that a part belongs to.
 pub const KEY_CHAIN: &str = "line";
+/// The metadata key for the number of WAL segments in a part.
 pub const KEY_SEGMENT_COUNT: &str = "pieces";
 
 impl DiscoveredWalPart {
@@ -71,7 +75,8 @@ pub async fn list_wal_parts(
     scan_wal_parts(storage, cluster).await.map(|(found, _)| found)
 }
 
-/// Like `found_in`, and also returns when each damaged part was stored and what is wrong with it.
+/// Lists the archive's parts like `list_wal_parts`, and also returns when each damaged part was
+/// stored and what is wrong with it.
 pub async fn scan_wal_parts(
     storage: &dyn Storage,
     cluster: &ClusterId,
@@ -100,6 +105,7 @@ pub async fn scan_wal_parts(
 /// The recovery target of a WAL replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplayTarget {
+    /// The recovery target time: writes acknowledged up to it are replayed.
     pub until: Time,
     /// Whether the target is the end of the archive. `until` is then just some time after that end.
     pub is_end: bool,
@@ -111,6 +117,8 @@ impl std::fmt::Display for ReplayTarget {
     }
 }
 
+/// An engine's part of point-in-time recovery: receives WAL into a local directory (the spool), and
+/// replays archived WAL in a restore.
 #[async_trait]
 pub trait WalArchiver: Send + Sync {
     /// Makes the running primary retain its WAL until it is in `spool`, and returns the receiver
@@ -137,8 +145,8 @@ pub trait WalArchiver: Send + Sync {
     }
 
     /// Prepares the empty `spool`, so that this new primary's WAL continues the archive of an
-    /// earlier primary. Returns the reason if that is not possible; [`WalArchiver::reach`] may also
-    /// detect that later.
+    /// earlier primary. Returns the reason if that is not possible; [`WalArchiver::spool_end`] may
+    /// also detect that later.
     async fn resume_archiving(
         &self,
         _node: &Node,
@@ -151,11 +159,11 @@ pub trait WalArchiver: Send + Sync {
     /// Stops the running node from retaining WAL for the archive. The node need not be a primary.
     async fn release_wal(&self, node: &Node) -> Result<()>;
 
-    /// Sets up the replay, after [`crate::engine::Backups::prepare`] and before the isolated
-    /// instance starts. `fetched` has one directory per part (`0`, `1`, ..., oldest first), and is
-    /// removed. The instance will replay all writes acknowledged up to `until` and no later ones,
-    /// and then end recovery. A WAL with timestamps in whole seconds is replayed to the next full
-    /// second.
+    /// Sets up the replay, after [`crate::engine::Backups::prepare_restore`] and before the
+    /// isolated instance starts. `fetched` has one directory per part (`0`, `1`, ..., oldest
+    /// first), and is removed. The instance will replay all writes acknowledged up to `until` and
+    /// no later ones, and then end recovery. A WAL with timestamps in whole seconds is replayed to
+    /// the next full second.
     async fn prepare_replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()>;
 
     /// Runs the replay on the running isolated instance, or waits for it to finish, and reports
@@ -166,17 +174,19 @@ pub trait WalArchiver: Send + Sync {
 /// The end of a WAL archive.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct WalArchiveEnd {
-    /// Its `text` is empty if an earlier version of Mainstay stored the last part.
+    /// The WAL position at which the archive ends. Its `text` is empty if an earlier version of
+    /// Mainstay stored the last part.
     pub position: WalPosition,
-    /// The name of the last segment.
+    /// The name of the archive's last WAL segment.
     pub last: String,
 }
 
 /// The WAL receiver: the process that writes the primary's WAL to the spool.
 #[derive(Debug, Clone, PartialEq)]
 pub struct WalReceiver {
-    /// Written before the start.
+    /// The files to write before the receiver starts.
     pub files: Vec<FileSpec>,
+    /// The receiver process to start.
     pub spec: InstanceSpec,
 }
 
@@ -195,7 +205,9 @@ pub struct SpoolEnd {
 /// One WAL segment, or another file in the spool.
 #[derive(Debug, Clone, PartialEq)]
 pub struct WalSegment {
+    /// The file's name in the WAL archive.
     pub name: String,
+    /// The file's current path in the spool, the local directory of received WAL.
     pub path: PathBuf,
     /// The path to which a partial segment is renamed if it is completed in the meantime.
     pub completed: Option<PathBuf>,
@@ -205,6 +217,7 @@ pub struct WalSegment {
     /// How many bytes of the file are valid WAL. It is stored at its full `size`, with zeros for
     /// the rest.
     pub valid_bytes: u64,
+    /// The file's full size in bytes, as it is archived.
     pub size: u64,
 }
 

@@ -6,6 +6,7 @@ use mainstay_model::workload::{DbSession, LargestItems, QueryStats};
 
 pub use mainstay_model::workload::ActivityCounters;
 
+/// Reads the sessions, query statistics and sizes of a running server.
 #[async_trait]
 pub trait WorkloadInspector: Send + Sync {
     /// Lists the client sessions, without those of Mainstay or of other nodes.
@@ -13,9 +14,11 @@ pub trait WorkloadInspector: Send + Sync {
     /// Cancels a client session's query, or with `terminates` ends the session. Returns `false` if
     /// there is no such session.
     async fn end_session(&self, node: &Node, id: u64, terminates: bool) -> Result<bool>;
+    /// Reads the server's cumulative statistics for each statement, or how to turn them on.
     async fn statement_stats(&self, node: &Node) -> Result<StatementStats>;
     /// Lists the largest tables or keys.
     async fn largest(&self, node: &Node) -> Result<LargestItems>;
+    /// Reads the server's cumulative counters, such as operations and cache hits.
     async fn counters(&self, node: &Node) -> Result<ActivityCounters>;
     /// The size of all databases, without the server's logs.
     async fn data_bytes(&self, node: &Node) -> Result<u64>;
