@@ -29,16 +29,18 @@ pub struct AgentClient {
     claim: SharedClaim,
 }
 
-/// The control plane's claim, shared by its connections, so that a change applies to all their
-/// later calls.
+/// The control plane's leadership claim, shared by its agent clients, so that a change applies to
+/// all their later calls.
 #[derive(Clone, Default)]
 pub struct SharedClaim(Arc<Mutex<LeadershipClaim>>);
 
 impl SharedClaim {
+    /// The control plane's current leadership claim.
     pub fn get(&self) -> LeadershipClaim {
         self.0.lock().clone()
     }
 
+    /// Replaces the leadership claim that all later calls carry.
     pub fn set(&self, claim: LeadershipClaim) {
         *self.0.lock() = claim;
     }
@@ -64,8 +66,8 @@ impl AgentClient {
         Ok(Self::from_channel(endpoint.connect_with_connector_lazy(connect)))
     }
 
-    /// A client for an agent on another host. `silent` is the error message if it cannot be
-    /// reached.
+    /// A client for an agent on another host. `unreachable_message` is the error message if it
+    /// cannot be reached.
     pub fn remote(dial: Dialer, unreachable_message: &str) -> Self {
         Self::from_channel(channel(dial)).with_unreachable_message(unreachable_message)
     }
@@ -75,7 +77,8 @@ impl AgentClient {
         AgentClient { unreachable_message: message.into(), ..self }
     }
 
-    /// Makes every call carry this claim.
+    /// Makes every call carry this leadership claim, by which agents refuse a replaced control
+    /// plane.
     pub fn with_claim(self, claim: &SharedClaim) -> Self {
         AgentClient { claim: claim.clone(), ..self }
     }
@@ -134,8 +137,8 @@ impl AgentClient {
         })
     }
 
-    /// Calls a verb outside any operation: at generation 0 and without progress. Despite the name,
-    /// the verb may change or delete data.
+    /// Calls a verb outside any operation: at generation 0 and without progress. The verb may
+    /// change or delete data.
     pub async fn call<V: Verb>(&self, verb: &V) -> Result<V::Reply> {
         self.perform("", 0, verb, |_| {}).await
     }
@@ -145,7 +148,7 @@ impl AgentClient {
         self.stream(request("", 0, verb)?, None, Progress::default()).await
     }
 
-    /// Like `chunks`, and also streams `input` to the verb. `progress` is updated while the
+    /// Like `call_streaming`, and also streams `input` to the verb. `progress` is updated while the
     /// returned stream is read.
     pub async fn call_with_input<V: Verb>(
         &self,
@@ -224,8 +227,8 @@ impl AgentClient {
     }
 }
 
-/// HTTP/2 to another host. It connects when it is first used, and again after the connection was
-/// lost.
+/// Creates an HTTP/2 channel to another host. It connects when it is first used, and again after
+/// the connection was lost.
 pub fn channel(dial: Dialer) -> Channel {
     let connect = tower::service_fn(move |_: Uri| {
         let dialed = dial();

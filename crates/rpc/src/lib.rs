@@ -19,7 +19,7 @@ pub use server::{
 pub use verbs::Verb;
 
 /// The protocol version. It grows when hosts get verbs or behaviour that older hosts lack. See
-/// [`verbs::since`].
+/// [`verbs::min_protocol`].
 pub const PROTOCOL_VERSION: u32 = 5;
 
 /// A connection to another host.

@@ -36,10 +36,15 @@ use tonic_prost::ProstCodec;
 /// One incoming call, with its arguments still as JSON.
 #[derive(Debug, Clone)]
 pub struct IncomingCall {
+    /// The wire name of the verb (RPC request) to perform.
     pub verb: String,
+    /// The verb's arguments, as JSON.
     pub arguments: String,
+    /// The ID of the operation that this call belongs to; empty for calls outside an operation.
     pub operation: String,
+    /// The fencing number: an agent refuses one lower than it has seen for the node.
     pub generation: i64,
+    /// The leadership claim of the caller's control plane; the default if it sent none.
     pub claim: LeadershipClaim,
 }
 
@@ -60,10 +65,11 @@ pub struct CallStreams(
     Arc<tokio::sync::Mutex<Option<Streaming<message::CallRequest>>>>,
 );
 
-/// The reading end of `CallStreams::pair`, which receives a performer's output without a transport.
+/// The reading end of `CallStreams::pair`, which receives a handler's output without a transport.
 pub struct OutputReceiver(mpsc::Receiver<Result<CallEvent, Status>>);
 
 impl OutputReceiver {
+    /// The next chunk of the verb's output; `None` at its end.
     pub async fn next(&mut self) -> Option<Vec<u8>> {
         loop {
             if let Some(CallEventKind::Chunk(bytes)) = self.0.recv().await?.ok()?.kind {
@@ -74,7 +80,7 @@ impl OutputReceiver {
 }
 
 impl CallStreams {
-    /// An output and the end to read it from, without a connection.
+    /// Creates in-memory streams without input, and the receiver of their output.
     pub fn pair() -> (CallStreams, OutputReceiver) {
         let (tx, rx) = mpsc::channel(8);
         (CallStreams(tx, Arc::default()), OutputReceiver(rx))
@@ -84,16 +90,19 @@ impl CallStreams {
     pub async fn read_input(&self) -> Option<Vec<u8>> {
         Some(self.1.lock().await.as_mut()?.message().await.ok()??.input)
     }
+    /// Streams these bytes to the caller. Waits for a slow caller, and fails if it has
+    /// disconnected.
     pub async fn send_chunk(&self, bytes: Vec<u8>) -> Result<()> {
         let event = CallEvent { kind: Some(CallEventKind::Chunk(bytes)) };
         self.0.send(Ok(event)).await.map_err(|_| {
             Error::unavailable(ErrorCode::ReaderGone, "the client closed the connection")
         })
     }
-    /// Returns when the reader is gone.
+    /// Waits until the caller has stopped reading the output.
     pub async fn closed(&self) {
         self.0.closed().await;
     }
+    /// Streams these bytes to the caller like `send_chunk`, from a thread that may block.
     pub fn blocking_send_chunk(&self, bytes: Vec<u8>) -> Result<()> {
         let event = CallEvent { kind: Some(CallEventKind::Chunk(bytes)) };
         self.0.blocking_send(Ok(event)).map_err(|_| {
@@ -102,9 +111,10 @@ impl CallStreams {
     }
 }
 
-/// Performs verbs. The returned text is the verb's reply as JSON.
+/// The agent's side of the RPC contract: performs incoming verbs (requests).
 #[async_trait]
 pub trait VerbHandler: Send + Sync + 'static {
+    /// Runs one call to its end, and returns the verb's reply as JSON.
     async fn perform(
         &self,
         call: IncomingCall,
@@ -263,8 +273,8 @@ async fn run(
     let _ = tx.send(Ok(CallEvent { kind: Some(kind) })).await;
 }
 
-/// Serves `performer` on a Unix socket (0600) until `shutdown` resolves. Running calls continue in
-/// the background; the process decides how long it waits for them.
+/// Serves the verb handler on a Unix socket (0600) until `shutdown` resolves. Running calls
+/// continue in the background; the process decides how long it waits for them.
 pub async fn serve(
     socket: &Path,
     performer: Arc<dyn VerbHandler>,
@@ -285,7 +295,7 @@ pub async fn serve(
 }
 
 /// Serves connections from other hosts until the channel closes. Each connection comes with the
-/// performer for its caller.
+/// handler for its caller.
 pub async fn serve_connections(
     connections: mpsc::Receiver<(Box<dyn PeerStream>, Arc<dyn VerbHandler>)>,
 ) -> Result<()> {

@@ -11,8 +11,11 @@ use mainstay_model::NodeId;
 use peers::RepositoryRights;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+/// A typed RPC request: the struct holds its arguments.
 pub trait Verb: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
+    /// The request's name on the wire. It never changes, as agents may run other versions.
     const NAME: &'static str;
+    /// The result of a successful call.
     type Reply: Serialize + DeserializeOwned + Send;
 
     /// The node whose host performs the verb. With `None` it is the first host, unless the caller
@@ -130,7 +133,7 @@ pub const READ_ONLY: &[&str] = &[
     VerifyBuild::NAME,
 ];
 
-/// The first [`crate::PROTOCOL`] version in which hosts support this verb.
+/// The first [`crate::PROTOCOL_VERSION`] in which hosts support this verb.
 pub fn min_protocol(verb: &str) -> u32 {
     match verb {
         AllowRewind::NAME | RewindNode::NAME | StartRewound::NAME => 4,
@@ -200,6 +203,7 @@ pub fn all() -> Vec<&'static str> {
 /// handles it, not the agent behind it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct CancelCalls {
+    /// The ID of the operation whose calls are cancelled.
     pub operation: String,
 }
 

@@ -20,27 +20,36 @@ use std::path::PathBuf;
 
 verbs! {
     /// Fails if backups may not be stored in the directory: it contains Mainstay's own files, is
-    /// not below one of `roots` (if there are any), or overlaps with `taken`.
+    /// not below one of `roots` (if there are any), or overlaps with one of the directories in
+    /// `taken`.
     CheckStorageDirectory as "AdmitDirectory" { path: PathBuf, roots: Vec<PathBuf>, taken: Vec<PathBuf> } -> Done;
+    /// Checks that the backup storage is reachable and writable, and measures its space.
     CheckStorage { storage: StorageSpec } -> StorageReport;
     /// Applies the storage's rate limits, including to running transfers.
     LimitStorage { storage: StorageSpec } -> Done;
+    /// Returns the bytes and requests that this agent has exchanged with each backup storage.
     GetStorageTraffic as "StorageTraffic" {} -> Vec<mainstay_drivers::traffic::MeterReading>;
     /// Backs up the running node to all these repositories in one pass, and returns a result for
     /// each. A repository that already has the backup is not written again, and the others get a
     /// copy of that same backup.
     ///
     /// With `barrier`, the backup has the same point in time as those of the group's other members.
-    /// With `giving_way`, reading pauses while the node lags too far behind its primary, and fails
+    /// With `lag_limits`, reading pauses while the node lags too far behind its primary, and fails
     /// with `source_behind` if the lag lasts. With `base`, only changes are read, if storages, node
     /// and engine support that. A storage that reports less free space than `expected` is skipped
     /// before reading begins.
     CaptureBackup as "Capture" {
+        /// The node to back up.
         plan: NodePlan,
+        /// The repositories that each get a copy of the backup.
         repositories: Vec<RepositoryRef>,
+        /// The tags of the new snapshots: backup ID, cluster, kind and creation time.
         label: SnapshotLabel,
+        /// The barrier that gives a group's backups one point in time; `None` outside a group.
         #[serde(rename = "party")] barrier: Option<GroupBarrier>,
+        /// The earlier backup to read changes against; `None` reads all data.
         #[serde(default)] base: Option<IncrementalBase>,
+        /// The replication lag at which reading from a replica pauses; `None` never pauses.
         #[serde(default)] #[serde(rename = "giving_way")] lag_limits: Option<LagLimits>,
         /// The bytes that the backup is expected to add to each repository, estimated from earlier
         /// backups.
@@ -50,36 +59,43 @@ verbs! {
         #[serde(default)] shards: Vec<ShardSource>,
     } -> Vec<Result<StoredSnapshot, Error>> where on plan.id, using capture_repositories;
     /// Copies a backup to another repository of any kind, with the same point in time, label and
-    /// facts.
+    /// metadata.
     CopySnapshot { from: RepositoryRef, snapshot: String, to: RepositoryRef, backup: BackupId } -> StoredSnapshot;
+    /// Checks the integrity of one stored snapshot, to this `depth`. Fails if it is damaged.
     VerifySnapshot { repository: RepositoryRef, snapshot: String, depth: ScrubDepth } -> SnapshotVerification;
     /// Copies a part of a WAL archive to another storage, under the ID `part`.
     CopyWalPart as "CopyLog" { from: RepositoryRef, snapshot: String, to: RepositoryRef, part: BackupId } -> StoredSnapshot;
+    /// Checks the integrity of these snapshots, to this `depth`, and reports the damaged ones.
     ScrubRepository { repository: RepositoryRef, snapshots: Vec<String>, depth: ScrubDepth } -> ScrubReport;
+    /// Repairs known damage in a backup repository, as far as its own data allows.
     RepairRepository { repository: RepositoryRef } -> Done;
     /// Frees unreferenced data. Does nothing if the repository does not exist or was pruned
     /// recently.
     PruneRepository { repository: RepositoryRef } -> Done;
     /// Lists the repositories in which damage was noticed since they were last scrubbed.
     ListNewDamage as "NewDamage" {} -> Vec<(StorageId, ClusterId)>;
+    /// Reads the engine's metadata of a stored backup: version, WAL positions and counts.
     GetBackupMetadata as "SnapshotFacts" { repository: RepositoryRef, snapshot: String } -> BackupMetadata;
+    /// Lists the repository's snapshots, oldest first.
     ListSnapshots { repository: RepositoryRef } -> Vec<mainstay_drivers::storage::Snapshot>;
     /// Prevents the deletion of the snapshot for this time, by the storage's own clock. The reply's
     /// `until` is `None` if the storage cannot lock.
     LockSnapshot { repository: RepositoryRef, snapshot: String, keep_seconds: u64 } -> SnapshotLock;
-    /// If the storage refuses deletions, the reply contains the reason; it is not an error.
+    /// Deletes these snapshots, and with `prune` frees their space. If the storage refuses
+    /// deletions, the reply contains the reason; it is not an error.
     DeleteSnapshots { repository: RepositoryRef, snapshots: Vec<String>, prune: bool } -> DeleteOutcome;
     /// Deletes the whole repository, with all its backups.
     RemoveRepository { repository: RepositoryRef } -> DeleteOutcome;
     /// Adds and removes keys, so that exactly `keys` open the repository.
     EnsureKeys { repository: RepositoryRef, keys: RepositoryKeys } -> Done;
+    /// Measures the repository's size, and counts its snapshots.
     GetRepositoryUsage as "RepositoryUsage" { repository: RepositoryRef } -> StorageUsage;
     /// Streams the snapshot as one file (chunks): `.rdb`, or `.tar.zst` of the data directory or of
     /// the shards' directories.
     DownloadSnapshot { engine: String, repository: RepositoryRef, snapshot: String, #[serde(default)] is_sharded: bool } -> Done;
     /// Returns the commands that restore the snapshot without Mainstay.
     GetManualCommands as "ManualCommands" { engine: String, version: String, repository: RepositoryRef, snapshot: String, #[serde(default)] is_sharded: bool } -> Vec<String>;
-    /// Fails unless the attached cluster could be backed up.
+    /// Fails unless the attached cluster, one that runs without Mainstay, could be backed up.
     CheckAttached as "ExamineAttached" { plan: NodePlan } -> Done;
     /// Returns the manual steps that restore a backup of an attached cluster.
     GetRestoreSteps as "RestoreSteps" { facts: BackupMetadata } -> Vec<RestoreStep>;

@@ -8,14 +8,15 @@ use mainstay_model::{
 use serde::{Deserialize, Serialize};
 
 verbs! {
-    /// Lists the builds that this host knows, and whether each is installed.
+    /// Lists the engine builds that this host knows, and whether each is installed.
     ListBuilds {} -> Vec<EngineBuild>;
     /// Returns the names of the builds that must be installed before this one.
     ListMissingBuilds as "BuildLacks" { id: String } -> Vec<String>;
     /// Installs the build, or repairs its changed files. Only the first host downloads; other hosts
     /// fetch from it. Returns how many files were repaired.
     InstallBuild { id: String } -> u64;
-    /// Reports how the installed files differ from those that were unpacked, one sentence each.
+    /// Reports how the build's installed files differ from those that were unpacked, one sentence
+    /// each.
     VerifyBuild { id: String } -> Vec<String>;
     /// Deletes the build. Refused while something on this host runs with it.
     RemoveBuild { id: String } -> Done;
@@ -23,13 +24,13 @@ verbs! {
     /// With `checks_packages`, new packages are downloaded and checked. Only for the first host, as
     /// are the next two verbs.
     SearchBuilds { ids: Vec<String>, checks_packages: bool } -> Vec<BuildSearch>;
-    /// Checks a backup's list of packages against the channel. The build can then be installed
-    /// until the agent restarts.
+    /// Checks the `packages` that a backup lists for the engine build `id` against the package
+    /// channel. The build can then be installed until the agent restarts.
     ResolveBuild { id: String, packages: Vec<String> } -> Done;
     /// Sets the builds that the host knows besides its catalogue. Returns those that it has
     /// installed for a backup and that `found` lacks.
     ShareBuilds { found: Vec<Build> } -> Vec<Build>;
-    /// Writes one piece of an uploaded bundle or archive. Offset 0 starts a new file.
+    /// Writes one piece of an uploaded engine bundle or archive. Offset 0 starts a new file.
     StoreUpload { upload: String, offset: u64, #[serde(with = "mainstay_model::console::base64_text")] data: Vec<u8> } -> Done;
     /// Imports the complete upload, and returns its builds, which can now be installed without a
     /// download.

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
 verbs! {
-    /// Returns the highest claim that this host knows. A replaced control plane may call this too.
+    /// Returns the highest leadership claim of a control plane that this host knows. A replaced
+    /// control plane may call this too.
     ShowClaim {} -> LeadershipClaim;
     /// Lists the nodes of this host that other hosts may have to reach.
     ListHostedNodes {} -> Vec<HostedNode>;
@@ -19,25 +20,37 @@ verbs! {
     CloseNode { name: String } -> Done;
 }
 
+/// A node on this host that other hosts may have to reach.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct HostedNode {
     pub id: NodeId,
     pub cluster: ClusterId,
+    /// The name of the node's engine.
     pub engine: String,
+    /// The address and port that the node's server listens on.
     pub address: SocketAddr,
     /// Whether the node's cluster is sharded or multi-primary, so that the engine fails over by
     /// itself.
     pub has_own_failover: bool,
 }
 
+/// The reply of `OpenNode`: how to connect to the node directly, without its endpoint.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct OpenedNode {
+    /// The node's name.
     pub name: String,
+    /// The name of the node's engine.
     pub engine: String,
+    /// Whether the node is a primary or a replica; `None` if the probe could not tell.
     pub role: Option<NodeRole>,
+    /// The scheme of the engine's connection URLs, such as `postgresql`.
     pub url_scheme: String,
+    /// The address and port that the node's server listens on.
     pub address: SocketAddr,
+    /// The name of the cluster's database user.
     pub user: String,
+    /// The password of the cluster's database user.
     pub password: Secret,
+    /// The cluster's database; `None` if the engine has no named databases.
     pub database: Option<String>,
 }

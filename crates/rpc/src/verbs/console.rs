@@ -7,11 +7,12 @@ use serde::{Deserialize, Serialize};
 
 verbs! {
     /// Opens a console session on the running node, and streams its output: each chunk is one
-    /// `ConsoleOutput` as JSON. `console` is a session ID that the caller generates and keeps
-    /// secret. When the caller stops reading, the session ends, and with it the running statement
-    /// and any open transaction.
+    /// `ConsoleOutput` as JSON. When the caller stops reading, the session ends, and with it the
+    /// running statement and any open transaction.
     OpenConsole {
+        /// The node to connect to.
         plan: NodePlan,
+        /// The session's ID, which the caller generates and keeps secret.
         console: String,
         /// Whether the user can confirm statements that delete data.
         #[serde(default)]

@@ -20,17 +20,21 @@ use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
 /// An earlier good backup to use as the base of an incremental one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncrementalBase {
+    /// The ID of the backup that serves as the base.
     pub backup: BackupId,
-    /// The backup's snapshot in each of the target repositories, in their order.
+    /// The base backup's snapshot ID in each of the target repositories, in their order. `None` for
+    /// a repository without it.
     pub snapshots: Vec<Option<String>>,
 }
 
-/// The primary of a shard.
+/// The primary of one shard, as a source of a sharded cluster's backup.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ShardSource {
+    /// The shard's number.
     pub number: u32,
+    /// The shard's primary node.
     pub plan: NodePlan,
-    /// `None` is the first host.
+    /// The host of the shard's primary. `None` is the first (control-plane) host.
     pub host: Option<HostId>,
 }
 
@@ -39,18 +43,20 @@ pub struct ShardSource {
 pub struct LagLimits {
     /// The replica's primary.
     pub primary: NodePlan,
-    /// The largest allowed lag. Reading resumes at half of it.
+    /// The replication lag in bytes above which the backup pauses. It resumes at half of it.
     pub lag_bytes: u64,
+    /// The replication lag in seconds above which the backup pauses. It resumes at half of it.
     pub lag_seconds: f64,
-    /// The longest time that one pause may last.
+    /// The longest time that one pause may last before the backup fails.
     pub wait_seconds: u64,
 }
 
 /// The barrier that gives several captures one common point in time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupBarrier {
+    /// Identifies the barrier: all backups that share one point in time use the same ID.
     pub id: String,
-    /// How many captures there are.
+    /// The number of backups that must arrive at the barrier.
     pub members: usize,
     /// How long the first capture waits at most for the last one to begin.
     pub gather_ms: u64,
@@ -61,6 +67,7 @@ pub struct GroupBarrier {
 /// The options of a restore test: what is checked in addition to the checks of every restore.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct RestoreTestOptions {
+    /// The user's queries with their expected results, to run on the restored data.
     pub assertions: Vec<Assertion>,
 }
 
@@ -76,10 +83,11 @@ pub struct WalReplay {
     pub repository: RepositoryRef,
     /// The snapshots of the archive's parts, oldest first.
     pub parts: Vec<String>,
+    /// The total size of the WAL archive parts to fetch.
     pub bytes: u64,
 }
 
-/// The state of a cluster's WAL spool.
+/// The state of a cluster's WAL spool, the local directory that buffers WAL until it is archived.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SpoolStatus {
     /// All WAL up to this position is in the spool.
@@ -89,18 +97,26 @@ pub struct SpoolStatus {
     pub at: Option<Time>,
     /// Why the WAL can never continue from where the spool ended.
     pub broken: Option<String>,
+    /// The current size of the spool, the local buffer of WAL for the archive.
     pub spool_bytes: u64,
 }
 
-/// A stored part of a WAL archive. The fields are those of `DiscoveredWalPart`.
+/// A part of a WAL archive that was just stored: one snapshot of consecutive WAL segments.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StoredWalPart {
+    /// The snapshot that holds the part.
     pub stored: StoredSnapshot,
+    /// The WAL position at which the part starts, as `WalPosition::bytes`.
     pub from: u64,
+    /// The WAL position at which the part ends.
     pub to: WalPosition,
+    /// Every write acknowledged up to this time is in this part or an earlier one.
     pub until: Time,
+    /// The name of the part's first WAL segment.
     pub first: String,
+    /// The name of the part's last WAL segment.
     pub last: String,
+    /// The number of WAL segments in the part.
     #[serde(rename = "pieces")]
     pub segments: u64,
     /// The result of deleting the superseded parts. `None` if that failed and is still to be done.
@@ -120,6 +136,7 @@ pub struct DeleteOutcome {
 /// A stored backup of the control plane.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StoredControlPlane {
+    /// The snapshot that holds the backup of the control plane's database.
     pub stored: StoredSnapshot,
     /// Why the storage refused to delete the expired backups.
     #[serde(default)]
@@ -131,23 +148,30 @@ pub struct StoredControlPlane {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Done {}
 
-/// The reply of `Describe`: an agent's version, host and engines.
+/// The reply of `DescribeAgent`: an agent's version, host and engines.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct AgentDescription {
+    /// The agent's version of Mainstay.
     pub version: String,
+    /// The agent's RPC protocol version.
     #[serde(default = "first_protocol")]
     pub protocol: u32,
     /// The process ID of a gateway that an older version has started.
     #[serde(default)]
     pub old_gateway: Option<i32>,
+    /// The machine's host name, as `uname` reports it.
     pub host_name: String,
+    /// The host's CPUs and memory, and the disk space of the agent's data directory.
     pub host: HostResources,
+    /// The engines that the agent supports, as users see them listed.
     pub engines: Vec<EngineEntry>,
-    /// `127.A.B.0`: the address block from which nodes and endpoints get their addresses.
+    /// The loopback block `127.A.B.0` from which nodes and endpoints get their addresses.
     pub block: IpAddr,
+    /// The name of the runtime that runs the engines, such as `process`.
     pub runtime: String,
+    /// The kinds of backup storage that the agent supports, such as `local` and `s3`.
     pub storage_kinds: Vec<String>,
-    /// By engine name, for every engine in the list, available or not.
+    /// The internal properties of every engine in `engines`, available or not, by engine name.
     pub facts: BTreeMap<String, EngineProperties>,
 }
 
@@ -159,47 +183,61 @@ pub(super) fn first_protocol() -> u32 {
 /// What a host needs to send the alert that the first host is unreachable.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FirstHostWatch {
-    /// The name of the first host. `own` is that of this host.
+    /// The name of the first (control-plane) host, which is watched.
     pub first: String,
+    /// The name of this host, which does the watching.
     pub own: String,
     /// The other host that watches the first host, and whether it sends the alert before this host
     /// does.
     pub partner: Option<(HostId, bool)>,
+    /// The notification channels that get the alert.
     pub channels: Vec<WatchChannel>,
 }
 
+/// A notification channel that is alerted when the first (control-plane) host is unreachable.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct WatchChannel {
+    /// The project that the notification channel belongs to.
     pub project: ProjectId,
+    /// The channel's destination and secret.
     pub spec: NotifierSpec,
     /// Whether the channel is also notified when the alert is resolved.
     pub wants_resolved: bool,
 }
 
+/// A host's status as its own agent sees it, without the control plane.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct HostReport {
     /// The time since the control plane last called, or since the agent started if that is shorter.
     pub first_host_silent_seconds: u32,
-    /// `None` without an etcd.
+    /// Whether etcd answers this host. `None` without an etcd.
     pub etcd_answers: Option<bool>,
+    /// The nodes on this host.
     pub nodes: Vec<ReportedNode>,
+    /// The primary of each cluster with automatic failover that this host knows.
     pub primaries: Vec<ReportedPrimary>,
     /// The host's configured address, if this machine does not currently have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing_address: Option<IpAddr>,
 }
 
+/// One node in its host's local status report.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReportedNode {
+    /// The node's name.
     pub name: String,
+    /// The name of the node's cluster.
     pub cluster: String,
+    /// Whether the node is fenced: it may not start again until it is rebuilt.
     pub is_fenced: bool,
+    /// The result of probing the node for this report, such as its state and role.
     pub seen: NodeObservation,
 }
 
 /// The primary of a cluster with automatic failover, as etcd last named it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReportedPrimary {
+    /// The primary's node name.
     pub name: String,
     /// The address of the primary's host.
     pub address: Option<IpAddr>,
@@ -213,30 +251,37 @@ pub struct ReportedPrimary {
 /// The properties of an engine that the control plane needs and users do not see.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct EngineProperties {
+    /// How storages should split this engine's data into chunks for deduplication.
     pub chunking: Chunking,
+    /// The scheme of the engine's connection URLs, such as `postgresql`.
     pub url_scheme: String,
-    /// As in `Info`; empty if the agent is too old to report it.
+    /// The connection URL template for a client that verifies the server's certificate, as in
+    /// `EngineInfo`. Empty if the agent is too old to report it.
     #[serde(default)]
     pub tls_url: String,
-    /// As in [`mainstay_drivers::engine::Info`].
+    /// The connection URL template that encrypts without verifying the server; empty if there is
+    /// none.
     #[serde(default)]
     pub unverified_tls_url: String,
-    /// As in [`mainstay_drivers::engine::Info`].
+    /// Whether clients need TLS to log in reliably, even if the cluster allows plain text.
     #[serde(default)]
     pub needs_tls: bool,
     /// Whether the engine's nodes terminate TLS themselves, and so need certificates.
     #[serde(default)]
     pub has_node_certificates: bool,
+    /// A note for users on what clients need besides the URL.
     #[serde(default)]
     pub login_note: Option<String>,
-    /// As in [`mainstay_drivers::engine::Info`].
+    /// The name of the setting that holds the engine's public URL, if it has one.
     #[serde(default)]
     pub public_url_setting: Option<String>,
     /// The suffix of a URL with several hosts, if the engine's clients accept such a URL.
     #[serde(default)]
     pub multi_host_options: Option<String>,
+    /// The unit of the engine's replication positions: bytes, transactions or changes.
     #[serde(default)]
     pub position_unit: PositionUnit,
+    /// The file extension of a downloaded backup, such as `tar.zst`.
     pub download_extension: String,
     /// Whether database users are stored with the data, so that a restore brings them back.
     #[serde(default)]
@@ -259,35 +304,38 @@ pub struct EngineProperties {
     /// in every mode.
     #[serde(default)]
     pub has_peer_ports: bool,
-    /// As in [`mainstay_drivers::engine::Info`].
+    /// Whether each piece of data is on only some nodes, so that two nodes may hold all its copies.
     #[serde(default)]
     pub partitions_data: bool,
     /// Describes the syntax of assertion queries for users. `None` if the engine has none.
     #[serde(default)]
     #[serde(rename = "questions")]
     pub assertion_syntax: Option<String>,
+    /// Which nodes clients connect to: by role, only the primary, or every node.
     #[serde(default)]
     pub clients: mainstay_drivers::engine::ClientRouting,
     /// Whether a backup can be restored only with exactly the version that made it.
     #[serde(default)]
     #[serde(rename = "pinned")]
     pub needs_exact_version: bool,
-    /// As in [`mainstay_drivers::engine::Info`].
+    /// The oldest supported engine version, if people are likely to ask for an older one.
     #[serde(default)]
     pub oldest_version: Option<String>,
-    /// As in [`mainstay_drivers::engine::Info`].
+    /// The engine's term for tables whose rows are in no backup, such as `unlogged tables`.
     #[serde(default)]
     pub volatile_tables: Option<String>,
-    /// As in [`mainstay_drivers::engine::Info`].
+    /// Whether the timestamps in the engine's WAL have a resolution of one second.
     #[serde(default)]
     pub logs_whole_seconds: bool,
-    /// As in [`mainstay_drivers::engine::Info`].
+    /// How many leading version numbers must match for a newer version to run on an older one's
+    /// data: 1 for PostgreSQL's `15.18`.
     #[serde(default)]
     pub series_numbers: usize,
-    /// As in [`mainstay_drivers::engine::Info`].
+    /// How many leading version numbers must match for an update to be a pure bug-fix release.
+    /// `None` if no update is safe to apply automatically.
     #[serde(default)]
     pub patch_numbers: Option<usize>,
-    /// As in [`mainstay_drivers::engine::Info`].
+    /// The vendor's end-of-life dates, by version prefix.
     #[serde(default)]
     pub end_of_life: BTreeMap<String, String>,
     /// Other engines whose backups this engine can restore.
@@ -299,19 +347,25 @@ pub struct EngineProperties {
     pub retention_count: Option<u32>,
 }
 
+/// The names of a cluster's own database user and database.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountNames {
+    /// The name of the cluster's database user.
     pub user: String,
+    /// The name of the cluster's database; `None` if the engine has no named databases.
     pub database: Option<String>,
 }
 
+/// The result of searching for a free port.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoundPort {
+    /// The first free port, from the requested one upward.
     pub port: u16,
     /// The name and pid of the process that uses the requested port, if that port is taken.
     pub holder: Option<String>,
 }
 
+/// A summary of the agent's own records: its nodes, and its highest fencing generation.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct AgentRecords {
     /// The highest generation that the agent has seen for a node or a backup.
@@ -320,14 +374,20 @@ pub struct AgentRecords {
     pub nodes: BTreeMap<String, String>,
 }
 
+/// One node's resource usage, the size of its data, and the space on its disk.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeUsageReply {
+    /// The CPU time, memory and I/O of the node's processes.
     pub usage: ResourceUsage,
+    /// The size of the node's data directory.
     pub data_bytes: u64,
+    /// The free space of the file system that holds the node.
     pub disk_free_bytes: u64,
+    /// The size of the file system that holds the node.
     pub disk_total_bytes: u64,
 }
 
+/// The space of one file system on a host, and the nodes and directories on it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DiskStatus {
     /// The mount point.
@@ -337,7 +397,7 @@ pub struct DiskStatus {
     pub free_bytes: u64,
     /// The nodes whose data is on this disk.
     pub nodes: Vec<NodeId>,
-    /// Those of the requested directories that are on this disk.
+    /// The directories named in `ListDisks` that are on this disk.
     pub places: Vec<PathBuf>,
     /// The size of the agent's reserve file on this disk, which does not count as free.
     pub reserve_bytes: u64,
@@ -346,13 +406,17 @@ pub struct DiskStatus {
 /// How much of the disk reserve was released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleasedBytes {
+    /// The disk space that was freed by shrinking the agent's reserve file.
     pub bytes: u64,
 }
 
+/// One sample of the resource usage of a host and its nodes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct HostMeasurement {
+    /// The agent's RPC protocol version.
     #[serde(default = "first_protocol")]
     pub protocol: u32,
+    /// The measurement of each node that could be measured, by node ID.
     pub nodes: BTreeMap<String, NodeMeasurement>,
     /// The host's resources. The disk figures are for the file system of the agent's data
     /// directory.
@@ -363,45 +427,57 @@ pub struct HostMeasurement {
     pub traffic: BTreeMap<String, mainstay_model::route::NodeTraffic>,
 }
 
+/// A node's top queries in a period: the reply of `ListTopQueries`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct FoundQueries {
+    /// The statistics of the queries that took the most time in the period.
     pub queries: Vec<mainstay_model::workload::QueryStats>,
     /// The first and last moment that the figures cover. `None` if nothing was recorded in the
     /// period.
     pub covers: Option<(Time, Time)>,
-    /// The `NAME=VALUE` that turns recording on, if it is off.
+    /// The `NAME=VALUE` setting that turns query statistics on, if they are off.
     pub needs_setting: Option<String>,
 }
 
+/// One sample of a node's resource usage and activity.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeMeasurement {
+    /// The CPU time, memory and I/O of the node's processes.
     pub usage: ResourceUsage,
     /// The resources of the node's host. The disk figures are for the file system of the node's
     /// data.
     pub host: HostResources,
+    /// The server's recent activity, such as operations per second and cache hit ratio.
     #[serde(default)]
     pub rates: mainstay_model::workload::ActivityRates,
 }
 
+/// The result of locking a snapshot against deletion.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SnapshotLock {
     /// When the lock ends; `None` if the storage cannot lock.
     pub until: Option<Time>,
 }
 
+/// The result of an integrity check that found a snapshot intact.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SnapshotVerification {
+    /// The bytes that were read and found intact.
     pub bytes: u64,
 }
 
 /// The result of a restore or upgrade into a staging directory.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StagedData {
+    /// The results of the checks that every restore or upgrade runs on the staged data.
     pub checks: Vec<Check>,
+    /// The metadata of the restored backup; empty for an upgrade.
     pub facts: BackupMetadata,
+    /// The size of the restored files, or for an upgrade that of the old data.
     pub bytes: u64,
+    /// How long the staging took, from its start until the data was checked and ready.
     pub seconds: f64,
-    /// From the start of the isolated engine until it answered.
+    /// The time from the start of the isolated engine until it answered.
     pub start_seconds: f64,
     /// The additional checks of a restore test, failed ones included: the engine's own tools, its
     /// server log and the user's assertions.
@@ -412,16 +488,18 @@ pub struct StagedData {
     /// assertion name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub answers: BTreeMap<String, String>,
-    /// `None` unless the restore began with existing files.
+    /// How many bytes a delta restore reused and fetched. `None` unless the restore began with
+    /// existing files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delta: Option<DeltaBytes>,
 }
 
+/// The health of the installation's etcd cluster, as one host sees it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct EtcdHealth {
     /// Whether etcd is installed on this host.
     pub is_installed: bool,
-    /// Whether each member answers this host, and is part of a majority.
+    /// For each etcd member, by name: whether it answers this host and is part of a majority.
     pub members: BTreeMap<String, bool>,
     /// The error of the first member that does not answer.
     #[serde(rename = "silence")]

@@ -38,15 +38,19 @@ pub enum DeltaBasis {
 /// restore finds the files of an abandoned one.
 pub const OVERWRITE_LABEL: &str = "overwritten";
 
+/// Whether and how a node can be restored by fetching only what differs from existing files.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct DeltaSupport {
-    /// `None` if the engine has no delta restores.
+    /// Whether existing files are compared with the backup or replaced. `None` if the engine has no
+    /// delta restores.
     pub method: Option<DeltaMethod>,
-    /// Whether the engine supports [`RestoreReplica`].
+    /// Whether the engine can rebuild a replica from a backup, with [`RestoreReplica`].
     pub restores_replicas: bool,
+    /// Whether the node's file system supports reflinks (copy-on-write clones).
     pub has_reflinks: bool,
     /// The disk space of the files that [`DeltaBasis::Overwrite`] begins with.
     pub data_bytes: u64,
+    /// The free space of the node's file system.
     pub free_bytes: u64,
 }
 
@@ -61,7 +65,8 @@ impl DeltaSupport {
         }
     }
 
-    /// Whether [`DeltaBasis::Clone`] saves anything.
+    /// Whether a restore from reflinked files ([`DeltaBasis::Clone`]) can keep their unchanged
+    /// blocks, and so saves anything.
     pub fn shares_blocks(&self) -> bool {
         self.has_reflinks && self.method == Some(DeltaMethod::Compare)
     }

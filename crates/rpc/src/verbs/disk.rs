@@ -14,10 +14,13 @@ verbs! {
     LimitDiskUse { nodes: Vec<NodeWalConsumers>, goal: CleanupLevel } -> DiskCleanupReport;
 }
 
+/// The disk space that one node uses for one purpose other than its databases.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeDiskUse {
     pub node: NodeId,
+    /// What takes the space: WAL, the WAL spool, temporary files or replaced data.
     pub kind: DiskUseKind,
+    /// The disk space that the node's files of this `kind` take.
     pub bytes: u64,
 }
 
@@ -25,22 +28,27 @@ pub struct NodeDiskUse {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeWalConsumers {
     pub node: NodeId,
+    /// The replicas and other consumers that need the node's WAL, with their positions.
     pub readers: Vec<WalConsumer>,
 }
 
+/// The result of limiting the WAL and temporary files of a host's nodes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct DiskCleanupReport {
     /// Nodes whose disk is still almost full.
     pub short_of_space: Vec<NodeId>,
+    /// The WAL that was deleted although still needed, and the queries that were cancelled.
     pub reclaimed: Vec<ForcedCleanup>,
-    /// A node that fails does not keep the others from being limited.
+    /// The errors of nodes that could not be limited. Such a node does not stop the others.
     pub failures: Vec<Error>,
 }
 
 /// Something that was still needed, but was deleted or cancelled to free disk space.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ForcedCleanup {
+    /// The node that lost WAL or a query.
     pub node: NodeId,
+    /// The kind of disk use that was cut, such as WAL or temporary files.
     pub kind: DiskUseKind,
     /// A message that says what was lost, and the consequence.
     pub sentence: String,

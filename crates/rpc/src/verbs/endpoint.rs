@@ -13,7 +13,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 verbs! {
+    /// Replaces the cluster's route in this host's gateway: where its endpoints listen, and which
+    /// nodes they forward to. `engine` selects the wire protocol.
     SetRoute { route: ClusterRoute, #[serde(default)] engine: String } -> RouteStatus;
+    /// Removes the cluster's route from this host's gateway, and closes its listeners and sessions.
     RemoveRoute { cluster: ClusterId } -> Done;
     /// Returns the password verifiers that gateways need to repeat the logins of open sessions.
     /// `None` if this engine's sessions cannot move.
@@ -26,6 +29,8 @@ verbs! {
     CountMovedSessions as "CountSessions" { cluster: ClusterId } -> Option<MovedSessions>;
     /// Reports the cluster's connections. A host that supports this verb can also require TLS.
     ListConnections { cluster: ClusterId } -> ConnectionReport;
+    /// Reports whether this host's gateway is outdated, and which replaced gateways still hold
+    /// connections.
     DescribeGateway {} -> GatewayState;
     /// Closes the cluster's connections that draining gateways hold. A gateway that cannot hand
     /// over is replaced if no other cluster can have connections through it.
@@ -40,5 +45,6 @@ verbs! {
     /// Starts or reconfigures the cluster's pooler. Without `users` it keeps its current users. A
     /// route without a pooled port stops it.
     EnsurePooler as "KeepPooler" { cluster: ClusterId, engine: String, version: String, pooling: Pooling, users: Option<Secret> } -> Done;
+    /// Returns the status of every route in this host's gateway, by cluster ID.
     ListRouteStatuses as "RouteStatuses" {} -> BTreeMap<String, RouteStatus>;
 }

@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 verbs! {
     /// Does in advance the work of `StopWrites` that would otherwise make clients wait.
     PrepareStop { plan: NodePlan } -> Done where on plan.id;
+    /// Stops the primary from accepting writes for a switchover, and returns its last WAL position.
     StopWrites { plan: NodePlan } -> WritesStopped where on plan.id;
     /// Undoes `StopWrites`, starting the node again where that stopped it.
     ResumeWrites { plan: NodePlan } -> Done where on plan.id;
@@ -28,6 +29,7 @@ verbs! {
     /// Replays on the replica the WAL that it lacks from `lost`, a fenced primary. `None` if the
     /// engine has no such WAL, or the WAL is of another history or on another host.
     SalvageWal as "TakeLog" { plan: NodePlan, lost: NodeId } -> Option<SalvagedWal> where on plan.id;
+    /// Makes the replica a writable primary. `replicas` are the nodes that will follow it.
     PromoteReplica as "Promote" { plan: NodePlan, replicas: Vec<ClusterPeer> } -> Done where on plan.id;
     /// Makes the node replicate from `upstream`, and starts it if it was stopped for the
     /// switchover.
@@ -43,9 +45,10 @@ verbs! {
     /// and checks its data.
     StartRewound { plan: NodePlan, aside: String } -> RebuildResult where on plan.id;
 
-    /// Sets the installation's hosts and etcd members. If etcd was rebuilt (a new `life`), fences
-    /// the host's primaries that are not in `primaries`.
+    /// Sets the installation's hosts and etcd members. If etcd was rebuilt (a new `incarnation`),
+    /// fences the host's primaries that are not in `primaries`.
     SetCoordination { own: HostId, coordination: CoordinationConfig, primaries: Vec<NodeId>, login: Option<EtcdLogin> } -> Done;
+    /// Reports the health of each etcd member, as this host sees it.
     CheckEtcd {} -> EtcdHealth;
     /// Installs etcd from the machine's packages, unless it is installed.
     InstallEtcd {} -> Done;
@@ -74,8 +77,9 @@ verbs! {
     /// that is about to start. Stopped replicas count if `with_stopped` is set, or if the
     /// generation `stopped_by` stopped them.
     GetReplicaPositions as "ReplicasData" { cluster: ClusterId, primary: NodeId, with_stopped: bool, stopped_by: Option<i64> } -> Vec<ReplicaPositions>;
-    /// Streams a capture for a new replica, as frames of the agent's `relay`. `password` is the
-    /// cluster's replication password. With `barrier`, it is the capture of a shard. With `lent`,
-    /// the engine's files of that name are sent instead. Older hosts ignore `compress`.
+    /// Streams a copy of the node's data to another host, to seed a new replica, as frames of the
+    /// agent's `relay`. `password` is the cluster's replication password. With `barrier`, it is the
+    /// capture of a shard. With `lent`, the engine's files of that name are sent instead. Older
+    /// hosts ignore `compress`.
     CopyNode { node: NodeId, password: Secret, #[serde(default)] barrier: Option<GroupBarrier>, #[serde(default)] lent: Option<String>, #[serde(default)] compress: bool } -> Done;
 }

@@ -18,6 +18,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 /// How a host is set up. A field is `None` if the host could not determine it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct HostSetup {
+    /// Whether the system clock is synchronized, as by NTP; `None` if unknown.
     pub is_clock_synchronized: Option<bool>,
     /// Whether systemd runs the agent in a unit of Mainstay.
     pub is_service: Option<bool>,
@@ -46,10 +47,11 @@ verbs! {
     ListExtensions { plan: NodePlan } -> Vec<Extension> where on plan.id;
     /// Creates the extension if `wanted`, and otherwise drops it.
     SetExtension { plan: NodePlan, name: String, wanted: bool } -> Done where on plan.id;
-    /// [`ListExtensions`] for another database. An older host would ignore such a field of that
-    /// verb.
+    /// Lists the extensions of another database than the cluster's own. A verb of its own, as an
+    /// older host would ignore such a field of [`ListExtensions`].
     ListExtensionsIn { plan: NodePlan, database: String } -> Vec<Extension> where on plan.id;
-    /// [`SetExtension`] for another database.
+    /// Creates or drops an extension like [`SetExtension`], in another database than the cluster's
+    /// own.
     SetExtensionIn { plan: NodePlan, database: String, name: String, wanted: bool } -> Done where on plan.id;
     /// Rebuilds the running primary's indexes whose collation version differs from the host's.
     /// Returns how many.
@@ -58,9 +60,10 @@ verbs! {
     /// `port` if it is taken. A port that `node` or the endpoint of `cluster` already uses counts
     /// as free.
     FindPort { address: IpAddr, port: u16, #[serde(default)] node: Option<NodeId>, #[serde(default)] cluster: Option<ClusterId> } -> FoundPort;
-    /// Returns the highest generation and the nodes in this agent's own records.
+    /// Returns the highest fencing generation and the nodes in this agent's own records.
     GetAgentRecords as "LastActs" {} -> AgentRecords;
-    /// Reports how the machine is set up. Older hosts refuse this verb.
+    /// Reports whether the host's clock is synchronized and its agent runs as a systemd service.
+    /// Older hosts refuse this verb.
     ExamineHost {} -> HostSetup;
 
     /// Fails unless this version of the engine or a data-compatible one is installed, or this host
@@ -86,7 +89,7 @@ verbs! {
     /// Allocates a reserve file on the agent's disk, to be released when that disk is full. Does
     /// nothing if little space is free.
     AllocateReserve as "KeepReserve" {} -> Done;
-    /// Releases this many bytes of the reserve, or with `None` all of it. Returns 0 if there is no
-    /// reserve.
+    /// Frees this many bytes of the agent's disk reserve file, or with `None` all of it. Returns 0
+    /// if there is no reserve.
     ReleaseReserve as "GiveReserve" { bytes: Option<u64> } -> ReleasedBytes;
 }

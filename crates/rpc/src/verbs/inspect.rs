@@ -12,21 +12,25 @@ use mainstay_model::{
 use serde::{Deserialize, Serialize};
 
 verbs! {
+    /// Lists the node's client sessions, without those of Mainstay or of other nodes.
     ListSessions { plan: NodePlan } -> Vec<DbSession> where on plan.id;
     /// Lists the prepared (two-phase) transactions, oldest first.
     ListPrepared { plan: NodePlan } -> Vec<PreparedTransaction> where on plan.id;
-    /// Cancels the session's query, or ends the session. `false` if there is no such session.
+    /// Cancels the session's query, or with `terminates` ends the session. `false` if there is no
+    /// such session.
     EndSession { plan: NodePlan, session: u64, terminates: bool } -> bool where on plan.id;
     /// The queries that took the most time in a period.
     ListTopQueries as "TopQueries" { plan: NodePlan, since: Time, until: Time } -> FoundQueries where on plan.id;
     /// Lists the largest tables or keys.
     ListLargest { plan: NodePlan } -> LargestItems where on plan.id;
+    /// Returns one page of a database's tables or keys, for the data browser.
     BrowseItems { plan: NodePlan, request: PageRequest } -> DataItems where on plan.id;
+    /// Returns one page of a table's rows or a key's value, for the data browser.
     BrowseRows { plan: NodePlan, request: PageRequest } -> DataRows where on plan.id;
-    /// Returns the newest `limit` entries that match. With the `cursor` of an earlier reply, only
-    /// entries written since then.
+    /// Returns the newest `limit` entries of the node's server log that match. With the `cursor` of
+    /// an earlier reply, only entries written since then.
     SearchLogs { plan: NodePlan, filter: LogFilter, limit: u64, cursor: Option<String> } -> LogSearchResult where on plan.id;
-    /// Streams all entries that match as text (chunks).
+    /// Streams all entries of the node's server log that match, as text (chunks).
     DownloadLogs { plan: NodePlan, filter: LogFilter } -> Done where on plan.id;
     /// An error unless the data of the running node, and the settings of its plan, fit into a node
     /// of this size.

@@ -15,9 +15,12 @@ verbs! {
     /// Writes one piece of the cluster's dump, and truncates the file after it. Offset 0 starts a
     /// new file.
     StoreDump { cluster: ClusterId, offset: u64, #[serde(with = "mainstay_model::console::base64_text")] data: Vec<u8> } -> Done;
+    /// Deletes the dump file that was uploaded for the cluster's migration.
     DropDump { cluster: ClusterId } -> Done;
-    /// Makes the source read-only. Returns a marker for `CompareSource`.
+    /// Makes the migration's source database read-only. Returns a marker for `CompareSource`.
     StopSourceWrites { plan: NodePlan, source: SourceDatabase } -> String where on plan.id;
+    /// Makes the migration's source database writable again. `before` is its original state, from
+    /// `CheckMigration`.
     AllowSourceWrites { plan: NodePlan, source: SourceDatabase, before: Option<String> } -> Done where on plan.id;
     /// Copies the source, or with `None` the dump, into the cluster's database. Returns what was
     /// left out.

@@ -22,7 +22,9 @@ verbs! {
     /// Makes the node a replica of `upstream`, or a further member of a multi-primary cluster:
     /// copies the data, starts the node, and waits until it is connected and has caught up once.
     JoinNode {
+        /// The node that joins.
         plan: NodePlan,
+        /// The running node to copy the data from.
         upstream: ClusterPeer,
         /// The host of `upstream`, if it is not the node's own host.
         #[serde(default)] from: Option<HostId>,
@@ -43,7 +45,7 @@ verbs! {
     /// In a quorum-based cluster: moves the node's data to the other nodes before its removal. Does
     /// nothing if the node does not serve.
     EvacuateNode { plan: NodePlan } -> Done where on plan.id;
-    /// Undoes `EvacuateNode`.
+    /// Lets the node take data again, which undoes `EvacuateNode`.
     EndEvacuation { plan: NodePlan } -> Done where on plan.id;
     /// Restarts the node after a crash or a power failure, if it was running. A node that was
     /// stopped, fenced or never initialized is not started, so this verb needs neither a generation
@@ -57,7 +59,7 @@ verbs! {
     /// Kills the node, and keeps it from starting until its data is replaced: another node takes
     /// over its role, and may lack some of its writes.
     FenceNode { node: NodeId } -> Done where on node;
-    /// Undoes `FenceNode`, but starts nothing.
+    /// Allows a fenced node to start again, which undoes `FenceNode`. Starts nothing.
     ReleaseFence { node: NodeId } -> Done where on node;
     /// Stops the node and deletes everything of it from this host, including its data.
     RemoveNode { node: NodeId } -> Done where on node;
@@ -78,10 +80,12 @@ verbs! {
     ProbeNodes as "Probe" { plans: Vec<NodePlan> } -> BTreeMap<String, NodeObservation>;
     /// Lists the running primary's tables whose rows no replica and no backup has.
     ListUnloggedTables as "UnloggedTables" { plan: NodePlan } -> Vec<UnloggedTable> where on plan.id;
+    /// Measures the node's resource usage, the size of its data directory, and its disk's space.
     GetNodeUsage as "NodeUsage" { node: NodeId } -> NodeUsageReply where on node;
     /// Measures the resource usage of these nodes concurrently. Nodes that are stopped or cannot be
-    /// measured are left out.
+    /// measured are left out. `with_traffic` adds the gateway's traffic counters.
     MeasureNodes as "Measure" { nodes: Vec<NodeId>, #[serde(default)] with_traffic: bool } -> HostMeasurement;
+    /// Returns the last `lines` lines of the node's server log.
     GetNodeLogs as "NodeLogs" { node: NodeId, lines: u64 } -> Vec<String> where on node;
     /// Lists the file systems of the nodes, of the directories `places` and of the agent itself.
     /// Unresponsive ones are left out.

@@ -11,7 +11,9 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
 verbs! {
-    /// Registers the caller as a host. A caller with the key of a known host stays that host.
+    /// Registers the caller as a host, with the `secret` of a join token. `listen_address` is for a
+    /// host behind NAT. A new host is refused if it `has_nodes`. A caller with the key of a known
+    /// host stays that host.
     JoinInstallation as "Join" { secret: Secret, public_key: String, name: String, address: IpAddr, #[serde(default)] listen_address: Option<IpAddr>, has_nodes: bool, #[serde(default = "super::first_protocol")] protocol: u32 } -> JoinedHost;
     /// Switches the caller's primaries over to replicas on other hosts, as the caller is about to
     /// shut down. The reply says what happened.
@@ -32,6 +34,7 @@ verbs! {
     SendPackage { sha256: String } -> Done;
 }
 
+/// The wire names of the verbs that other machines send to the first (control-plane) host.
 pub const ALL: &[&str] = NAMES;
 
 /// The verbs that a host may send to any other host, not only to the first.
@@ -43,9 +46,12 @@ pub const HOST_TO_HOST: [&str; 5] = [
     super::CoversFirstHost::NAME,
 ];
 
+/// The identity that a machine gets when it joins the installation as a host.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct JoinedHost {
+    /// The ID under which the machine is registered as a host.
     pub host: HostId,
+    /// The name under which the machine is registered as a host.
     pub name: String,
     /// The host's certificate and that of the CA, in PEM.
     pub chain: String,
@@ -54,50 +60,71 @@ pub struct JoinedHost {
 /// A call of a `Storage` method that the first host performs for another host.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum RepositoryCall {
-    /// The reply is [`OpenReply`].
+    /// Opens the repository. The reply is [`OpenReply`].
     Open {
+        /// Whether to create the repository if it is missing.
         create: bool,
+        /// Whether the caller supports compressed frames.
         #[serde(default)]
         can_compress: bool,
     },
+    /// Lists the repository's snapshots.
     List,
+    /// Returns the storage's free space in bytes, if it reports that.
     Free,
+    /// Reads a snapshot's label and backup metadata.
     Facts {
+        /// The ID of the snapshot to describe.
         snapshot: String,
     },
+    /// Lists a snapshot's files, directories and symlinks.
     Entries {
+        /// The ID of the snapshot to list.
         snapshot: String,
     },
+    /// Loads a snapshot as the base of an incremental backup.
     Base {
         snapshot: String,
+        /// The paths of the manifest files whose full content is returned.
         lists: Vec<String>,
     },
+    /// Streams a snapshot's files to the caller.
     Get {
         snapshot: String,
+        /// Whether to compress the streamed files.
         #[serde(default)]
         compress: bool,
         /// Files that need not be sent. An older host sends them anyway.
         #[serde(default)]
         skipped: Vec<std::path::PathBuf>,
     },
-    /// The input is the selection, as JSON in parts.
+    /// Streams only chunk checksums or byte ranges of a snapshot's files, for a delta restore. The
+    /// input is the selection, as JSON in parts.
     GetSelection {
+        /// The ID of the snapshot to read from.
         snapshot: String,
     },
+    /// Stores the files in the call's input as a new snapshot.
     Put {
+        /// The tags of the new snapshot: backup ID, cluster, kind and creation time.
         label: SnapshotLabel,
+        /// The ID of the snapshot whose unchanged data is reused; `None` if all data is read.
         base: Option<String>,
+        /// The expected size of the input, if known, for the progress bar.
         expected_bytes: Option<u64>,
         /// Whether the input offers its chunks before it sends them. This needs a `chunk_rule` in
         /// [`OpenReply`].
         #[serde(default)]
         deduplicate: bool,
     },
+    /// Deletes snapshots. Refused unless the ticket allows it for all of them.
     Delete {
+        /// The IDs of the snapshots to delete.
         snapshots: Vec<String>,
     },
 }
 
+/// The reply to `RepositoryCall::Open`: the features that the storage and the first host support.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum OpenReply {
@@ -106,8 +133,10 @@ pub enum OpenReply {
     Plain(bool),
     /// The first host accepts compressed frames.
     Compressed {
+        /// Whether the storage supports incremental backups.
         has_bases: bool,
-        /// `None` if the storage needs all bytes, or the first host is too old to deduplicate.
+        /// The chunker parameters for source-side deduplication. `None` if the storage needs all
+        /// bytes, or the first host is too old to deduplicate.
         #[serde(default)]
         chunk_rule: Option<ChunkerParams>,
     },
@@ -118,8 +147,11 @@ pub enum OpenReply {
 /// repository's key.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RepositoryTicket {
+    /// The repository that the ticket gives access to, with its keys.
     pub repository: RepositoryRef,
+    /// What the holder may store and delete, besides reading.
     pub rights: RepositoryRights,
+    /// When the ticket expires.
     pub until: Time,
 }
 

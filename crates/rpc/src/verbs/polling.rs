@@ -20,10 +20,10 @@ verbs! {
     /// the same order. The reply is `None` if the host lacks one of the plans. The caller then
     /// repeats the call with all `plans`, in the same order.
     PollNodes { versions: Vec<(NodeId, u64)>, plans: Vec<NodePlan> } -> Option<Vec<NodeObservation>>;
-    /// Returns the leader keys as last seen, or `None` if they still have this digest. Renewing a
-    /// lease does not change the digest.
+    /// Returns each cluster's leader key in etcd as last seen, or `None` if they still have this
+    /// digest. Renewing a lease does not change the digest.
     PollLeaders as "PollKeys" { digest: Option<u64> } -> Option<Polled<VersionedRecord>>;
-    /// Returns the states of the routes, or `None` if they still have this digest.
+    /// Returns the states of the gateway's routes, or `None` if they still have this digest.
     PollRoutes { digest: Option<u64> } -> Option<Polled<RouteState>>;
 }
 
@@ -31,16 +31,22 @@ verbs! {
 /// restarts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Polled<T> {
+    /// A hash of the values. The caller sends it with its next poll, to skip an unchanged reply.
     pub digest: u64,
+    /// The polled value of each cluster.
     pub clusters: BTreeMap<ClusterId, T>,
 }
 
-/// The fields of a [`RouteStatus`] that clients do not change.
+/// The fields of a gateway's [`RouteStatus`] that client traffic does not change.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RouteState {
+    /// The generation (version number) of the route that the gateway has applied.
     pub generation: i64,
+    /// Whether new read-write connections wait until the route gets a target.
     pub held: bool,
+    /// Whether the gateway refuses clients that do not use TLS.
     pub require_tls: bool,
+    /// Why one of the route's listeners could not be opened; `None` if all are open.
     pub problem: Option<String>,
 }
 
@@ -52,6 +58,8 @@ impl<T> Polled<T> {
 }
 
 impl Polled<VersionedRecord> {
+    /// Wraps the clusters' leader records with a digest that ignores their revision and WAL
+    /// position.
     pub fn from_leaders(clusters: BTreeMap<ClusterId, VersionedRecord>) -> Self {
         let mut hasher = DefaultHasher::new();
         for (cluster, value) in &clusters {
@@ -88,6 +96,7 @@ impl Polled<VersionedRecord> {
 }
 
 impl Polled<RouteState> {
+    /// Reduces the gateway's route statuses to their `RouteState`s, and computes their digest.
     pub fn from_routes(statuses: BTreeMap<String, RouteStatus>) -> Self {
         let mut clusters = BTreeMap::new();
         for (cluster, RouteStatus { generation, held, require_tls, problem, .. }) in statuses {

@@ -20,7 +20,8 @@ verbs! {
     /// Opens the repository with a recovery key, adds this installation's keys without removing
     /// any, and lists its contents. A backup with a damaged structure carries an error.
     AdoptRepository { repository: RepositoryRef, recovery: Secret } -> DiscoveredRepository;
-    /// Tests `keys.own` by opening the repository afresh with only that key.
+    /// Tests the repository key `repository.keys.own`, by opening the repository afresh with only
+    /// that key.
     CheckKey { repository: RepositoryRef } -> Done;
     /// Exports what users must keep besides a key, if the repository's format needs it (Borg). With
     /// `of_log`, for the WAL archive's repository.

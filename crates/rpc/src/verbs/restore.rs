@@ -26,8 +26,8 @@ verbs! {
     /// recovery with the plan's accounts and names, compares counts, and stops it. The directory is
     /// then ready for `SwapData`. After an interrupted call it starts over.
     ///
-    /// With `drill`, it also runs the checks of a restore test: see [`StagedData::proof`]. With
-    /// `replay`, WAL is fetched and replayed to the target time before the checks. With
+    /// With `drill`, it also runs the checks of a restore test: see [`StagedData::test_checks`].
+    /// With `replay`, WAL is fetched and replayed to the target time before the checks. With
     /// `accept_differences`, differing counts are failed checks in the reply instead of an error.
     /// With `slots`, only the keys of these hash slots are restored; otherwise those of all shards
     /// of the backup.
@@ -41,8 +41,9 @@ verbs! {
     CheckAssertions { plan: NodePlan, assertions: Vec<Assertion> } -> Done where on plan.id;
     /// Runs a user's assertions on the running node. Returns one check for each, in their order.
     RunAssertions as "Assert" { plan: NodePlan, assertions: Vec<Assertion> } -> Vec<Check> where on plan.id;
-    /// Renames the stopped node's `data` to `aside`, and `label` to `data`. Does nothing if `label`
-    /// is gone and `aside` exists. With an empty `label`, it only renames `data`.
+    /// Swaps staged data in: renames the stopped node's directory `data` to `aside`, and `label` to
+    /// `data`. Does nothing if `label` is gone and `aside` exists. With an empty `label`, it only
+    /// renames `data`.
     SwapData { plan: NodePlan, label: String, aside: String } -> Done where on plan.id;
     /// Undoes `SwapData`: renames `data` to `label`, and `aside` to `data`.
     SwapBack { plan: NodePlan, label: String, aside: String } -> Done where on plan.id;
@@ -50,24 +51,27 @@ verbs! {
     /// `data`.
     RemoveInactiveData as "DropBeside" { node: NodeId, label: String } -> Done where on node;
 
-    /// Fails if the running primary `target` cannot accept the part. Returns the part's row count,
-    /// if the backup's facts have it.
+    /// Fails if the running primary `target` cannot accept `part`, a table, keys or a database from
+    /// a backup. Returns the part's row count, if the backup's metadata has it.
     CheckExtract as "CheckPart" { target: NodePlan, facts: BackupMetadata, part: ExtractSpec } -> Option<u64> where on target.id;
     /// Like `restore`, on a temporary node, but only with the files that `subset` needs. If the
     /// reply is `Full`, nothing was restored, and the caller has to send `restore` itself.
     StagePartialRestore as "RestorePart" { restore: StageRestore, subset: RestoreSubset } -> RestoredFiles where on restore.plan.id, using partial_repositories;
-    /// Copies the part from the data that `StageRestore` staged in `label` to `target`, under the
-    /// staging name `part.stage`.
+    /// Copies a table, keys or a database (`part`) from the data that `StageRestore` staged in
+    /// `label` to `target`, under the staging name `part.stage`.
     CopyExtract as "CopyPart" { plan: NodePlan, label: String, target: NodePlan, part: ExtractSpec } -> CopiedItem where on target.id;
-    /// Publishes, withdraws or finishes the copy, as `placing` says.
+    /// Publishes, withdraws or finishes the table, keys or database that `CopyExtract` copied, as
+    /// `placing` says.
     ApplyExtractAction as "PlacePart" { target: NodePlan, part: ExtractSpec, placing: ExtractAction } -> Done where on target.id;
     /// Runs an isolated instance on the data staged in `label`, and returns after `seconds`. The
     /// next three verbs work only meanwhile.
     OpenStagedData as "KeepOpen" { plan: NodePlan, label: String, seconds: u64 } -> Done where on plan.id;
+    /// Lists the contents, such as tables, of the restored backup that `OpenStagedData` is running.
     ListContents { plan: NodePlan, label: String } -> BackupContents where on plan.id;
     /// Runs a read-only query on the instance of `OpenStagedData`.
     QueryStagedData as "QueryOpened" { plan: NodePlan, label: String, query: String } -> String where on plan.id;
-    /// Streams a table as a file (chunks).
+    /// Streams the table `name` of the restored backup that `OpenStagedData` is running, as a file
+    /// (chunks).
     ExportTable as "ExportPart" { plan: NodePlan, label: String, name: String, format: ExportFormat } -> Done where on plan.id;
 }
 

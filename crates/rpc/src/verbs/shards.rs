@@ -16,7 +16,7 @@ verbs! {
     PrepareConversion { plan: NodePlan } -> Done where on plan.id;
     /// Assigns these hash slots to a running primary that no other node knows yet.
     AssignSlots as "ClaimSlots" { plan: NodePlan, slots: HashSlots } -> Done where on plan.id;
-    /// Introduces the running node to the others.
+    /// Introduces the running node to the other nodes of its sharded cluster.
     MeetNodes { plan: NodePlan } -> Done where on plan.id;
     /// Makes the running node forget `leaving`, and nodes that were removed or rebuilt earlier.
     ForgetNodes { plan: NodePlan, leaving: Vec<ClusterPeer> } -> Done where on plan.id;

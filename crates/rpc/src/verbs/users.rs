@@ -29,16 +29,19 @@ verbs! {
     /// Grants the running primary's replication users the rights that an earlier version of
     /// Mainstay did not grant.
     UpdateReplicationRights { plan: NodePlan } -> Done where on plan.id;
+    /// Lists the running primary's databases, without the server's system databases.
     ListDatabases { plan: NodePlan } -> Vec<Database> where on plan.id;
     /// An error unless a new database can have this name.
     CheckDatabase { plan: NodePlan, name: String } -> Done where on plan.id;
     /// Creates the database if `wanted`, and otherwise drops it.
     SetDatabase { plan: NodePlan, name: String, wanted: bool } -> Done where on plan.id;
+    /// Lists the node's replication slots for change data capture.
     ListSlots { plan: NodePlan } -> Vec<ReplicationSlot> where on plan.id;
     /// Marks the running primary's slots for failover, so that they survive a promotion, and lists
     /// them.
     EnableSlotFailover as "KeepSlots" { plan: NodePlan } -> Vec<ReplicationSlot> where on plan.id;
     /// Lists the slots that this node has synced from a primary, and can serve after its promotion.
     ListSyncedSlots as "SyncedSlots" { plan: NodePlan } -> Vec<String> where on plan.id;
+    /// Drops the replication slot on the running primary. Succeeds if it does not exist.
     RemoveSlot { plan: NodePlan, name: String } -> Done where on plan.id;
 }

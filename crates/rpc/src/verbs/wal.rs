@@ -9,10 +9,10 @@ use mainstay_model::{ClusterId, NodeId, Time, node::WalPosition};
 use serde::{Deserialize, Serialize};
 
 verbs! {
-    /// Keeps the running primary's WAL flowing into the spool, for the WAL chain `line`; a
-    /// different chain starts with an empty spool. Deletes spooled WAL before `trim_before`, and
-    /// the oldest WAL while the spool exceeds `limit_bytes`. The running nodes in `others` stop
-    /// retaining WAL for the archive.
+    /// Keeps the running primary's WAL flowing into the spool, the local buffer of the WAL archive,
+    /// for the WAL chain `line`; a different chain starts with an empty spool. Deletes spooled WAL
+    /// before `trim_before`, and the oldest WAL while the spool exceeds `limit_bytes`. The running
+    /// nodes in `others` stop retaining WAL for the archive.
     SpoolWal as "KeepLog" { plan: NodePlan, others: Vec<NodePlan>, line: String, trim_before: u64, limit_bytes: u64 } -> SpoolStatus where on plan.id;
     /// Stores the spooled WAL of the chain `line` after `from` and up to `to` as one part, which
     /// counts only once it was read back. Idempotent for the same `label.backup`. Then deletes the
