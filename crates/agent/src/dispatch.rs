@@ -55,7 +55,9 @@ impl VerbHandler for Agent {
 impl Agent {
     fn is_from_leading_control_plane(&self, call: &IncomingCall) -> bool {
         match call.verb.as_str() {
-            verbs::GetLocalStatus::NAME | verbs::OpenNode::NAME | verbs::CloseNode::NAME => false,
+            verbs::GetLocalStatus::NAME
+            | verbs::StartNodeLocally::NAME
+            | verbs::StopNodeLocally::NAME => false,
             verbs::ShowClaim::NAME => call.claim >= self.claims.highest.get(),
             _ => true,
         }
@@ -143,12 +145,12 @@ table! {
     SetTunnels => set_tunnels,
     SetStandby => set_standby,
     SetFirstHostWatch => set_first_host_watch,
-    CoversFirstHost => covers_first_host,
+    IsFirstHostAlertHandled => is_first_host_alert_handled,
     GetLocalStatus => get_local_status,
     ShowClaim => show_claim,
     ListHostedNodes => list_hosted_nodes,
-    OpenNode => open_node,
-    CloseNode => close_node,
+    StartNodeLocally => start_node_locally,
+    StopNodeLocally => stop_node_locally,
     SetCertificate => set_certificate,
     PrepareNode => prepare_node,
     BootstrapNode => bootstrap_node,
@@ -193,7 +195,7 @@ table! {
     DeferTakeover => defer_takeover,
     SealReplica => seal_replica,
     GetReplicaPositions => get_replica_positions,
-    CopyNode => copy_node,
+    StreamNodeData => stream_node_data,
     CheckConversion => check_conversion,
     PrepareConversion => prepare_conversion,
     AssignSlots => assign_slots,
@@ -320,10 +322,10 @@ table! {
     ListDatabases => list_databases,
     CheckDatabase => check_database,
     SetDatabase => set_database,
-    ListSlots => list_slots,
+    ListReplicationSlots => list_replication_slots,
     EnableSlotFailover => enable_slot_failover,
     ListSyncedSlots => list_synced_slots,
-    RemoveSlot => remove_slot,
+    DropReplicationSlot => drop_replication_slot,
     ListSessions => list_sessions,
     ListPrepared => list_prepared,
     EndSession => end_session,

@@ -237,7 +237,7 @@ fn status(s: ExecutionStatus) -> dto::OperationStatus {
     match s {
         ExecutionStatus::Queued => dto::OperationStatus::Queued,
         ExecutionStatus::Running => dto::OperationStatus::Running,
-        ExecutionStatus::Unwinding => dto::OperationStatus::Unwinding,
+        ExecutionStatus::RollingBack => dto::OperationStatus::Unwinding,
         ExecutionStatus::Succeeded => dto::OperationStatus::Succeeded,
         ExecutionStatus::Failed => dto::OperationStatus::Failed,
         ExecutionStatus::Stuck => dto::OperationStatus::Stuck,

@@ -220,7 +220,7 @@ pub struct App {
     /// fetched.
     pub(crate) machine_plans: SharedMap<RegionKey, (Time, Vec<MachinePlan>)>,
     /// Clusters whose backups changed. Retention checks them next.
-    pub dirty: dirty::DirtyClusters,
+    pub retention_due: dirty::DirtyClusters,
     /// Broadcasts a cluster when a probe finds a change in it, or when one of its alerts changes.
     pub probe_changes: tokio::sync::broadcast::Sender<(ClusterId, ProjectId)>,
     /// The WAL uploads in progress, by cluster and storage.
@@ -393,7 +393,7 @@ impl App {
             signals: TaskSignals::default(),
             firewalls: Default::default(),
             machine_plans: SharedMap::new(),
-            dirty: Default::default(),
+            retention_due: Default::default(),
             probe_changes: tokio::sync::broadcast::channel(1024).0,
             wal_uploads: Default::default(),
             archive_locks: Default::default(),

@@ -127,8 +127,10 @@ impl World {
             log: vec![],
         };
         let nodes = (0..3).map(node).collect();
-        let value =
-            VersionedRecord { revision: 1, record: LeaderRecord::led_by(&ids[0], 1, replication) };
+        let value = VersionedRecord {
+            revision: 1,
+            record: LeaderRecord::with_primary(&ids[0], 1, replication),
+        };
         let (under_way, acknowledged) = Default::default();
         World {
             random,
@@ -542,7 +544,10 @@ fn the_mode_holds_while_the_key_is_paused() {
         let mode = world.members.replication;
         world.value = VersionedRecord {
             revision: world.value.revision + 1,
-            record: LeaderRecord { paused: true, ..LeaderRecord::led_by(&world.ids[0], 1, mode) },
+            record: LeaderRecord {
+                paused: true,
+                ..LeaderRecord::with_primary(&world.ids[0], 1, mode)
+            },
         };
         let waits = |world: &mut World, ticks| -> Vec<bool> {
             (0..ticks)

@@ -1,7 +1,7 @@
 //! The backups and WAL archives found by scanning a storage, for recovery without the control
 //! plane's database.
 
-use crate::edition::first;
+use crate::edition::first_edition;
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, ProjectId, Result, Time, backup::BackupMetadata,
 };
@@ -59,7 +59,7 @@ pub struct DiscoveredRepository {
     pub cluster: ClusterId,
     /// Which of the cluster's repositories in this storage it is: 1, and higher for each new master
     /// key.
-    #[serde(default = "first")]
+    #[serde(default = "first_edition")]
     pub edition: u32,
     /// Whether the recovery key opens the repository.
     pub opens: bool,

@@ -4,7 +4,7 @@
 use mainstay_model::{ClusterId, ProjectId};
 
 /// The edition number of a cluster's first repository in a storage.
-pub fn first() -> u32 {
+pub fn first_edition() -> u32 {
     1
 }
 

@@ -45,10 +45,12 @@ pub struct MigrationPreflight {
     pub tables: u64,
     /// The source's original state, which [`Migrator::allow_writes`] and [`LiveMigration`] need to
     /// restore it. Opaque to the caller.
-    pub before: Option<String>,
+    #[serde(rename = "before")]
+    pub source_state: Option<String>,
     /// Whether a live migration is possible: the target can replicate from the source while that
     /// takes writes.
-    pub is_live: bool,
+    #[serde(rename = "is_live")]
+    pub supports_live: bool,
 }
 
 /// The contents of the target after a copy.

@@ -290,8 +290,8 @@ pub struct HostResources {
     #[serde(default)]
     pub memory_used_bytes: Option<u64>,
     /// The host's busy and total CPU time since boot; `None` if unknown.
-    #[serde(default)]
-    pub processors: Option<CpuTime>,
+    #[serde(default, rename = "processors")]
+    pub cpu_time: Option<CpuTime>,
 }
 
 /// The CPU time of all processors together since boot, in the kernel's ticks.

@@ -19,7 +19,8 @@ pub enum ScrubDepth {
     Data,
     /// Like `Data`, but skips what was read for other snapshots within the last hour, if the
     /// storage tracks that.
-    Unread,
+    #[serde(rename = "Unread")]
+    DataNotRecentlyRead,
 }
 
 /// The snapshots of a repository, and the snapshot records that could not be read.

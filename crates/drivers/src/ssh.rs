@@ -28,12 +28,12 @@ pub struct MachineInspection {
     /// The glibc version; `None` with another C library.
     pub glibc: Option<String>,
     /// How many seconds the machine's clock is ahead of the local one; negative if it is behind.
-    pub clock_seconds: i64,
+    pub clock_skew_seconds: i64,
     pub has_systemd: bool,
     /// Whether Mainstay is installed as a package.
     pub is_packaged: bool,
     /// Whether the installed Mainstay binary is the same as that of this process.
-    pub has_program: bool,
+    pub has_same_binary: bool,
     /// Whether the machine's Mainstay service is running the same binary as this process.
     pub runs_program: bool,
     /// Whether Mainstay's data directory on the machine has records of database nodes.

@@ -17,7 +17,7 @@ pub use crate::{
         DiscoveredBackup, DiscoveredRepository, RepositoryContent, check_later_editions,
         describe_unopened,
     },
-    edition::{RepositoryId, directory_name, first, parse_directory},
+    edition::{RepositoryId, directory_name, first_edition, parse_directory},
     location::{BorgLocation, PathStyle, REFLINK_KIND, S3Location, SftpLocation, StorageLocation},
     scrub::{ScrubDepth, ScrubReport, SnapshotListing},
     source::{BaseReuse, FileOpener, Reflinker, SnapshotSource, SourceEntry, SourceEntryKind},
@@ -56,7 +56,7 @@ pub struct StorageSpec {
     pub limits: StorageLimits,
     /// Selects among a cluster's repositories in this storage: 1 is the original, and each new
     /// master key has its own number.
-    #[serde(default = "first")]
+    #[serde(default = "first_edition")]
     pub edition: u32,
     /// Whether the storage is known to hold good backups. If so, a location without any repository
     /// is the wrong one, such as the empty mount point of an unmounted disk.

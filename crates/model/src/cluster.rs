@@ -30,7 +30,7 @@ pub enum ClusterMode {
 impl ClusterMode {
     /// The modes that a user can choose by name. A cluster becomes sharded by setting its number of
     /// shards.
-    pub const ALL: [ClusterMode; 3] =
+    pub const SELECTABLE: [ClusterMode; 3] =
         [ClusterMode::Single, ClusterMode::PrimaryReplica, ClusterMode::MultiPrimary];
     pub fn as_str(self) -> &'static str {
         match self {
@@ -43,7 +43,7 @@ impl ClusterMode {
     /// Parses a mode's name. `cluster` is accepted for `multi-primary`.
     pub fn parse(s: &str) -> Option<ClusterMode> {
         let is_named = |m: &ClusterMode| m.as_str() == s || m.label(true) == s;
-        ClusterMode::ALL.into_iter().chain([ClusterMode::Sharded]).find(is_named)
+        ClusterMode::SELECTABLE.into_iter().chain([ClusterMode::Sharded]).find(is_named)
     }
 
     /// The name shown to users. If the engine's nodes elect a leader (`votes`), `multi-primary` is

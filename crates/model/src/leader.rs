@@ -81,7 +81,8 @@ pub struct LeaderRecord {
     #[serde(rename = "heirs")]
     pub candidates: BTreeSet<NodeId>,
     /// Whether at least one failover candidate has each acknowledged write.
-    pub confirmed: bool,
+    #[serde(rename = "confirmed")]
+    pub candidate_has_all_writes: bool,
     /// The cluster's replication mode: asynchronous, synchronous or strict.
     pub replication: ReplicationMode,
     /// Automatic failover is paused: the control plane decides the roles, and no agent takes over.
@@ -130,7 +131,7 @@ pub struct ReplacedPrimary {
 
 impl LeaderRecord {
     /// The initial record after the control plane has made `node` the primary.
-    pub fn led_by(node: &NodeId, epoch: u64, replication: ReplicationMode) -> LeaderRecord {
+    pub fn with_primary(node: &NodeId, epoch: u64, replication: ReplicationMode) -> LeaderRecord {
         let (node, last_primary, candidates) = (node.clone(), node.clone(), BTreeSet::new());
         LeaderRecord {
             epoch,
@@ -138,7 +139,7 @@ impl LeaderRecord {
             node,
             last_primary,
             candidates,
-            confirmed: false,
+            candidate_has_all_writes: false,
             replication,
             paused: false,
             position: None,
@@ -155,7 +156,7 @@ impl LeaderRecord {
     /// Whether a candidate may take over without the primary's answer.
     pub fn allows_takeover(&self) -> bool {
         !self.candidates.is_empty()
-            && (self.confirmed || self.replication == ReplicationMode::Async)
+            && (self.candidate_has_all_writes || self.replication == ReplicationMode::Async)
     }
 }
 

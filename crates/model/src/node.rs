@@ -257,8 +257,8 @@ pub struct NodeObservation {
     pub kernel: Option<Box<KernelReport>>,
     /// For a primary that is not started because replicas are ahead of its data files: the replicas
     /// that are furthest ahead.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub held_back_for: Vec<NodeId>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty", rename = "held_back_for")]
+    pub replicas_ahead: Vec<NodeId>,
     /// Whether this replica has writes that its primary lacks. Set by the control plane.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_ahead: bool,
@@ -296,7 +296,7 @@ impl NodeObservation {
 
     /// Whether this primary is not started because replicas are ahead of it.
     pub fn is_held_back(&self) -> bool {
-        !self.held_back_for.is_empty()
+        !self.replicas_ahead.is_empty()
     }
 
     /// Why the node refuses all writes, and what to do.
@@ -338,7 +338,7 @@ impl NodeObservation {
             crash: None,
             kill: None,
             kernel: None,
-            held_back_for: vec![],
+            replicas_ahead: vec![],
             is_ahead: false,
             shard: None,
         }

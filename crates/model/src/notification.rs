@@ -165,7 +165,7 @@ impl EventFilter {
 
     /// Whether a channel with this filter receives the notification.
     pub fn includes(&self, notice: &Notification) -> bool {
-        let is_routine = notice.good
+        let is_routine = notice.needs_no_action
             && !matches!(notice.kind, NotificationKind::AlertCleared | NotificationKind::Test);
         self.includes_kind(notice.kind) && !(*self == EventFilter::Problems && is_routine)
     }
@@ -196,7 +196,8 @@ pub struct Notification {
     /// The ID of the object that the notification is about.
     pub object: String,
     /// Whether the notification reports good news, and so needs no action.
-    pub good: bool,
+    #[serde(rename = "good")]
+    pub needs_no_action: bool,
     /// The subject of the notification, in one line.
     pub title: String,
     /// The body, in a few sentences. Always plain text, whatever the names and messages in it

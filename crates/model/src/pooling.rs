@@ -40,5 +40,6 @@ pub struct PooledRoute {
     pub pooler: SocketAddress,
     /// The loopback address at which the gateway accepts the pooler's connections. It treats them
     /// like those to the read-write endpoint.
-    pub back: SocketAddress,
+    #[serde(rename = "back")]
+    pub pooler_upstream: SocketAddress,
 }

@@ -228,7 +228,8 @@ impl ClusterRoute {
 
     /// All addresses at which the gateway listens for this cluster.
     pub fn listen_addresses(&self) -> Vec<SocketAddress> {
-        let pooled = self.pooled.iter().flat_map(|pooled| [&pooled.listen, &pooled.back]);
+        let pooled =
+            self.pooled.iter().flat_map(|pooled| [&pooled.listen, &pooled.pooler_upstream]);
         std::iter::once(&self.read_write)
             .chain(&self.read_only)
             .chain(&self.nodes)

@@ -146,7 +146,8 @@ pub enum RunStatus {
 pub struct ScheduleRun {
     pub schedule: ScheduleId,
     /// The scheduled time, in UTC. Together with the schedule's ID it identifies the run.
-    pub nominal: Time,
+    #[serde(rename = "nominal")]
+    pub scheduled_at: Time,
     pub status: RunStatus,
     /// Why the run was missed or skipped. `None` if it was started.
     pub reason: Option<String>,

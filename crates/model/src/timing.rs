@@ -199,7 +199,7 @@ impl TimeOfDay {
     }
 
     /// The hour, if the time is on the hour. Otherwise `None`.
-    pub fn hour(self) -> Option<u8> {
+    pub fn full_hour(self) -> Option<u8> {
         (self.minute == 0).then_some(self.hour)
     }
 
@@ -260,8 +260,8 @@ pub struct Timing {
     /// The times of day that are on the hour, as hours from 0 to 23.
     pub hours: BTreeSet<u8>,
     /// The times of day that are not on the hour, such as 03:30.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub between: BTreeSet<TimeOfDay>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty", rename = "between")]
+    pub off_hour_times: BTreeSet<TimeOfDay>,
     /// The IANA name of the time zone that the days and times are in.
     pub time_zone: String,
 }
@@ -295,9 +295,9 @@ impl Timing {
         if times.is_empty() {
             return Err(Error::invalid("times", "choose at least one time of day, such as 03:30"));
         }
-        let hours = times.iter().filter_map(|at| at.hour()).collect();
-        let between = times.into_iter().filter(|at| at.hour().is_none()).collect();
-        Ok(Timing { days, hours, between, time_zone: time_zone.into() })
+        let hours = times.iter().filter_map(|at| at.full_hour()).collect();
+        let off_hour_times = times.into_iter().filter(|at| at.full_hour().is_none()).collect();
+        Ok(Timing { days, hours, off_hour_times, time_zone: time_zone.into() })
     }
 
     /// Parses `daily`, `weekly`, or days with times: `mon-fri 04:30`.
@@ -318,7 +318,7 @@ impl Timing {
             .iter()
             .copied()
             .filter_map(TimeOfDay::from_hour)
-            .chain(self.between.iter().copied())
+            .chain(self.off_hour_times.iter().copied())
             .collect()
     }
     /// All 7 days of the week.
@@ -334,7 +334,7 @@ impl Timing {
     }
     /// Whether the times of day are exactly the 24 full hours.
     pub fn is_every_hour(&self) -> bool {
-        self.hours.len() == 24 && self.between.is_empty()
+        self.hours.len() == 24 && self.off_hour_times.is_empty()
     }
 }
 

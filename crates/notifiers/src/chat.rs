@@ -54,7 +54,7 @@ fn discord(notice: &Notification, text: &str) -> Value {
     let mut embed = json!({
         "title": fit(&notice.title, 256, escape),
         "description": fit(text, 4096, escape),
-        "color": if notice.good { 0x2f_9e_44 } else { 0xe0_31_31 },
+        "color": if notice.needs_no_action { 0x2f_9e_44 } else { 0xe0_31_31 },
         "timestamp": notice.at,
     });
     // Discord refuses the whole message if the host of its link has no dot.
@@ -75,7 +75,7 @@ fn has_dotted_host(link: &str) -> bool {
 fn teams(notice: &Notification, text: &str) -> Value {
     let block = |run: Value| json!({ "type": "RichTextBlock", "inlines": [run] });
     let title = fit(&notice.title, 300, String::from);
-    let color = if notice.good { "good" } else { "attention" };
+    let color = if notice.needs_no_action { "good" } else { "attention" };
     let card = json!({
         "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
         "type": "AdaptiveCard",
@@ -93,7 +93,7 @@ fn teams(notice: &Notification, text: &str) -> Value {
 fn ntfy(notice: &Notification, text: &str, topic: &str) -> Value {
     let title = fit(&notice.title, 250, String::from);
     let message = fit(text, 3500, String::from);
-    let mut body = json!({ "topic": topic, "title": title, "message": message, "priority": if notice.good { 3 } else { 4 } });
+    let mut body = json!({ "topic": topic, "title": title, "message": message, "priority": if notice.needs_no_action { 3 } else { 4 } });
     if let Some(link) = &notice.link {
         body["click"] = link.as_str().into();
     }
@@ -116,7 +116,7 @@ mod tests {
             cluster: None,
             object_kind: "alert".into(),
             object: String::new(),
-            good: false,
+            needs_no_action: false,
             title: text.into(),
             text: text.into(),
             link: Some(LINK.into()),

@@ -538,7 +538,7 @@ mod tests {
             cluster: Some("shop".into()),
             object_kind: "backup".into(),
             object: "bk_1".into(),
-            good: false,
+            needs_no_action: false,
             title: "shop\r\nBcc: evil@example.com\r\n\r\n<b>naïve</b>".into(),
             text: "down since 2026-12-23T16:50:22.155316Z\n.\nsecond".into(),
         };

@@ -278,7 +278,7 @@ fn signed(
         cluster: notice.cluster.as_deref(),
         object_kind: &notice.object_kind,
         object: &notice.object,
-        good: notice.good,
+        good: notice.needs_no_action,
         title: &notice.title,
         text: &reformat_times(&notice.text, Time::format_utc),
         link: notice.link.as_deref(),

@@ -160,7 +160,9 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
             let works = |r: &OperationRecord| {
                 matches!(
                     r.status,
-                    ExecutionStatus::Queued | ExecutionStatus::Running | ExecutionStatus::Unwinding
+                    ExecutionStatus::Queued
+                        | ExecutionStatus::Running
+                        | ExecutionStatus::RollingBack
                 )
             };
             let Some(old) = found.filter(|r| works(r) && free(r)) else { return Ok(None) };

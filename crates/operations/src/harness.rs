@@ -206,7 +206,7 @@ pub async fn fail_each_undo<S: FaultScenario>(
     };
     for step in reference.plan[..=deep.at]
         .iter()
-        .filter(|s| s.undo == Undo::With && (s.name != deep.step || s.kind == StepKind::Effect))
+        .filter(|s| s.undo == Undo::Required && (s.name != deep.step || s.kind == StepKind::Effect))
     {
         let place = format!("undo_fails: undo of {} fails", step.name);
         let kind = reference.kind;

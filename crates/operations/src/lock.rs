@@ -67,7 +67,7 @@ pub(crate) fn locked_error(holder: &OperationRecord) -> Error {
     );
     let (state, mend) = match holder.status {
         ExecutionStatus::Stuck => ("is stuck", out),
-        ExecutionStatus::Unwinding => ("is being rolled back", interrupt),
+        ExecutionStatus::RollingBack => ("is being rolled back", interrupt),
         ExecutionStatus::Queued => ("is queued", cancel),
         _ if holder.past_no_return => ("is running", interrupt),
         _ => ("is running", cancel),

@@ -37,7 +37,7 @@ pub(crate) fn next_step(record: &OperationRecord) -> Option<usize> {
 /// The last step that left something to undo.
 pub(crate) fn next_undo(record: &OperationRecord, plan: &[Step]) -> Option<usize> {
     record.steps.iter().zip(plan).rposition(|(seen, step)| {
-        step.undo == Undo::With && may_have_changes(seen.status, step.kind)
+        step.undo == Undo::Required && may_have_changes(seen.status, step.kind)
     })
 }
 
@@ -62,10 +62,10 @@ pub(crate) mod tests {
     use mainstay_model::{OperationId, Time};
 
     const PLAN: &[Step] = &[
-        Step::db("choose", "Chooses", Undo::With),
-        Step::effect("look", "Looks", Undo::Nothing("reads only")),
-        Step::effect("make", "Makes", Undo::With),
-        Step::db("record", "Records", Undo::With),
+        Step::db("choose", "Chooses", Undo::Required),
+        Step::effect("look", "Looks", Undo::NotNeeded("reads only")),
+        Step::effect("make", "Makes", Undo::Required),
+        Step::db("record", "Records", Undo::Required),
     ];
 
     pub fn record(statuses: [StepStatus; 4]) -> OperationRecord {

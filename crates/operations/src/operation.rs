@@ -29,9 +29,9 @@ pub enum StepKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Undo {
     /// [`Operation::undo`] (or [`Operation::undo_db`] for a `db` step) is called with the step.
-    With,
+    Required,
     /// The step has no undo. The text gives the reason.
-    Nothing(&'static str),
+    NotNeeded(&'static str),
 }
 
 /// One step of an operation. Users see it before it runs, so give it a readable name:

@@ -75,7 +75,7 @@ impl<W: Send + Sync + 'static> OperationRun<W> {
         }
         // An operation that was released before its end is continued by the next run.
         while self.record.owner.is_some()
-            && matches!(self.record.status, ExecutionStatus::Running | ExecutionStatus::Unwinding)
+            && matches!(self.record.status, ExecutionStatus::Running | ExecutionStatus::RollingBack)
         {
             if self.runner.inner.stopping.is_cancelled() {
                 return Err(RunStop::Shutdown);
@@ -226,7 +226,7 @@ impl<W: Send + Sync + 'static> OperationRun<W> {
             tracing::warn!(operation = %self.record.id, kind = self.record.kind, step = self.steps()[*at].name, error = %e, inside = e.internal_detail, "step failed; undoing");
         }
         let edit = |r: &mut OperationRecord| {
-            r.status = ExecutionStatus::Unwinding;
+            r.status = ExecutionStatus::RollingBack;
             r.rollback_cause = Some(ending);
             if let Some((at, e)) = &failed {
                 (r.steps[*at].status, r.steps[*at].error) = (StepStatus::Failed, Some(e.clone()));
@@ -297,7 +297,7 @@ impl<W: Send + Sync + 'static> OperationRun<W> {
     async fn fail_between_steps(&mut self, e: Error) -> Result<(), RunStop> {
         let edit = |r: &mut OperationRecord| {
             (r.status, r.rollback_cause, r.error) =
-                (ExecutionStatus::Unwinding, Some(RollbackCause::Failed), Some(e.clone()));
+                (ExecutionStatus::RollingBack, Some(RollbackCause::Failed), Some(e.clone()));
             r.sentence = format!("failed, rolling back: {e}");
         };
         self.write_or_stop(FINISH, TxWork::Nothing, edit).await

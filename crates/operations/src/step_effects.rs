@@ -47,10 +47,10 @@ mod tests {
     use crate::{next_action::tests::record, operation::Undo, record::RollbackCause};
 
     const PLAN: &[Step] = &[
-        Step::effect("hold", "Holds", Undo::With).disrupts(),
-        Step::effect("swap", "Swaps", Undo::With).diverges(),
-        Step::db("record", "Records", Undo::With).diverges(),
-        Step::effect("serve", "Serves", Undo::Nothing("forward")),
+        Step::effect("hold", "Holds", Undo::Required).disrupts(),
+        Step::effect("swap", "Swaps", Undo::Required).diverges(),
+        Step::db("record", "Records", Undo::Required).diverges(),
+        Step::effect("serve", "Serves", Undo::NotNeeded("forward")),
     ];
 
     #[test]

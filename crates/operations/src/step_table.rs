@@ -58,8 +58,8 @@ macro_rules! steps {
             type UndoDb = UndoDb;
         }
     };
-    (@undo undo) => { $crate::Undo::With };
-    (@undo no_undo $why:expr) => { $crate::Undo::Nothing($why) };
+    (@undo undo) => { $crate::Undo::Required };
+    (@undo no_undo $why:expr) => { $crate::Undo::NotNeeded($why) };
     // The four lists collect the variants of `Effect`, `UndoEffect`, `Db` and `UndoDb`.
     (@sort [$($all:tt)*] [$($undone:tt)*] $db:tt $undo_db:tt effect undo $variant:ident $name:tt $($rest:tt)*) => {
         $crate::steps!(@sort [$($all)* $variant $name] [$($undone)* $variant $name] $db $undo_db $($rest)*);

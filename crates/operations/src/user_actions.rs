@@ -432,7 +432,7 @@ fn inherit_rollback(parent: &mut OperationRecord, child: &OperationRecord) {
 
 fn resume(r: &mut OperationRecord, sentence: String) {
     r.status = if r.rollback_cause.is_some() {
-        ExecutionStatus::Unwinding
+        ExecutionStatus::RollingBack
     } else {
         ExecutionStatus::Running
     };

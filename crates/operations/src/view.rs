@@ -10,7 +10,8 @@ pub enum ExecutionStatus {
     Queued,
     Running,
     /// Rolling back: the steps are undone in reverse order.
-    Unwinding,
+    #[serde(rename = "unwinding")]
+    RollingBack,
     Succeeded,
     /// Failed and rolled back, or abandoned.
     Failed,
@@ -25,7 +26,7 @@ impl ExecutionStatus {
     pub const ALL: [ExecutionStatus; 7] = [
         ExecutionStatus::Queued,
         ExecutionStatus::Running,
-        ExecutionStatus::Unwinding,
+        ExecutionStatus::RollingBack,
         ExecutionStatus::Succeeded,
         ExecutionStatus::Failed,
         ExecutionStatus::Stuck,
@@ -36,7 +37,7 @@ impl ExecutionStatus {
         match self {
             ExecutionStatus::Queued => "queued",
             ExecutionStatus::Running => "running",
-            ExecutionStatus::Unwinding => "unwinding",
+            ExecutionStatus::RollingBack => "unwinding",
             ExecutionStatus::Succeeded => "succeeded",
             ExecutionStatus::Failed => "failed",
             ExecutionStatus::Stuck => "stuck",

@@ -19,7 +19,7 @@ struct Echo;
 #[async_trait]
 impl VerbHandler for Echo {
     async fn perform(&self, call: IncomingCall, _: Progress, out: CallStreams) -> Result<String> {
-        let is_stalled = call.parse::<SendSpool>()?.line == "stalled";
+        let is_stalled = call.parse::<SendSpool>()?.chain == "stalled";
         while let Some(chunk) =
             if is_stalled { Some(vec![0; CHUNK]) } else { out.read_input().await }
         {
@@ -43,7 +43,7 @@ fn connect() -> AgentClient {
 #[tokio::test]
 async fn calls_that_are_not_read_hold_no_other_up() {
     let agent = connect();
-    let verb = |line: &str| SendSpool { cluster: ClusterId::new(), line: line.into() };
+    let verb = |chain: &str| SendSpool { cluster: ClusterId::new(), chain: chain.into() };
     let others = async {
         let mut stalled = vec![];
         for _ in 0..4 {

@@ -110,7 +110,7 @@ pub const READ_ONLY: &[&str] = &[
     ListHostedNodes::NAME,
     ListPrepared::NAME,
     ListSessions::NAME,
-    ListSlots::NAME,
+    ListReplicationSlots::NAME,
     ListSnapshots::NAME,
     MeasureNodes::NAME,
     MeasureDiskUse::NAME,

@@ -237,7 +237,7 @@ pub async fn set_run(conn: &mut AnyConnection, run: &ScheduleRun) -> Result<()> 
 async fn write(sql: &'static str, conn: &mut AnyConnection, run: &ScheduleRun) -> Result<u64> {
     let query = sqlx::query(sql)
         .bind(run.schedule.as_str())
-        .bind(run.nominal.micros())
+        .bind(run.scheduled_at.micros())
         .bind(doc::word(&run.status)?);
     Ok(query.bind(doc::write(run)?).execute(conn).await.map_err(error)?.rows_affected())
 }

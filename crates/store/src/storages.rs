@@ -26,7 +26,7 @@ pub struct StorageRow {
     #[serde(default)]
     pub limits: StorageLimits,
     /// Which of the repositories that lie beside each other in the place are meant.
-    #[serde(default = "first")]
+    #[serde(default = "first_edition")]
     pub edition: u32,
     /// What holds the backups since, where new ones go to others beside these.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -39,7 +39,7 @@ pub struct StorageRow {
     pub offsite: Option<bool>,
 }
 
-fn first() -> u32 {
+fn first_edition() -> u32 {
     1
 }
 

@@ -1425,7 +1425,7 @@ fn notice(project: &ProjectId) -> Notification {
         cluster: Some("shop".into()),
         object_kind: "backup".into(),
         object: "bk_1".into(),
-        good: false,
+        needs_no_action: false,
         title: HOSTILE[0].into(),
         text: HOSTILE[3].into(),
     }

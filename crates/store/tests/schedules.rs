@@ -70,15 +70,15 @@ fn schedule(cluster: &Cluster, name: &str, next_at: Option<Time>) -> Schedule {
     }
 }
 
-fn slot(schedule: &Schedule, nominal: Time, status: RunStatus) -> ScheduleRun {
+fn slot(schedule: &Schedule, scheduled_at: Time, status: RunStatus) -> ScheduleRun {
     ScheduleRun {
         schedule: schedule.id.clone(),
-        nominal,
+        scheduled_at,
         status,
         reason: None,
         backup: None,
         group_backup: None,
-        recorded_at: nominal,
+        recorded_at: scheduled_at,
     }
 }
 
@@ -237,7 +237,7 @@ async fn claims(store: &Store) {
     }
     let all = schedules::runs(&mut tx, &one.id, 1000).await.unwrap();
     assert_eq!(
-        (all.len(), all.last().map(|r| r.nominal)),
+        (all.len(), all.last().map(|r| r.scheduled_at)),
         (500, Some(at(4))),
         "the newest are remembered"
     );

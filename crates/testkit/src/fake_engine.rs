@@ -349,7 +349,7 @@ impl Engine for FakeEngine {
             purpose: "Lines of text, for tests.",
             default_port: if pausing { 7001 } else { 7002 },
             modes: if pausing {
-                &ClusterMode::ALL
+                &ClusterMode::SELECTABLE
             } else {
                 &[ClusterMode::Single, ClusterMode::PrimaryReplica]
             },

@@ -387,7 +387,7 @@ impl Runtime for FakeRuntime {
             boot_id: format!("boot-{}", machine.boots),
             is_root: false,
             memory_used_bytes: None,
-            processors: None,
+            cpu_time: None,
         })
     }
 }

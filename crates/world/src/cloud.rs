@@ -243,13 +243,13 @@ impl RemoteMachine for Connected {
     }
 
     async fn install(&self, _: &Progress) -> Result<()> {
-        self.with(|machine| machine.facts.has_program = true);
+        self.with(|machine| machine.facts.has_same_binary = true);
         Ok(())
     }
 
     async fn roll_back(&self) -> Result<()> {
         self.with(|machine| {
-            (machine.facts.has_program, machine.facts.runs_program) = (false, false)
+            (machine.facts.has_same_binary, machine.facts.runs_program) = (false, false)
         });
         Ok(())
     }
@@ -286,7 +286,7 @@ impl RemoteMachine for Connected {
         if self.0.faults.is_on("ssh.restart_fails") {
             return Err(Error::failed(ErrorCode::NotStarted, "the service does not restart"));
         }
-        self.with(|machine| machine.facts.runs_program = machine.facts.has_program);
+        self.with(|machine| machine.facts.runs_program = machine.facts.has_same_binary);
         Ok(())
     }
 

@@ -379,7 +379,7 @@ impl Drop for World {
     }
 }
 
-pub fn somebody() -> Actor {
+pub fn test_actor() -> Actor {
     Actor { name: "token:test".into(), ..Actor::mainstay() }
 }
 
@@ -452,7 +452,7 @@ impl Desk {
         let shards = Some(self.shards.load(Ordering::Relaxed)).filter(|shards| *shards > 0);
         let wish = NewCluster { mode, shards, ..wish(name, engine, replicas) };
         let (_, id) =
-            create::create(&self.app, &somebody(), &project(&self.app).await?, wish).await?;
+            create::create(&self.app, &test_actor(), &project(&self.app).await?, wish).await?;
         self.done(&id).await?;
         cluster(&self.app, name).await
     }
@@ -460,7 +460,7 @@ impl Desk {
     pub async fn back_up(&self, cluster: &Cluster) -> Result<Backup> {
         let (backup, id) = requests::backups::create(
             &self.app,
-            &somebody(),
+            &test_actor(),
             cluster,
             new_backup::NewBackup::default(),
         )

@@ -17,7 +17,7 @@ use mainstay_model::{
     backup::BackupMetadata,
     shard::{HashSlots, ShardMetadata},
 };
-use mainstay_rpc::verbs::{CaptureBackup, CopyNode, GroupBarrier, ShardSource};
+use mainstay_rpc::verbs::{CaptureBackup, GroupBarrier, ShardSource, StreamNodeData};
 use std::{
     collections::VecDeque,
     io,
@@ -56,7 +56,7 @@ impl Agent {
                     let ShardSource { plan, .. } = shard;
                     let node = plan.id.clone();
                     let password = plan.accounts.replication.clone();
-                    let copy = CopyNode {
+                    let copy = StreamNodeData {
                         node,
                         password,
                         barrier: Some(barrier.clone()),

@@ -75,7 +75,12 @@ impl Agent {
             block: IpAddr::V4(self.installation.block),
             runtime: self.parts.runtime.name().into(),
             storage_kinds: self.parts.storages.kinds().into_iter().map(String::from).collect(),
-            facts: self.parts.engines.iter().map(|e| (e.info().name.into(), facts(&**e))).collect(),
+            engine_properties: self
+                .parts
+                .engines
+                .iter()
+                .map(|e| (e.info().name.into(), facts(&**e)))
+                .collect(),
         })
     }
 

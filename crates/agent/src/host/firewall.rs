@@ -194,7 +194,8 @@ impl Agent {
             self.pooler_dir(cluster).metadata().ok().map(|dir| dir.uid()).filter(|uid| *uid != 0),
         );
         ports.extend(far.iter().map(|address| (address.ip(), address.port())));
-        let inner = guard.pooled.iter().flat_map(|pooled| [&pooled.pooler, &pooled.back]);
+        let inner =
+            guard.pooled.iter().flat_map(|pooled| [&pooled.pooler, &pooled.pooler_upstream]);
         ports.extend(inner.filter_map(|at| Some((at.host.parse::<IpAddr>().ok()?, at.port))));
         ports.retain(|_| !guard.allow_list.is_empty());
         Ok(Some(rules(table, &ports, &private, &users, &guard.allow_list)))

@@ -13,7 +13,9 @@ use mainstay_model::{
     Error, ErrorKind, NotificationId, Result, Time,
     notification::{Notification, NotificationKind},
 };
-use mainstay_rpc::verbs::{CoversFirstHost, Done, FirstHostWatch, SetFirstHostWatch, WatchChannel};
+use mainstay_rpc::verbs::{
+    Done, FirstHostWatch, IsFirstHostAlertHandled, SetFirstHostWatch, WatchChannel,
+};
 use std::{convert::Infallible, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{
     task::JoinSet,
@@ -70,9 +72,9 @@ impl Agent {
             .map_err(|_| Error::integrity("it is not readable"))
     }
 
-    pub(crate) async fn covers_first_host(
+    pub(crate) async fn is_first_host_alert_handled(
         &self,
-        _: CoversFirstHost,
+        _: IsFirstHostAlertHandled,
         _: &CallContext,
     ) -> Result<bool> {
         let heard = self.calls.heard();
@@ -150,7 +152,7 @@ impl Agent {
         // A host that was removed while it was away is no longer called, and the first host refuses
         // it.
         if let Some(first) = self.first_host.get()
-            && timeout(PARTNER_TIMEOUT, first.call(&CoversFirstHost {}))
+            && timeout(PARTNER_TIMEOUT, first.call(&IsFirstHostAlertHandled {}))
                 .await
                 .is_ok_and(|r| r.is_err_and(|e| e.kind == ErrorKind::Forbidden))
         {
@@ -163,7 +165,10 @@ impl Agent {
             return false;
         }
         let Some(partner) = self.leads.peers.lock().get(partner).cloned() else { return true };
-        !matches!(timeout(PARTNER_TIMEOUT, partner.call(&CoversFirstHost {})).await, Ok(Ok(true)))
+        !matches!(
+            timeout(PARTNER_TIMEOUT, partner.call(&IsFirstHostAlertHandled {})).await,
+            Ok(Ok(true))
+        )
     }
 }
 
@@ -210,7 +215,7 @@ fn notice(
         cluster: None,
         object_kind,
         object,
-        good: !is_open,
+        needs_no_action: !is_open,
         title,
         text,
         link: None,

@@ -7,7 +7,7 @@ use crate::agent::Agent;
 use futures::{StreamExt, stream::FuturesUnordered};
 use mainstay_gateway::boot_time;
 use mainstay_model::{ErrorCode, fleet::HEALTH_PORT};
-use mainstay_rpc::verbs::CoversFirstHost;
+use mainstay_rpc::verbs::IsFirstHostAlertHandled;
 use std::{net::IpAddr, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -81,7 +81,7 @@ impl Agent {
         let peers: Vec<_> = self.leads.peers.lock().values().cloned().collect();
         let ask = |peer: mainstay_rpc::AgentClient| async move {
             !peer
-                .call(&CoversFirstHost {})
+                .call(&IsFirstHostAlertHandled {})
                 .await
                 .is_err_and(|e| e.code == ErrorCode::AgentUnreachable)
         };

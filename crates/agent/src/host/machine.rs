@@ -189,7 +189,7 @@ mod tests {
             boot_id: String::new(),
             is_root: false,
             memory_used_bytes: None,
-            processors: None,
+            cpu_time: None,
         }
     }
 

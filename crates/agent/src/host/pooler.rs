@@ -64,7 +64,9 @@ impl Agent {
         let runtime = &self.parts.runtime;
         let _held = self.locks.hold(id.0.clone(), &act.progress).await?;
         let status = self.parts.endpoint.route_statuses().await?.remove(verb.cluster.as_str());
-        if !status.is_some_and(|status| status.listens.contains(&verb.pooling.route.back)) {
+        if !status
+            .is_some_and(|status| status.listens.contains(&verb.pooling.route.pooler_upstream))
+        {
             let sentence = "the gateway has no pooled port yet; if this lasts after an upgrade of Mainstay, run `mainstay host replace-gateway`";
             return Err(Error::conflict(ErrorCode::NoPooledRoute, sentence));
         }

@@ -200,10 +200,10 @@ impl Agent {
             {
                 health.members.insert(name.clone(), answer.is_ok());
                 match answer {
-                    Ok(doubt) => health.doubt = health.doubt.or(doubt),
+                    Ok(warning) => health.warning = health.warning.or(warning),
                     Err(e) => {
-                        (health.is_set_back, health.first_error) = (
-                            health.is_set_back || e.code == ErrorCode::EtcdSetBack,
+                        (health.has_rolled_back, health.first_error) = (
+                            health.has_rolled_back || e.code == ErrorCode::EtcdSetBack,
                             health.first_error.or(e.internal_detail),
                         )
                     }
@@ -272,7 +272,7 @@ impl Agent {
             Error::unavailable(ErrorCode::NoMember, "the primary takes no part in failover yet")
         })?;
         let first = |before: Option<&LeaderRecord>| {
-            LeaderRecord::led_by(
+            LeaderRecord::with_primary(
                 &verb.node,
                 before.map_or(0, |key| key.epoch) + 1,
                 verb.replication,
@@ -293,9 +293,9 @@ impl Agent {
         // Until it is promoted, only its agent can make it the primary.
         let runs = self.runs(&verb.node).await?;
         let pause = |before: Option<&LeaderRecord>| {
-            let key = before
-                .cloned()
-                .unwrap_or_else(|| LeaderRecord::led_by(&verb.node, 0, ReplicationMode::Async));
+            let key = before.cloned().unwrap_or_else(|| {
+                LeaderRecord::with_primary(&verb.node, 0, ReplicationMode::Async)
+            });
             let (epoch, phase) = if verb.is_lost {
                 (key.epoch + 1, LeaderPhase::Vacant)
             } else {
@@ -306,7 +306,7 @@ impl Agent {
                 .then(|| LeaderRecord {
                     phase,
                     paused: true,
-                    ..LeaderRecord::led_by(&verb.node, epoch, key.replication)
+                    ..LeaderRecord::with_primary(&verb.node, epoch, key.replication)
                 })
         };
         let value = self.change_key(&verb.cluster, pause).await?;

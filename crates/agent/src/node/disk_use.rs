@@ -104,13 +104,17 @@ impl Agent {
         let mut limited = DiskCleanupReport::default();
         for outcome in outcomes {
             match outcome {
-                Ok(reclaimed) => limited.reclaimed.extend(reclaimed),
+                Ok(reclaimed) => limited.forced_cleanups.extend(reclaimed),
                 Err(e) => limited.failures.push(e),
             }
         }
         // The files of a cancelled query are deleted in a moment, and nothing else has to give way
         // for them.
-        if limited.reclaimed.iter().any(|reclaimed| reclaimed.kind == DiskUseKind::TemporaryFiles) {
+        if limited
+            .forced_cleanups
+            .iter()
+            .any(|reclaimed| reclaimed.kind == DiskUseKind::TemporaryFiles)
+        {
             return Ok(limited);
         }
         for (plan, _) in nodes {

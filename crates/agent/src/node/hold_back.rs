@@ -20,7 +20,7 @@ use mainstay_model::{
     Error, ErrorCode, HostId, NodeId, Result,
     node::{NodeRole, WalPosition},
 };
-use mainstay_rpc::verbs::{CoversFirstHost, GetReplicaPositions};
+use mainstay_rpc::verbs::{GetReplicaPositions, IsFirstHostAlertHandled};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{sleep, timeout};
 
@@ -197,7 +197,7 @@ impl Agent {
         ask: &GetReplicaPositions,
     ) -> Option<Vec<ReplicaPositions>> {
         let Some(peer) = self.dial_peer(host) else { return Some(vec![]) };
-        timeout(HOST_TIMEOUT, peer.call(&CoversFirstHost {})).await.ok()?.ok()?;
+        timeout(HOST_TIMEOUT, peer.call(&IsFirstHostAlertHandled {})).await.ok()?.ok()?;
         timeout(READ_TIMEOUT, peer.call(ask)).await.ok()?.ok()
     }
 

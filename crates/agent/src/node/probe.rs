@@ -92,7 +92,7 @@ impl Agent {
                 if let Some(held) = record.held_back.clone() =>
             {
                 NodeObservation {
-                    held_back_for: held.replicas,
+                    replicas_ahead: held.replicas,
                     ..no_process(EngineState::Crashed, held.reason)
                 }
             }

@@ -9,7 +9,9 @@ use crate::{
     },
 };
 use mainstay_model::{Error, ErrorCode, Result};
-use mainstay_rpc::verbs::{CloseNode, Done, HostedNode, ListHostedNodes, OpenNode, OpenedNode};
+use mainstay_rpc::verbs::{
+    Done, HostedNode, ListHostedNodes, OpenedNode, StartNodeLocally, StopNodeLocally,
+};
 
 impl Agent {
     /// Temporary nodes, such as those of restore tests, are members of no cluster and are left out.
@@ -33,7 +35,11 @@ impl Agent {
         Ok(self.registry.all().into_iter().filter_map(hosted).collect())
     }
 
-    pub(crate) async fn open_node(&self, verb: OpenNode, act: &CallContext) -> Result<OpenedNode> {
+    pub(crate) async fn start_node_locally(
+        &self,
+        verb: StartNodeLocally,
+        act: &CallContext,
+    ) -> Result<OpenedNode> {
         let plan = self.find_by_name(&verb.name)?.plan;
         if !self.runs(&plan.id).await? {
             let _held = self.locks.hold(plan.id.as_str(), &act.progress).await?;
@@ -94,7 +100,11 @@ impl Agent {
         self.run(&self.complete(plan).await?, &act, is_ready).await.map(drop)
     }
 
-    pub(crate) async fn close_node(&self, verb: CloseNode, act: &CallContext) -> Result<Done> {
+    pub(crate) async fn stop_node_locally(
+        &self,
+        verb: StopNodeLocally,
+        act: &CallContext,
+    ) -> Result<Done> {
         let plan = self.find_by_name(&verb.name)?.plan;
         let _held = self.locks.hold(plan.id.as_str(), &act.progress).await?;
         self.stop_cleanly(&served(&plan.id), act).await.map(|_| Done {})

@@ -14,8 +14,8 @@ use mainstay_model::{
 };
 use mainstay_rpc::verbs::{
     ApplyUser, CheckDatabase, CheckUser, CheckUserChange, CheckUserRemoval, DisconnectUser, Done,
-    EnableSlotFailover, EnforceUser, ListDatabases, ListSlots, ListSyncedSlots, NameSecondLogin,
-    RemoveSlot, SetDatabase, UpdateReplicationRights,
+    DropReplicationSlot, EnableSlotFailover, EnforceUser, ListDatabases, ListReplicationSlots,
+    ListSyncedSlots, NameSecondLogin, SetDatabase, UpdateReplicationRights,
 };
 
 impl Agent {
@@ -154,9 +154,9 @@ impl Agent {
         Ok(Done {})
     }
 
-    pub(crate) async fn list_slots(
+    pub(crate) async fn list_replication_slots(
         &self,
-        ListSlots { plan }: ListSlots,
+        ListReplicationSlots { plan }: ListReplicationSlots,
         _: &CallContext,
     ) -> Result<Vec<ReplicationSlot>> {
         self.slots(&plan)?.list(&self.running_node(&plan).await?).await
@@ -191,9 +191,9 @@ impl Agent {
         self.slots(&plan)?.list_synced(&self.running_node(&plan).await?).await
     }
 
-    pub(crate) async fn remove_slot(
+    pub(crate) async fn drop_replication_slot(
         &self,
-        RemoveSlot { plan, name }: RemoveSlot,
+        DropReplicationSlot { plan, name }: DropReplicationSlot,
         _: &CallContext,
     ) -> Result<Done> {
         self.slots(&plan)?.remove(&self.running_node(&plan).await?, &name).await.map(|()| Done {})

@@ -238,7 +238,7 @@ impl Storage for RemoteStorage {
     }
 
     async fn metadata(&self, snapshot: &str) -> Result<(SnapshotLabel, BackupMetadata)> {
-        self.ask(RepositoryCall::Facts { snapshot: snapshot.into() }).await
+        self.ask(RepositoryCall::Metadata { snapshot: snapshot.into() }).await
     }
 
     async fn list(&self) -> Result<Vec<Snapshot>> {
@@ -262,7 +262,7 @@ impl Storage for RemoteStorage {
     }
 
     async fn free_bytes(&self) -> Result<Option<u64>> {
-        self.ask(RepositoryCall::Free).await
+        self.ask(RepositoryCall::FreeBytes).await
     }
 
     fn transferred_bytes(&self) -> u64 {
@@ -282,7 +282,7 @@ impl Storage for RemoteStorage {
 #[async_trait]
 impl BaseSnapshots for RemoteStorage {
     async fn load_base(&self, snapshot: &str, lists: &[&str]) -> Result<BaseSnapshot> {
-        self.ask(RepositoryCall::Base {
+        self.ask(RepositoryCall::LoadBase {
             snapshot: snapshot.into(),
             lists: lists.iter().map(ToString::to_string).collect(),
         })

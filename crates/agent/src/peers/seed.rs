@@ -25,14 +25,18 @@ use mainstay_drivers::{
     },
 };
 use mainstay_model::{Error, ErrorCode, HostId, NodeId, Result, Secret, backup::BackupMetadata};
-use mainstay_rpc::verbs::{CopyNode, Done};
+use mainstay_rpc::verbs::{Done, StreamNodeData};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 impl Agent {
     /// For a host that knows the password of the cluster's replicas.
-    pub(crate) async fn copy_node(&self, verb: CopyNode, act: &CallContext) -> Result<Done> {
+    pub(crate) async fn stream_node_data(
+        &self,
+        verb: StreamNodeData,
+        act: &CallContext,
+    ) -> Result<Done> {
         // The time that sums take to compare says nothing of the password.
         let sum = |secret: &Secret| Sha256::digest(secret.reveal());
         let plan = self.registry.find(&verb.node)?.map(|record| record.plan);
@@ -79,7 +83,7 @@ impl Agent {
     ) -> Result<()> {
         let peer = self.peer(host, &upstream.name)?;
         progress.start_phase(&format!("copying the data of {}", upstream.name));
-        let verb = CopyNode {
+        let verb = StreamNodeData {
             node: upstream.node.clone(),
             password: node.plan.accounts.replication.clone(),
             barrier: None,
@@ -133,7 +137,7 @@ struct PeerFileFetcher {
 impl RemoteFiles for PeerFileFetcher {
     async fn fetch(&self, peer: &NodeId, name: &str, into: &Path) -> Result<()> {
         let host = self.hosts.get(peer).ok_or_else(|| unknown_host(peer.as_str()))?;
-        let verb = CopyNode {
+        let verb = StreamNodeData {
             node: peer.clone(),
             password: self.password.clone(),
             barrier: None,
@@ -151,7 +155,7 @@ pub(crate) type Refusal = Arc<Mutex<Option<Error>>>;
 
 pub(crate) async fn receive(
     peer: &mainstay_rpc::AgentClient,
-    verb: &CopyNode,
+    verb: &StreamNodeData,
     progress: &Progress,
 ) -> Result<(RelayedSource, Refusal)> {
     let mut chunks = peer.call_with_input(verb, None, progress).await?;
@@ -171,7 +175,7 @@ pub(crate) async fn receive(
 
 async fn copy(
     peer: &mainstay_rpc::AgentClient,
-    verb: &CopyNode,
+    verb: &StreamNodeData,
     sink: DirectorySink,
     progress: &Progress,
 ) -> Result<BackupMetadata> {

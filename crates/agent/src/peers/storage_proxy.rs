@@ -63,14 +63,14 @@ impl Agent {
                         .await
                 }
                 RepositoryCall::List => replies.send(&storage.list().await?).await,
-                RepositoryCall::Free => replies.send(&storage.free_bytes().await?).await,
-                RepositoryCall::Facts { snapshot } => {
+                RepositoryCall::FreeBytes => replies.send(&storage.free_bytes().await?).await,
+                RepositoryCall::Metadata { snapshot } => {
                     replies.send(&storage.metadata(&snapshot).await?).await
                 }
                 RepositoryCall::Entries { snapshot } => {
                     replies.send(&storage.entries(&snapshot).await?).await
                 }
-                RepositoryCall::Base { snapshot, lists } => {
+                RepositoryCall::LoadBase { snapshot, lists } => {
                     let lists: Vec<&str> = lists.iter().map(String::as_str).collect();
                     replies
                         .send(

@@ -99,7 +99,7 @@ impl Agent {
         act: &CallContext,
     ) -> Result<StagedData> {
         let label = Label::parse(&verb.label)?;
-        if verb.drill.is_some() {
+        if verb.restore_test.is_some() {
             act.progress.set_background();
         }
         drop(self.enter(&verb.plan, act, Entry::Known).await?);
@@ -214,7 +214,7 @@ impl Agent {
             .map_or_else(|| backups.finish_restore(&beside.node), RestoreHooks::finish_restore);
         going_on(&act.progress, "checking every page", settling).await?;
         // A restore test is judged by its caller, together with its proof.
-        if !verb.accept_differences && verb.drill.is_none() {
+        if !verb.accept_differences && verb.restore_test.is_none() {
             ensure_checks_passed(&checks)?;
         }
         // Through the descriptor from before the first write: a later one is not told of a failed
@@ -248,7 +248,7 @@ impl Agent {
         let paths = self.volumes.prepare_beside(&verb.plan, label, owner.as_ref())?;
         let node = Node { paths, exposure: Exposure::Isolated, ..served };
         // A restore test is judged by the engine's own tools, from the disk.
-        let restore = if verb.drill.is_none() {
+        let restore = if verb.restore_test.is_none() {
             self.backups(&verb.plan.engine)?.begin_restore(&node)
         } else {
             None
@@ -343,7 +343,7 @@ impl Agent {
         bytes: u64,
     ) -> Result<RestoreChecks> {
         let running = self.check_running(beside, parts);
-        if beside.verb.drill.is_none() {
+        if beside.verb.restore_test.is_none() {
             return running.await;
         }
         let limit = drill_limit(bytes);
@@ -397,7 +397,7 @@ impl Agent {
         progress.start_phase("starting the restored database in isolation");
         let mut service = engine.service_for(&beside.node).await?;
         service.spec.restarts = 0;
-        service.spec.background = beside.verb.drill.is_some();
+        service.spec.background = beside.verb.restore_test.is_some();
         let begun = Instant::now();
         self.ensure_instance(&beside.node, &beside.instance, &service).await?;
         let awaited = AwaitedInstance {
@@ -435,14 +435,14 @@ impl Agent {
         checks.extend(later.into_iter().filter(|check| !(is_merged && check.compares_counts())));
         let mut proof = vec![];
         let mut answers = BTreeMap::new();
-        if let Some(mut drill) = beside.verb.drill.clone() {
+        if let Some(mut drill) = beside.verb.restore_test.clone() {
             if let Some(slots) = slots {
                 (drill, answers) = self.drill_of_shard(&beside.node, &drill, slots).await?;
             }
             proof = self.prove(&beside.node, &beside.instance, facts, &drill, progress).await?;
         }
         self.stop_cleanly(&beside.instance, beside.act).await?;
-        if beside.verb.drill.is_some() {
+        if beside.verb.restore_test.is_some() {
             proof.push(self.read_log(&beside.verb.plan.engine, &beside.instance).await?);
         }
         Ok(RestoreChecks { checks, proof, answers, start_seconds })

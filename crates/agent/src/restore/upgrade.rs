@@ -244,13 +244,13 @@ impl Agent {
         )
         .await?;
         let proving = Instant::now();
-        let mut proof = match &verb.drill {
+        let mut proof = match &verb.restore_test {
             Some(drill) => {
                 self.prove(node, instance, &BackupMetadata::default(), drill, progress).await?
             }
             None => vec![],
         };
-        if verb.drill.is_some() {
+        if verb.restore_test.is_some() {
             proof.extend(
                 going_on(
                     progress,
@@ -262,7 +262,7 @@ impl Agent {
         }
         let proof_seconds = proving.elapsed().as_secs_f64();
         self.stop_cleanly(instance, act).await?;
-        if verb.drill.is_some() {
+        if verb.restore_test.is_some() {
             proof.push(self.read_log(&node.plan.engine, instance).await?);
         }
         Ok(UpgradeChecks { checks, proof, start_seconds, proof_seconds })

@@ -94,7 +94,7 @@ impl Agent {
     ) -> Result<PathBuf> {
         let cluster = &verb.plan.cluster;
         let instance = keeper(&verb.plan.cluster);
-        let wanted = SpooledChain { line: verb.line.clone(), node: verb.plan.id.clone() };
+        let wanted = SpooledChain { line: verb.chain.clone(), node: verb.plan.id.clone() };
         let known = self.spools.get(cluster)?;
         let fresh = known.as_ref().is_none_or(|s| s.line != wanted.line);
         let owner = Owner::of(node.installed.user.as_deref())?;
@@ -138,7 +138,7 @@ impl Agent {
         let storage =
             within(STORAGE_TIMEOUT, self.parts.storages.open(&verb.repository, true)).await?;
         let spool = spool::path(&self.volumes.spools()?, cluster)?;
-        let ours = self.spools.get(cluster)?.is_some_and(|s| s.line == verb.line);
+        let ours = self.spools.get(cluster)?.is_some_and(|s| s.line == verb.chain);
         let spool = spool.filter(|_| ours).ok_or_else(|| {
             Error::conflict(
                 ErrorCode::LineEnded,
@@ -268,7 +268,7 @@ fn size(spool: &Path) -> Result<u64> {
 /// The stored part, from this call or from an earlier one whose reply was lost.
 fn stored_part(
     stored: mainstay_drivers::storage::StoredSnapshot,
-    garbage: Option<DeleteOutcome>,
+    superseded_deletion: Option<DeleteOutcome>,
 ) -> Result<StoredWalPart> {
     let missing = || {
         Error::integrity(format!(
@@ -286,7 +286,7 @@ fn stored_part(
         .zip(names.get(KEY_LAST_SEGMENT).cloned())
         .ok_or_else(missing)?;
     let segments = stored.facts.exact.get(KEY_SEGMENT_COUNT).copied().ok_or_else(missing)?;
-    Ok(StoredWalPart { from, to, until, first, last, segments, stored, garbage })
+    Ok(StoredWalPart { from, to, until, first, last, segments, stored, superseded_deletion })
 }
 
 /// The files of one part.
@@ -308,7 +308,7 @@ impl SpoolSource {
             (KEY_UNTIL, verb.until.to_string()),
             (KEY_FIRST_SEGMENT, name(ranged.first())),
             (KEY_LAST_SEGMENT, name(ranged.last())),
-            (KEY_CHAIN, verb.line.clone()),
+            (KEY_CHAIN, verb.chain.clone()),
         ];
         let facts = BackupMetadata {
             engine: verb.plan.engine.clone(),

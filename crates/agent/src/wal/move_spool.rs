@@ -26,7 +26,7 @@ use std::{io::Read, path::Path};
 impl Agent {
     pub(crate) async fn send_spool(&self, verb: SendSpool, act: &CallContext) -> Result<Done> {
         let _held = self.locks.hold(key(&verb.cluster), &act.progress).await?;
-        let ours = self.spools.get(&verb.cluster)?.is_some_and(|s| s.line == verb.line);
+        let ours = self.spools.get(&verb.cluster)?.is_some_and(|s| s.line == verb.chain);
         let spool = spool::path(&self.volumes.spools()?, &verb.cluster)?.filter(|_| ours);
         let spool = spool.ok_or_else(|| {
             Error::conflict(
@@ -61,7 +61,7 @@ impl Agent {
         blocking(move || relay::write_all(|| Ok(next()), &sink).and_then(|()| Ok(sink.sync()?)))
             .await?;
         self.spools
-            .put(cluster, SpooledChain { line: verb.line, node: verb.plan.id })
+            .put(cluster, SpooledChain { line: verb.chain, node: verb.plan.id })
             .await
             .map(|()| Done {})
     }

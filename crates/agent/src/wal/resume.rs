@@ -62,7 +62,7 @@ impl Agent {
             .await?;
         if refusal.is_none() {
             self.spools
-                .put(cluster, SpooledChain { line: verb.line, node: verb.plan.id.clone() })
+                .put(cluster, SpooledChain { line: verb.chain, node: verb.plan.id.clone() })
                 .await?;
         }
         Ok(refusal)

@@ -25,7 +25,7 @@ async fn a_full_etcd_is_unhealthy_although_it_answers() {
     let candidates = std::iter::repeat_with(NodeId::new).take(1000).collect();
     let large = LeaderRecord {
         candidates,
-        ..LeaderRecord::led_by(&NodeId::new(), 1, ReplicationMode::Async)
+        ..LeaderRecord::with_primary(&NodeId::new(), 1, ReplicationMode::Async)
     };
     let refused =
         eventually("etcd is full", async || etcd.replace(&ClusterId::new(), 0, &large).await.err())

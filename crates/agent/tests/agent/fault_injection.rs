@@ -87,7 +87,7 @@ async fn story(host: &mut Host, engine: &str, point: Option<&str>) -> Result<(No
         repository,
         snapshot: stored.snapshot,
         label: new.clone(),
-        drill: None,
+        restore_test: None,
         replay: None,
         accept_differences: false,
         slots: None,

@@ -203,7 +203,7 @@ async fn labels_are_names_and_never_paths() {
             repository,
             snapshot: "s".into(),
             label: bad.into(),
-            drill: None,
+            restore_test: None,
             replay: None,
             accept_differences: false,
             slots: None,

@@ -252,7 +252,7 @@ async fn another_host_gets_a_copy_only_with_the_password_of_the_replicas() {
     let host = Host::new().await;
     let (one, _) = pair(&host, "memo").await;
     let copy = async |node: &mainstay_model::NodeId, password: &mainstay_model::Secret| {
-        let arguments = serde_json::to_string(&CopyNode {
+        let arguments = serde_json::to_string(&StreamNodeData {
             node: node.clone(),
             password: password.clone(),
             barrier: None,
@@ -261,7 +261,7 @@ async fn another_host_gets_a_copy_only_with_the_password_of_the_replicas() {
         })
         .unwrap();
         let call = mainstay_rpc::IncomingCall {
-            verb: CopyNode::NAME.into(),
+            verb: StreamNodeData::NAME.into(),
             arguments,
             operation: String::new(),
             generation: 0,

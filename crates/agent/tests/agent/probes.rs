@@ -108,7 +108,7 @@ async fn the_host_describes_itself() {
             .collect::<Vec<_>>(),
         [false, true]
     );
-    assert_eq!(d.facts.len(), 2);
+    assert_eq!(d.engine_properties.len(), 2);
     let names = NameAccounts {
         engine: "ledger".into(),
         cluster: mainstay_model::ClusterName::parse("my-shop").unwrap(),

@@ -40,7 +40,7 @@ pub fn beside(host: &Host, plan: &NodePlan, stored: &StoredSnapshot) -> StageRes
         repository,
         snapshot: stored.snapshot.clone(),
         label: "new".into(),
-        drill: None,
+        restore_test: None,
         replay: None,
         accept_differences: false,
         slots: None,

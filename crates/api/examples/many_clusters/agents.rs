@@ -71,7 +71,7 @@ pub fn measured() -> NodeMeasurement {
         boot_id: "simulated".into(),
         is_root: true,
         memory_used_bytes: Some(1 << 39),
-        processors: None,
+        cpu_time: None,
     };
     NodeMeasurement {
         usage: ResourceUsage { memory_bytes: 1 << 27, ..ResourceUsage::default() },
@@ -196,9 +196,9 @@ pub async fn serve(dir: &Path) -> Result<()> {
         let candidates = placed.nodes[1..].iter().map(|(node, _)| node.clone()).collect();
         let record = LeaderRecord {
             candidates,
-            confirmed: true,
+            candidate_has_all_writes: true,
             position: position(1),
-            ..LeaderRecord::led_by(&placed.nodes[0].0, 1, ReplicationMode::Sync)
+            ..LeaderRecord::with_primary(&placed.nodes[0].0, 1, ReplicationMode::Sync)
         };
         (placed.cluster.clone(), VersionedRecord { revision: 0, record })
     };

@@ -35,7 +35,7 @@ fn view(found: HostView, actor: &Actor) -> dto::Host {
         has_network_endpoints,
         gateway,
     } = found;
-    let capacity = seen.facts.map(|facts| dto::HostCapacity {
+    let capacity = seen.resources.map(|facts| dto::HostCapacity {
         cpus: facts.cpus,
         memory_bytes: facts.memory_bytes,
         memory_used_bytes: facts.memory_used_bytes,

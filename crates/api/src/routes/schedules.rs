@@ -32,7 +32,7 @@ const PREVIEW: u64 = 5;
 
 pub(crate) fn view(v: ScheduleView) -> dto::Schedule {
     let run = |(run, status): (mainstay_model::schedule::ScheduleRun, _)| dto::ScheduleRun {
-        at: run.nominal,
+        at: run.scheduled_at,
         status: run.status,
         reason: run.reason,
         backup: run.backup.map(|b| b.to_string()),

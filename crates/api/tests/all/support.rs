@@ -91,7 +91,7 @@ fn description() -> AgentDescription {
         install_hint: String::new(),
         install_command: String::new(),
         builds: vec![],
-        modes: ClusterMode::ALL.to_vec(),
+        modes: ClusterMode::SELECTABLE.to_vec(),
         multi_primary_notes: vec![],
         backup_note: None,
         capabilities: vec![],
@@ -111,13 +111,13 @@ fn description() -> AgentDescription {
             boot_id: "b".into(),
             is_root: false,
             memory_used_bytes: None,
-            processors: None,
+            cpu_time: None,
         },
         engines: vec![entry],
         block: "127.99.99.0".parse().unwrap(),
         runtime: "none".into(),
         storage_kinds: vec!["local".into()],
-        facts: BTreeMap::from([("ledger".to_string(), facts())]),
+        engine_properties: BTreeMap::from([("ledger".to_string(), facts())]),
     }
 }
 

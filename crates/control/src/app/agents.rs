@@ -78,7 +78,7 @@ pub struct HostObservation {
     /// Whether the host's certificate is known to include the names of the shared address.
     pub has_shared_names: bool,
     /// The host's CPUs, memory and disk space, as it last reported them.
-    pub facts: Option<HostResources>,
+    pub resources: Option<HostResources>,
     /// The agent's description of itself, with its protocol version and engines. `None` before the
     /// host has answered.
     pub description: Option<AgentDescription>,
@@ -298,7 +298,7 @@ impl AgentRouter {
     }
 
     /// Sends an RPC request whose reply is a stream of chunks.
-    pub async fn chunks<V: Verb>(&self, verb: &V) -> Result<ChunkStream> {
+    pub async fn call_streaming<V: Verb>(&self, verb: &V) -> Result<ChunkStream> {
         self.client(self.host_of(verb.node()).await?.as_ref())?.call_streaming(verb).await
     }
 

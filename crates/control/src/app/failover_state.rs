@@ -234,11 +234,11 @@ mod tests {
     fn polls_skip_renewals_and_miss_no_change() {
         let leaders = FailoverState::default();
         let cluster = ClusterId::new();
-        let first = LeaderRecord::led_by(&NodeId::new(), 1, ReplicationMode::Sync);
+        let first = LeaderRecord::with_primary(&NodeId::new(), 1, ReplicationMode::Sync);
         let hosts = [HostId::new(), HostId::new()];
         // Each row has the host, its revision and value, whether it sends them, and the value that
         // counts afterwards.
-        for (host, revision, confirmed, is_sent, counts) in [
+        for (host, revision, candidate_has_all_writes, is_sent, counts) in [
             (0, 1, false, true, false),
             (0, 2, false, false, false),
             (1, 3, true, true, true),
@@ -248,7 +248,7 @@ mod tests {
             (1, 6, true, true, true),
         ] {
             let record = LeaderRecord {
-                confirmed,
+                candidate_has_all_writes,
                 position: Some(WalPosition::from_bytes("h", "", revision as u64)),
                 ..first.clone()
             };
@@ -260,7 +260,7 @@ mod tests {
             assert_eq!(reply.is_some(), is_sent, "revision {revision}");
             reply.into_iter().for_each(|polled| leaders.cache_polled(&hosts[host], polled));
             assert_eq!(
-                leaders.leader_record(&cluster).unwrap().record.confirmed,
+                leaders.leader_record(&cluster).unwrap().record.candidate_has_all_writes,
                 counts,
                 "revision {revision}"
             );

@@ -44,11 +44,11 @@ impl HostUsageHistory {
             .iter()
             .rev()
             .find(|(at, _)| now.seconds_since(*at) >= WINDOW_SECONDS)
-            .and_then(|(_, host)| host.processors);
+            .and_then(|(_, host)| host.cpu_time);
         let total = last.memory_bytes;
         MachineUsage {
             processors: before
-                .zip(last.processors)
+                .zip(last.cpu_time)
                 .and_then(|(before, last)| cpu_percent(before, last)),
             memory: last
                 .memory_used_bytes
@@ -71,7 +71,7 @@ mod tests {
     fn host(busy: u64, total: u64, used: Option<u64>) -> HostResources {
         let disk_total_bytes = 1;
         let disk_free_bytes = 1;
-        let processors = Some(CpuTime { busy, total });
+        let cpu_time = Some(CpuTime { busy, total });
         HostResources {
             cpus: 2,
             memory_bytes: 100,
@@ -80,7 +80,7 @@ mod tests {
             boot_id: String::new(),
             is_root: false,
             memory_used_bytes: used,
-            processors,
+            cpu_time,
         }
     }
 

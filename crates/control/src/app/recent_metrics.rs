@@ -96,7 +96,7 @@ impl NodeSample {
             cpus: host.cpus,
             read: usage.disk_read_bytes,
             written: usage.disk_written_bytes,
-            host: host.processors,
+            host: host.cpu_time,
             counters: found.rates.counters,
             values,
         }
@@ -425,7 +425,7 @@ mod tests {
             boot_id: String::new(),
             is_root: false,
             memory_used_bytes: None,
-            processors: None,
+            cpu_time: None,
         };
         let time = Time::from_micros(second * 1_000_000);
         NodeSample::new(

@@ -317,7 +317,7 @@ pub fn last_good_warning(backup: &Backup) -> String {
 pub async fn download(app: &App, backup: &Backup) -> Result<ChunkStream> {
     let (repository, snapshot) = backups::good_copy(app, backup, None).await?;
     app.agent
-        .chunks(&DownloadSnapshot {
+        .call_streaming(&DownloadSnapshot {
             engine: backup.engine.clone(),
             repository,
             snapshot,
@@ -328,7 +328,7 @@ pub async fn download(app: &App, backup: &Backup) -> Result<ChunkStream> {
 
 /// The name of the downloaded file.
 pub async fn file_name(app: &App, backup: &Backup) -> Result<String> {
-    let facts = app.first_host_description().await?.facts;
+    let facts = app.first_host_description().await?.engine_properties;
     let extension = facts
         .get(&backup.engine)
         .filter(|_| backup.shard_count().is_none())

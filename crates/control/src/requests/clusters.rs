@@ -252,8 +252,10 @@ async fn view_with(
     let nodes: Vec<NodeView> =
         overview.nodes.into_iter().map(|n| node_view(app, &cluster, n)).collect();
     let (status, status_reason) = status_of(app, &cluster, &nodes).await?;
-    let facts =
-        shared.description.as_ref().and_then(|description| description.facts.get(&cluster.engine));
+    let facts = shared
+        .description
+        .as_ref()
+        .and_then(|description| description.engine_properties.get(&cluster.engine));
     let log = if overview.has_archive || cluster.pitr.is_some() {
         pitr::view(app, &cluster).await?
     } else {
@@ -356,7 +358,7 @@ async fn status_of(
     let mut status = status::cluster_status(cluster, &rows);
     if let Some(better) = nodes
         .iter()
-        .find(|better| nodes.iter().any(|n| n.observed.held_back_for.contains(&better.node.id)))
+        .find(|better| nodes.iter().any(|n| n.observed.replicas_ahead.contains(&better.node.id)))
     {
         let hint = mainstay_model::remedy::repair_hint(cluster.name.as_str());
         let reason = format!(

@@ -123,7 +123,7 @@ async fn view(app: &App, host: Host) -> Result<HostView> {
         None => match app.agent.call(&MeasureNodes { nodes: vec![], with_traffic: false }).await {
             Ok(now) => HostObservation {
                 answered_at: Some(app.now()),
-                facts: now.host,
+                resources: now.host,
                 description: app.agent.call(&DescribeAgent {}).await.ok(),
                 ..HostObservation::default()
             },

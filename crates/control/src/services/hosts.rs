@@ -149,11 +149,11 @@ pub(crate) async fn check_health(app: &App, known: &HostEntry) {
         Ok((facts, description)) => {
             seen.reachable_since =
                 seen.reachable_since.filter(|_| seen.health_error.is_none()).or(Some(app.now()));
-            (seen.answered_at, seen.health_error, seen.facts) = (Some(app.now()), None, facts);
+            (seen.answered_at, seen.health_error, seen.resources) = (Some(app.now()), None, facts);
             seen.description = description.or(seen.description.take());
         }
         Err(why) => {
-            (seen.health_error, seen.facts, seen.standby, seen.watch) =
+            (seen.health_error, seen.resources, seen.standby, seen.watch) =
                 (Some(why), None, None, None)
         }
     });
@@ -164,7 +164,7 @@ pub(crate) async fn smallest(app: &App, hosts: &[Option<HostId>]) -> Result<Opti
     let first = app.first_host_description().await?.host.memory_bytes;
     let memory = |host: &Option<HostId>| {
         host.as_ref().map_or(Some(first), |id| {
-            Some(app.agent.joined_host(id)?.last_seen.facts?.memory_bytes)
+            Some(app.agent.joined_host(id)?.last_seen.resources?.memory_bytes)
         })
     };
     Ok(hosts

@@ -14,7 +14,7 @@ use mainstay_model::{
 use mainstay_operations::{
     ExecutionStatus, FaultAction, FaultInjector, FaultPoint, FaultTiming, RunnerOptions,
 };
-use mainstay_world::{Desk, World, ended, hasty, patient, somebody, topology};
+use mainstay_world::{Desk, World, ended, hasty, patient, test_actor, topology};
 use std::sync::Arc;
 
 /// The process dies in this step of an operation of this kind.
@@ -104,7 +104,7 @@ async fn a_backup_that_a_power_cut_interrupted_finds_its_database_up() {
         let s = Stand::new(engine, replicas).await;
         let cluster = s.cluster.clone();
         let begun = async |desk: &Desk| {
-            requests::backups::create(&desk.app, &somebody(), &cluster, NewBackup::default())
+            requests::backups::create(&desk.app, &test_actor(), &cluster, NewBackup::default())
                 .await
                 .unwrap()
                 .1
@@ -134,7 +134,7 @@ async fn a_power_cut_in_the_middle_of_anything_ends_with_a_running_cluster() {
             let s = Stand::new(engine, 1).await;
             let cluster = s.cluster.clone();
             let begun = async |desk: &Desk| {
-                nodes::promote(&desk.app, &somebody(), &cluster, "shop-2", false, Some("shop-2"))
+                nodes::promote(&desk.app, &test_actor(), &cluster, "shop-2", false, Some("shop-2"))
                     .await
                     .unwrap()
             };
@@ -161,7 +161,7 @@ async fn a_stuck_promotion_gives_way_to_no_start_and_its_retry_lets_clients_in()
             Error::failed("broken".into(), "it is broken"),
         );
         let id =
-            nodes::promote(&desk.app, &somebody(), &s.cluster, "shop-2", false, Some("shop-2"))
+            nodes::promote(&desk.app, &test_actor(), &s.cluster, "shop-2", false, Some("shop-2"))
                 .await
                 .unwrap();
         assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, ExecutionStatus::Stuck);
@@ -193,10 +193,10 @@ async fn a_backup_is_read_from_whoever_runs_whatever_is_stuck() {
         1_000,
         Error::failed("broken".into(), "it does not start"),
     );
-    let id = nodes::reboot(&desk.app, &somebody(), &s.cluster, "shop-1").await.unwrap();
+    let id = nodes::reboot(&desk.app, &test_actor(), &s.cluster, "shop-1").await.unwrap();
     assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, ExecutionStatus::Stuck);
     let (backup, made) =
-        requests::backups::create(&desk.app, &somebody(), &s.cluster, NewBackup::default())
+        requests::backups::create(&desk.app, &test_actor(), &s.cluster, NewBackup::default())
             .await
             .unwrap();
     assert_eq!(ended(&desk.app.runner, &made).await.unwrap().status, ExecutionStatus::Succeeded);
@@ -207,7 +207,7 @@ async fn a_backup_is_read_from_whoever_runs_whatever_is_stuck() {
     );
     // And so does what mends it.
     s.world.outside.faults.clear();
-    let id = clusters::start(&desk.app, &somebody(), &s.cluster).await.unwrap();
+    let id = clusters::start(&desk.app, &test_actor(), &s.cluster).await.unwrap();
     assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, ExecutionStatus::Succeeded);
     s.is_sound().await;
 }

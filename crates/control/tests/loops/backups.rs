@@ -21,7 +21,7 @@ use mainstay_model::{
     backup::{Backup, BackupStatus, PendingDeletion, Verification},
 };
 use mainstay_operations::{LockMode, Operation};
-use mainstay_world::{Desk, World, cluster, project, somebody};
+use mainstay_world::{Desk, World, cluster, project, test_actor};
 
 #[derive(Clone)]
 pub struct BackUp(pub Shop);
@@ -35,7 +35,7 @@ impl Story for BackUp {
         self.0.open(world, desk).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        Ok(backups::create(app, &somebody(), &cluster(app, "shop").await?, NewBackup::default())
+        Ok(backups::create(app, &test_actor(), &cluster(app, "shop").await?, NewBackup::default())
             .await?
             .1)
     }
@@ -83,7 +83,7 @@ impl Story for Verify {
         desk.done(&self.submit(&desk.app).await?).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        backups::verify(app, &somebody(), &oldest(app).await?).await
+        backups::verify(app, &test_actor(), &oldest(app).await?).await
     }
     async fn check(&self, _: &World, app: &App, _: bool) -> Result<()> {
         let backup = oldest(app).await?;
@@ -107,7 +107,7 @@ impl Story for Drill {
         self.0.open(world, desk).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        backups::drill(app, &somebody(), &oldest(app).await?).await
+        backups::drill(app, &test_actor(), &oldest(app).await?).await
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let backup = oldest(app).await?;
@@ -134,7 +134,7 @@ impl Story for Delete {
         desk.back_up(&cluster).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        backups::delete(app, &somebody(), &oldest(app).await?).await
+        backups::delete(app, &test_actor(), &oldest(app).await?).await
     }
     async fn check(&self, world: &World, _: &App, succeeded: bool) -> Result<()> {
         let all = world.backups().await?;

@@ -13,7 +13,7 @@ use mainstay_model::{
     retention::Retention,
 };
 use mainstay_operations::ExecutionStatus;
-use mainstay_world::somebody;
+use mainstay_world::test_actor;
 
 #[tokio::test]
 async fn a_failed_drill_is_told_replaced_at_once_and_freezes_until_one_passes() {
@@ -166,7 +166,7 @@ async fn a_failed_drill_casts_doubt_on_what_was_built_on_it() {
     assert!(all.len() == 4, "{new:?}");
     assert!(new.is_good(), "{new:?}");
     assert!(base(new).is_none(), "{new:?}");
-    let id = requests::backups::drill(s.app(), &somebody(), &all[1]).await.unwrap();
+    let id = requests::backups::drill(s.app(), &test_actor(), &all[1]).await.unwrap();
     s.desk.done(&id).await.unwrap();
     assert_eq!(
         services::backups::get(s.app(), &made[1].id).await.unwrap().verification,

@@ -12,7 +12,7 @@ use mainstay_control::{
 use mainstay_model::{OperationId, Result};
 use mainstay_operations::Operation;
 use mainstay_testkit::builds::{Item, bundle, package};
-use mainstay_world::{Desk, World, project, somebody};
+use mainstay_world::{Desk, World, project, test_actor};
 
 async fn upload(app: &App) -> Result<()> {
     builds::store_upload(app, "a", 0, bundle(&package(&[Item::File("bin/tool", b"program")])))
@@ -23,7 +23,7 @@ async fn upload(app: &App) -> Result<()> {
 async fn install(app: &App) -> Result<OperationId> {
     builds::install(
         app,
-        &somebody(),
+        &test_actor(),
         &project(app).await?.id,
         builds::plan_install(app, &["tool".into()], &[]).await?,
     )
@@ -73,7 +73,7 @@ impl Story for Update {
         desk.done(&install(&desk.app).await?).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        build_updates::search(app, &somebody(), &project(app).await?.id, None).await
+        build_updates::search(app, &test_actor(), &project(app).await?.id, None).await
     }
     async fn check(&self, _: &World, app: &App, _: bool) -> Result<()> {
         if is_installed(app).await? { Ok(()) } else { wrong("the build is gone") }
@@ -94,7 +94,7 @@ impl Story for Remove {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         builds::remove(
             app,
-            &somebody(),
+            &test_actor(),
             &project(app).await?.id,
             builds::resolve(app, "tool").await?,
         )

@@ -12,7 +12,7 @@ use mainstay_control::{
 };
 use mainstay_model::{ErrorKind, OperationId, Result, cluster::Cluster};
 use mainstay_operations::{ExecutionStatus, OperationFilter};
-use mainstay_world::{World, cluster, ended, somebody};
+use mainstay_world::{World, cluster, ended, test_actor};
 
 const VERBS: [&str; 14] = [
     "pitr off",
@@ -33,7 +33,7 @@ const VERBS: [&str; 14] = [
 
 /// The operation that was begun.
 async fn ask(app: &App, verb: &str, shop: &Cluster) -> Result<OperationId> {
-    let by = somebody();
+    let by = test_actor();
     match verb {
         "pitr on" => {
             pitr::set(app, &by, shop, &pitr::Wanted { on: true, ..Default::default() }).await

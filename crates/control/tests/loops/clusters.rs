@@ -19,7 +19,7 @@ use mainstay_control::{
 use mainstay_model::{AllowEntry, OperationId, Result, backup::BackupKind};
 use mainstay_operations::Operation;
 use mainstay_testkit::fake_engine::attached::ATTACHED;
-use mainstay_world::{Desk, World, cluster, project, somebody, wish};
+use mainstay_world::{Desk, World, cluster, project, test_actor, wish};
 
 pub struct Attach;
 
@@ -35,7 +35,7 @@ impl Story for Attach {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let wish =
             attach::Attachment { name: "shop".into(), engine: "memo".into(), ..Default::default() };
-        Ok(attach::attach(app, &somebody(), &project(app).await?, wish).await?.1)
+        Ok(attach::attach(app, &test_actor(), &project(app).await?, wish).await?.1)
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         if cluster(app, "shop").await.is_ok_and(|shop| shop.setup.attached) != succeeded {
@@ -60,7 +60,7 @@ impl Story for Create {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         Ok(create::create(
             app,
-            &somebody(),
+            &test_actor(),
             &project(app).await?,
             wish("shop", self.0.engine, self.0.replicas),
         )
@@ -101,7 +101,7 @@ impl Story for Stop {
         prepare(self.0, self.1, world, desk).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        clusters::stop(app, &somebody(), &cluster(app, "shop").await?).await
+        clusters::stop(app, &test_actor(), &cluster(app, "shop").await?).await
     }
 }
 
@@ -117,7 +117,7 @@ impl Story for Start {
         prepare(self.0, self.1, world, desk).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        clusters::start(app, &somebody(), &cluster(app, "shop").await?).await
+        clusters::start(app, &test_actor(), &cluster(app, "shop").await?).await
     }
 }
 
@@ -133,7 +133,7 @@ impl Story for Restart {
         self.0.open(world, desk).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        clusters::restart(app, &somebody(), &cluster(app, "shop").await?).await
+        clusters::restart(app, &test_actor(), &cluster(app, "shop").await?).await
     }
     fn leaves(&self) -> Option<BackupKind> {
         Some(BackupKind::Promotion)
@@ -169,7 +169,7 @@ impl Story for Delete {
             confirm: Some("shop".into()),
             ..Deletion::default()
         };
-        clusters::delete(app, &somebody(), &cluster(app, "shop").await?, how).await
+        clusters::delete(app, &test_actor(), &cluster(app, "shop").await?, how).await
     }
     fn leaves(&self) -> Option<BackupKind> {
         matches!(self.2, Backups::Final | Backups::OnlyFinal).then_some(BackupKind::Final)
@@ -221,7 +221,7 @@ async fn no_final_backup_is_begun_without_data() {
     std::fs::remove_dir_all(world.outside.data_dir().join("agent/nodes")).unwrap();
     world.start_agent().await.unwrap();
     let how = Deletion { confirm: Some("shop".into()), ..Deletion::default() };
-    let refused = clusters::delete(&desk.app, &somebody(), &shop, how).await.unwrap_err();
+    let refused = clusters::delete(&desk.app, &test_actor(), &shop, how).await.unwrap_err();
     assert!(refused.code == "no_final_backup", "{refused:?}");
     assert!(refused.message.contains("--skip-final-backup"), "{refused:?}");
     desk.close().await;
@@ -234,7 +234,7 @@ async fn a_backup_keeps_out_only_what_would_disturb_it() {
     let desk = world.desk().await.unwrap();
     let shop = desk.deploy("shop", "memo", 0).await.unwrap();
     let app = &desk.app;
-    let by = somebody();
+    let by = test_actor();
     world.outside.faults.hold("engine.capture");
     let (_, backup) = backups::create(app, &by, &shop, NewBackup::default()).await.unwrap();
     world.outside.faults.reached("engine.capture").await;

@@ -6,7 +6,7 @@ use mainstay_control::{App, ops::clusters::reindex, requests::clusters, tasks};
 use mainstay_model::{OperationId, Result, alert::AlertKind, cluster::ClusterStatus};
 use mainstay_operations::Operation;
 use mainstay_store as store;
-use mainstay_world::{Desk, World, cluster, somebody};
+use mainstay_world::{Desk, World, cluster, test_actor};
 
 const CHANGED: &str = "engine.collation_changed";
 
@@ -22,7 +22,7 @@ impl Story for Reindex {
         self.0.open(world, desk).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        clusters::reindex(app, &somebody(), &cluster(app, "shop").await?).await
+        clusters::reindex(app, &test_actor(), &cluster(app, "shop").await?).await
     }
     async fn check(&self, _: &World, app: &App, _: bool) -> Result<()> {
         let phase = cluster(app, "shop").await?.phase;
@@ -54,25 +54,25 @@ async fn a_start_with_other_rules_is_an_alert_until_the_indexes_are_rebuilt() {
     assert_eq!(status_and_alerts(&desk).await, (ClusterStatus::Running, vec![]));
 
     world.outside.faults.switch(CHANGED, true);
-    desk.done(&clusters::restart(app, &somebody(), &shop).await.unwrap()).await.unwrap();
+    desk.done(&clusters::restart(app, &test_actor(), &shop).await.unwrap()).await.unwrap();
     let (status, alerts) = status_and_alerts(&desk).await;
     assert!(status == ClusterStatus::Degraded, "{status:?} {alerts:?}");
     assert!(alerts[0].ends_with("run `mainstay cluster reindex shop`"), "{status:?} {alerts:?}");
 
     desk.done(
-        &clusters::stop(app, &somebody(), &cluster(app, "shop").await.unwrap()).await.unwrap(),
+        &clusters::stop(app, &test_actor(), &cluster(app, "shop").await.unwrap()).await.unwrap(),
     )
     .await
     .unwrap();
     assert_eq!(status_and_alerts(&desk).await.1, alerts, "a stop resolves nothing");
     desk.done(
-        &clusters::start(app, &somebody(), &cluster(app, "shop").await.unwrap()).await.unwrap(),
+        &clusters::start(app, &test_actor(), &cluster(app, "shop").await.unwrap()).await.unwrap(),
     )
     .await
     .unwrap();
 
     desk.done(
-        &clusters::reindex(app, &somebody(), &cluster(app, "shop").await.unwrap()).await.unwrap(),
+        &clusters::reindex(app, &test_actor(), &cluster(app, "shop").await.unwrap()).await.unwrap(),
     )
     .await
     .unwrap();

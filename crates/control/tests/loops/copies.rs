@@ -22,7 +22,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{ExecutionStatus, Operation, OperationView};
 use mainstay_store as store;
-use mainstay_world::{Desk, World, ended, project, somebody};
+use mainstay_world::{Desk, World, ended, project, test_actor};
 
 pub(crate) async fn add_second(desk: &Desk, region: Option<&str>) -> Result<()> {
     let place = StorageLocation::Local { path: "/srv/second".into() };
@@ -39,7 +39,7 @@ pub(crate) async fn add_second(desk: &Desk, region: Option<&str>) -> Result<()> 
 
 pub(crate) async fn into_both(desk: &Desk, cluster: &Cluster) -> Result<Backup> {
     let new = NewBackup { storages: vec!["local".into(), "second".into()], ..NewBackup::default() };
-    let (backup, id) = requests::backups::create(&desk.app, &somebody(), cluster, new).await?;
+    let (backup, id) = requests::backups::create(&desk.app, &test_actor(), cluster, new).await?;
     desk.done(&id).await?;
     services::backups::get(&desk.app, &backup.id).await
 }
@@ -83,7 +83,7 @@ impl Story for Copy {
         partial(world, desk, self.0).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        copy_to_storage::add(app, &somebody(), &newest(app).await?, "second").await
+        copy_to_storage::add(app, &test_actor(), &newest(app).await?, "second").await
     }
     /// It is the point of the backup, whatever was written since; and where it fails the backup is
     /// what it was.
@@ -129,7 +129,9 @@ impl Stand {
     }
     pub(crate) async fn copy(&self, backup: &Backup, storage: &str) -> Result<OperationView> {
         let backup = self.look(backup).await;
-        Ok(self.end(&copy_to_storage::add(self.app(), &somebody(), &backup, storage).await?).await)
+        Ok(self
+            .end(&copy_to_storage::add(self.app(), &test_actor(), &backup, storage).await?)
+            .await)
     }
     pub(crate) async fn is_sound(&self) {
         assert_eq!(self.world.faults(|_| false).await.unwrap(), Vec::<String>::new());
@@ -152,13 +154,14 @@ async fn a_copy_comes_later_and_a_damaged_one_is_made_good_for() {
     s.is_sound().await;
 
     s.world.outside.storages.damage_in("local", backup.copies[0].snapshot.as_ref().unwrap());
-    let id = requests::backups::verify(s.app(), &somebody(), &s.look(&backup).await).await.unwrap();
+    let id =
+        requests::backups::verify(s.app(), &test_actor(), &s.look(&backup).await).await.unwrap();
     assert_eq!(s.end(&id).await.status, ExecutionStatus::Failed);
     assert_eq!(s.look(&backup).await.status, BackupStatus::Partial);
     assert_eq!(s.copy(&backup, "local").await.unwrap().status, ExecutionStatus::Succeeded);
     let mended = s.look(&backup).await;
     assert_eq!((mended.status, &mended.error), (BackupStatus::Completed, &None));
-    let id = requests::backups::verify(s.app(), &somebody(), &mended).await.unwrap();
+    let id = requests::backups::verify(s.app(), &test_actor(), &mended).await.unwrap();
     assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
     s.is_sound().await;
 }
@@ -173,8 +176,9 @@ async fn what_a_verification_finds_is_kept_where_another_copy_cannot_be_read() {
     let backup = into_both(&s.desk, &cluster).await.unwrap();
     s.world.outside.faults.switch("storage.gone.second", true);
     let verify = async || {
-        let id =
-            requests::backups::verify(s.app(), &somebody(), &s.look(&backup).await).await.unwrap();
+        let id = requests::backups::verify(s.app(), &test_actor(), &s.look(&backup).await)
+            .await
+            .unwrap();
         s.end(&id).await
     };
     let only_away = verify().await;
@@ -266,7 +270,7 @@ async fn a_storage_without_room_is_not_written_to_and_without_any_the_engine_is_
     let captures = faults.visits("engine.capture");
     let new = NewBackup { storages: vec!["local".into(), "second".into()], ..NewBackup::default() };
     let (backup, id) =
-        requests::backups::create(s.app(), &somebody(), &cluster, new).await.unwrap();
+        requests::backups::create(s.app(), &test_actor(), &cluster, new).await.unwrap();
     let view = s.end(&id).await;
     assert_eq!(
         (view.status, view.error.unwrap().code.as_str()),
@@ -301,7 +305,7 @@ async fn no_backup_is_made_by_a_clock_that_is_behind_the_newest() {
         world.set_clock(std::sync::Arc::new(Late(finished.plus_seconds(-behind))));
         let desk = world.desk().await.unwrap();
         let (_, id) =
-            requests::backups::create(&desk.app, &somebody(), &cluster, NewBackup::default())
+            requests::backups::create(&desk.app, &test_actor(), &cluster, NewBackup::default())
                 .await
                 .unwrap();
         let view = ended(&desk.app.runner, &id).await.unwrap();
@@ -330,7 +334,7 @@ async fn dual_region_is_two_labels_or_a_refusal() {
     let cluster = s.desk.deploy("shop", "memo", 0).await.unwrap();
     let dual = || NewBackup { dual_region: true, ..NewBackup::default() };
     let refused =
-        requests::backups::create(s.app(), &somebody(), &cluster, dual()).await.unwrap_err();
+        requests::backups::create(s.app(), &test_actor(), &cluster, dual()).await.unwrap_err();
     assert_eq!(refused.code, "one_region");
     for (name, region) in [("eu-one", "eu-1"), ("eu-two", "eu-1"), ("us-one", "us-1")] {
         let place = StorageLocation::Local { path: format!("/srv/{name}").into() };
@@ -345,14 +349,14 @@ async fn dual_region_is_two_labels_or_a_refusal() {
         storages::add(s.app(), &project(s.app()).await.unwrap().id, new).await.unwrap();
     }
     let (backup, id) =
-        requests::backups::create(s.app(), &somebody(), &cluster, dual()).await.unwrap();
+        requests::backups::create(s.app(), &test_actor(), &cluster, dual()).await.unwrap();
     s.desk.done(&id).await.unwrap();
     let made = s.look(&backup).await;
     let names: Vec<_> = made.copies.iter().map(|c| c.storage_name.as_str()).collect();
     assert_eq!((names, made.status), (vec!["eu-one", "us-one"], BackupStatus::Completed));
     let named = NewBackup { storages: vec!["eu-one".into(), "eu-two".into()], ..dual() };
     assert_eq!(
-        requests::backups::create(s.app(), &somebody(), &cluster, named).await.unwrap_err().code,
+        requests::backups::create(s.app(), &test_actor(), &cluster, named).await.unwrap_err().code,
         "one_region"
     );
 }
@@ -375,7 +379,7 @@ async fn a_group_backup_is_what_its_parts_are() {
     let group = groups::create(s.app(), &project, "both", &names).await.unwrap().group;
     s.world.outside.faults.switch("storage.gone.second", true);
     let new = NewBackup { storages: vec!["local".into(), "second".into()], ..NewBackup::default() };
-    let (whole, id) = groups::back_up(s.app(), &somebody(), &group, new).await.unwrap();
+    let (whole, id) = groups::back_up(s.app(), &test_actor(), &group, new).await.unwrap();
     s.end(&id).await;
     s.world.outside.faults.switch("storage.gone.second", false);
     let look =
@@ -409,7 +413,7 @@ async fn a_group_backup_is_what_its_parts_are() {
     for copy in &part.copies {
         s.world.outside.storages.damage_in(&copy.storage_name, copy.snapshot.as_ref().unwrap());
     }
-    let id = requests::backups::verify(s.app(), &somebody(), &part).await.unwrap();
+    let id = requests::backups::verify(s.app(), &test_actor(), &part).await.unwrap();
     assert_eq!(s.end(&id).await.status, ExecutionStatus::Failed);
     let now = look().await;
     assert_eq!(

@@ -9,7 +9,7 @@ use mainstay_control::requests::{
     restores::{self, RestoreRequest, recycle_bin},
 };
 use mainstay_model::cluster::Cluster;
-use mainstay_world::{Desk, World, cluster, somebody};
+use mainstay_world::{Desk, World, cluster, test_actor};
 use std::sync::{Arc, atomic::Ordering};
 
 const HOUR: i64 = 3600;
@@ -38,7 +38,7 @@ impl Scene {
         let new =
             NewCopy { name: name.into(), lifetime_seconds: Some(days * DAY), ..NewCopy::default() };
         let (_, operation) =
-            Box::pin(test_copies::create(&self.desk.app, &somebody(), &self.shop, &new))
+            Box::pin(test_copies::create(&self.desk.app, &test_actor(), &self.shop, &new))
                 .await
                 .unwrap();
         self.desk.done(&operation).await.unwrap();
@@ -143,7 +143,7 @@ async fn what_is_restored_from_a_copy_does_not_expire() {
         RestoreRequest { backup, new: Some("restored".into()), ..RestoreRequest::default() };
     let hash = restores::plan(app, project, &request).await.unwrap().hash;
     s.desk
-        .done(&restores::run(app, &somebody(), project, &request, &hash).await.unwrap().1)
+        .done(&restores::run(app, &test_actor(), project, &request, &hash).await.unwrap().1)
         .await
         .unwrap();
     s.after(2).await;
@@ -151,7 +151,7 @@ async fn what_is_restored_from_a_copy_does_not_expire() {
 
     let deleted = recycle_bin::resolve(app, project, "first").await.unwrap();
     s.desk
-        .done(&recycle_bin::undelete(app, &somebody(), &deleted, None).await.unwrap().1)
+        .done(&recycle_bin::undelete(app, &test_actor(), &deleted, None).await.unwrap().1)
         .await
         .unwrap();
     assert_eq!(s.after(2).await, ["shop", "first", "restored"]);

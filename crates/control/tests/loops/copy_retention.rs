@@ -28,7 +28,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{LockMode, Operation, OperationFilter};
 use mainstay_store as store;
-use mainstay_world::{Desk, World, cluster, ended, project, somebody};
+use mainstay_world::{Desk, World, cluster, ended, project, test_actor};
 use std::sync::Arc;
 
 async fn add_second(desk: &Desk) -> Result<()> {
@@ -56,7 +56,7 @@ fn week_here() -> NewBackup {
 
 async fn back_up(desk: &Desk, cluster: &Cluster) -> Result<Backup> {
     let (backup, id) =
-        requests::backups::create(&desk.app, &somebody(), cluster, week_here()).await?;
+        requests::backups::create(&desk.app, &test_actor(), cluster, week_here()).await?;
     let _ = ended(&desk.app.runner, &id).await?;
     services::backups::get(&desk.app, &backup.id).await
 }
@@ -231,7 +231,7 @@ async fn a_week_here_and_the_rest_elsewhere() {
     assert!(said[0].copies[&here(&all[0]).storage].contains("expired in this storage"), "{said:?}");
 
     // A user who copies it there again gets a copy that is kept as long as the backup.
-    let id = copy_to_storage::add(s.app(), &somebody(), &all[0], "local").await.unwrap();
+    let id = copy_to_storage::add(s.app(), &test_actor(), &all[0], "local").await.unwrap();
     let _ = ended(&s.app().runner, &id).await.unwrap();
     let again = s.fresh(&all[0]).await;
     assert!(here(&again).is_good(), "{again:?}");
@@ -251,7 +251,7 @@ async fn what_was_announced_is_brought_back_by_hand_by_a_pin_and_where_the_other
     }
     s.days(3).await;
     assert_eq!(s.statuses().await[..3], [BackupStatus::Deleting; 3]);
-    let refused = copy_to_storage::add(s.app(), &somebody(), &s.fresh(&made[0]).await, "local")
+    let refused = copy_to_storage::add(s.app(), &test_actor(), &s.fresh(&made[0]).await, "local")
         .await
         .unwrap_err();
     assert_eq!(refused.code, "copy_deleting");
@@ -268,7 +268,7 @@ async fn what_was_announced_is_brought_back_by_hand_by_a_pin_and_where_the_other
 
     s.world.outside.faults.fail("storage.verify", 1, Error::integrity("a piece is damaged"));
     let id =
-        requests::backups::verify(s.app(), &somebody(), &s.fresh(&made[2]).await).await.unwrap();
+        requests::backups::verify(s.app(), &test_actor(), &s.fresh(&made[2]).await).await.unwrap();
     let _ = ended(&s.app().runner, &id).await.unwrap();
     let kept = s.fresh(&made[2]).await;
     assert_eq!(
@@ -316,7 +316,7 @@ async fn a_copy_that_failed_and_is_made_good_for_lapses_as_it_would_have() {
     let partial = s.back_up().await;
     s.world.outside.faults.switch("storage.gone.local", false);
     assert_eq!(partial.status, BackupStatus::Partial);
-    let id = copy_to_storage::add(s.app(), &somebody(), &partial, "local").await.unwrap();
+    let id = copy_to_storage::add(s.app(), &test_actor(), &partial, "local").await.unwrap();
     let _ = ended(&s.app().runner, &id).await.unwrap();
     let whole = s.fresh(&partial).await;
     assert_eq!(

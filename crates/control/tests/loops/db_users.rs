@@ -17,7 +17,7 @@ use mainstay_model::{
     db_user::{DbAccess, DbUser},
 };
 use mainstay_operations::{ExecutionStatus, Operation};
-use mainstay_world::{Desk, World, cluster, ended, somebody, topology};
+use mainstay_world::{Desk, World, cluster, ended, test_actor, topology};
 
 const NAME: &str = "reports";
 
@@ -36,7 +36,7 @@ async fn set_user(app: &App, change: Change) -> Result<OperationId> {
         }
         _ => db_users::plan_change(app, &shop, NAME, change).await?.0,
     };
-    db_users::set(app, &somebody(), &shop, &state, Some(NAME)).await
+    db_users::set(app, &test_actor(), &shop, &state, Some(NAME)).await
 }
 
 #[async_trait(?Send)]
@@ -126,8 +126,10 @@ pub struct Database(pub Shop, pub bool);
 async fn set_database(app: &App, wanted: bool) -> Result<OperationId> {
     let shop = cluster(app, "shop").await?;
     match wanted {
-        true => db_users::create_database(app, &somebody(), &shop, NAME).await,
-        false => db_users::delete_database(app, &somebody(), &shop, NAME, false, Some(NAME)).await,
+        true => db_users::create_database(app, &test_actor(), &shop, NAME).await,
+        false => {
+            db_users::delete_database(app, &test_actor(), &shop, NAME, false, Some(NAME)).await
+        }
     }
 }
 

@@ -120,6 +120,6 @@ async fn a_dry_run_reads_from_a_machine_and_changes_nothing() {
     }
 
     remote.install(&progress).await.unwrap();
-    assert!(world.cloud.running()[0].facts.has_program);
+    assert!(world.cloud.running()[0].facts.has_same_binary);
     desk.close().await;
 }

@@ -36,7 +36,7 @@ use mainstay_operations::{
 };
 use mainstay_store::Paging;
 use mainstay_testkit::FakeWorld;
-use mainstay_world::{Desk, World, ended, hasty, project, somebody, topology};
+use mainstay_world::{Desk, World, ended, hasty, project, test_actor, topology};
 use std::sync::Arc;
 
 /// A pair with a row and a backup.
@@ -70,7 +70,7 @@ impl Stand {
         services::backups::get(self.app(), &backup.id).await.unwrap()
     }
     async fn promote(&self) -> OperationId {
-        nodes::promote(self.app(), &somebody(), &self.cluster, "shop-2", false, Some("shop-2"))
+        nodes::promote(self.app(), &test_actor(), &self.cluster, "shop-2", false, Some("shop-2"))
             .await
             .unwrap()
     }
@@ -89,7 +89,7 @@ async fn nothing_is_deleted_when_the_final_backup_fails() {
     let s = stand("ledger", 1).await;
     s.world.outside.faults.fail("storage.put", 1, broken());
     let how = Deletion { confirm: Some("shop".into()), ..Deletion::default() };
-    let id = clusters::delete(s.app(), &somebody(), &s.cluster, how).await.unwrap();
+    let id = clusters::delete(s.app(), &test_actor(), &s.cluster, how).await.unwrap();
     let ended = s.end(&id).await;
     assert!(ended.status == ExecutionStatus::Failed);
     assert!(ended.error.unwrap().message.contains("--skip-final-backup"));
@@ -164,7 +164,7 @@ async fn a_backup_within_an_operation_goes_to_the_first_storage_that_answers() {
     };
     let promote = async |to: &str| {
         let shop = mainstay_world::cluster(s.app(), "shop").await.unwrap();
-        let id = nodes::promote(s.app(), &somebody(), &shop, to, false, Some(to)).await.unwrap();
+        let id = nodes::promote(s.app(), &test_actor(), &shop, to, false, Some(to)).await.unwrap();
         assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
     };
     s.world.outside.faults.switch("storage.gone.local", true);
@@ -187,7 +187,7 @@ async fn the_final_backup_goes_everywhere_or_nothing_is_deleted() {
     scheduled_into_both(&s).await;
     let delete = async || {
         let how = Deletion { confirm: Some("shop".into()), ..Deletion::default() };
-        s.end(&clusters::delete(s.app(), &somebody(), &s.cluster, how).await.unwrap()).await
+        s.end(&clusters::delete(s.app(), &test_actor(), &s.cluster, how).await.unwrap()).await
     };
     s.world.outside.faults.switch("storage.gone.second", true);
     let refused = delete().await;
@@ -211,7 +211,7 @@ async fn a_storage_that_does_not_answer_is_done_without() {
         let new =
             NewBackup { storages: vec!["local".into(), "second".into()], ..NewBackup::default() };
         let (backup, id) =
-            requests::backups::create(s.app(), &somebody(), &s.cluster, new).await.unwrap();
+            requests::backups::create(s.app(), &test_actor(), &s.cluster, new).await.unwrap();
         assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
         let made = s.look(&backup).await;
         assert_eq!((made.status, made.is_restorable()), (status, true), "{made:?}");
@@ -223,12 +223,12 @@ async fn a_storage_that_does_not_answer_is_done_without() {
 async fn a_damaged_copy_stops_counting_and_one_that_cannot_be_read_today_does_not() {
     let s = stand("ledger", 0).await;
     s.world.outside.faults.fail("storage.verify", 1, broken());
-    let id = requests::backups::verify(s.app(), &somebody(), &s.backup).await.unwrap();
+    let id = requests::backups::verify(s.app(), &test_actor(), &s.backup).await.unwrap();
     assert_eq!(s.end(&id).await.status, ExecutionStatus::Failed);
     assert!(s.look(&s.backup).await.is_good());
 
     s.world.outside.storages.damage(s.backup.copies[0].snapshot.as_ref().unwrap());
-    let id = requests::backups::verify(s.app(), &somebody(), &s.backup).await.unwrap();
+    let id = requests::backups::verify(s.app(), &test_actor(), &s.backup).await.unwrap();
     assert_eq!(s.end(&id).await.error.unwrap().kind, ErrorKind::Integrity);
     let found = s.look(&s.backup).await;
     assert_eq!((found.status, found.is_restorable()), (BackupStatus::Failed, false), "{found:?}");
@@ -247,7 +247,7 @@ async fn a_restore_that_finds_loss_leaves_the_old_data_serving() {
     let project = project(s.app()).await.unwrap().id;
     let hash = restores::plan(s.app(), &project, &request).await.unwrap().hash;
     let (restore, id) =
-        restores::run(s.app(), &somebody(), &project, &request, &hash).await.unwrap();
+        restores::run(s.app(), &test_actor(), &project, &request, &hash).await.unwrap();
     assert_eq!(s.end(&id).await.status, ExecutionStatus::Failed);
     s.is_sound().await;
     let row = restores::resolve(s.app(), &project, restore.id.as_str()).await.unwrap();
@@ -276,7 +276,7 @@ async fn a_restore_that_finds_loss_leaves_the_old_data_serving() {
     let accepting = RestoreRequest { accept_differences: true, ..plain };
     let hash = restores::plan(s.app(), &project, &accepting).await.unwrap().hash;
     let (restore, id) =
-        restores::run(s.app(), &somebody(), &project, &accepting, &hash).await.unwrap();
+        restores::run(s.app(), &test_actor(), &project, &accepting, &hash).await.unwrap();
     assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
     let differences =
         restores::resolve(s.app(), &project, restore.id.as_str()).await.unwrap().differences;
@@ -287,7 +287,7 @@ async fn a_restore_that_finds_loss_leaves_the_old_data_serving() {
     assert!(!s.look(&s.backup).await.is_good());
 
     s.world.outside.faults.switch("engine.check_finds_loss", false);
-    let id = requests::backups::drill(s.app(), &somebody(), &s.backup).await.unwrap();
+    let id = requests::backups::drill(s.app(), &test_actor(), &s.backup).await.unwrap();
     assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
     assert!(s.look(&s.backup).await.is_good());
 }
@@ -389,14 +389,15 @@ async fn a_dead_primary_is_given_up_only_when_that_is_said_and_comes_back_only_b
         std::fs::write(&log, held + "only here\n").unwrap();
         assert!(s.world.rows(&old).contains(&"only here".to_string()));
         let refused =
-            nodes::promote(s.app(), &somebody(), &s.cluster, "shop-2", false, Some("shop-2"))
+            nodes::promote(s.app(), &test_actor(), &s.cluster, "shop-2", false, Some("shop-2"))
                 .await
                 .unwrap_err();
         assert!(refused.code == "primary_unreachable", "{refused:?}");
         assert!(refused.message.contains("--allow-data-loss"), "{refused:?}");
-        let typed = nodes::promote(s.app(), &somebody(), &s.cluster, "shop-2", true, Some("shop"))
-            .await
-            .unwrap_err();
+        let typed =
+            nodes::promote(s.app(), &test_actor(), &s.cluster, "shop-2", true, Some("shop"))
+                .await
+                .unwrap_err();
         assert_eq!(typed.code, "confirmation_mismatch");
 
         let node = nodes::find(&shop, "shop-2").unwrap();
@@ -407,7 +408,7 @@ async fn a_dead_primary_is_given_up_only_when_that_is_said_and_comes_back_only_b
         assert!(loss.seconds.is_some(), "{loss:?}");
         assert!(loss.primary.is_some(), "{loss:?}");
         assert!(loss.node.is_some(), "{loss:?}");
-        let id = nodes::promote(s.app(), &somebody(), &s.cluster, "shop-2", true, Some("shop-2"))
+        let id = nodes::promote(s.app(), &test_actor(), &s.cluster, "shop-2", true, Some("shop-2"))
             .await
             .unwrap();
         let done = s.end(&id).await;
@@ -435,14 +436,14 @@ async fn a_dead_primary_is_given_up_only_when_that_is_said_and_comes_back_only_b
         for verb in 0..3 {
             let now = topology(s.app(), "shop").await.unwrap().cluster;
             let id = match verb {
-                0 => clusters::restart(s.app(), &somebody(), &now).await,
-                1 => clusters::stop(s.app(), &somebody(), &now).await,
-                _ => clusters::start(s.app(), &somebody(), &now).await,
+                0 => clusters::restart(s.app(), &test_actor(), &now).await,
+                1 => clusters::stop(s.app(), &test_actor(), &now).await,
+                _ => clusters::start(s.app(), &test_actor(), &now).await,
             };
             assert_eq!(s.end(&id.unwrap()).await.status, ExecutionStatus::Succeeded, "{verb}");
         }
         assert_eq!(
-            nodes::reboot(s.app(), &somebody(), &s.cluster, "shop-1").await.unwrap_err().code,
+            nodes::reboot(s.app(), &test_actor(), &s.cluster, "shop-1").await.unwrap_err().code,
             "fenced"
         );
         assert_eq!(
@@ -459,7 +460,7 @@ async fn a_dead_primary_is_given_up_only_when_that_is_said_and_comes_back_only_b
         s.is_sound().await;
 
         let now = topology(s.app(), "shop").await.unwrap().cluster;
-        let id = nodes::resync(s.app(), &somebody(), &now, &[], Some("shop")).await.unwrap();
+        let id = nodes::resync(s.app(), &test_actor(), &now, &[], Some("shop")).await.unwrap();
         assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
         let shop = topology(s.app(), "shop").await.unwrap();
         assert!(shop.nodes.iter().all(|n| n.phase.is_none()), "it follows like any other");
@@ -492,7 +493,7 @@ async fn a_replica_that_cannot_bear_it_is_left_alone() {
         Error::unavailable(ErrorCode::SourceBehind, "it is too far behind"),
     );
     let (backup, id) =
-        requests::backups::create(s.app(), &somebody(), &s.cluster, NewBackup::default())
+        requests::backups::create(s.app(), &test_actor(), &s.cluster, NewBackup::default())
             .await
             .unwrap();
     assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
@@ -517,7 +518,7 @@ async fn what_is_stuck_is_tried_three_times() {
         Error::unavailable(ErrorCode::StorageStuck, "nothing moved for 15 minutes"),
     );
     let (backup, id) =
-        requests::backups::create(&desk.app, &somebody(), &s.cluster, NewBackup::default())
+        requests::backups::create(&desk.app, &test_actor(), &s.cluster, NewBackup::default())
             .await
             .unwrap();
     let view = ended(&desk.app.runner, &id).await.unwrap();

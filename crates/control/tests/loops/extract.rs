@@ -17,7 +17,7 @@ use mainstay_control::{
 };
 use mainstay_model::{OperationId, Result, backup_contents::ExportFormat};
 use mainstay_operations::{ExecutionStatus, Operation};
-use mainstay_world::{Desk, World, ended, project, somebody, topology};
+use mainstay_world::{Desk, World, ended, project, test_actor, topology};
 
 const COPY: &str = "copy-of-a";
 
@@ -48,7 +48,7 @@ impl Story for Extract {
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let request = request(oldest(app).await?.id.as_str(), "a");
-        Ok(run(app, &somebody(), &project(app).await?.id, &request).await?.1)
+        Ok(run(app, &test_actor(), &project(app).await?.id, &request).await?.1)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = topology(app, "shop").await?;
@@ -82,7 +82,7 @@ impl Story for Open {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         Ok(open(
             app,
-            &somebody(),
+            &test_actor(),
             &project(app).await?.id,
             &backup(oldest(app).await?.id.as_str()),
             None,
@@ -106,7 +106,7 @@ async fn an_opened_backup_is_read_until_it_is_closed() {
     let app = &desk.app;
     let project = project(&desk.app).await.unwrap().id;
     let (_, id) =
-        open(app, &somebody(), &project, &backup(made.id.as_str()), None, 600).await.unwrap();
+        open(app, &test_actor(), &project, &backup(made.id.as_str()), None, 600).await.unwrap();
     let look = async || opened(app, &project, id.as_str(), None).await.unwrap();
 
     let contents = loop {
@@ -153,13 +153,13 @@ async fn what_cannot_be_copied_changes_nothing() {
     assert_eq!(plan(&desk.app, &project, &taken).await.map(drop).unwrap_err().code, "table_exists");
     let unconfirmed = ExtractRequest { replace: true, ..taken };
     assert_eq!(
-        run(&desk.app, &somebody(), &project, &unconfirmed).await.map(drop).unwrap_err().code,
+        run(&desk.app, &test_actor(), &project, &unconfirmed).await.map(drop).unwrap_err().code,
         "confirmation_mismatch"
     );
 
     // Written after the backup.
     let (_, id) =
-        run(&desk.app, &somebody(), &project, &request(backup.id.as_str(), "b")).await.unwrap();
+        run(&desk.app, &test_actor(), &project, &request(backup.id.as_str(), "b")).await.unwrap();
     let end = ended(&desk.app.runner, &id).await.unwrap();
     assert!(end.status == ExecutionStatus::Failed, "{end:?}");
     assert!(end.error.as_ref().is_some_and(|e| e.message.contains("not found")), "{end:?}");

@@ -15,7 +15,7 @@ use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::{NodeId, alert::AlertKind, cluster::Cluster};
 use mainstay_operations::{Operation, RunnerOptions};
 use mainstay_store::{self as store, Paging, audit::AuditFilter};
-use mainstay_world::{Desk, World, cluster, hasty, somebody};
+use mainstay_world::{Desk, World, cluster, hasty, test_actor};
 use std::sync::Arc;
 
 struct Stand {
@@ -58,7 +58,7 @@ impl Stand {
 
     async fn resync(&self, desk: &Desk) {
         let now = cluster(&desk.app, "shop").await.unwrap();
-        desk.done(&nodes::resync(&desk.app, &somebody(), &now, &[], Some("shop")).await.unwrap())
+        desk.done(&nodes::resync(&desk.app, &test_actor(), &now, &[], Some("shop")).await.unwrap())
             .await
             .unwrap();
         desk.run_task("fail_over").await.unwrap();
@@ -147,7 +147,7 @@ async fn switched_off_it_says_what_to_type() {
     assert!(said.len() == 1, "{said:?}");
     assert!(said[0].contains("`mainstay cluster repair shop`"), "{said:?}");
     assert_eq!(s.settled(&desk).await.primary, Some(old));
-    let id = nodes::promote(&desk.app, &somebody(), &s.shop, "shop-2", true, Some("shop-2"))
+    let id = nodes::promote(&desk.app, &test_actor(), &s.shop, "shop-2", true, Some("shop-2"))
         .await
         .unwrap();
     desk.done(&id).await.unwrap();
@@ -165,11 +165,11 @@ async fn a_stop_or_a_restart_is_no_crash() {
     observe::all(&desk.app).await.unwrap();
     for _ in 0..5 {
         desk.run_task("fail_over").await.unwrap();
-        desk.done(&nodes::reboot(&desk.app, &somebody(), &s.shop, "shop-1").await.unwrap())
+        desk.done(&nodes::reboot(&desk.app, &test_actor(), &s.shop, "shop-1").await.unwrap())
             .await
             .unwrap();
     }
-    desk.done(&clusters::stop(&desk.app, &somebody(), &s.shop).await.unwrap()).await.unwrap();
+    desk.done(&clusters::stop(&desk.app, &test_actor(), &s.shop).await.unwrap()).await.unwrap();
     observe::all(&desk.app).await.unwrap();
     desk.run_task("fail_over").await.unwrap();
     assert_eq!(

@@ -12,7 +12,7 @@ use mainstay_control::{
 use mainstay_model::{OperationId, Result, backup::BackupKind, group::GroupBackupStatus};
 use mainstay_operations::Operation;
 use mainstay_store::Paging;
-use mainstay_world::{Ack, Desk, World, project, somebody, topology};
+use mainstay_world::{Ack, Desk, World, project, test_actor, topology};
 
 const MEMBERS: [(&str, &str); 2] = [("shop", "memo"), ("store", "ledger")];
 
@@ -32,7 +32,7 @@ async fn open(world: &World, desk: &Desk) -> Result<()> {
 
 async fn back_up(app: &App) -> Result<OperationId> {
     let group = groups::resolve(app, &project(app).await?.id, "both").await?;
-    Ok(groups::back_up(app, &somebody(), &group, NewBackup::default()).await?.1)
+    Ok(groups::back_up(app, &test_actor(), &group, NewBackup::default()).await?.1)
 }
 
 async fn newest(app: &App) -> Result<group_backups::GroupBackupView> {
@@ -97,7 +97,7 @@ impl Story for Restore {
         let project = project(app).await?.id;
         let plans =
             groups::plan_restore(app, &project, &from, &GroupRestoreTarget::Members).await?;
-        groups::restore(app, &somebody(), &from, plans).await
+        groups::restore(app, &test_actor(), &from, plans).await
     }
     fn leaves(&self) -> Option<BackupKind> {
         Some(BackupKind::PreRestore)

@@ -12,7 +12,7 @@ use mainstay_control::{
 use mainstay_model::{OperationId, OptionalExtension};
 use mainstay_operations::ExecutionStatus;
 use mainstay_store as store;
-use mainstay_world::somebody;
+use mainstay_world::test_actor;
 
 async fn rows(s: &Stand, table: &str) -> i64 {
     sqlx::query_scalar(sqlx::AssertSqlSafe(format!("SELECT count(*) FROM {table}")))
@@ -47,7 +47,7 @@ async fn operations_are_deleted_unless_an_active_one_may_need_them() {
     let s = stand().await;
     s.world.outside.faults.hold("engine.capture");
     let (_, backup) =
-        backups::create(s.app(), &somebody(), &s.shop, NewBackup::default()).await.unwrap();
+        backups::create(s.app(), &test_actor(), &s.shop, NewBackup::default()).await.unwrap();
     s.world.outside.faults.reached("engine.capture").await;
     let oldest = add_operations(&s, 1000).await;
     prune_after(&s, KEPT_DAYS + 1).await;
@@ -76,14 +76,17 @@ async fn a_group_backup_is_listed_as_long_as_it_has_a_part() {
         .unwrap()
         .group;
     let (whole, id) =
-        groups::back_up(s.app(), &somebody(), &group, NewBackup::default()).await.unwrap();
+        groups::back_up(s.app(), &test_actor(), &group, NewBackup::default()).await.unwrap();
     s.desk.done(&id).await.unwrap();
     s.calm().await;
     for part in &whole.parts {
         prune_after(&s, KEPT_DAYS + 1).await;
         assert_eq!(rows(&s, "group_backups").await, 1);
         let backup = services::backups::get(s.app(), &part.backup).await.unwrap();
-        s.desk.done(&backups::delete(s.app(), &somebody(), &backup).await.unwrap()).await.unwrap();
+        s.desk
+            .done(&backups::delete(s.app(), &test_actor(), &backup).await.unwrap())
+            .await
+            .unwrap();
     }
     prune_after(&s, 0).await;
     assert_eq!(
@@ -117,7 +120,7 @@ async fn records_of_a_deleted_cluster_changes_and_stored_answers_are_deleted() {
         ..Default::default()
     };
     s.desk
-        .done(&clusters::delete(s.app(), &somebody(), &s.shop, how).await.unwrap())
+        .done(&clusters::delete(s.app(), &test_actor(), &s.shop, how).await.unwrap())
         .await
         .unwrap();
     s.look().await;

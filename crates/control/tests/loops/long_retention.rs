@@ -24,7 +24,7 @@ use mainstay_model::{
 };
 use mainstay_operations::ExecutionStatus;
 use mainstay_store as store;
-use mainstay_world::{project, somebody};
+use mainstay_world::{project, test_actor};
 
 #[tokio::test]
 async fn four_months_of_backups() {
@@ -174,7 +174,7 @@ async fn the_bin_is_emptied_when_its_time_is_over() {
     s.scheduled(&Retention::from_days(1)).await;
     let how = clusters::Deletion { confirm: Some("shop".into()), ..Default::default() };
     s.desk
-        .done(&clusters::delete(s.app(), &somebody(), &s.shop, how).await.unwrap())
+        .done(&clusters::delete(s.app(), &test_actor(), &s.shop, how).await.unwrap())
         .await
         .unwrap();
     for _ in 0..14 {
@@ -212,7 +212,8 @@ async fn by_hand_the_newest_completed_count() {
             );
         }
         let new = NewBackup { by_policy: true, retention_days: Some(7), ..NewBackup::default() };
-        let (_, id) = requests::backups::create(s.app(), &somebody(), &s.shop, new).await.unwrap();
+        let (_, id) =
+            requests::backups::create(s.app(), &test_actor(), &s.shop, new).await.unwrap();
         let _ = mainstay_world::ended(&s.app().runner, &id).await.unwrap();
         s.clock.pass(60);
     }
@@ -245,7 +246,7 @@ async fn group_of(s: &Stand, kept_days: i64, times: usize) -> Vec<group_backups:
     let mut made = vec![];
     for _ in 0..times {
         let new = NewBackup { retention_days: Some(kept_days), ..NewBackup::default() };
-        let (whole, id) = groups::back_up(s.app(), &somebody(), &group, new).await.unwrap();
+        let (whole, id) = groups::back_up(s.app(), &test_actor(), &group, new).await.unwrap();
         s.desk.done(&id).await.unwrap();
         made.push(groups::resolve_backup(s.app(), &project, whole.id.as_str()).await.unwrap());
         s.clock.pass(HOUR);
@@ -417,7 +418,7 @@ async fn what_a_person_deletes_there_is_given_up_too() {
     s.world.outside.faults.switch("storage.append_only.local", true);
     let deleted = s
         .desk
-        .done(&requests::backups::delete(s.app(), &somebody(), &gone).await.unwrap())
+        .done(&requests::backups::delete(s.app(), &test_actor(), &gone).await.unwrap())
         .await
         .unwrap();
     assert!(deleted.output.to_string().contains("append-only"));
@@ -431,7 +432,7 @@ async fn what_a_person_deletes_there_is_given_up_too() {
         ..Default::default()
     };
     s.desk
-        .done(&clusters::delete(s.app(), &somebody(), &s.shop, how).await.unwrap())
+        .done(&clusters::delete(s.app(), &test_actor(), &s.shop, how).await.unwrap())
         .await
         .unwrap();
     assert!(s.all().await.is_empty());

@@ -38,7 +38,7 @@ use mainstay_model::{
     AllowEntry, Error, ErrorCode, NodeId, OperationId, Result, Secret, cluster::SocketAddress,
 };
 use mainstay_operations::{ExecutionStatus, Operation};
-use mainstay_world::{Desk, World, cluster, ended, project, somebody, wish};
+use mainstay_world::{Desk, World, cluster, ended, project, test_actor, wish};
 
 pub async fn open(world: &World, app: &App) -> Result<()> {
     world.allow_hosts(app).await?;
@@ -65,12 +65,12 @@ async fn order(app: &App, count: usize) -> Result<PlannedRental> {
 }
 
 pub async fn add_host(app: &App) -> Result<OperationId> {
-    add::submit(app, &somebody(), &project(app).await?.id, &order(app, 1).await?.hosts[0]).await
+    add::submit(app, &test_actor(), &project(app).await?.id, &order(app, 1).await?.hosts[0]).await
 }
 
 async fn destroy(app: &App) -> Result<OperationId> {
     let machine = services::hosts::providers::machines(app).await?.remove(0);
-    machines::destroy(app, &somebody(), &project(app).await?.id, &machine, Some(&machine.name))
+    machines::destroy(app, &test_actor(), &project(app).await?.id, &machine, Some(&machine.name))
         .await
 }
 
@@ -121,7 +121,7 @@ impl Story for Rented {
             Rented::Upgrade => {
                 desk.done(&add_host(app).await?).await?;
                 let facts = &mut world.cloud.account.lock().machines[0].facts;
-                (facts.has_program, facts.runs_program) = (false, false);
+                (facts.has_same_binary, facts.runs_program) = (false, false);
                 Ok(())
             }
             Rented::Destroy => {
@@ -139,7 +139,7 @@ impl Story for Rented {
     }
 
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        let by = somebody();
+        let by = test_actor();
         let project = project(app).await?;
         match self {
             Rented::Host => add_host(app).await,
@@ -202,7 +202,7 @@ impl Story for Rented {
 }
 
 fn administrator() -> Actor {
-    Actor { administrator: true, ..somebody() }
+    Actor { administrator: true, ..test_actor() }
 }
 
 async fn planned_deletion(app: &App) -> Result<Deletion> {
@@ -285,7 +285,7 @@ async fn a_machine_that_gets_a_duty_after_the_request_stays() {
     let app = &*desk.app;
     Vacated::Cluster.prepare(&world, &desk).await.unwrap();
     let shop = cluster(app, "shop").await.unwrap();
-    let owner = Actor { administrator: false, ..somebody() };
+    let owner = Actor { administrator: false, ..test_actor() };
     assert!(
         destruction::with_cluster(app, &owner, &shop)
             .await
@@ -379,7 +379,7 @@ async fn a_host_whose_restart_fails_gets_its_previous_program_again() {
     let view =
         ended(&desk.app.runner, &Rented::Upgrade.submit(&desk.app).await.unwrap()).await.unwrap();
     assert!(view.error.unwrap().message.contains("previous version again"));
-    assert!(!world.cloud.running()[0].facts.has_program);
+    assert!(!world.cloud.running()[0].facts.has_same_binary);
 }
 
 #[tokio::test]
@@ -399,7 +399,7 @@ async fn if_one_machine_is_refused_the_others_are_destroyed() {
     );
     let view = ended(
         &app.runner,
-        &create::submit_planned(app, &somebody(), &project, new, planned).await.unwrap().1,
+        &create::submit_planned(app, &test_actor(), &project, new, planned).await.unwrap().1,
     )
     .await
     .unwrap();
@@ -489,7 +489,7 @@ async fn a_machine_without_nodes_is_told_after_an_hour_unless_it_is_drained() {
     mainstay_store::machines::put(&mut tx, &machine).await.unwrap();
     mainstay_store::commit(tx).await.unwrap();
     assert_eq!(alerts().await, 1);
-    hosts::drain(app, &somebody(), &hosts::resolve(app, &machine.name).await.unwrap())
+    hosts::drain(app, &test_actor(), &hosts::resolve(app, &machine.name).await.unwrap())
         .await
         .unwrap();
     assert_eq!(alerts().await, 0);

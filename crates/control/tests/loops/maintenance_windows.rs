@@ -20,7 +20,7 @@ use mainstay_model::{
 };
 use mainstay_operations::OperationFilter;
 use mainstay_store as store;
-use mainstay_world::{cluster, somebody};
+use mainstay_world::{cluster, test_actor};
 
 /// It opens an hour after the clock's first time.
 const WINDOW: &str = "thu 04:00-06:00";
@@ -110,7 +110,7 @@ async fn nothing_starts_on_a_stopped_cluster_or_after_the_window() {
     let s = stand().await;
     set(&s, false, true).await;
     s.desk
-        .done(&clusters::stop(s.app(), &somebody(), &shop(&s).await).await.unwrap())
+        .done(&clusters::stop(s.app(), &test_actor(), &shop(&s).await).await.unwrap())
         .await
         .unwrap();
     s.clock.pass(HOUR);
@@ -125,7 +125,7 @@ async fn nothing_starts_on_a_stopped_cluster_or_after_the_window() {
     );
 
     s.desk
-        .done(&clusters::start(s.app(), &somebody(), &shop(&s).await).await.unwrap())
+        .done(&clusters::start(s.app(), &test_actor(), &shop(&s).await).await.unwrap())
         .await
         .unwrap();
     s.clock.pass(7 * DAY - HOUR);
@@ -162,7 +162,7 @@ async fn a_planned_resize_that_is_refused_raises_an_alert_until_it_is_cancelled(
     size.memory_bytes = 1 << 50;
     resize::plan_maintenance(
         s.app(),
-        &somebody(),
+        &test_actor(),
         &s.shop,
         RecurringWindow::parse(WINDOW, "UTC").unwrap(),
         Some(size),

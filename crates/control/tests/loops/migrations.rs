@@ -14,7 +14,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{ExecutionStatus, Operation};
 use mainstay_testkit::fake_engine::migration::{MOVED, READ_ONLY};
-use mainstay_world::{Desk, World, cluster, ended, project, somebody};
+use mainstay_world::{Desk, World, cluster, ended, project, test_actor};
 use std::path::{Path, PathBuf};
 
 /// From a running source.
@@ -65,7 +65,7 @@ impl Story for Migration {
         let project = project(app).await?.id;
         let request = request(&place(app), self.1);
         let hash = migrations::check(app, &project, &request).await?.hash;
-        Ok(migrations::start(app, &somebody(), &project, &request, &hash).await?.1)
+        Ok(migrations::start(app, &test_actor(), &project, &request, &hash).await?.1)
     }
 
     fn leaves(&self) -> Option<BackupKind> {
@@ -117,7 +117,7 @@ async fn a_migration_whose_source_is_gone_for_good_can_be_abandoned() {
     );
     let kept = mainstay_control::requests::nodes::promote(
         &desk.app,
-        &somebody(),
+        &test_actor(),
         &closed,
         "shop-1",
         true,
@@ -141,7 +141,8 @@ async fn a_cutover_that_fails_says_why_and_does_not_come_later() {
     let project = project(app).await.unwrap().id;
     let request = MigrationRequest { cuts_over: false, ..request(&place(app), story.1) };
     let hash = migrations::check(app, &project, &request).await.unwrap().hash;
-    let (shop, id) = migrations::start(app, &somebody(), &project, &request, &hash).await.unwrap();
+    let (shop, id) =
+        migrations::start(app, &test_actor(), &project, &request, &hash).await.unwrap();
     let says = async |words: &str| {
         for _ in 0..3000 {
             let sentence = app.runner.get(&id).await.unwrap().sentence;

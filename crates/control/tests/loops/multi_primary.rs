@@ -21,7 +21,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{ExecutionStatus, OperationView, RunnerOptions};
 use mainstay_testkit::fake_engine::voters::VOTES;
-use mainstay_world::{Ack, Desk, World, cluster, ended, hasty, patient, somebody, topology};
+use mainstay_world::{Ack, Desk, World, cluster, ended, hasty, patient, test_actor, topology};
 use std::sync::{Arc, atomic::Ordering};
 
 /// The same story with nodes that all take writes.
@@ -180,25 +180,26 @@ async fn the_newest_data_starts_first() {
 #[tokio::test]
 async fn a_node_that_cannot_be_asked_is_named() {
     let s = Stand::new().await;
-    s.desk.done(&clusters::stop(s.app(), &somebody(), &s.shop).await.unwrap()).await.unwrap();
+    s.desk.done(&clusters::stop(s.app(), &test_actor(), &s.shop).await.unwrap()).await.unwrap();
     s.world.outside.faults.fail(
         "engine.last_position",
         1,
         Error::failed(ErrorCode::Io, "its disk is missing"),
     );
-    let id = clusters::start(s.app(), &somebody(), &s.now().await).await.unwrap();
+    let id = clusters::start(s.app(), &test_actor(), &s.now().await).await.unwrap();
     let refused = s.desk.done(&id).await.unwrap_err();
     assert!(refused.message.contains("its disk is missing"), "{refused}");
     assert!(refused.message.contains("shop-1"), "{refused}");
-    let unasked = nodes::remove(s.app(), &somebody(), &s.now().await, "shop-1", Some("shop-1"))
+    let unasked = nodes::remove(s.app(), &test_actor(), &s.now().await, "shop-1", Some("shop-1"))
         .await
         .unwrap_err();
     assert_eq!(unasked.code, ErrorCode::CoverageUnknown);
     let how = nodes::Removal { confirm: Some("shop-1"), allow_data_loss: true, machines: None };
-    let id = nodes::remove_with(s.app(), &somebody(), &s.now().await, "shop-1", how).await.unwrap();
+    let id =
+        nodes::remove_with(s.app(), &test_actor(), &s.now().await, "shop-1", how).await.unwrap();
     s.desk.done(&id).await.unwrap();
     s.desk
-        .done(&clusters::start(s.app(), &somebody(), &s.now().await).await.unwrap())
+        .done(&clusters::start(s.app(), &test_actor(), &s.now().await).await.unwrap())
         .await
         .unwrap();
     assert_eq!(s.rows(1), s.rows(2));
@@ -209,7 +210,7 @@ async fn a_node_that_cannot_be_asked_is_named() {
 #[tokio::test]
 async fn what_does_not_apply_says_what_to_do() {
     let s = Stand::new().await;
-    let refused = nodes::promote(s.app(), &somebody(), &s.shop, "shop-2", false, Some("shop-2"))
+    let refused = nodes::promote(s.app(), &test_actor(), &s.shop, "shop-2", false, Some("shop-2"))
         .await
         .unwrap_err();
     assert!(refused.code == "multi_primary", "{refused}");
@@ -218,10 +219,11 @@ async fn what_does_not_apply_says_what_to_do() {
     assert_eq!(pitr::wanted(s.app(), &s.shop, &wanted).await.unwrap_err().code, "no_point_in_time");
     let all = ["shop-1", "shop-2", "shop-3"].map(String::from);
     let refused =
-        nodes::resync(s.app(), &somebody(), &s.shop, &all, Some("shop")).await.unwrap_err();
+        nodes::resync(s.app(), &test_actor(), &s.shop, &all, Some("shop")).await.unwrap_err();
     assert_eq!(refused.code, "nothing_to_copy", "{refused}");
     // The one that clients are sent to may go as well.
-    let id = nodes::remove(s.app(), &somebody(), &s.shop, "shop-1", Some("shop-1")).await.unwrap();
+    let id =
+        nodes::remove(s.app(), &test_actor(), &s.shop, "shop-1", Some("shop-1")).await.unwrap();
     s.desk.done(&id).await.unwrap();
     assert_eq!(s.now().await.primary.as_ref(), Some(&s.nodes[1]));
     s.is_sound().await;
@@ -235,10 +237,10 @@ async fn a_refused_request_sends_clients_nowhere_else() {
     desk.close().await;
     let app = world.open(hasty()).await.unwrap();
     // It stays in the queue, as nobody works.
-    clusters::restart(&app, &somebody(), &shop).await.unwrap();
+    clusters::restart(&app, &test_actor(), &shop).await.unwrap();
     for refused in [
-        nodes::remove(&app, &somebody(), &shop, "shop-1", Some("shop-1")).await,
-        nodes::resync(&app, &somebody(), &shop, &["shop-1".into()], Some("shop")).await,
+        nodes::remove(&app, &test_actor(), &shop, "shop-1", Some("shop-1")).await,
+        nodes::resync(&app, &test_actor(), &shop, &["shop-1".into()], Some("shop")).await,
     ] {
         assert_eq!(refused.unwrap_err().code, "operation_in_progress");
     }
@@ -295,19 +297,19 @@ async fn a_deletion_outlives_a_power_cut() {
 #[tokio::test]
 async fn nodes_that_vote_leave_until_one_is_left() {
     let s = Stand::of(true).await;
-    s.desk.done(&clusters::stop(s.app(), &somebody(), &s.shop).await.unwrap()).await.unwrap();
-    let refused = nodes::remove(s.app(), &somebody(), &s.now().await, "shop-1", Some("shop-1"))
+    s.desk.done(&clusters::stop(s.app(), &test_actor(), &s.shop).await.unwrap()).await.unwrap();
+    let refused = nodes::remove(s.app(), &test_actor(), &s.now().await, "shop-1", Some("shop-1"))
         .await
         .unwrap_err();
     assert!(refused.message.contains("a majority of the nodes must run"), "{refused}");
     s.desk
-        .done(&clusters::start(s.app(), &somebody(), &s.now().await).await.unwrap())
+        .done(&clusters::start(s.app(), &test_actor(), &s.now().await).await.unwrap())
         .await
         .unwrap();
     for node in ["shop-1", "shop-3"] {
         s.desk
             .done(
-                &nodes::remove(s.app(), &somebody(), &s.now().await, node, Some(node))
+                &nodes::remove(s.app(), &test_actor(), &s.now().await, node, Some(node))
                     .await
                     .unwrap(),
             )

@@ -19,7 +19,7 @@ use mainstay_control::{
 };
 use mainstay_model::{NodeId, OperationId, Result, backup::BackupKind};
 use mainstay_operations::{LockMode, Operation};
-use mainstay_world::{Ack, Desk, World, cluster, somebody, topology};
+use mainstay_world::{Ack, Desk, World, cluster, test_actor, topology};
 
 #[derive(Clone)]
 pub struct Add(pub Shop);
@@ -33,7 +33,7 @@ impl Story for Add {
         self.0.open(world, desk).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        Ok(nodes::add(app, &somebody(), &cluster(app, "shop").await?).await?.1)
+        Ok(nodes::add(app, &test_actor(), &cluster(app, "shop").await?).await?.1)
     }
 }
 
@@ -49,7 +49,7 @@ impl Story for Remove {
         self.0.open(world, desk).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        nodes::remove(app, &somebody(), &cluster(app, "shop").await?, "shop-2", Some("shop-2"))
+        nodes::remove(app, &test_actor(), &cluster(app, "shop").await?, "shop-2", Some("shop-2"))
             .await
     }
 }
@@ -66,7 +66,7 @@ impl Story for Restart {
         self.0.open(world, desk).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        nodes::reboot(app, &somebody(), &cluster(app, "shop").await?, self.1).await
+        nodes::reboot(app, &test_actor(), &cluster(app, "shop").await?, self.1).await
     }
 }
 
@@ -84,7 +84,7 @@ impl Story for Promote {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         nodes::promote(
             app,
-            &somebody(),
+            &test_actor(),
             &cluster(app, "shop").await?,
             "shop-2",
             false,
@@ -223,7 +223,7 @@ impl Story for Resync {
         self.0.open(world, desk).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        nodes::resync(app, &somebody(), &cluster(app, "shop").await?, &[], Some("shop")).await
+        nodes::resync(app, &test_actor(), &cluster(app, "shop").await?, &[], Some("shop")).await
     }
 }
 

@@ -14,7 +14,7 @@ use mainstay_model::{
 };
 use mainstay_operations::Clock;
 use mainstay_store as store;
-use mainstay_world::{Desk, World, project, somebody};
+use mainstay_world::{Desk, World, project, test_actor};
 use std::sync::{
     Arc,
     atomic::{AtomicI64, Ordering},
@@ -66,7 +66,7 @@ impl Stand {
 
     async fn back_up(&self, new: NewBackup) -> Backup {
         let (backup, id) =
-            requests::backups::create(self.app(), &somebody(), &self.cluster, new).await.unwrap();
+            requests::backups::create(self.app(), &test_actor(), &self.cluster, new).await.unwrap();
         self.desk.done(&id).await.unwrap();
         backup
     }
@@ -113,7 +113,7 @@ async fn what_has_a_day_is_locked_until_then_and_what_has_none_for_three_days_at
     // A user who requests the deletion gets the reason.
     let fresh = services::backups::get(s.app(), &kept.id).await.unwrap();
     assert_eq!(
-        requests::backups::delete(s.app(), &somebody(), &fresh).await.unwrap_err().code,
+        requests::backups::delete(s.app(), &test_actor(), &fresh).await.unwrap_err().code,
         "backup_locked"
     );
 }

@@ -23,7 +23,7 @@ use mainstay_model::{Error, OperationId, Result, Time, backup::BackupKind};
 use mainstay_operations::Operation;
 use mainstay_rpc::verbs::DeleteSnapshots;
 use mainstay_store as store;
-use mainstay_world::{Ack, Desk, World, cluster, project, somebody, topology, wish};
+use mainstay_world::{Ack, Desk, World, cluster, project, test_actor, topology, wish};
 use std::{
     sync::{Arc, Mutex},
     time::Duration,
@@ -51,7 +51,7 @@ impl Story for On {
         self.0.open(world, desk).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        pitr::set(app, &somebody(), &cluster(app, "shop").await?, &switched(true)).await
+        pitr::set(app, &test_actor(), &cluster(app, "shop").await?, &switched(true)).await
     }
     fn leaves(&self) -> Option<BackupKind> {
         Some(BackupKind::Scheduled)
@@ -79,10 +79,12 @@ impl Story for Off {
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         self.0.open(world, desk).await?;
         let shop = cluster(&desk.app, "shop").await?;
-        desk.done(&pitr::set(&desk.app, &somebody(), &shop, &switched(true)).await?).await.map(drop)
+        desk.done(&pitr::set(&desk.app, &test_actor(), &shop, &switched(true)).await?)
+            .await
+            .map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        pitr::set(app, &somebody(), &cluster(app, "shop").await?, &switched(false)).await
+        pitr::set(app, &test_actor(), &cluster(app, "shop").await?, &switched(false)).await
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let wanted = cluster(app, "shop").await?.pitr.is_some();
@@ -132,7 +134,7 @@ impl Story for Moment {
     }
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         let (shop, _) = self.0.open(world, desk).await?;
-        desk.done(&pitr::set(&desk.app, &somebody(), &shop, &switched(true)).await?).await?;
+        desk.done(&pitr::set(&desk.app, &test_actor(), &shop, &switched(true)).await?).await?;
         world.write(&shop, "c")?;
         stored(&desk.app).await?;
         *self.2.lock().unwrap() = Some(desk.app.now());
@@ -153,7 +155,7 @@ impl Story for Moment {
         };
         let project = project(app).await?.id;
         let hash = restores::plan(app, &project, &request).await?.hash;
-        Ok(restores::run(app, &somebody(), &project, &request, &hash).await?.1)
+        Ok(restores::run(app, &test_actor(), &project, &request, &hash).await?.1)
     }
     fn leaves(&self) -> Option<BackupKind> {
         self.1.then_some(BackupKind::PreRestore)
@@ -225,7 +227,7 @@ async fn a_plan_says_what_there_is_and_refuses_what_there_is_not() {
     desk.deploy("notes", "memo", 0).await.unwrap();
     let e = pitr::set(
         &desk.app,
-        &somebody(),
+        &test_actor(),
         &cluster(&desk.app, "notes").await.unwrap(),
         &switched(true),
     )
@@ -242,7 +244,7 @@ async fn a_cluster_is_created_with_its_log_while_the_storage_is_away() {
     let desk = world.desk().await.unwrap();
     let new = |engine: &str| create::NewCluster { pitr: switched(true), ..wish("shop", engine, 0) };
     let project = project(&desk.app).await.unwrap();
-    let e = create::create(&desk.app, &somebody(), &project, new("memo")).await.unwrap_err();
+    let e = create::create(&desk.app, &test_actor(), &project, new("memo")).await.unwrap_err();
     assert_eq!(e.code, "no_point_in_time");
     world.outside.faults.fail(
         "storage.put",
@@ -250,7 +252,7 @@ async fn a_cluster_is_created_with_its_log_while_the_storage_is_away() {
         Error::unavailable("away".into(), "it does not answer"),
     );
     let (_, creation) =
-        create::create(&desk.app, &somebody(), &project, new("ledger")).await.unwrap();
+        create::create(&desk.app, &test_actor(), &project, new("ledger")).await.unwrap();
     desk.done(&creation).await.unwrap();
     let shop = cluster(&desk.app, "shop").await.unwrap();
     world.write(&shop, "a").unwrap();
@@ -381,7 +383,9 @@ async fn a_storage_stays_while_a_log_needs_it() {
     let to = async |name: &str| {
         let wanted = pitr::Wanted { storages: vec![name.into()], ..switched(true) };
         let shop = cluster(&desk.app, "shop").await.unwrap();
-        desk.done(&pitr::set(&desk.app, &somebody(), &shop, &wanted).await.unwrap()).await.unwrap();
+        desk.done(&pitr::set(&desk.app, &test_actor(), &shop, &wanted).await.unwrap())
+            .await
+            .unwrap();
         archive_wal::all(&desk.app).await.unwrap();
         stored(&desk.app).await.unwrap();
     };
@@ -417,6 +421,8 @@ async fn a_storage_stays_while_a_log_needs_it() {
         ..Default::default()
     };
     let shop = cluster(&desk.app, "shop").await.unwrap();
-    desk.done(&clusters::delete(&desk.app, &somebody(), &shop, how).await.unwrap()).await.unwrap();
+    desk.done(&clusters::delete(&desk.app, &test_actor(), &shop, how).await.unwrap())
+        .await
+        .unwrap();
     desk.close().await;
 }

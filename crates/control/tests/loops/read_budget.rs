@@ -19,7 +19,7 @@ use mainstay_model::{
 };
 use mainstay_operations::ExecutionStatus;
 use mainstay_store::{Paging, storages::StorageRow};
-use mainstay_world::{ended, somebody};
+use mainstay_world::{ended, test_actor};
 
 async fn second(s: &Stand) -> StorageRow {
     services::storages::resolve(s.app(), &s.shop.project, "second").await.unwrap()
@@ -30,7 +30,7 @@ async fn back_up(s: &Stand, into: &[&str]) -> Backup {
         storages: into.iter().map(ToString::to_string).collect(),
         ..NewBackup::default()
     };
-    let (backup, id) = backups::create(s.app(), &somebody(), &s.shop, new).await.unwrap();
+    let (backup, id) = backups::create(s.app(), &test_actor(), &s.shop, new).await.unwrap();
     s.desk.done(&id).await.unwrap();
     services::backups::get(s.app(), &backup.id).await.unwrap()
 }
@@ -163,7 +163,7 @@ async fn the_alert_of_a_scrub_that_found_damage_does_not_wait_for_the_budget() {
         if is_repaired {
             ended(
                 &s.app().runner,
-                &storages::repair(s.app(), &somebody(), &second(&s).await).await.unwrap(),
+                &storages::repair(s.app(), &test_actor(), &second(&s).await).await.unwrap(),
             )
             .await
             .unwrap();

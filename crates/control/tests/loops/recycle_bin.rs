@@ -12,13 +12,13 @@ use mainstay_control::{
 };
 use mainstay_model::{OperationId, Result, cluster::Cluster};
 use mainstay_operations::Operation;
-use mainstay_world::{Ack, Desk, World, cluster, project, somebody};
+use mainstay_world::{Ack, Desk, World, cluster, project, test_actor};
 
 /// The cluster `shop`, with its final backup in the bin.
 async fn throw_away(shop: Shop, world: &World, desk: &Desk) -> Result<()> {
     let (shop, _) = shop.open(world, desk).await?;
     let how = Deletion { confirm: Some("shop".into()), ..Deletion::default() };
-    desk.done(&clusters::delete(&desk.app, &somebody(), &shop, how).await?).await.map(drop)
+    desk.done(&clusters::delete(&desk.app, &test_actor(), &shop, how).await?).await.map(drop)
 }
 
 async fn thrown_away(app: &App) -> Result<Cluster> {
@@ -37,7 +37,7 @@ impl Story for Undelete {
         throw_away(self.0, world, desk).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        Ok(recycle_bin::undelete(app, &somebody(), &thrown_away(app).await?, None).await?.1)
+        Ok(recycle_bin::undelete(app, &test_actor(), &thrown_away(app).await?, None).await?.1)
     }
     fn gives_up(&self, _: &World, _: &Ack) -> bool {
         false
@@ -74,7 +74,7 @@ impl Story for Purge {
         throw_away(self.0, world, desk).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        recycle_bin::purge(app, &somebody(), &thrown_away(app).await?, Some("shop")).await
+        recycle_bin::purge(app, &test_actor(), &thrown_away(app).await?, Some("shop")).await
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let all = world.backups().await?;

@@ -23,7 +23,7 @@ use mainstay_model::{
 };
 use mainstay_operations::Operation;
 use mainstay_store::{self as store, storages::StorageRow};
-use mainstay_world::{Desk, World, cluster, project, somebody};
+use mainstay_world::{Desk, World, cluster, project, test_actor};
 
 async fn named(app: &App, name: &str) -> Result<StorageRow> {
     services::storages::resolve(app, &project(app).await?.id, name).await
@@ -41,7 +41,7 @@ impl Story for Rekey {
         self.0.open(world, desk).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        requests::storages::rekey(app, &somebody(), &named(app, "local").await?).await
+        requests::storages::rekey(app, &test_actor(), &named(app, "local").await?).await
     }
     /// All or nothing: the old repositories under another name with all they have, the new ones
     /// under the old name with all that goes there.
@@ -98,7 +98,7 @@ impl Stand {
         let (shop, old) = Shop { engine: "memo", replicas: 0 }.open(&world, &desk).await.unwrap();
         let id = requests::storages::rekey(
             &desk.app,
-            &somebody(),
+            &test_actor(),
             &named(&desk.app, "local").await.unwrap(),
         )
         .await
@@ -121,7 +121,7 @@ impl Stand {
         };
         let project = project(self.app()).await.unwrap();
         let plan = restores::plan(self.app(), &project.id, &request).await.unwrap();
-        let (_, id) = restores::run(self.app(), &somebody(), &project.id, &request, &plan.hash)
+        let (_, id) = restores::run(self.app(), &test_actor(), &project.id, &request, &plan.hash)
             .await
             .unwrap();
         self.desk.done(&id).await.unwrap();
@@ -146,7 +146,7 @@ async fn old_backups_and_new_ones_lie_beside_each_other_and_both_come_back() {
         ("local-edition-1", "local")
     );
     for backup in [&s.old, &new] {
-        let id = requests::backups::verify(s.app(), &somebody(), backup).await.unwrap();
+        let id = requests::backups::verify(s.app(), &test_actor(), backup).await.unwrap();
         s.desk.done(&id).await.unwrap();
         assert!(services::backups::get(s.app(), &backup.id).await.unwrap().is_good());
     }
@@ -163,25 +163,28 @@ async fn old_backups_and_new_ones_lie_beside_each_other_and_both_come_back() {
 async fn nothing_new_goes_to_the_old_repositories_and_they_go_when_they_are_empty() {
     let (s, new) = Stand::rekeyed().await;
     let into = NewBackup { storages: vec!["local-edition-1".into()], ..NewBackup::default() };
-    let e = requests::backups::create(s.app(), &somebody(), &s.shop, into).await.unwrap_err();
+    let e = requests::backups::create(s.app(), &test_actor(), &s.shop, into).await.unwrap_err();
     assert!(e.code == "storage_rekeyed", "{e:?}");
     assert!(e.message.contains("new backups go to local"), "{e:?}");
     assert_eq!(
-        copy_to_storage::add(s.app(), &somebody(), &new, "local-edition-1").await.unwrap_err().code,
+        copy_to_storage::add(s.app(), &test_actor(), &new, "local-edition-1")
+            .await
+            .unwrap_err()
+            .code,
         "storage_rekeyed"
     );
     let old = named(s.app(), "local-edition-1").await.unwrap();
     assert_eq!(
-        requests::storages::rekey(s.app(), &somebody(), &old).await.unwrap_err().code,
+        requests::storages::rekey(s.app(), &test_actor(), &old).await.unwrap_err().code,
         "storage_rekeyed"
     );
     assert_eq!(requests::storages::remove(s.app(), &old).await.unwrap_err().code, "storage_in_use");
-    let id = requests::backups::delete(s.app(), &somebody(), &s.old).await.unwrap();
+    let id = requests::backups::delete(s.app(), &test_actor(), &s.old).await.unwrap();
     s.desk.done(&id).await.unwrap();
     requests::storages::remove(s.app(), &old).await.unwrap();
     // And once more.
     let id =
-        requests::storages::rekey(s.app(), &somebody(), &named(s.app(), "local").await.unwrap())
+        requests::storages::rekey(s.app(), &test_actor(), &named(s.app(), "local").await.unwrap())
             .await
             .unwrap();
     s.desk.done(&id).await.unwrap();
@@ -198,12 +201,12 @@ async fn what_is_under_way_ends_where_it_began() {
     let shop = desk.deploy("shop", "memo", 0).await.unwrap();
     world.outside.faults.switch("storage.stalls.local", true);
     let (backup, making) =
-        requests::backups::create(&desk.app, &somebody(), &shop, NewBackup::default())
+        requests::backups::create(&desk.app, &test_actor(), &shop, NewBackup::default())
             .await
             .unwrap();
     let id = requests::storages::rekey(
         &desk.app,
-        &somebody(),
+        &test_actor(),
         &named(&desk.app, "local").await.unwrap(),
     )
     .await
@@ -216,7 +219,7 @@ async fn what_is_under_way_ends_where_it_began() {
         (made.status, made.copies[0].storage_name.as_str()),
         (BackupStatus::Completed, "local-edition-1")
     );
-    let id = requests::backups::verify(&desk.app, &somebody(), &made).await.unwrap();
+    let id = requests::backups::verify(&desk.app, &test_actor(), &made).await.unwrap();
     desk.done(&id).await.unwrap();
 }
 

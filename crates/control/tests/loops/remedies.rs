@@ -26,7 +26,7 @@ use mainstay_model::{
     cluster::{Cluster, ClusterMode},
 };
 use mainstay_testkit::fake_engine::voters::VOTES;
-use mainstay_world::{Saved, World, cluster, project, somebody, topology, wish};
+use mainstay_world::{Saved, World, cluster, project, test_actor, topology, wish};
 use operator::Operator;
 use std::{sync::Arc, time::Duration};
 
@@ -112,7 +112,7 @@ async fn prepare(shape: Shape) -> Result<(Arc<World>, Saved, Backup)> {
     }
     let mode = shape.is_multi_primary.then_some(ClusterMode::MultiPrimary);
     let new = create::NewCluster { hosts, mode, ..wish("shop", shape.engine, shape.replicas) };
-    desk.done(&create::create(&desk.app, &somebody(), &project(&desk.app).await?, new).await?.1)
+    desk.done(&create::create(&desk.app, &test_actor(), &project(&desk.app).await?, new).await?.1)
         .await?;
     let shop = cluster(&desk.app, "shop").await?;
     world.write(&shop, "a")?;
@@ -155,7 +155,7 @@ async fn request(
     backup: &Backup,
     choice: usize,
 ) -> Option<Result<OperationId>> {
-    let by = &somebody();
+    let by = &test_actor();
     Some(match choice {
         0 => clusters::restart(app, by, shop).await,
         1 => clusters::rotate(app, by, shop).await,
@@ -181,5 +181,5 @@ async fn restore(app: &App, shop: &Cluster, backup: &Backup, delta: bool) -> Res
         ..RestoreRequest::default()
     };
     let hash = restores::plan(app, &shop.project, &request).await?.hash;
-    Ok(restores::run(app, &somebody(), &shop.project, &request, &hash).await?.1)
+    Ok(restores::run(app, &test_actor(), &shop.project, &request, &hash).await?.1)
 }

@@ -15,7 +15,7 @@ use mainstay_control::{
 use mainstay_model::{ErrorKind, OperationId, Result, backup::BackupStatus};
 use mainstay_operations::{ExecutionStatus, Operation};
 use mainstay_store::storages::StorageRow;
-use mainstay_world::{Desk, World, project, somebody};
+use mainstay_world::{Desk, World, project, test_actor};
 
 async fn local(app: &App) -> Result<StorageRow> {
     services::storages::resolve(app, &project(app).await?.id, "local").await
@@ -41,7 +41,7 @@ impl Story for Repair {
         Ok(())
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        storages::repair(app, &somebody(), &local(app).await?).await
+        storages::repair(app, &test_actor(), &local(app).await?).await
     }
     /// The good copy is never harmed.
     async fn check(&self, world: &World, _: &App, succeeded: bool) -> Result<()> {
@@ -66,7 +66,9 @@ async fn what_has_no_good_copy_is_listed_and_keeps_the_storage_unhealthy() {
     let is_healthy = async || local(s.app()).await.unwrap().last_check.unwrap().ok;
     let repair = async || {
         s.end(
-            &storages::repair(s.app(), &somebody(), &local(s.app()).await.unwrap()).await.unwrap(),
+            &storages::repair(s.app(), &test_actor(), &local(s.app()).await.unwrap())
+                .await
+                .unwrap(),
         )
         .await
     };
@@ -93,7 +95,7 @@ async fn what_has_no_good_copy_is_listed_and_keeps_the_storage_unhealthy() {
 
     let lost = s.look(&alone).await;
     s.desk
-        .done(&requests::backups::delete(s.app(), &somebody(), &lost).await.unwrap())
+        .done(&requests::backups::delete(s.app(), &test_actor(), &lost).await.unwrap())
         .await
         .unwrap();
     damage::all(s.app()).await.unwrap();
@@ -105,6 +107,6 @@ async fn copies_that_were_never_stored_are_made() {
     let s = Stand::new().await;
     let backup = partial(&s.world, &s.desk, Shop { engine: "memo", replicas: 0 }).await.unwrap();
     let second = services::storages::resolve(s.app(), &backup.project, "second").await.unwrap();
-    s.desk.done(&storages::repair(s.app(), &somebody(), &second).await.unwrap()).await.unwrap();
+    s.desk.done(&storages::repair(s.app(), &test_actor(), &second).await.unwrap()).await.unwrap();
     assert_eq!(s.look(&backup).await.status, BackupStatus::Completed);
 }

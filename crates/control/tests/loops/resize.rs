@@ -9,7 +9,7 @@ use mainstay_control::{
 };
 use mainstay_model::{OperationId, Result, backup::BackupKind};
 use mainstay_operations::Operation;
-use mainstay_world::{Desk, World, cluster, somebody, topology};
+use mainstay_world::{Desk, World, cluster, test_actor, topology};
 
 const MEMORY_BYTES: u64 = 512 << 20;
 
@@ -25,7 +25,7 @@ impl Story for Resize {
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         let (shop, _) = self.0.open(world, desk).await?;
         let changes = [("shelves".to_string(), Some("50".to_string()))].into();
-        desk.done(&clusters::configure(&desk.app, &somebody(), &shop, changes).await?)
+        desk.done(&clusters::configure(&desk.app, &test_actor(), &shop, changes).await?)
             .await
             .map(drop)
     }
@@ -38,7 +38,7 @@ impl Story for Resize {
             storage_bytes: Some(1 << 30),
         };
         let planned = resize::plan(app, &shop, resize::choose(app, &shop, &wish).await?).await?;
-        resize::resize(app, &somebody(), &shop, planned).await
+        resize::resize(app, &test_actor(), &shop, planned).await
     }
     fn leaves(&self) -> Option<BackupKind> {
         Some(BackupKind::Promotion)

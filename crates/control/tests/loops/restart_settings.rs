@@ -16,7 +16,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{ExecutionStatus, Operation};
 use mainstay_store as store;
-use mainstay_world::{Desk, World, cluster, ended, somebody, topology};
+use mainstay_world::{Desk, World, cluster, ended, test_actor, topology};
 
 /// An extension that the server loads at its start, created or removed again.
 #[derive(Clone)]
@@ -36,12 +36,13 @@ impl Story for Extend {
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         let (shop, _) = self.0.open(world, desk).await?;
         if !self.1 {
-            desk.done(&extensions::set(&desk.app, &somebody(), &shop, change(true)).await?).await?;
+            desk.done(&extensions::set(&desk.app, &test_actor(), &shop, change(true)).await?)
+                .await?;
         }
         Ok(())
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        extensions::set(app, &somebody(), &cluster(app, "shop").await?, change(self.1)).await
+        extensions::set(app, &test_actor(), &cluster(app, "shop").await?, change(self.1)).await
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = cluster(app, "shop").await?;
@@ -60,14 +61,14 @@ impl Story for Extend {
 async fn set(desk: &Desk, shelves: &str) {
     let shop = cluster(&desk.app, "shop").await.unwrap();
     let changes = [("shelves".to_string(), Some(shelves.to_string()))].into();
-    desk.done(&clusters::configure(&desk.app, &somebody(), &shop, changes).await.unwrap())
+    desk.done(&clusters::configure(&desk.app, &test_actor(), &shop, changes).await.unwrap())
         .await
         .unwrap();
 }
 
 async fn restart(desk: &Desk) -> mainstay_operations::OperationView {
     let shop = cluster(&desk.app, "shop").await.unwrap();
-    let id = clusters::restart(&desk.app, &somebody(), &shop).await.unwrap();
+    let id = clusters::restart(&desk.app, &test_actor(), &shop).await.unwrap();
     ended(&desk.app.runner, &id).await.unwrap()
 }
 
@@ -117,7 +118,7 @@ async fn a_primary_does_not_restart_with_a_raised_limit_before_its_replicas() {
     set(&desk, "50").await;
     let shop = cluster(&desk.app, "shop").await.unwrap();
     let restart_node = async |name| {
-        mainstay_control::requests::nodes::reboot(&desk.app, &somebody(), &shop, name).await
+        mainstay_control::requests::nodes::reboot(&desk.app, &test_actor(), &shop, name).await
     };
     let refusal = restart_node("shop-1").await.unwrap_err();
     assert!(refusal.message.contains("shop-2"), "{refusal:?}");
@@ -187,14 +188,14 @@ async fn settings_can_be_changed_while_a_start_is_stuck() {
         100,
         Error::failed("broken".into(), "the machine starts nothing"),
     );
-    let start = clusters::start(&desk.app, &somebody(), &shop).await.unwrap();
+    let start = clusters::start(&desk.app, &test_actor(), &shop).await.unwrap();
     assert_eq!(ended(&desk.app.runner, &start).await.unwrap().status, ExecutionStatus::Stuck);
 
     // What is asked for next ends it.
     set(&desk, "20").await;
     assert_eq!(desk.app.runner.get(&start).await.unwrap().status, ExecutionStatus::Failed);
     world.outside.faults.clear();
-    desk.done(&clusters::start(&desk.app, &somebody(), &shop).await.unwrap()).await.unwrap();
+    desk.done(&clusters::start(&desk.app, &test_actor(), &shop).await.unwrap()).await.unwrap();
     let nodes = topology(&desk.app, "shop").await.unwrap().nodes;
     assert_eq!(
         started_with(&world, &nodes),

@@ -24,13 +24,13 @@ use mainstay_model::{
 };
 use mainstay_operations::Operation;
 use mainstay_store::{Paging, restores::RestoreFilter};
-use mainstay_world::{Ack, Desk, World, project, somebody, topology};
+use mainstay_world::{Ack, Desk, World, project, test_actor, topology};
 
 async fn request(app: &App, request: RestoreRequest) -> Result<OperationId> {
     let project = project(app).await?.id;
     let request = RestoreRequest { backup: Some(oldest(app).await?.id.to_string()), ..request };
     let hash = restores::plan(app, &project, &request).await?.hash;
-    Ok(restores::run(app, &somebody(), &project, &request, &hash).await?.1)
+    Ok(restores::run(app, &test_actor(), &project, &request, &hash).await?.1)
 }
 
 fn into(name: &str) -> RestoreRequest {
@@ -72,7 +72,7 @@ impl Story for InPlaceStopped {
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         self.0.open(world, desk).await?;
         let shop = clusters::resolve(&desk.app, &project(&desk.app).await?.id, "shop").await?;
-        desk.done(&clusters::stop(&desk.app, &somebody(), &shop).await?).await.map(drop)
+        desk.done(&clusters::stop(&desk.app, &test_actor(), &shop).await?).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         request(app, into("shop")).await
@@ -274,7 +274,7 @@ impl Story for Undo {
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let restore = latest(app).await?.expect("one was made");
-        restores::undo(app, &somebody(), &restore).await
+        restores::undo(app, &test_actor(), &restore).await
     }
     fn gives_up(&self, world: &World, ack: &Ack) -> bool {
         !world.is_live(ack)
@@ -328,7 +328,7 @@ impl Story for Recover {
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let asked = request_recovery(app).await?;
-        Ok(recovery::recover(app, &somebody(), &project(app).await?.id, asked).await?.1)
+        Ok(recovery::recover(app, &test_actor(), &project(app).await?.id, asked).await?.1)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let copy = match topology(app, "copy").await {
@@ -347,7 +347,7 @@ impl Story for Recover {
         // Asked for once more it is the same one.
         let (restore, _) = recovery::recover(
             app,
-            &somebody(),
+            &test_actor(),
             &project(app).await?.id,
             request_recovery(app).await?,
         )
@@ -367,7 +367,7 @@ async fn a_backup_is_not_deleted_while_it_is_restored() {
     let desk = world.desk().await.unwrap();
     let (shop, backup) = Shop { engine: "memo", replicas: 0 }.open(&world, &desk).await.unwrap();
     let app = &desk.app;
-    let by = somebody();
+    let by = test_actor();
     let other = desk.deploy("other", "memo", 0).await.unwrap();
     // In the safety backup, nothing has opened the backup yet.
     world.outside.faults.hold("engine.capture");

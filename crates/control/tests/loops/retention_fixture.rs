@@ -17,7 +17,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{Clock, ExecutionStatus, OperationFilter};
 use mainstay_store as store;
-use mainstay_world::{Desk, World, somebody};
+use mainstay_world::{Desk, World, test_actor};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -98,7 +98,7 @@ impl Stand {
     /// By hand, then made to be a schedule's.
     pub async fn scheduled(&mut self, rules: &Retention) -> Backup {
         let (backup, id) =
-            backups::create(self.app(), &somebody(), &self.shop, NewBackup::default())
+            backups::create(self.app(), &test_actor(), &self.shop, NewBackup::default())
                 .await
                 .unwrap();
         let _ = mainstay_world::ended(&self.app().runner, &id).await.unwrap();
@@ -122,7 +122,7 @@ impl Stand {
     }
 
     pub async fn drill(&self, backup: &Backup, end: ExecutionStatus) {
-        let id = backups::drill(self.app(), &somebody(), backup).await.unwrap();
+        let id = backups::drill(self.app(), &test_actor(), backup).await.unwrap();
         assert_eq!(mainstay_world::ended(&self.app().runner, &id).await.unwrap().status, end);
     }
 

@@ -13,7 +13,7 @@ use mainstay_operations::{
     ExecutionStatus, OperationRunner, RunnerOptions,
     harness::{self, BootedRunner, FaultScenario, FaultTestReport, ScenarioEnv},
 };
-use mainstay_world::{Ack, Desk, Saved, World, somebody};
+use mainstay_world::{Ack, Desk, Saved, World, test_actor};
 use std::{
     collections::BTreeSet,
     sync::{
@@ -74,7 +74,7 @@ impl Shop {
     /// The same, and stopped.
     pub async fn close(&self, world: &World, desk: &Desk) -> Result<()> {
         let (cluster, _) = self.open(world, desk).await?;
-        desk.done(&clusters::stop(&desk.app, &somebody(), &cluster).await?).await.map(drop)
+        desk.done(&clusters::stop(&desk.app, &test_actor(), &cluster).await?).await.map(drop)
     }
 }
 

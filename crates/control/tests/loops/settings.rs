@@ -20,7 +20,7 @@ use mainstay_drivers::storage::RepositoryKeys;
 use mainstay_model::{AllowEntry, OperationId, Result, Secret};
 use mainstay_operations::Operation;
 use mainstay_rpc::verbs::CheckKey;
-use mainstay_world::{Desk, World, cluster, project, somebody, topology};
+use mainstay_world::{Desk, World, cluster, project, test_actor, topology};
 use std::sync::{Arc, Mutex};
 
 #[derive(Clone)]
@@ -34,14 +34,14 @@ impl Story for Configure {
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         let (cluster, _) = self.0.open(world, desk).await?;
         let before = [("pages".to_string(), Some("50".to_string()))].into();
-        desk.done(&clusters::configure(&desk.app, &somebody(), &cluster, before).await?)
+        desk.done(&clusters::configure(&desk.app, &test_actor(), &cluster, before).await?)
             .await
             .map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let changes =
             [("pages".to_string(), None), ("shelves".to_string(), Some("20".to_string()))].into();
-        clusters::configure(app, &somebody(), &cluster(app, "shop").await?, changes).await
+        clusters::configure(app, &test_actor(), &cluster(app, "shop").await?, changes).await
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         // What needs a restart is not in the file before: a server that crashes comes back as it
@@ -74,18 +74,23 @@ impl Story for SetAllowList {
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         let (cluster, _) = self.0.open(world, desk).await?;
         desk.done(
-            &clusters::set_allow_list(&desk.app, &somebody(), &cluster, vec![entry("10.0.0.0/8")])
-                .await?,
+            &clusters::set_allow_list(
+                &desk.app,
+                &test_actor(),
+                &cluster,
+                vec![entry("10.0.0.0/8")],
+            )
+            .await?,
         )
         .await?;
         if self.1 == Is::Stopped {
-            desk.done(&clusters::stop(&desk.app, &somebody(), &cluster).await?).await?;
+            desk.done(&clusters::stop(&desk.app, &test_actor(), &cluster).await?).await?;
         }
         Ok(())
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let list = vec![entry("127.0.0.0/8"), entry("10.1.0.0/16")];
-        clusters::set_allow_list(app, &somebody(), &cluster(app, "shop").await?, list).await
+        clusters::set_allow_list(app, &test_actor(), &cluster(app, "shop").await?, list).await
     }
 }
 
@@ -101,7 +106,7 @@ impl Story for RequireTls {
         self.0.open(world, desk).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        clusters::tls::set(app, &somebody(), &cluster(app, "shop").await?, true).await
+        clusters::tls::set(app, &test_actor(), &cluster(app, "shop").await?, true).await
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = cluster(app, "shop").await?;
@@ -133,14 +138,19 @@ impl Story for MoveEndpoint {
                 .await?;
         // Which has the gateway told.
         desk.done(
-            &clusters::set_allow_list(&desk.app, &somebody(), &cluster, vec![entry("127.0.0.0/8")])
-                .await?,
+            &clusters::set_allow_list(
+                &desk.app,
+                &test_actor(),
+                &cluster,
+                vec![entry("127.0.0.0/8")],
+            )
+            .await?,
         )
         .await
         .map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        clusters::move_endpoint(app, &somebody(), &cluster(app, "shop").await?).await
+        clusters::move_endpoint(app, &test_actor(), &cluster(app, "shop").await?).await
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = cluster(app, "shop").await?;
@@ -167,19 +177,24 @@ impl Story for PoolingOff {
             pooling::{PoolMode, PooledRoute, Pooling},
         };
         let (cluster, _) = self.0.open(world, desk).await?;
-        let [listen, pooler, back] =
+        let [listen, pooler, pooler_upstream] =
             [1, 2, 3].map(|port| SocketAddress { port, ..cluster.read_write.clone() });
         let pooling = Pooling {
             mode: PoolMode::Session,
             size: 5,
-            route: PooledRoute { listen, pooler, back },
+            route: PooledRoute { listen, pooler, pooler_upstream },
         };
         let cluster =
             clusters::set_switch(&desk.app, &cluster, |c| c.setup.pooling = Some(pooling)).await?;
         // Which has the gateway told.
         desk.done(
-            &clusters::set_allow_list(&desk.app, &somebody(), &cluster, vec![entry("127.0.0.0/8")])
-                .await?,
+            &clusters::set_allow_list(
+                &desk.app,
+                &test_actor(),
+                &cluster,
+                vec![entry("127.0.0.0/8")],
+            )
+            .await?,
         )
         .await
         .map(drop)
@@ -187,7 +202,7 @@ impl Story for PoolingOff {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         mainstay_control::requests::clusters::pooling::set(
             app,
-            &somebody(),
+            &test_actor(),
             &cluster(app, "shop").await?,
             None,
             None,
@@ -224,7 +239,7 @@ impl Story for Rotate {
         Ok(())
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        clusters::rotate(app, &somebody(), &cluster(app, "shop").await?).await
+        clusters::rotate(app, &test_actor(), &cluster(app, "shop").await?).await
     }
     /// That today's password opens the primary is true of every world.
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
@@ -275,7 +290,7 @@ impl Story for Keys {
         self.0.open(world, desk).await?;
         let (_, operation) = requests::restores::recovery_keys::add(
             &desk.app,
-            &somebody(),
+            &test_actor(),
             &project(&desk.app).await?,
             "safe",
         )
@@ -288,7 +303,7 @@ impl Story for Keys {
         let mut tx = app.store.begin_write().await?;
         mainstay_store::kv::put(&mut tx, "test/old-key", old.reveal()).await?;
         mainstay_store::commit(tx).await?;
-        Ok(requests::restores::recovery_keys::rotate(app, &somebody(), &project).await?.1)
+        Ok(requests::restores::recovery_keys::rotate(app, &test_actor(), &project).await?.1)
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let project = project(app).await?.id;

@@ -21,7 +21,7 @@ use mainstay_control::{
 };
 use mainstay_model::{OperationId, Result, backup::BackupKind};
 use mainstay_operations::Operation;
-use mainstay_world::{Ack, Desk, World, cluster, project, somebody, topology, wish};
+use mainstay_world::{Ack, Desk, World, cluster, project, test_actor, topology, wish};
 use std::sync::atomic::Ordering;
 
 /// An error unless the cluster has so many shards, and of the story's own rows exactly these.
@@ -76,7 +76,7 @@ impl Story for Create {
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let wish = NewCluster { shards: Some(2), ..wish("shop", "memo", 1) };
-        Ok(create::create(app, &somebody(), &project(app).await?, wish).await?.1)
+        Ok(create::create(app, &test_actor(), &project(app).await?, wish).await?.1)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         if succeeded { has(world, app, "shop", 2, "").await } else { Ok(()) }
@@ -100,7 +100,7 @@ impl Story for Set {
         let shop = cluster(app, "shop").await?;
         shard_count::set(
             app,
-            &somebody(),
+            &test_actor(),
             &shop,
             shard_count::plan(app, &shop, self.2).await?,
             Some("shop"),
@@ -129,7 +129,7 @@ impl Story for Promote {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         nodes::promote(
             app,
-            &somebody(),
+            &test_actor(),
             &cluster(app, "shop").await?,
             "shop-2",
             false,
@@ -165,7 +165,7 @@ impl Story for RestoreAnew {
             ..RestoreRequest::default()
         };
         let hash = restores::plan(app, &project, &request).await?.hash;
-        Ok(restores::run(app, &somebody(), &project, &request, &hash).await?.1)
+        Ok(restores::run(app, &test_actor(), &project, &request, &hash).await?.1)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         if succeeded { has(world, app, "copy", 3, "a").await } else { Ok(()) }

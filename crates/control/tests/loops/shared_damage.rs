@@ -4,7 +4,7 @@ use crate::copies::{Stand, add_second, into_both};
 use mainstay_control::{requests, services};
 use mainstay_model::backup::{Backup, BackupStatus};
 use mainstay_operations::ExecutionStatus;
-use mainstay_world::somebody;
+use mainstay_world::test_actor;
 
 fn bad(backup: &Backup) -> Vec<&str> {
     backup.copies.iter().filter(|c| !c.is_good()).map(|c| c.storage_name.as_str()).collect()
@@ -24,7 +24,9 @@ async fn damage_found_for_one_is_told_of_all_that_need_the_data() {
     s.world.outside.storages.damage_shared_in("local", local.snapshot.as_ref().unwrap());
 
     let verify = async |backup: &Backup| {
-        s.end(&requests::backups::verify(s.app(), &somebody(), backup).await.unwrap()).await.status
+        s.end(&requests::backups::verify(s.app(), &test_actor(), backup).await.unwrap())
+            .await
+            .status
     };
     assert_eq!(verify(&one).await, ExecutionStatus::Failed);
     for backup in [&one, &two] {

@@ -26,7 +26,7 @@ use mainstay_operations::{
     OperationView,
 };
 use mainstay_store::{Paging, restores::RestoreFilter};
-use mainstay_world::{Ack, Desk, World, hasty, project, somebody, topology, wish};
+use mainstay_world::{Ack, Desk, World, hasty, project, test_actor, topology, wish};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -213,7 +213,7 @@ impl Soak {
 
     async fn verb(&mut self, verb: &str) -> Result<Option<OperationId>> {
         let app = self.desk.app.clone();
-        let by = somebody();
+        let by = test_actor();
         let all = self.clusters().await?;
         let project = project(&app).await?;
         let backups: Vec<Backup> = self.world.backups().await?;
@@ -256,7 +256,7 @@ impl Soak {
     }
 
     async fn upon(&mut self, verb: &str, app: &App, cluster: &Cluster) -> Result<OperationId> {
-        let by = somebody();
+        let by = test_actor();
         let shop = topology(app, cluster.name.as_str()).await?;
         let names: Vec<String> = shop.nodes.iter().map(|n| n.name.clone()).collect();
         let node = self.dice.of(&names).unwrap_or_default();
@@ -359,7 +359,7 @@ impl Soak {
     /// Everything serves again, every backup that counts can be read, and nothing is wrong.
     async fn judge(&mut self) -> Result<()> {
         let app = self.desk.app.clone();
-        let by = somebody();
+        let by = test_actor();
         for cluster in
             self.clusters().await?.iter().filter(|c| c.desired_state == DesiredState::Stopped)
         {

@@ -22,7 +22,7 @@ use mainstay_control::{
 use mainstay_model::{ClusterId, OperationId, Result, backup::BackupKind, cluster::Cluster};
 use mainstay_operations::Operation;
 use mainstay_store as store;
-use mainstay_world::{Ack, Desk, World, cluster, somebody};
+use mainstay_world::{Ack, Desk, World, cluster, test_actor};
 
 async fn copy(desk: &Desk, shop: &Cluster, name: &str, script: &str) -> Result<Cluster> {
     let new = NewCopy {
@@ -31,7 +31,7 @@ async fn copy(desk: &Desk, shop: &Cluster, name: &str, script: &str) -> Result<C
         refresh: Some("daily".into()),
         ..NewCopy::default()
     };
-    let (_, operation) = test_copies::create(&desk.app, &somebody(), shop, &new).await?;
+    let (_, operation) = test_copies::create(&desk.app, &test_actor(), shop, &new).await?;
     desk.done(&operation).await?;
     cluster(&desk.app, name).await
 }
@@ -59,7 +59,7 @@ async fn a_copy_is_changed_before_anybody_connects_and_with_each_refresh() {
     world.write(&shop, "b").unwrap();
     desk.back_up(&shop).await.unwrap();
     world.write(&made, "of a tester").unwrap();
-    desk.done(&test_copies::refresh(&desk.app, &somebody(), &made).await.unwrap()).await.unwrap();
+    desk.done(&test_copies::refresh(&desk.app, &test_actor(), &made).await.unwrap()).await.unwrap();
     assert_eq!(rows(&world, &desk.app, "staging").await, ["a", "b", "masked"]);
     let refreshed = cluster(&desk.app, "staging").await.unwrap();
     assert_eq!(
@@ -68,7 +68,7 @@ async fn a_copy_is_changed_before_anybody_connects_and_with_each_refresh() {
     );
 
     assert_eq!(
-        test_copies::refresh(&desk.app, &somebody(), &shop).await.unwrap_err().code,
+        test_copies::refresh(&desk.app, &test_actor(), &shop).await.unwrap_err().code,
         "no_copy"
     );
     let off = test_copies::set_refresh(&desk.app, &made, "off").await.unwrap().setup.copy.unwrap();
@@ -110,14 +110,15 @@ impl Story for RefreshUpgraded {
         let (shop, _) = self.0.open(world, desk).await?;
         copy(desk, &shop, "staging", "masked").await?;
         let planned = upgrades::plan(&desk.app, &shop, Some("4")).await?;
-        desk.done(&upgrades::upgrade(&desk.app, &somebody(), &shop, planned, false).await?).await?;
+        desk.done(&upgrades::upgrade(&desk.app, &test_actor(), &shop, planned, false).await?)
+            .await?;
         // The first backup of a new version counts after its restore test.
         let all = store::backups::of_cluster(&mut *desk.app.store.read().await?, &shop.id).await?;
         let first = all.iter().find(|backup| backup.engine_version != shop.version).unwrap();
-        desk.done(&backups::drill(&desk.app, &somebody(), first).await?).await.map(drop)
+        desk.done(&backups::drill(&desk.app, &test_actor(), first).await?).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        test_copies::refresh(app, &somebody(), &cluster(app, "staging").await?).await
+        test_copies::refresh(app, &test_actor(), &cluster(app, "staging").await?).await
     }
     fn gives_up(&self, world: &World, ack: &Ack) -> bool {
         !world.is_live(ack)
@@ -141,7 +142,7 @@ async fn copy_latest(app: &App) -> Result<OperationId> {
         script: Some("masked".into()),
         ..NewCopy::default()
     };
-    Ok(test_copies::create(app, &somebody(), &cluster(app, "shop").await?, &new).await?.1)
+    Ok(test_copies::create(app, &test_actor(), &cluster(app, "shop").await?, &new).await?.1)
 }
 
 /// The source has the row `c`, which is in no backup.
@@ -174,7 +175,7 @@ impl Story for Latest {
             };
             let hash = restores::plan(&desk.app, &shop.project, &request).await?.hash;
             desk.done(
-                &restores::run(&desk.app, &somebody(), &shop.project, &request, &hash).await?.1,
+                &restores::run(&desk.app, &test_actor(), &shop.project, &request, &hash).await?.1,
             )
             .await?;
         }
@@ -185,7 +186,7 @@ impl Story for Latest {
         match self {
             Latest::Copy => copy_latest(app).await,
             Latest::Refresh => {
-                test_copies::refresh(app, &somebody(), &cluster(app, "staging").await?).await
+                test_copies::refresh(app, &test_actor(), &cluster(app, "staging").await?).await
             }
         }
     }

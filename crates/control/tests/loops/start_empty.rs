@@ -10,7 +10,7 @@ use mainstay_control::{
 use mainstay_model::{OperationId, Result};
 use mainstay_operations::Operation;
 use mainstay_rpc::verbs::RemoveNode;
-use mainstay_world::{Ack, Desk, World, somebody, topology};
+use mainstay_world::{Ack, Desk, World, test_actor, topology};
 
 #[derive(Clone)]
 pub struct StartEmpty(pub Shop);
@@ -23,8 +23,10 @@ impl Story for StartEmpty {
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         self.0.open(world, desk).await?;
         let app = &desk.app;
-        desk.done(&clusters::stop(app, &somebody(), &topology(app, "shop").await?.cluster).await?)
-            .await?;
+        desk.done(
+            &clusters::stop(app, &test_actor(), &topology(app, "shop").await?.cluster).await?,
+        )
+        .await?;
         assert_eq!(self.submit(app).await.unwrap_err().code.as_str(), "has_data");
         let generation = app.runner.last_generation().await?;
         for node in topology(app, "shop").await?.nodes {
@@ -40,7 +42,7 @@ impl Story for StartEmpty {
         Ok(())
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        start(app, &somebody(), &topology(app, "shop").await?.cluster, Some("shop")).await
+        start(app, &test_actor(), &topology(app, "shop").await?.cluster, Some("shop")).await
     }
     fn gives_up(&self, world: &World, ack: &Ack) -> bool {
         !world.is_live(ack)

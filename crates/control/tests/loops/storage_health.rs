@@ -17,7 +17,7 @@ use mainstay_model::{
     wal::{ArchiveFailure, PitrConfig, StorageArchiveState, WalArchiveState},
 };
 use mainstay_store as store;
-use mainstay_world::{ended, somebody};
+use mainstay_world::{ended, test_actor};
 
 /// The failed checks of `second`. The storage `local` stays healthy.
 async fn failed_checks(s: &Stand) -> Vec<String> {
@@ -61,7 +61,7 @@ async fn a_failed_backup_causes_checks_until_the_storage_is_back() {
     let s = with_second().await;
     s.world.outside.faults.switch("storage.breaks.second", true);
     let new = NewBackup { storages: vec!["second".into()], ..NewBackup::default() };
-    let (_, id) = backups::create(s.app(), &somebody(), &s.shop, new).await.unwrap();
+    let (_, id) = backups::create(s.app(), &test_actor(), &s.shop, new).await.unwrap();
     ended(&s.app().runner, &id).await.unwrap();
     for (is_down, failed) in [(true, vec!["reach"]), (false, vec![])] {
         s.world.outside.faults.switch("storage.gone.second", is_down);

@@ -12,7 +12,7 @@ use mainstay_control::{
 use mainstay_model::{OperationId, Result, Secret};
 use mainstay_operations::Operation;
 use mainstay_store::storages::StorageRow;
-use mainstay_world::{Desk, World, project, somebody};
+use mainstay_world::{Desk, World, project, test_actor};
 
 async fn cloud(app: &App) -> Result<StorageRow> {
     services::storages::resolve(app, &project(app).await?.id, "cloud").await
@@ -43,7 +43,7 @@ impl Story for Undelete {
         storages::add(&desk.app, &project(&desk.app).await?.id, new).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        deleted::undelete(app, &somebody(), &cloud(app).await?, None).await
+        deleted::undelete(app, &test_actor(), &cloud(app).await?, None).await
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let row = cloud(app).await?;

@@ -20,7 +20,7 @@ use mainstay_control::{
 use mainstay_model::{Error, ErrorCode, OperationId, Result, backup::BackupKind};
 use mainstay_operations::{ExecutionStatus, Operation};
 use mainstay_store as store;
-use mainstay_world::{Ack, Desk, World, cluster, ended, somebody};
+use mainstay_world::{Ack, Desk, World, cluster, ended, test_actor};
 
 pub const OLD: &str = "3.1.4";
 const NEW: &str = "4.0.1";
@@ -28,7 +28,7 @@ const NEW: &str = "4.0.1";
 async fn upgrade(app: &App, to: Option<&str>) -> Result<OperationId> {
     let shop = cluster(app, "shop").await?;
     let planned = upgrades::plan(app, &shop, to).await?;
-    upgrades::upgrade(app, &somebody(), &shop, planned, true).await
+    upgrades::upgrade(app, &test_actor(), &shop, planned, true).await
 }
 
 async fn has_version(app: &App, wanted: &str) -> Result<()> {
@@ -106,7 +106,7 @@ impl Story for Undo {
         world.write(&shop, "c")
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        upgrades::undo(app, &somebody(), &cluster(app, "shop").await?).await
+        upgrades::undo(app, &test_actor(), &cluster(app, "shop").await?).await
     }
     fn leaves(&self) -> Option<BackupKind> {
         Some(BackupKind::Scheduled)
@@ -136,7 +136,7 @@ impl Story for Rehearse {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let shop = cluster(app, "shop").await?;
         let planned = upgrades::plan(app, &shop, Some(NEW)).await?;
-        upgrades::rehearse(app, &somebody(), &shop, &planned, None).await
+        upgrades::rehearse(app, &test_actor(), &shop, &planned, None).await
     }
     async fn check(&self, _: &World, app: &App, _: bool) -> Result<()> {
         has_version(app, OLD).await
@@ -195,7 +195,7 @@ impl Story for Patch {
                 &state,
                 subject,
                 UpdateCluster::LOCK,
-                &somebody().name,
+                &test_actor().name,
             )?)
             .await
     }

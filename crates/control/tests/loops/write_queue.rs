@@ -9,7 +9,7 @@ use mainstay_model::{
     OperationId, backup::BackupStatus, cluster::Cluster, storage_limits::StorageLimits,
 };
 use mainstay_operations::{ExecutionStatus, RunnerOptions};
-use mainstay_world::{Desk, World, hasty, project, somebody};
+use mainstay_world::{Desk, World, hasty, project, test_actor};
 use std::time::Duration;
 
 const MANY: usize = 6;
@@ -49,7 +49,7 @@ async fn begin(s: &Stand, desk: &Desk) -> Vec<OperationId> {
     let mut all = vec![];
     for cluster in &s.clusters {
         let (_, id) =
-            backups::create(&desk.app, &somebody(), cluster, NewBackup::default()).await.unwrap();
+            backups::create(&desk.app, &test_actor(), cluster, NewBackup::default()).await.unwrap();
         // Ids of the same millisecond sort as they please.
         tokio::time::sleep(Duration::from_millis(3)).await;
         // Nobody stands before the place is taken, and whoever comes first has it.
@@ -114,7 +114,7 @@ async fn a_change_of_the_cluster_does_not_fail_its_waiting_backup() {
     let (s, desk) = stand().await;
     let all = begin(&s, &desk).await;
     stand_in_order(&desk, &all, 0).await;
-    desk.done(&requests::clusters::rotate(&desk.app, &somebody(), &s.clusters[1]).await.unwrap())
+    desk.done(&requests::clusters::rotate(&desk.app, &test_actor(), &s.clusters[1]).await.unwrap())
         .await
         .unwrap();
     s.world.outside.faults.switch("storage.stalls.local", false);

@@ -14,7 +14,7 @@ use mainstay_model::{
     schedule::{RunStatus, ScheduleRun, Timing},
 };
 use mainstay_store::{self as store, Paging, alerts::AlertFilter};
-use mainstay_world::{World, somebody};
+use mainstay_world::{World, test_actor};
 
 async fn all(app: &App, open: Option<bool>) -> Vec<Alert> {
     requests::monitoring::alerts::list(
@@ -57,11 +57,14 @@ async fn a_condition_is_one_alert_however_often_it_is_seen() {
     assert_eq!((open.len(), open[0].condition.sentence.as_str()), (1, "it is away"));
     // Told under its own switch, once.
     assert_eq!(told(&world, &desk, "ops").await, [NotificationKind::StorageUnwell]);
-    let seen =
-        requests::monitoring::alerts::acknowledge(&desk.app, &somebody(), &open[0]).await.unwrap();
+    let seen = requests::monitoring::alerts::acknowledge(&desk.app, &test_actor(), &open[0])
+        .await
+        .unwrap();
     assert_eq!(seen.acknowledged_by.as_deref(), Some("token:test"));
     assert_eq!(
-        requests::monitoring::alerts::acknowledge(&desk.app, &somebody(), &open[0]).await.unwrap(),
+        requests::monitoring::alerts::acknowledge(&desk.app, &test_actor(), &open[0])
+            .await
+            .unwrap(),
         seen
     );
     services::monitoring::alerts::settle(&desk.app, &kinds, &[condition(&cluster, "it is away")])
@@ -126,7 +129,7 @@ async fn an_absent_backup_is_missed_and_a_good_one_ends_it() {
     // A missed run is another matter, and its own alert.
     let run = ScheduleRun {
         schedule,
-        nominal: desk.app.now().plus_days(-1),
+        scheduled_at: desk.app.now().plus_days(-1),
         status: RunStatus::Missed,
         reason: Some("Mainstay did not run".into()),
         group_backup: None,

@@ -5,7 +5,7 @@ use super::*;
 use mainstay_control::requests::restores;
 use mainstay_model::alert::AlertKind;
 use mainstay_store as store;
-use mainstay_world::{World, somebody};
+use mainstay_world::{World, test_actor};
 
 async fn execute(app: &App, statement: &'static str) {
     let mut tx = app.store.begin_write().await.unwrap();
@@ -49,7 +49,7 @@ async fn the_data_before_a_restore_stays_on_a_disk_that_fills() {
         restores::RestoreRequest { backup, confirm: to.clone(), to, ..Default::default() };
     let planned = restores::plan(&desk.app, &project, &request).await.unwrap();
     let (restore, operation) =
-        restores::run(&desk.app, &somebody(), &project, &request, &planned.hash).await.unwrap();
+        restores::run(&desk.app, &test_actor(), &project, &request, &planned.hash).await.unwrap();
     desk.done(&operation).await.unwrap();
     for free_bytes in [3 << 30, 1 << 30] {
         world.outside.runtime.set_disk_free(free_bytes);

@@ -14,7 +14,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{Clock, ExecutionStatus, SystemClock};
 use mainstay_store as store;
-use mainstay_world::{World, ended, somebody, topology};
+use mainstay_world::{World, ended, test_actor, topology};
 use std::sync::atomic::{AtomicI64, Ordering};
 
 /// The machine's clock, and so many seconds more.
@@ -97,7 +97,7 @@ async fn an_operation_that_needs_a_decision_is_told_of_until_there_is_one() {
         1_000,
         Error::failed("broken".into(), "it does not start"),
     );
-    let id = nodes::reboot(&desk.app, &somebody(), &cluster, "shop-1").await.unwrap();
+    let id = nodes::reboot(&desk.app, &test_actor(), &cluster, "shop-1").await.unwrap();
     assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, ExecutionStatus::Stuck);
     let alert = conditions(&desk).await.remove(0);
     assert!(alert.kind == AlertKind::OperationStuck, "{alert:?}");

@@ -11,7 +11,7 @@ use mainstay_control::{
 use mainstay_model::{ErrorCode, ErrorKind, backup::BackupStatus};
 use mainstay_store as store;
 use mainstay_testkit::{Mood, eventually, saw};
-use mainstay_world::{World, somebody};
+use mainstay_world::{World, test_actor};
 use std::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -27,11 +27,11 @@ async fn ends_are_told_to_those_who_want_to_hear() {
     assert_eq!(told(&world, &desk, "all").await, [NotificationKind::BackupSucceeded]);
     let notice = world.notifiers.sent("all").remove(0);
     assert_eq!(
-        (notice.object.as_str(), notice.cluster.as_deref(), notice.good),
+        (notice.object.as_str(), notice.cluster.as_deref(), notice.needs_no_action),
         (backup.id.as_str(), Some("shop"), true)
     );
 
-    let id = nodes::promote(&desk.app, &somebody(), &cluster, "shop-2", false, Some("shop-2"))
+    let id = nodes::promote(&desk.app, &test_actor(), &cluster, "shop-2", false, Some("shop-2"))
         .await
         .unwrap();
     desk.done(&id).await.unwrap();
@@ -58,7 +58,7 @@ async fn a_backup_that_fails_is_told_with_its_reason() {
     );
     let (backup, id) = requests::backups::create(
         &desk.app,
-        &somebody(),
+        &test_actor(),
         &cluster,
         new_backup::NewBackup::default(),
     )
@@ -71,7 +71,7 @@ async fn a_backup_that_fails_is_told_with_its_reason() {
     );
     assert_eq!(told(&world, &desk, "ops").await, [NotificationKind::BackupFailed]);
     let notice = world.notifiers.sent("ops").remove(0);
-    assert!(!notice.good, "{notice:?}");
+    assert!(!notice.needs_no_action, "{notice:?}");
     assert!(notice.text.contains("the disk is full"), "{notice:?}");
     desk.close().await;
 }
@@ -120,7 +120,7 @@ async fn a_restore_is_told_once() {
     let wish = restores::RestoreRequest { backup, confirm: to.clone(), to, ..Default::default() };
     let planned = restores::plan(&desk.app, &project, &wish).await.unwrap();
     let begun =
-        restores::run(&desk.app, &somebody(), &project, &wish, &planned.hash).await.unwrap();
+        restores::run(&desk.app, &test_actor(), &project, &wish, &planned.hash).await.unwrap();
     desk.done(&begun.1).await.unwrap();
     assert_eq!(told(&world, &desk, "ops").await, [NotificationKind::RestoreDone]);
     desk.close().await;
@@ -139,7 +139,7 @@ async fn a_failed_copy_is_not_called_a_restore() {
         script: Some("?".into()),
         ..Default::default()
     };
-    let (_, operation) = test_copies::create(&desk.app, &somebody(), &shop, &new).await.unwrap();
+    let (_, operation) = test_copies::create(&desk.app, &test_actor(), &shop, &new).await.unwrap();
     assert!(desk.done(&operation).await.is_err());
     assert_eq!(told(&world, &desk, "ops").await, [NotificationKind::RestoreDone]);
     assert_eq!(world.notifiers.sent("ops")[0].title, "staging: creating the copy failed");

@@ -19,7 +19,7 @@ use mainstay_model::{
     schedule::{OverlapPolicy, Schedule, Timing},
 };
 use mainstay_store as store;
-use mainstay_world::{Desk, World, ended, project, somebody, wish as cluster_wish};
+use mainstay_world::{Desk, World, ended, project, test_actor, wish as cluster_wish};
 use std::sync::{
     Arc,
     atomic::{AtomicI64, Ordering},
@@ -83,7 +83,7 @@ async fn what_is_asked_of_a_backup_waits_for_a_verification_that_nobody_asked_fo
     use mainstay_control::{Actor, requests::backups};
     let (world, desk, cluster) = scene().await;
     let backup = desk.back_up(&cluster).await.unwrap();
-    let by = somebody();
+    let by = test_actor();
     for verb in ["verify", "test", "delete"] {
         world.outside.faults.hold("storage.verify");
         backups::verify(&desk.app, &Actor::mainstay(), &backup).await.unwrap();
@@ -114,7 +114,7 @@ async fn a_request_waits_for_a_backup_that_nobody_asked_for() {
     world.outside.faults.hold("engine.capture");
     comes_due(&desk, &schedule).await;
     world.outside.faults.reached("engine.capture").await;
-    let by = somebody();
+    let by = test_actor();
     let stopping = clusters::stop(&desk.app, &by, &cluster);
     let let_go = async {
         tokio::time::sleep(std::time::Duration::from_millis(400)).await;
@@ -258,7 +258,7 @@ async fn they_are_born_copied_and_gone_with_their_cluster() {
 
     let how =
         Deletion { skip_final_backup: true, confirm: Some("shop".into()), ..Deletion::default() };
-    desk.done(&clusters::delete(app, &somebody(), &cluster, how).await.unwrap()).await.unwrap();
+    desk.done(&clusters::delete(app, &test_actor(), &cluster, how).await.unwrap()).await.unwrap();
     // It rests in the bin with its cluster, and nobody wakes it there.
     let binned = of(&desk, &cluster).await;
     assert_eq!((binned.len(), binned[0].next_at), (1, None));
@@ -281,7 +281,7 @@ async fn restore(desk: &Desk, backup: &str, new: &str) -> Cluster {
         ..RestoreRequest::default()
     };
     let hash = restores::plan(app, &project, &request).await.unwrap().hash;
-    let (_, id) = restores::run(app, &somebody(), &project, &request, &hash).await.unwrap();
+    let (_, id) = restores::run(app, &test_actor(), &project, &request, &hash).await.unwrap();
     desk.done(&id).await.unwrap();
     clusters::resolve(app, &project, new).await.unwrap()
 }
@@ -297,7 +297,7 @@ async fn a_cluster_that_never_came_to_be_leaves_none() {
     );
     let project = project(&desk.app).await.unwrap();
     let (cluster, id) =
-        create::create(&desk.app, &somebody(), &project, cluster_wish("shop", "memo", 0))
+        create::create(&desk.app, &test_actor(), &project, cluster_wish("shop", "memo", 0))
             .await
             .unwrap();
     assert_eq!(of(&desk, &cluster).await.len(), 1);

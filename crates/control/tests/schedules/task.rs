@@ -45,7 +45,7 @@ async fn runs(world: &World, schedule: &Schedule) -> Vec<(String, RunStatus)> {
     let mut conn = world.app.store.read().await.unwrap();
     let mut runs = store::schedules::runs(&mut conn, &schedule.id, 500).await.unwrap();
     runs.reverse();
-    runs.into_iter().map(|r| (r.nominal.to_string()[5..16].into(), r.status)).collect()
+    runs.into_iter().map(|r| (r.scheduled_at.to_string()[5..16].into(), r.status)).collect()
 }
 
 async fn reason(world: &World, schedule: &Schedule) -> String {

@@ -146,7 +146,7 @@ async fn a_scheduler_that_lies_is_noticed_too() {
         world.set(now);
         let run = mainstay_model::schedule::ScheduleRun {
             schedule: schedule.id.clone(),
-            nominal: now.plus_seconds(-1),
+            scheduled_at: now.plus_seconds(-1),
             status: RunStatus::Started,
             reason: None,
             backup: None,

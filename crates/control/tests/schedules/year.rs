@@ -168,7 +168,7 @@ async fn next(world: &World, now: Time) -> Time {
 async fn kept(world: &World, schedule: &Schedule, promise: &Promise) {
     let mut conn = world.app.store.read().await.unwrap();
     let runs = store::schedules::runs(&mut conn, &schedule.id, 1000).await.unwrap();
-    let told: BTreeMap<Time, RunStatus> = runs.iter().map(|r| (r.nominal, r.status)).collect();
+    let told: BTreeMap<Time, RunStatus> = runs.iter().map(|r| (r.scheduled_at, r.status)).collect();
     // It remembers its newest five hundred.
     let remembered: BTreeMap<Time, RunStatus> =
         promise.runs.iter().rev().take(500).map(|(t, s)| (*t, *s)).collect();

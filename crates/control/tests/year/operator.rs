@@ -21,7 +21,7 @@ use mainstay_model::{
 };
 use mainstay_store::{self as store, storages::StorageRow};
 use mainstay_testkit::now;
-use mainstay_world::{cluster, ended, somebody};
+use mainstay_world::{cluster, ended, test_actor};
 use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
 
 async fn open_alerts(scene: &Scene) -> Vec<Alert> {
@@ -76,14 +76,15 @@ pub async fn attend(scene: &Scene) {
 /// Also deletes the backups that stay lost.
 async fn repair(scene: &Scene, row: &StorageRow) {
     let app = scene.app();
-    let repair =
-        ended(&app.runner, &storages::repair(app, &somebody(), row).await.unwrap()).await.unwrap();
+    let repair = ended(&app.runner, &storages::repair(app, &test_actor(), row).await.unwrap())
+        .await
+        .unwrap();
     scene.log(&format!("the operator repairs storage {}: {:.200}", row.name, repair.sentence));
     assert!(repair.error.as_ref().is_none_or(|e| e.kind == ErrorKind::Integrity), "{repair:?}");
     for lost in scene.backups().await.iter().filter(|backup| backup.status == BackupStatus::Failed)
     {
         scene.log(&format!("the operator deletes backup {}: {:?}", lost.id, lost.error));
-        scene.desk.done(&backups::delete(app, &somebody(), lost).await.unwrap()).await.unwrap();
+        scene.desk.done(&backups::delete(app, &test_actor(), lost).await.unwrap()).await.unwrap();
     }
 }
 
@@ -117,7 +118,7 @@ pub async fn restore(scene: &mut Scene, random: &mut StdRng) {
     }
     let hash = restores::plan(app, &scene.shop.project, &request).await.unwrap().hash;
     let (restore, id) =
-        restores::run(app, &somebody(), &scene.shop.project, &request, &hash).await.unwrap();
+        restores::run(app, &test_actor(), &scene.shop.project, &request, &hash).await.unwrap();
     scene.desk.done(&id).await.unwrap();
 
     let copy = cluster(app, "copy").await.unwrap();
@@ -136,7 +137,11 @@ pub async fn restore(scene: &mut Scene, random: &mut StdRng) {
         delete_backups: true,
         ..Default::default()
     };
-    scene.desk.done(&clusters::delete(app, &somebody(), &copy, how).await.unwrap()).await.unwrap();
+    scene
+        .desk
+        .done(&clusters::delete(app, &test_actor(), &copy, how).await.unwrap())
+        .await
+        .unwrap();
     scene.counts.restores += 1;
 }
 

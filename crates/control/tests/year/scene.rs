@@ -31,7 +31,7 @@ use mainstay_operations::{Clock, ExecutionStatus, OperationFilter, OperationView
 use mainstay_storages::OpenStorages;
 use mainstay_store as store;
 use mainstay_testkit::{now, set_now};
-use mainstay_world::{Desk, World, cluster, hasty, project, somebody, wish};
+use mainstay_world::{Desk, World, cluster, hasty, project, test_actor, wish};
 use std::{
     collections::BTreeSet,
     path::PathBuf,
@@ -175,7 +175,7 @@ async fn set_up(desk: &Desk, s3: &s3::Server) -> Cluster {
         pitr: pitr::Wanted { on: true, ..Default::default() },
         ..wish("shop", "ledger", 0)
     };
-    let (_, creation) = create::create(&desk.app, &somebody(), &project, new).await.unwrap();
+    let (_, creation) = create::create(&desk.app, &test_actor(), &project, new).await.unwrap();
     desk.done(&creation).await.unwrap();
     cluster(&desk.app, "shop").await.unwrap()
 }

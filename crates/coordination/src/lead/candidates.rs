@@ -151,8 +151,8 @@ impl FailoverMachine {
         if heirs.is_empty() && !key.candidates.is_empty()
             || key.replication == ReplicationMode::Async && key.candidates != heirs
         {
-            (key.candidates, key.confirmed) = (heirs, false);
-        } else if key.confirmed && !heirs.is_subset(&key.candidates) {
+            (key.candidates, key.candidate_has_all_writes) = (heirs, false);
+        } else if key.candidate_has_all_writes && !heirs.is_subset(&key.candidates) {
             key.candidates.extend(heirs);
         } else if let Some((_, from)) = told {
             if key.replication != ReplicationMode::Async
@@ -160,7 +160,7 @@ impl FailoverMachine {
                     .iter()
                     .any(|heir| self.look.replicas.get(heir).is_some_and(|has| *has >= Some(from)))
             {
-                (key.candidates, key.confirmed) = (heirs, true);
+                (key.candidates, key.candidate_has_all_writes) = (heirs, true);
             }
         } else if self.is_settled() && (self.kept.waits || !waited_for.is_empty()) {
             self.tell_engine(waited_for, now, actions);

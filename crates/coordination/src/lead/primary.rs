@@ -91,7 +91,9 @@ impl FailoverMachine {
         let Some(closed) = self.primary.closed_since else { return false };
         let waits = self.primary.waits_for.as_ref().is_some_and(|(nodes, _)| !nodes.is_empty());
         let deadline = match self.resumed_at {
-            _ if waits && self.key().is_some_and(|key| key.confirmed) => closed + UNKNOWN_TIMEOUT,
+            _ if waits && self.key().is_some_and(|key| key.candidate_has_all_writes) => {
+                closed + UNKNOWN_TIMEOUT
+            }
             // Candidates that were paused too restart their wait, and that is longer.
             Some(resumed) => resumed.min(closed) + self.timing.lease,
             None => closed,

@@ -167,7 +167,7 @@ impl FailoverMachine {
             phase: LeaderPhase::Held,
             replaced: key.replaced,
             timings: key.timings,
-            ..LeaderRecord::led_by(&self.me, key.epoch, key.replication)
+            ..LeaderRecord::with_primary(&self.me, key.epoch, key.replication)
         }
     }
 }

@@ -34,7 +34,7 @@ impl Engine for MariaDb {
             category: EngineCategory::Databases,
             purpose: "Relational database for web applications, compatible with most software for MySQL.",
             default_port: 3306,
-            modes: &ClusterMode::ALL,
+            modes: &ClusterMode::SELECTABLE,
             peer_ports: Some(crate::galera_config::PEER_PORTS),
             install_hint: "download the Linux .tar.gz of MariaDB 10.11.8 or later from mariadb.org",
             packages: DistroPackages {

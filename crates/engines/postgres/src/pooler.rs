@@ -63,7 +63,7 @@ impl Pooler for Postgres {
 
     fn config_files(&self, dir: &Path, pooling: &Pooling, users: Option<&Secret>) -> Vec<FileSpec> {
         let pooler = &pooling.route.pooler;
-        let back = &pooling.route.back;
+        let back = &pooling.route.pooler_upstream;
         let size = pooling.size;
         let mode = if pooling.mode == PoolMode::Session { "session" } else { "transaction" };
         let config = format!(

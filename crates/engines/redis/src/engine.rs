@@ -38,7 +38,7 @@ impl Engine for RedisFamily {
             purpose: self.flavour.purpose,
             default_port: 6379,
             modes: if self.is_keydb() {
-                &ClusterMode::ALL
+                &ClusterMode::SELECTABLE
             } else {
                 &[ClusterMode::Single, ClusterMode::PrimaryReplica]
             },

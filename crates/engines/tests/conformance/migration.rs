@@ -109,7 +109,7 @@ impl Move<'_> {
         self.run(true, self.moving.rights).await;
         let survey = self.migration.check(&self.new, Some(&self.source)).await.unwrap();
         assert!(describe_blockers(&survey.checks).is_none(), "{survey:?}");
-        assert!(survey.is_live, "{survey:?}");
+        assert!(survey.supports_live, "{survey:?}");
     }
 
     async fn is_followed(&self) {

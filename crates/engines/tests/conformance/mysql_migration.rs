@@ -326,7 +326,7 @@ async fn is_not_followed_with_a_partial_log(bed: &Bed, pair: &Pair<'_>) {
     sql(old, &format!("{change} = '{}'", new.plan.address)).await;
     let survey = migration.check(new, Some(source)).await.unwrap();
     let live = survey.checks.iter().find(|check| check.name == "live replication").unwrap();
-    assert!(!survey.is_live, "{live:?}");
+    assert!(!survey.supports_live, "{live:?}");
     assert!(live.detail.contains("binlog_ignore_db"), "{live:?}");
     assert!(live.detail.contains("other servers"), "{live:?}");
     assert_eq!(refused(pair.follow().await, "following").code, "source_unlogged");

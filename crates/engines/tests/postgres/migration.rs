@@ -206,7 +206,9 @@ async fn a_database_is_copied_with_all_that_it_holds() {
     let arrived = migration.compare(&new, &from, &mark, false).await.unwrap();
     assert_eq!((arrived.tables, arrived.rows, arrived.notes), (4, Some(1015), vec![]));
     assert!(
-        migration.allow_writes_command(&new, &from, survey.before.as_deref()).contains("RESET")
+        migration
+            .allow_writes_command(&new, &from, survey.source_state.as_deref())
+            .contains("RESET")
     );
     let seen: i64 =
         client(&new).await.query_one("SELECT count(*) FROM events_26", &[]).await.unwrap().get(0);
@@ -225,7 +227,7 @@ async fn a_database_is_copied_with_all_that_it_holds() {
             .message
             .contains("customers")
     );
-    migration.allow_writes(&new, &from, survey.before.as_deref()).await.unwrap();
+    migration.allow_writes(&new, &from, survey.source_state.as_deref()).await.unwrap();
     client(&old).await.batch_execute("INSERT INTO carts VALUES (2)").await.unwrap();
     std::fs::write(new.paths.run.join("migration.schema"), "of a migration that was cancelled")
         .unwrap();
@@ -289,7 +291,10 @@ async fn a_source_is_followed_until_the_cutover_and_loses_nothing() {
     let (old, new, migration) = pair(&bed).await;
     let from = source(&old);
     let live = migration.live().unwrap();
-    assert!(!migration.check(&new, Some(&from)).await.unwrap().is_live, "wal_level is replica");
+    assert!(
+        !migration.check(&new, Some(&from)).await.unwrap().supports_live,
+        "wal_level is replica"
+    );
     admin(&old).await.batch_execute("ALTER SYSTEM SET wal_level = logical").await.unwrap();
     bed.stop(&old).await;
     bed.start(&old).await;
@@ -299,18 +304,18 @@ async fn a_source_is_followed_until_the_cutover_and_loses_nothing() {
 
     client(&old).await.batch_execute("CREATE TABLE wide (n int) USING other").await.unwrap();
     let survey = migration.check(&new, Some(&from)).await.unwrap();
-    assert!(!survey.is_live, "{survey:?}");
+    assert!(!survey.supports_live, "{survey:?}");
     assert!(format!("{survey:?}").contains("such as columnar: "), "{survey:?}");
     let incomparable = "DROP TABLE wide; CREATE TABLE notes (a varchar[], b json); INSERT INTO notes VALUES ('{}', '1')";
     client(&old).await.batch_execute(incomparable).await.unwrap();
 
     let survey = migration.check(&new, Some(&from)).await.unwrap();
-    assert!(survey.is_live, "{survey:?}");
+    assert!(survey.supports_live, "{survey:?}");
     assert!(
         format!("{survey:?}").contains("copied while writes pause: large objects"),
         "{survey:?}"
     );
-    let before = survey.before.as_deref();
+    let before = survey.source_state.as_deref();
     let writing = tokio::spawn(write_on(old.clone()));
     for _ in 0..2 {
         live.follow(&new, &from, NAME, before, &Progress::default()).await.unwrap();

@@ -222,7 +222,7 @@ impl Runtime for TestRuntime {
             boot_id: String::new(),
             is_root: false,
             memory_used_bytes: None,
-            processors: None,
+            cpu_time: None,
         })
     }
 }

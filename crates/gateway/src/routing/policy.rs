@@ -55,7 +55,7 @@ impl Side {
             Side::ReadWrite => Some(&route.read_write.listen),
             Side::ReadOnly => route.read_only.as_ref().map(|side| &side.listen),
             Side::Pooled => route.pooled.as_ref().map(|pooled| &pooled.listen),
-            Side::FromPooler => route.pooled.as_ref().map(|pooled| &pooled.back),
+            Side::FromPooler => route.pooled.as_ref().map(|pooled| &pooled.pooler_upstream),
             Side::Node(port) => node_at(route, port).map(|node| &node.listen),
         }
     }
@@ -160,11 +160,9 @@ pub(crate) fn validate(route: &ClusterRoute) -> Result<()> {
         return Err(Error::invalid("nodes", "the endpoint of each node needs its own port"));
     }
     route.nodes.iter().try_for_each(|node| validate_side("nodes", node))?;
-    if route
-        .pooled
-        .as_ref()
-        .is_some_and(|pooled| !pooled.back.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()))
-    {
+    if route.pooled.as_ref().is_some_and(|pooled| {
+        !pooled.pooler_upstream.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    }) {
         return Err(Error::invalid(
             "pooled.back",
             "the port for the pooler has no allow-list, so it must be on loopback",
@@ -256,7 +254,7 @@ mod tests {
         let pooled = Some(mainstay_model::pooling::PooledRoute {
             listen: at(2),
             pooler: at(3),
-            back: at(4),
+            pooler_upstream: at(4),
         });
         let policy =
             Policy::new(ClusterRoute { pooled, ..route(RouteTarget::Hold, &["10.0.0.0/8"]) }, None);

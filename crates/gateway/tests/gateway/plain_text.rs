@@ -54,7 +54,7 @@ async fn every_endpoint_refuses_plain_text_but_the_pooler_may_use_it() {
     let read_write = side();
     let read_only = side();
     let own = side();
-    let pooled = PooledRoute { listen: fresh(), pooler: node.clone(), back: fresh() };
+    let pooled = PooledRoute { listen: fresh(), pooler: node.clone(), pooler_upstream: fresh() };
     let route = requiring(ClusterRoute {
         read_only: Some(read_only.clone()),
         nodes: vec![own.clone()],
@@ -69,7 +69,9 @@ async fn every_endpoint_refuses_plain_text_but_the_pooler_may_use_it() {
         let mut stream = secured(&connector, connect_from(2, at).await.unwrap()).await.unwrap();
         assert!(echoes(&mut stream, "inside TLS").await, "{at}");
     }
-    assert!(echoes(&mut connect_from(1, &pooled.back).await.unwrap(), "the pooler").await);
+    assert!(
+        echoes(&mut connect_from(1, &pooled.pooler_upstream).await.unwrap(), "the pooler").await
+    );
 
     let mut logged: Vec<_> = world
         .client

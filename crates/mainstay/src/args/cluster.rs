@@ -235,7 +235,7 @@ impl Pitr {
 
 fn modes() -> PossibleValuesParser {
     PossibleValuesParser::new(
-        ClusterMode::ALL
+        ClusterMode::SELECTABLE
             .map(ClusterMode::as_str)
             .into_iter()
             .chain([ClusterMode::MultiPrimary.label(true)]),

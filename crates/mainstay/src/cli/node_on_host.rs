@@ -10,7 +10,7 @@ use mainstay_control::plan::clusters::urls::encoded;
 use mainstay_model::node::NodeRole;
 use mainstay_rpc::{
     AgentClient,
-    verbs::{CloseNode, OpenNode},
+    verbs::{StartNodeLocally, StopNodeLocally},
 };
 use serde::Serialize;
 
@@ -33,7 +33,7 @@ fn agent(common: &Common, asked: &LocalNode) -> Outcome<AgentClient> {
 }
 
 pub(crate) async fn open(common: &Common, asked: &LocalNode) -> Outcome<()> {
-    let node = agent(common, asked)?.call(&OpenNode { name: asked.node.clone() }).await?;
+    let node = agent(common, asked)?.call(&StartNodeLocally { name: asked.node.clone() }).await?;
     let database = node.database.map(|name| format!("/{}", encoded(&name))).unwrap_or_default();
     let url = format!("{}://{}@{}{database}", node.url_scheme, encoded(&node.user), node.address);
     let login = Login {
@@ -47,7 +47,7 @@ pub(crate) async fn open(common: &Common, asked: &LocalNode) -> Outcome<()> {
 }
 
 pub(crate) async fn stop(common: &Common, asked: &LocalNode) -> Outcome<()> {
-    agent(common, asked)?.call(&CloseNode { name: asked.node.clone() }).await?;
+    agent(common, asked)?.call(&StopNodeLocally { name: asked.node.clone() }).await?;
     note(format!("node {} is stopped and keeps its data", asked.node));
     Ok(())
 }

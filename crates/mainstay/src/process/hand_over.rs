@@ -10,7 +10,7 @@ use mainstay_drivers::progress::Progress;
 use mainstay_model::{Error, ErrorCode, HostId, Result};
 use mainstay_rpc::{
     AgentClient, CallStreams, IncomingCall, Verb, VerbHandler,
-    verbs::{CoversFirstHost, peers::HandOverPrimaries},
+    verbs::{IsFirstHostAlertHandled, peers::HandOverPrimaries},
 };
 use std::{path::Path, sync::Arc, time::Duration};
 use tokio::time::timeout;
@@ -43,7 +43,7 @@ async fn ask(data_dir: &Path) -> Result<Vec<String>> {
         AgentClient::local(data_dir::socket(data_dir, SOCKET)?)?
     };
     // Any reply will do, a refusal too.
-    let reply = timeout(ANSWERS_WITHIN, control.call(&CoversFirstHost {})).await;
+    let reply = timeout(ANSWERS_WITHIN, control.call(&IsFirstHostAlertHandled {})).await;
     if reply.ok().is_none_or(|reply| reply.is_err_and(|e| e.code == ErrorCode::AgentUnreachable)) {
         return Err(Error::unavailable(ErrorCode::AgentUnreachable, silent));
     }

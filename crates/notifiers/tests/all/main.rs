@@ -33,7 +33,7 @@ fn notice() -> Notification {
         cluster: Some("shop".into()),
         object_kind: "backup".into(),
         object: "bk_1".into(),
-        good: false,
+        needs_no_action: false,
         title: "shop: the backup failed".into(),
         text: "Nothing was stored: naïve \"quotes\" </b>.\r\n.\r\nMAIL FROM:<evil@example.com>"
             .into(),

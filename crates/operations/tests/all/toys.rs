@@ -123,7 +123,7 @@ const BUILD_WITHOUT_RETURN: &[Step] = &{
         all[0],
         all[1],
         all[2],
-        Step { undo: Undo::Nothing("no way back"), point_of_no_return: true, ..all[3] },
+        Step { undo: Undo::NotNeeded("no way back"), point_of_no_return: true, ..all[3] },
         all[4],
     ]
 };

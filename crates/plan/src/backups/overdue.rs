@@ -375,7 +375,7 @@ fn missed(schedule: &Schedule, run: Option<&ScheduleRun>) -> Option<String> {
     let why = run.reason.as_deref().unwrap_or("it could not start in time");
     Some(format!(
         "schedule {} of {} made no backup at {}: {why}",
-        schedule.name, schedule.owner, run.nominal
+        schedule.name, schedule.owner, run.scheduled_at
     ))
 }
 

@@ -42,11 +42,11 @@ pub fn check(facts: &MachineInspection, architecture: &str) -> Result<()> {
             format!("its C library is older than {OLDEST_GLIBC}; use Debian 12, Ubuntu 22.04 or later")
         }
         _ if !facts.has_systemd => format!("it does not run systemd; {by_hand}"),
-        _ if facts.clock_seconds.unsigned_abs() > MAX_CLOCK_SECONDS => format!(
+        _ if facts.clock_skew_seconds.unsigned_abs() > MAX_CLOCK_SECONDS => format!(
             "its clock differs from the first host's by {} s; run `timedatectl set-ntp true` on both",
-            facts.clock_seconds.unsigned_abs()
+            facts.clock_skew_seconds.unsigned_abs()
         ),
-        _ if facts.is_packaged && !facts.has_program => {
+        _ if facts.is_packaged && !facts.has_same_binary => {
             "it has another version of Mainstay as a package; install the first host's version there with apt".into()
         }
         _ => return Ok(()),
@@ -172,8 +172,8 @@ mod tests {
             (
                 MachineInspection {
                     is_packaged: true,
-                    has_program: true,
-                    clock_seconds: -60,
+                    has_same_binary: true,
+                    clock_skew_seconds: -60,
                     ..fit.clone()
                 },
                 None,
@@ -182,7 +182,7 @@ mod tests {
             (MachineInspection { glibc: None, ..fit.clone() }, Some("GNU C")),
             (MachineInspection { glibc: Some("2.4".into()), ..fit.clone() }, Some("older")),
             (MachineInspection { has_systemd: false, ..fit.clone() }, Some("systemd")),
-            (MachineInspection { clock_seconds: -61, ..fit.clone() }, Some("61 s")),
+            (MachineInspection { clock_skew_seconds: -61, ..fit.clone() }, Some("61 s")),
             (MachineInspection { is_packaged: true, ..fit.clone() }, Some("apt")),
         ] {
             let why = check(&facts, "x86_64").err().map(|e| e.message);

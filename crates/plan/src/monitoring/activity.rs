@@ -55,7 +55,7 @@ fn of_operation(o: &OperationView) -> Event {
     let state = match o.status {
         ExecutionStatus::Succeeded => format!("succeeded{took}"),
         ExecutionStatus::Cancelled => "was cancelled".into(),
-        ExecutionStatus::Unwinding => "is being rolled back".into(),
+        ExecutionStatus::RollingBack => "is being rolled back".into(),
         _ => format!("is {status}"),
     };
     let sentence = o

@@ -57,7 +57,7 @@ mod tests {
             cluster: None,
             object_kind: "notifier".into(),
             object: "nf_1".into(),
-            good: true,
+            needs_no_action: true,
             title: String::new(),
             text: String::new(),
         }

@@ -12,7 +12,7 @@ pub fn is_ahead(id: &NodeId, replica: &NodeObservation, primary: &NodeObservatio
         .as_ref()
         .zip(replica.position.as_ref())
         .and_then(|(primary, replica)| primary.bytes_behind(replica));
-    primary.held_back_for.contains(id) || replica.link_up == Some(false) && lead > Some(0)
+    primary.replicas_ahead.contains(id) || replica.link_up == Some(false) && lead > Some(0)
 }
 
 /// Whether a node that should be a replica accepts writes. Positions cannot tell whether it has
@@ -103,7 +103,7 @@ mod tests {
         assert!(is_ahead(
             &id,
             &unknown,
-            &NodeObservation { held_back_for: vec![id.clone()], ..unknown.clone() }
+            &NodeObservation { replicas_ahead: vec![id.clone()], ..unknown.clone() }
         ));
         assert!(!is_ahead(&id, &at("h", 101, Some(false)), &unknown));
     }

@@ -29,7 +29,7 @@ pub struct Outage {
     before: u32,
     failed_starts: u32,
     since: Option<Time>,
-    held_back_for: Vec<NodeId>,
+    replicas_ahead: Vec<NodeId>,
 }
 
 impl Outage {
@@ -49,15 +49,15 @@ impl Outage {
         }
         if seen.is_held_back() {
             self.since.get_or_insert(now);
-        } else if !self.held_back_for.is_empty() {
+        } else if !self.replicas_ahead.is_empty() {
             // It is being started after all.
             *self = Outage::new(seen);
         }
-        self.held_back_for.clone_from(&seen.held_back_for);
+        self.replicas_ahead.clone_from(&seen.replicas_ahead);
     }
 
     fn has_better_than(&self, replica: &Node) -> bool {
-        !self.held_back_for.is_empty() && !self.held_back_for.contains(&replica.id)
+        !self.replicas_ahead.is_empty() && !self.replicas_ahead.contains(&replica.id)
     }
 
     fn is_final(&self, now: Time) -> bool {
@@ -101,7 +101,7 @@ pub enum FailoverDecision<'a> {
 
 pub fn decide<'a>(f: &FailoverFacts<'a>) -> FailoverDecision<'a> {
     let is_final = f.outage.is_final(f.now);
-    if !is_final && f.outage.held_back_for.is_empty() {
+    if !is_final && f.outage.replicas_ahead.is_empty() {
         return FailoverDecision::Wait;
     }
     let able = f.candidates.iter().map(|c| may_take_over(f, c).map(|()| (c.node, &c.seen)));
@@ -131,7 +131,7 @@ fn may_take_over(f: &FailoverFacts, c: &Candidate) -> Result<(), String> {
     }
     let loss = may_force(c.node, &c.seen, f.position.as_ref(), f.now).map_err(|e| e.message)?;
     match (loss.bytes, c.free_bytes) {
-        (None, _) if f.outage.held_back_for.is_empty() => {
+        (None, _) if f.outage.replicas_ahead.is_empty() => {
             Err(format!("it is unknown how much data {name} is missing"))
         }
         (Some(bytes), _) if bytes > f.max_loss_bytes => {
@@ -146,7 +146,7 @@ fn may_take_over(f: &FailoverFacts, c: &Candidate) -> Result<(), String> {
 fn without_failover(f: &FailoverFacts, why: &str) -> String {
     let cluster = f.cluster;
     let primary = &f.primary.name;
-    let what = if f.outage.held_back_for.is_empty() {
+    let what = if f.outage.replicas_ahead.is_empty() {
         "crashed and does not start again"
     } else {
         "has less data than a replica and is held back"
@@ -284,7 +284,7 @@ mod tests {
         let primary = node(1);
         let nodes = [node(2), node(3)];
         let held = NodeObservation {
-            held_back_for: vec![nodes[1].id.clone()],
+            replicas_ahead: vec![nodes[1].id.clone()],
             ..seen(EngineState::Crashed, Some(0), 0)
         };
         let decision = |best: NodeObservation, is_on, second| {

@@ -202,7 +202,8 @@ pub fn outlook(f: &LeaderFacts) -> FailoverForecast {
             Some("no replica on another host is up to date")
         }
         (_, Some(key))
-            if silent(key) == key.candidates.len() || key.confirmed && silent(key) > 0 =>
+            if silent(key) == key.candidates.len()
+                || key.candidate_has_all_writes && silent(key) > 0 =>
         {
             Some("the host of a replica does not answer")
         }

@@ -180,10 +180,10 @@ fn facts(output: &str, own: &str, now: i64) -> Option<MachineInspection> {
     Some(MachineInspection {
         architecture: has("architecture")?.into(),
         glibc: has("libc").and_then(|libc| libc.strip_prefix("glibc ")).map(String::from),
-        clock_seconds: has("time")?.parse::<i64>().ok()?.saturating_sub(now),
+        clock_skew_seconds: has("time")?.parse::<i64>().ok()?.saturating_sub(now),
         has_systemd: has("systemd").is_some(),
         is_packaged: has("packaged").is_some(),
-        has_program: has("installed") == Some(own),
+        has_same_binary: has("installed") == Some(own),
         runs_program: has("running") == Some(own),
         has_nodes: has("nodes").is_some(),
         host: has("host").and_then(HostId::parse),
@@ -251,8 +251,8 @@ impl RemoteMachine for Machine {
     }
 
     async fn install(&self, progress: &Progress) -> Result<()> {
-        let MachineInspection { has_program, is_packaged, .. } = self.inspect().await?;
-        if !has_program {
+        let MachineInspection { has_same_binary, is_packaged, .. } = self.inspect().await?;
+        if !has_same_binary {
             let program = tokio::fs::File::open(OWN_PROGRAM).await?;
             progress.set_total(program.metadata().await?.len());
             self.call("prepare_upload", &[]).await?;
@@ -310,10 +310,10 @@ mod tests {
         let expected = MachineInspection {
             architecture: "x86_64".into(),
             glibc: Some("2.36".into()),
-            clock_seconds: -10,
+            clock_skew_seconds: -10,
             ..Default::default()
         };
-        assert_eq!(found, MachineInspection { has_program: true, ..expected });
+        assert_eq!(found, MachineInspection { has_same_binary: true, ..expected });
         assert_eq!(facts("Please login as the user \"admin\"", "ab", 0), None);
     }
 }

@@ -14,10 +14,10 @@ verbs! {
     ListHostedNodes {} -> Vec<HostedNode>;
     /// Starts the node with this name or ID unless it runs, and returns its address and login. Sent
     /// by this host's command line.
-    OpenNode { name: String } -> OpenedNode;
+    StartNodeLocally as "OpenNode" { name: String } -> OpenedNode;
     /// Stops the node with this name or ID. Sent by this host's command line. A control plane that
     /// wants the node running restarts it.
-    CloseNode { name: String } -> Done;
+    StopNodeLocally as "CloseNode" { name: String } -> Done;
 }
 
 /// A node on this host that other hosts may have to reach.
@@ -34,7 +34,7 @@ pub struct HostedNode {
     pub has_own_failover: bool,
 }
 
-/// The reply of `OpenNode`: how to connect to the node directly, without its endpoint.
+/// The reply of `StartNodeLocally`: how to connect to the node directly, without its endpoint.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct OpenedNode {
     /// The node's name.

@@ -120,8 +120,8 @@ pub struct StoredWalPart {
     #[serde(rename = "pieces")]
     pub segments: u64,
     /// The result of deleting the superseded parts. `None` if that failed and is still to be done.
-    #[serde(default)]
-    pub garbage: Option<DeleteOutcome>,
+    #[serde(default, rename = "garbage")]
+    pub superseded_deletion: Option<DeleteOutcome>,
 }
 
 /// The result of a deletion that did not fail.
@@ -172,7 +172,8 @@ pub struct AgentDescription {
     /// The kinds of backup storage that the agent supports, such as `local` and `s3`.
     pub storage_kinds: Vec<String>,
     /// The internal properties of every engine in `engines`, available or not, by engine name.
-    pub facts: BTreeMap<String, EngineProperties>,
+    #[serde(rename = "facts")]
+    pub engine_properties: BTreeMap<String, EngineProperties>,
 }
 
 /// The protocol version of hosts that report none.
@@ -505,10 +506,11 @@ pub struct EtcdHealth {
     #[serde(rename = "silence")]
     pub first_error: Option<String>,
     /// Whether a member has gone back to older data.
-    #[serde(default)]
-    pub is_set_back: bool,
+    #[serde(default, rename = "is_set_back")]
+    pub has_rolled_back: bool,
     /// Why etcd cannot be relied on although it answers.
-    pub doubt: Option<String>,
+    #[serde(rename = "doubt")]
+    pub warning: Option<String>,
     /// The incarnation of etcd that this host knows, which grows each time etcd is rebuilt. Older
     /// hosts do not report it.
     #[serde(default)]

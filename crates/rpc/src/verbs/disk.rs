@@ -38,7 +38,8 @@ pub struct DiskCleanupReport {
     /// Nodes whose disk is still almost full.
     pub short_of_space: Vec<NodeId>,
     /// The WAL that was deleted although still needed, and the queries that were cancelled.
-    pub reclaimed: Vec<ForcedCleanup>,
+    #[serde(rename = "reclaimed")]
+    pub forced_cleanups: Vec<ForcedCleanup>,
     /// The errors of nodes that could not be limited. Such a node does not stop the others.
     pub failures: Vec<Error>,
 }

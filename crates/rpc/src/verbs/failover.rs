@@ -81,5 +81,5 @@ verbs! {
     /// agent's `relay`. `password` is the cluster's replication password. With `barrier`, it is the
     /// capture of a shard. With `lent`, the engine's files of that name are sent instead. Older
     /// hosts ignore `compress`.
-    CopyNode { node: NodeId, password: Secret, #[serde(default)] barrier: Option<GroupBarrier>, #[serde(default)] lent: Option<String>, #[serde(default)] compress: bool } -> Done;
+    StreamNodeData as "CopyNode" { node: NodeId, password: Secret, #[serde(default)] barrier: Option<GroupBarrier>, #[serde(default)] lent: Option<String>, #[serde(default)] compress: bool } -> Done;
 }

@@ -82,7 +82,7 @@ verbs! {
     SetFirstHostWatch as "SetWatch" { watch: Option<FirstHostWatch> } -> Done;
     /// Whether this host still hears from the first host, or has already sent the alert that it
     /// does not. Sent by another host.
-    CoversFirstHost {} -> bool;
+    IsFirstHostAlertHandled as "CoversFirstHost" {} -> bool;
     /// Reports this host's status without the control plane.
     GetLocalStatus as "LocalStatus" {} -> HostReport;
 

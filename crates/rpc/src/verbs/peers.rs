@@ -42,8 +42,8 @@ pub const HOST_TO_HOST: [&str; 5] = [
     super::DeferTakeover::NAME,
     super::SealReplica::NAME,
     super::GetReplicaPositions::NAME,
-    super::CopyNode::NAME,
-    super::CoversFirstHost::NAME,
+    super::StreamNodeData::NAME,
+    super::IsFirstHostAlertHandled::NAME,
 ];
 
 /// The identity that a machine gets when it joins the installation as a host.
@@ -71,9 +71,11 @@ pub enum RepositoryCall {
     /// Lists the repository's snapshots.
     List,
     /// Returns the storage's free space in bytes, if it reports that.
-    Free,
+    #[serde(rename = "Free")]
+    FreeBytes,
     /// Reads a snapshot's label and backup metadata.
-    Facts {
+    #[serde(rename = "Facts")]
+    Metadata {
         /// The ID of the snapshot to describe.
         snapshot: String,
     },
@@ -83,7 +85,8 @@ pub enum RepositoryCall {
         snapshot: String,
     },
     /// Loads a snapshot as the base of an incremental backup.
-    Base {
+    #[serde(rename = "Base")]
+    LoadBase {
         snapshot: String,
         /// The paths of the manifest files whose full content is returned.
         lists: Vec<String>,

@@ -31,7 +31,7 @@ verbs! {
     /// `accept_differences`, differing counts are failed checks in the reply instead of an error.
     /// With `slots`, only the keys of these hash slots are restored; otherwise those of all shards
     /// of the backup.
-    StageRestore as "RestoreBeside" { plan: NodePlan, repository: RepositoryRef, snapshot: String, label: String, #[serde(default)] drill: Option<RestoreTestOptions>, #[serde(default)] replay: Option<WalReplay>, #[serde(default)] accept_differences: bool, #[serde(default)] slots: Option<HashSlots> } -> StagedData where on plan.id, using restore_repositories;
+    StageRestore as "RestoreBeside" { plan: NodePlan, repository: RepositoryRef, snapshot: String, label: String, #[serde(default, rename = "drill")] restore_test: Option<RestoreTestOptions>, #[serde(default)] replay: Option<WalReplay>, #[serde(default)] accept_differences: bool, #[serde(default)] slots: Option<HashSlots> } -> StagedData where on plan.id, using restore_repositories;
     /// Runs a user's masking script on the data that `StageRestore` staged in `label`, in an
     /// isolated instance. After a success it is not run again; after a failure the data must not be
     /// served. Returns what was left out because the script cannot reach it.

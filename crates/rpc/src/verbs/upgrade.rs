@@ -15,5 +15,5 @@ verbs! {
     /// is read from the directory `source`, or from `data` if `source` is empty, and is not
     /// changed. After an interrupted call it starts over. With `drill`, the checks of a restore
     /// test run too.
-    StageUpgrade as "UpgradeBeside" { plan: NodePlan, to: NodePlan, source: String, label: String, #[serde(default)] drill: Option<RestoreTestOptions> } -> StagedData where on plan.id;
+    StageUpgrade as "UpgradeBeside" { plan: NodePlan, to: NodePlan, source: String, label: String, #[serde(default, rename = "drill")] restore_test: Option<RestoreTestOptions> } -> StagedData where on plan.id;
 }

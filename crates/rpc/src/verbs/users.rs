@@ -36,12 +36,12 @@ verbs! {
     /// Creates the database if `wanted`, and otherwise drops it.
     SetDatabase { plan: NodePlan, name: String, wanted: bool } -> Done where on plan.id;
     /// Lists the node's replication slots for change data capture.
-    ListSlots { plan: NodePlan } -> Vec<ReplicationSlot> where on plan.id;
+    ListReplicationSlots as "ListSlots" { plan: NodePlan } -> Vec<ReplicationSlot> where on plan.id;
     /// Marks the running primary's slots for failover, so that they survive a promotion, and lists
     /// them.
     EnableSlotFailover as "KeepSlots" { plan: NodePlan } -> Vec<ReplicationSlot> where on plan.id;
     /// Lists the slots that this node has synced from a primary, and can serve after its promotion.
     ListSyncedSlots as "SyncedSlots" { plan: NodePlan } -> Vec<String> where on plan.id;
     /// Drops the replication slot on the running primary. Succeeds if it does not exist.
-    RemoveSlot { plan: NodePlan, name: String } -> Done where on plan.id;
+    DropReplicationSlot as "RemoveSlot" { plan: NodePlan, name: String } -> Done where on plan.id;
 }

@@ -10,27 +10,27 @@ use serde::{Deserialize, Serialize};
 
 verbs! {
     /// Keeps the running primary's WAL flowing into the spool, the local buffer of the WAL archive,
-    /// for the WAL chain `line`; a different chain starts with an empty spool. Deletes spooled WAL
+    /// for `chain`; a different WAL chain starts with an empty spool. Deletes spooled WAL
     /// before `trim_before`, and the oldest WAL while the spool exceeds `limit_bytes`. The running
     /// nodes in `others` stop retaining WAL for the archive.
-    SpoolWal as "KeepLog" { plan: NodePlan, others: Vec<NodePlan>, line: String, trim_before: u64, limit_bytes: u64 } -> SpoolStatus where on plan.id;
-    /// Stores the spooled WAL of the chain `line` after `from` and up to `to` as one part, which
+    SpoolWal as "KeepLog" { plan: NodePlan, others: Vec<NodePlan>, #[serde(rename = "line")] chain: String, trim_before: u64, limit_bytes: u64 } -> SpoolStatus where on plan.id;
+    /// Stores the spooled WAL of `chain` after `from` and up to `to` as one part, which
     /// counts only once it was read back. Idempotent for the same `label.backup`. Then deletes the
     /// superseded snapshots in `garbage`, if possible.
-    StoreWalPart as "StoreLog" { plan: NodePlan, line: String, repository: RepositoryRef, label: SnapshotLabel, from: u64, to: WalPosition, until: Time, garbage: Vec<String> } -> StoredWalPart where on plan.id, using wal_repositories;
+    StoreWalPart as "StoreLog" { plan: NodePlan, #[serde(rename = "line")] chain: String, repository: RepositoryRef, label: SnapshotLabel, from: u64, to: WalPosition, until: Time, garbage: Vec<String> } -> StoredWalPart where on plan.id, using wal_repositories;
     /// Stops the cluster's WAL archiving on this host and deletes the spool. The running nodes in
     /// `nodes` stop retaining WAL for it.
     ReleaseWal as "ReleaseLog" { cluster: ClusterId, nodes: Vec<NodePlan> } -> Done;
     /// Makes the running replicas retain their WAL from `from`, in case one is promoted. The
     /// primary is on another host, so a spool that is left on this host is deleted.
     RetainWal as "HoldLog" { cluster: ClusterId, replicas: Vec<NodePlan>, from: u64 } -> Done;
-    /// Starts a new spool for the chain `line` with a new primary's WAL, continuing the archive of
+    /// Starts a new spool for `chain` with a new primary's WAL, continuing the archive of
     /// an earlier primary. Returns the reason if that is not possible.
-    ResumeWalArchiving as "ResumeLog" { plan: NodePlan, line: String, after: mainstay_drivers::wal_archive::WalArchiveEnd } -> Option<String> where on plan.id;
-    /// Stops the WAL receiver on this host, and streams the spool of the chain `line` (chunks).
-    SendSpool { cluster: ClusterId, line: String } -> Done;
-    /// Replaces this host's spool of the chain `line` with the input, which `SendSpool` streamed.
-    ReceiveSpool { plan: NodePlan, line: String } -> Done where on plan.id;
+    ResumeWalArchiving as "ResumeLog" { plan: NodePlan, #[serde(rename = "line")] chain: String, after: mainstay_drivers::wal_archive::WalArchiveEnd } -> Option<String> where on plan.id;
+    /// Stops the WAL receiver on this host, and streams the spool of `chain` (chunks).
+    SendSpool { cluster: ClusterId, #[serde(rename = "line")] chain: String } -> Done;
+    /// Replaces this host's spool of `chain` with the input, which `SendSpool` streamed.
+    ReceiveSpool { plan: NodePlan, #[serde(rename = "line")] chain: String } -> Done where on plan.id;
 }
 
 fn wal_repositories(verb: &mut StoreWalPart) -> (Vec<&mut RepositoryRef>, RepositoryRights) {

@@ -23,7 +23,7 @@ pub(crate) fn look(data_dir: &Path) -> Result<HostResources> {
             Some((_, file)) => used_in_group(file),
             None => memory.mem_available.map(|free| memory.mem_total.saturating_sub(free)),
         },
-        processors: processors(),
+        cpu_time: processors(),
         disk_total_bytes: blocks.saturating_mul(space.f_frsize),
         disk_free_bytes: space.f_bavail.saturating_mul(space.f_frsize),
         boot_id: procs::boot_id()?,
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn the_machine_is_measured() {
         let host = look(Path::new("/")).unwrap();
-        let time = host.processors.unwrap();
+        let time = host.cpu_time.unwrap();
         assert!(time.busy > 0);
         assert!(time.busy <= time.total);
         assert!(host.memory_used_bytes.is_none_or(|used| used > 0 && used <= host.memory_bytes));

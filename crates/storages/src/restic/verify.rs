@@ -158,7 +158,7 @@ impl VerifyProgress {
         let index: &Index = &blobs.index;
         let is_known = |id: &Id| {
             self.good.contains(id)
-                || depth == ScrubDepth::Unread
+                || depth == ScrubDepth::DataNotRecentlyRead
                     && repo.site.damage.lock().was_read_lately(id, repo.now())
         };
         let unread: Vec<&Pack> = index

@@ -45,8 +45,8 @@ impl Migrator for FakeEngine {
             checks: vec![MigrationCheck::ok("rows", format!("{rows} rows"))],
             bytes: rows,
             tables: 1,
-            before: None,
-            is_live: source.is_some(),
+            source_state: None,
+            supports_live: source.is_some(),
         })
     }
 

@@ -154,7 +154,7 @@ impl Operation for BackUp {
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
-        cx.app.dirty.mark(&s.cluster);
+        cx.app.retention_due.mark(&s.cluster);
         let Some(why) = end.failure() else { return Ok(()) };
         let mut backup = store::backups::get(tx, &s.backup).await?;
         (backup.status, backup.error, backup.finished_at) =

@@ -149,7 +149,7 @@ impl End<'_> {
         };
         let verb = StoreWalPart {
             plan: self.topology.primary_plan()?,
-            line: self.line.id.clone(),
+            chain: self.line.id.clone(),
             repository: repositories::repository(self.app, cluster, storage).await?,
             label,
             from,

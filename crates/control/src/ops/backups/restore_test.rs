@@ -281,14 +281,15 @@ async fn restore(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     let assertions =
         store::assertions::of_cluster(&mut *cx.app.store.read().await?, &backup.cluster).await?;
     call_agent(cx, PrepareNode { plan: plan.clone() }).await?;
-    let (drill, label) = (Some(Asked { assertions: assertions.clone() }), "drill".to_string());
+    let (restore_test, label) =
+        (Some(Asked { assertions: assertions.clone() }), "drill".to_string());
     let replay = restore_tests::replay(&cx.app, &backup, storage, s.until).await?;
     let verb = StageRestore {
         plan,
         repository,
         snapshot,
         label,
-        drill,
+        restore_test,
         replay,
         accept_differences: false,
         slots: None,

@@ -35,8 +35,14 @@ pub(crate) async fn mended(
     check(
         cx,
         of,
-        Scrub::new(&cx.app, &of.cluster, storage, SnapshotFilter::Damaged, ScrubDepth::Unread)
-            .await?,
+        Scrub::new(
+            &cx.app,
+            &of.cluster,
+            storage,
+            SnapshotFilter::Damaged,
+            ScrubDepth::DataNotRecentlyRead,
+        )
+        .await?,
     )
     .await
 }

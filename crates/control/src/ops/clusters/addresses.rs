@@ -70,7 +70,7 @@ impl AddressAssignment {
         let row = store::clusters::get(tx, cluster).await?;
         let by_role = !row.is_sharded()
             && description
-                .facts
+                .engine_properties
                 .get(&row.engine)
                 .is_none_or(|facts| facts.clients == ClientRouting::ByRole);
         for which in endpoints.iter().filter(|which| by_role || **which == "rw") {
@@ -189,8 +189,8 @@ pub async fn pooled_route(cx: &StepContext<App>, cluster: &Cluster) -> Result<Po
         claims.insert(address.clone(), cluster.id.clone());
         taken.push(address.clone());
     }
-    let [listen, pooler, back] = all;
-    Ok(PooledRoute { listen, pooler, back })
+    let [listen, pooler, pooler_upstream] = all;
+    Ok(PooledRoute { listen, pooler, pooler_upstream })
 }
 
 /// Where clients connect to every node: gives each one a port at the address of the cluster's

@@ -311,7 +311,7 @@ async fn check(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     let source = if s.source.is_some() { Some(source(cx, s).await?) } else { None };
     let survey = call_agent(cx, CheckMigration { plan, source }).await?;
     migration::may_start(&migration::judged(survey.checks, s.trusts_source))?;
-    s.before = survey.before;
+    s.before = survey.source_state;
     Ok(())
 }
 

@@ -113,8 +113,8 @@ async fn roll_back(app: &App, host: &Host, remote: Box<dyn RemoteMachine>) -> Re
         Ok(facts) => (remote, facts),
         Err(_) => connect(app, host).await?,
     };
-    if facts.has_program {
+    if facts.has_same_binary {
         remote.roll_back().await?;
     }
-    Ok(facts.has_program)
+    Ok(facts.has_same_binary)
 }

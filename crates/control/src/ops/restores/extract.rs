@@ -99,7 +99,7 @@ async fn restore(cx: &StepContext<App>, s: &mut State) -> Result<()> {
         repository,
         snapshot,
         label: label("extract", &cx.operation),
-        drill: None,
+        restore_test: None,
         replay,
         accept_differences: false,
         slots: None,

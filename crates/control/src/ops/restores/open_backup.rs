@@ -104,7 +104,7 @@ async fn restore(cx: &StepContext<App>, s: &mut State) -> Result<()> {
         repository,
         snapshot,
         label,
-        drill: None,
+        restore_test: None,
         replay,
         accept_differences: false,
         slots: None,

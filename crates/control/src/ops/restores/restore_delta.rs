@@ -294,7 +294,7 @@ async fn safety_backup(
     let id =
         made.map_err(|e| e.with_hint(format!("no data was changed. Try again, {SKIP_SAFETY}")))?;
     let safety = backups::get(&cx.app, &id).await?;
-    let damage = match read_copy(cx, &safety, None, ScrubDepth::Unread).await {
+    let damage = match read_copy(cx, &safety, None, ScrubDepth::DataNotRecentlyRead).await {
         Err(e) if e.kind == ErrorKind::Integrity => Some(e.message),
         read => read.map(|()| safety.metadata.as_ref().and_then(damage::damaged))?,
     };

@@ -428,7 +428,7 @@ pub(super) async fn restore(
         repository,
         snapshot,
         label: restored,
-        drill: None,
+        restore_test: None,
         replay,
         accept_differences,
         slots: None,

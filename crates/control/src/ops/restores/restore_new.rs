@@ -280,7 +280,7 @@ pub(crate) async fn restore(cx: &StepContext<App>, s: &mut State) -> Result<()> 
         repository,
         snapshot,
         label: LABEL.into(),
-        drill: None,
+        restore_test: None,
         replay,
         accept_differences,
         slots: None,

@@ -243,7 +243,9 @@ async fn mend(cx: &StepContext<App>, cluster: &Cluster, storage: &StorageId) -> 
     )
     .await
     .optional()?;
-    scrub(cx, cluster, storage, SnapshotFilter::Damaged, ScrubDepth::Unread).await.map(drop)
+    scrub(cx, cluster, storage, SnapshotFilter::Damaged, ScrubDepth::DataNotRecentlyRead)
+        .await
+        .map(drop)
 }
 
 async fn acquit(app: &App, damaged: &SnapshotHealth) -> Result<()> {

@@ -29,7 +29,7 @@ pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<Assertion>> {
 /// Describes how a query is written for this engine.
 pub async fn form(app: &App, cluster: &Cluster) -> Result<String> {
     let description = app.first_host_description().await?;
-    let facts = description.facts.get(&cluster.engine);
+    let facts = description.engine_properties.get(&cluster.engine);
     let none = || {
         Error::conflict(
             ErrorCode::NoQuestions,

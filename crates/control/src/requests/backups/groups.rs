@@ -101,7 +101,7 @@ async fn able(app: &App, cluster: &Cluster) -> Result<()> {
     if app
         .first_host_description()
         .await?
-        .facts
+        .engine_properties
         .get(&cluster.engine)
         .is_some_and(|f| f.has_write_barrier)
     {

@@ -95,7 +95,7 @@ pub fn default_timing() -> Timing {
     Timing {
         days: Timing::every_day(),
         hours: [DEFAULT_HOUR].into(),
-        between: BTreeSet::new(),
+        off_hour_times: BTreeSet::new(),
         time_zone: machine_zone(),
     }
 }

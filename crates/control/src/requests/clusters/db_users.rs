@@ -23,8 +23,8 @@ use mainstay_model::{
     error::{closest_name, sanitize},
 };
 use mainstay_rpc::verbs::{
-    CheckDatabase, CheckUser, CheckUserChange, CheckUserRemoval, ListDatabases, NameSecondLogin,
-    RemoveSlot,
+    CheckDatabase, CheckUser, CheckUserChange, CheckUserRemoval, DropReplicationSlot,
+    ListDatabases, NameSecondLogin,
 };
 
 pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<DbUser>> {
@@ -325,7 +325,10 @@ pub async fn remove_slot(
     }
     app::require_confirmation(confirm, name)?;
     app.agent
-        .call(&RemoveSlot { plan: serving(app, cluster).await?.primary_plan()?, name: name.into() })
+        .call(&DropReplicationSlot {
+            plan: serving(app, cluster).await?.primary_plan()?,
+            name: name.into(),
+        })
         .await?;
     slots::forget(app, &cluster.id, name).await
 }

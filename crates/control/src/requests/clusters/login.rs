@@ -62,7 +62,7 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
             database: user.databases.into_iter().next().or(accounts.user.database),
         };
     }
-    let facts = app.first_host_description().await?.facts;
+    let facts = app.first_host_description().await?.engine_properties;
     let facts = facts.get(&cluster.engine);
     let forms = UrlForms::new(cluster, facts, app.options.ca_certificate.as_deref());
     let c = &accounts.user;

@@ -97,7 +97,7 @@ pub async fn check(
     let method = verb
         .source
         .as_ref()
-        .map(|_| migration::method(request.method, survey.is_live, &mut checks));
+        .map(|_| migration::method(request.method, survey.supports_live, &mut checks));
     let survey = MigrationPreflight { checks, ..survey };
     let from = verb
         .source

@@ -240,7 +240,7 @@ async fn holder(app: &App, cluster: &Cluster) -> Result<Option<Holder>> {
     Ok(Some(Holder {
         choices: app.runner.allowed_actions(&operation.id).await?,
         is_stuck: operation.status == ExecutionStatus::Stuck,
-        is_rolling_back: operation.status == ExecutionStatus::Unwinding,
+        is_rolling_back: operation.status == ExecutionStatus::RollingBack,
         replaces_data: REPLACING.contains(&operation.kind.as_str()),
         only_starts: [StartCluster::KIND, RestartNode::KIND].contains(&operation.kind.as_str()),
         id: operation.id,

@@ -88,8 +88,10 @@ pub async fn open(
         };
         *plan.accounts.user.database.as_mut().ok_or_else(unnamed)? = database.into();
     }
-    let mut said =
-        app.agent.chunks(&OpenConsole { plan, console: seat.id.clone(), asks, full }).await?;
+    let mut said = app
+        .agent
+        .call_streaming(&OpenConsole { plan, console: seat.id.clone(), asks, full })
+        .await?;
     let ConsoleOutput::Opened(opened) = next(&mut said).await?.ok_or_else(silent)? else {
         return Err(silent());
     };

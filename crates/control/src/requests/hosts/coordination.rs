@@ -38,11 +38,11 @@ pub async fn show(app: &App) -> Result<CoordinationView> {
         .zip(stored.coordination.etcd_members())
         .map(|(name, id)| (name, app.failover.is_member_reachable(&id)))
         .collect();
-    let (is_set_back, doubt, silence) = {
+    let (has_rolled_back, warning, silence) = {
         let all = app.failover.etcd.lock();
         (
-            all.values().any(|etcd| etcd.is_set_back),
-            all.values().filter_map(|etcd| etcd.doubt.clone()).min(),
+            all.values().any(|etcd| etcd.has_rolled_back),
+            all.values().filter_map(|etcd| etcd.warning.clone()).min(),
             all.values().filter_map(|etcd| etcd.first_error.clone()).min(),
         )
     };
@@ -71,10 +71,10 @@ pub async fn show(app: &App) -> Result<CoordinationView> {
         ([], _) if lacking.is_empty() => format!("failover between hosts needs three hosts, and this installation has {}", all.len()),
         ([], _) => format!("failover between hosts needs etcd on three hosts; {}", how_to_install(&lacking)),
         (_, []) if is_available => {
-            doubt.clone().unwrap_or(if external.is_empty() { "etcd runs on three hosts" } else { "the external etcd answers" }.into())
+            warning.clone().unwrap_or(if external.is_empty() { "etcd runs on three hosts" } else { "the external etcd answers" }.into())
         }
         (_, []) => "etcd was not checked yet".into(),
-        _ if is_set_back => {
+        _ if has_rolled_back => {
             "etcd was set back to older data, so no primary can be replaced or promoted; run `mainstay coordination rebuild`".into()
         }
         _ if is_available => format!("etcd does not answer on {}; if another member fails, failover stops; {mend}", silent.join(", ")),
@@ -84,7 +84,7 @@ pub async fn show(app: &App) -> Result<CoordinationView> {
     Ok(CoordinationView {
         lease_ms,
         is_available,
-        is_unwell: stored.is_rebuilding || !silent.is_empty() || doubt.is_some(),
+        is_unwell: stored.is_rebuilding || !silent.is_empty() || warning.is_some(),
         sentence,
         members,
     })

@@ -263,5 +263,5 @@ pub async fn download_logs(
     refuse_unfiltered(app, cluster, &filter).await?;
     let topology = topology::load(app, &cluster.id).await?;
     let plan = topology.plan(nodes::find(&topology, node)?)?;
-    Ok((plan.name.clone(), app.agent.chunks(&DownloadLogs { plan, filter }).await?))
+    Ok((plan.name.clone(), app.agent.call_streaming(&DownloadLogs { plan, filter }).await?))
 }

@@ -151,7 +151,7 @@ impl OpenedDatabase {
     ) -> Result<ChunkStream> {
         let mut chunks = app
             .agent
-            .chunks(&ExportTable { plan: self.plan, label: self.label, name, format })
+            .call_streaming(&ExportTable { plan: self.plan, label: self.label, name, format })
             .await?;
         let first = chunks.next().await.transpose()?;
         Ok(Box::pin(futures::stream::iter(first.map(Ok)).chain(chunks)))

@@ -184,7 +184,7 @@ async fn resume(app: &App, topology: &Topology, line: &WalChain) -> Result<Optio
         .unwrap_or_else(|| WalPosition::from_bytes(last.history.clone(), String::new(), last.to));
     let verb = ResumeWalArchiving {
         plan: topology.primary_plan()?,
-        line: line.id.clone(),
+        chain: line.id.clone(),
         after: WalArchiveEnd { position, last: last.last.clone() },
     };
     match app.agent.call(&verb).await {
@@ -210,7 +210,7 @@ async fn ensure_receiver(
     let verb = SpoolWal {
         plan,
         others,
-        line: line.id.clone(),
+        chain: line.id.clone(),
         trim_before,
         limit_bytes: app.options.wal_spool_bytes,
     };
@@ -266,9 +266,9 @@ async fn move_spool(
     plan: NodePlan,
     line: &WalChain,
 ) -> Result<Result<()>> {
-    let send = SendSpool { cluster: plan.cluster.clone(), line: line.id.clone() };
+    let send = SendSpool { cluster: plan.cluster.clone(), chain: line.id.clone() };
     let (frames, input) = tokio::sync::mpsc::channel(4);
-    let receive = ReceiveSpool { plan, line: line.id.clone() };
+    let receive = ReceiveSpool { plan, chain: line.id.clone() };
     let mut received =
         app.agent.client(to)?.call_with_input(&receive, Some(input), &Progress::default()).await?;
     let sent = async move {

@@ -16,7 +16,7 @@ pub(crate) async fn install(app: &App, cluster: &Cluster, nodes: &[Node]) -> Res
     if app
         .first_host_description()
         .await?
-        .facts
+        .engine_properties
         .get(&cluster.engine)
         .is_some_and(|facts| facts.has_node_certificates)
     {

@@ -45,7 +45,7 @@ pub async fn offered(app: &App) -> Result<OfferedPlans> {
         .joined_hosts()
         .into_iter()
         .filter(|known| !known.host.drained)
-        .filter_map(|known| known.last_seen.facts)
+        .filter_map(|known| known.last_seen.resources)
         .collect();
     let sized = plans
         .into_iter()

@@ -7,7 +7,7 @@ use crate::{
 };
 use futures::future::join_all;
 use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, db_user::ReplicationSlot};
-use mainstay_rpc::verbs::{EnableSlotFailover, ListSlots, ListSyncedSlots};
+use mainstay_rpc::verbs::{EnableSlotFailover, ListReplicationSlots, ListSyncedSlots};
 use mainstay_store as store;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -64,7 +64,7 @@ pub(crate) async fn remember_only(app: &App, clusters: &[&Topology]) -> Result<(
 /// The usable slots of a node; on a replica, the complete copies. `None` if the node does not
 /// answer.
 async fn names_on(app: &App, topology: &Topology, node: &NodeId) -> Option<Vec<String>> {
-    let verb = ListSlots { plan: topology.plan_of(node).ok()? };
+    let verb = ListReplicationSlots { plan: topology.plan_of(node).ok()? };
     let slots = timeout(LIST_TIMEOUT, app.agent.call(&verb)).await.ok()?.ok()?;
     Some(usable(&slots))
 }
@@ -85,7 +85,8 @@ async fn names(app: &App, topology: &Topology) -> Result<Vec<String>> {
 /// The slots of the primary. One follows a promotion only if each replica has a complete copy, as
 /// any of them can take over.
 pub(crate) async fn list(app: &App, topology: &Topology) -> Result<Vec<ReplicationSlot>> {
-    let mut slots = app.agent.call(&ListSlots { plan: topology.primary_plan()? }).await?;
+    let mut slots =
+        app.agent.call(&ListReplicationSlots { plan: topology.primary_plan()? }).await?;
     if slots.iter().all(|slot| !slot.failover) {
         return Ok(slots);
     }
@@ -117,7 +118,8 @@ pub async fn lost_with_database(
     if !may_have(app, &topology).await? {
         return Ok(None);
     }
-    let mut slots = app.agent.call(&ListSlots { plan: topology.primary_plan()? }).await?;
+    let mut slots =
+        app.agent.call(&ListReplicationSlots { plan: topology.primary_plan()? }).await?;
     slots.retain(|slot| slot.database == database);
     Ok(will_be_lost(&usable(&slots)))
 }
@@ -141,7 +143,7 @@ pub async fn lost_by_forced_promotion(
 pub async fn lost_by_promotion(app: &App, topology: &Topology) -> Option<String> {
     let listed = async {
         match may_have(app, topology).await? {
-            true => app.agent.call(&ListSlots { plan: topology.primary_plan()? }).await,
+            true => app.agent.call(&ListReplicationSlots { plan: topology.primary_plan()? }).await,
             false => Ok(vec![]),
         }
     };

@@ -23,7 +23,7 @@ pub fn pending<'a>(
     let engine = description.engines.iter().find(|engine| engine.name == cluster.engine);
     let is_managed = !cluster.setup.attached && cluster.desired_state != DesiredState::Deleted;
     let Some((engine, facts)) =
-        engine.zip(description.facts.get(&cluster.engine)).filter(|_| is_managed)
+        engine.zip(description.engine_properties.get(&cluster.engine)).filter(|_| is_managed)
     else {
         return AwaitingUpdates::default();
     };

@@ -161,13 +161,13 @@ pub async fn votes(app: &App, engine: &str) -> Result<bool> {
     Ok(app
         .first_host_description()
         .await?
-        .facts
+        .engine_properties
         .get(engine)
         .is_some_and(|facts| facts.needs_quorum))
 }
 
 pub async fn facts(app: &App, engine: &str) -> Result<Option<EngineProperties>> {
-    Ok(app.first_host_description().await?.facts.remove(engine))
+    Ok(app.first_host_description().await?.engine_properties.remove(engine))
 }
 
 pub async fn clients(app: &App, engine: &str) -> Result<ClientRouting> {

@@ -55,7 +55,7 @@ pub(crate) async fn update(app: &App) -> Result<Vec<TunnelFailure>> {
     let mut telling = vec![];
     let mut with_peers = BTreeMap::new();
     if all.len() > 1 {
-        let facts = app.first_host_description().await?.facts;
+        let facts = app.first_host_description().await?.engine_properties;
         let census = cached_clusters(app).await?;
         let clusters = census.clusters().filter(|cluster| {
             facts.get(&cluster.engine).is_some_and(|facts| engines::has_peers(cluster, facts))

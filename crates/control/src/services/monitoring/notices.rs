@@ -17,7 +17,7 @@ pub(crate) fn notice(project: &ProjectId, draft: Draft, at: Time) -> Notificatio
         cluster: draft.cluster,
         object_kind: draft.object_kind.into(),
         object: draft.object,
-        good: draft.good,
+        needs_no_action: draft.good,
         title: draft.title,
         text: draft.text,
     }

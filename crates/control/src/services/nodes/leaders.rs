@@ -204,7 +204,7 @@ pub(crate) async fn record(app: &App, id: &ClusterId, key: &LeaderRecord) -> Res
     let unit = app
         .first_host_description()
         .await?
-        .facts
+        .engine_properties
         .get(&before.engine)
         .map(|facts| facts.position_unit)
         .unwrap_or_default();

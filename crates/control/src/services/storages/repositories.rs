@@ -56,7 +56,7 @@ async fn repository_for(
     engine: &str,
     storage: &StorageId,
 ) -> Result<RepositoryRef> {
-    let facts = app.first_host_description().await?.facts;
+    let facts = app.first_host_description().await?.engine_properties;
     let chunking = facts
         .get(engine)
         .map(|f| f.chunking)

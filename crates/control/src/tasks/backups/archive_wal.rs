@@ -297,7 +297,7 @@ async fn store_one(
     let garbage = garbage.into_iter().map(|g| g.snapshot).collect();
     let verb = StoreWalPart {
         plan,
-        line: line.id.clone(),
+        chain: line.id.clone(),
         repository,
         label,
         from,
@@ -311,7 +311,7 @@ async fn store_one(
     let stored = app.agent.on(host.as_ref()).call(&verb).await?;
     // Parts that could not be deleted are tried again with the next part.
     let (removed, stays) =
-        stored.garbage.clone().map_or((vec![], None), |done| (removed, done.refusal));
+        stored.superseded_deletion.clone().map_or((vec![], None), |done| (removed, done.refusal));
     let end = stored.to.clone();
     let part = wal_archiver::new_part(app, cluster, line, storage, &pending, stored);
     record(

@@ -33,11 +33,11 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
         tokio::select! {
             () = shutdown.cancelled() => return,
             _ = hour.tick() => activate(&app, NAME, all(&app)).await,
-            () = app.dirty.wakeup.notified() => {
+            () = app.retention_due.wakeup.notified() => {
                 if shutdown.run_until_cancelled(tokio::time::sleep(SOON)).await.is_none() {
                     return;
                 }
-                activate(&app, NAME, apply_to(&app, app.dirty.take())).await.map(drop)
+                activate(&app, NAME, apply_to(&app, app.retention_due.take())).await.map(drop)
             }
         };
     }

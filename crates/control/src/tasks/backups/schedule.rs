@@ -118,20 +118,20 @@ async fn handle(app: &App, tx: &mut Tx, id: &ScheduleId) -> Result<ScheduleOutco
     };
     let now = app.now();
     let decision = schedule::decide(now, &schedule, schedules::rules(app))?;
-    for (nominal, why) in decision.missed {
+    for (scheduled_at, why) in decision.missed {
         tracing::warn!(
-            "schedule {} of {} missed its run of {nominal}: {why}",
+            "schedule {} of {} missed its run of {scheduled_at}: {why}",
             schedule.name,
             schedule.owner
         );
         store::schedules::claim(
             tx,
-            &written(&schedule, nominal, RunStatus::Missed, Some(why), now),
+            &written(&schedule, scheduled_at, RunStatus::Missed, Some(why), now),
         )
         .await?;
     }
-    if let Some(nominal) = decision.run
-        && let Some(by) = make(app, tx, &schedule, nominal).await?
+    if let Some(scheduled_at) = decision.run
+        && let Some(by) = make(app, tx, &schedule, scheduled_at).await?
     {
         return Ok(ScheduleOutcome::Held(by));
     }
@@ -143,14 +143,14 @@ async fn handle(app: &App, tx: &mut Tx, id: &ScheduleId) -> Result<ScheduleOutco
 
 fn written(
     schedule: &Schedule,
-    nominal: Time,
+    scheduled_at: Time,
     status: RunStatus,
     reason: Option<String>,
     now: Time,
 ) -> ScheduleRun {
     ScheduleRun {
         schedule: schedule.id.clone(),
-        nominal,
+        scheduled_at,
         status,
         reason,
         backup: None,
@@ -171,7 +171,7 @@ async fn make(
     app: &App,
     tx: &mut Tx,
     schedule: &Schedule,
-    nominal: Time,
+    scheduled_at: Time,
 ) -> Result<Option<String>> {
     let obstacle = match obstacle(app, tx, schedule).await? {
         Some(Obstacle::Waits(why)) => return Ok(Some(why)),
@@ -179,7 +179,7 @@ async fn make(
         None => None,
     };
     let status = if obstacle.is_some() { RunStatus::Skipped } else { RunStatus::Started };
-    let mut run = written(schedule, nominal, status, obstacle, app.now());
+    let mut run = written(schedule, scheduled_at, status, obstacle, app.now());
     if !store::schedules::claim(tx, &run).await? || status == RunStatus::Skipped {
         return Ok(None);
     }

@@ -17,7 +17,7 @@ use std::collections::HashSet;
 
 pub async fn all(app: &App) -> Result<()> {
     let census = cached_clusters(app).await?;
-    let facts = app.first_host_description().await?.facts;
+    let facts = app.first_host_description().await?.engine_properties;
     let hosts = hosts::all(app).await?;
     let mut known: HashSet<NodeId> = HashSet::new();
     for topology in census.not_deleting() {

@@ -143,7 +143,9 @@ impl Round<'_> {
         let outcome = match self.app.runner.get(&run.operation).await.optional()? {
             None => WindowOutcome::lost(run),
             Some(operation) => match operation.status {
-                ExecutionStatus::Queued | ExecutionStatus::Running | ExecutionStatus::Unwinding => {
+                ExecutionStatus::Queued
+                | ExecutionStatus::Running
+                | ExecutionStatus::RollingBack => {
                     self.is_busy = true;
                     return Ok(false);
                 }

@@ -114,7 +114,7 @@ async fn limit(
             ),
         }
     }
-    for reclaimed in &limited.reclaimed {
+    for reclaimed in &limited.forced_cleanups {
         report(app, clusters, reclaimed).await;
     }
     Ok(limited.short_of_space)

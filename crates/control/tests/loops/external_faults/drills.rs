@@ -6,27 +6,27 @@ use super::*;
 async fn a_drill_that_finds_loss_fails_the_backup_and_one_that_cannot_be_done_does_not() {
     let s = stand("memo", 0).await;
     s.world.outside.faults.fail("engine.prepare", 1, broken());
-    let id = requests::backups::drill(s.app(), &somebody(), &s.backup).await.unwrap();
+    let id = requests::backups::drill(s.app(), &test_actor(), &s.backup).await.unwrap();
     assert_eq!(s.end(&id).await.status, ExecutionStatus::Failed);
     assert_eq!(s.look(&s.backup).await.verification, Verification::Verified);
     s.is_sound().await;
 
     s.world.outside.faults.switch("engine.check_finds_loss", true);
-    let id = requests::backups::drill(s.app(), &somebody(), &s.backup).await.unwrap();
+    let id = requests::backups::drill(s.app(), &test_actor(), &s.backup).await.unwrap();
     assert_eq!(s.end(&id).await.status, ExecutionStatus::Failed);
     let found = s.look(&s.backup).await;
     assert!(!found.is_restorable());
     assert!(found.restore_test.is_some_and(|d| !d.ok));
 
     // That its copies read well is no news. That a drill passes is.
-    let id = requests::backups::verify(s.app(), &somebody(), &s.backup).await.unwrap();
+    let id = requests::backups::verify(s.app(), &test_actor(), &s.backup).await.unwrap();
     assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
     let found = s.look(&s.backup).await;
     assert!(!found.is_restorable());
     assert!(found.verification == Verification::None);
     assert!(found.error.unwrap().starts_with("the restore test failed"));
     s.world.outside.faults.switch("engine.check_finds_loss", false);
-    let id = requests::backups::drill(s.app(), &somebody(), &s.backup).await.unwrap();
+    let id = requests::backups::drill(s.app(), &test_actor(), &s.backup).await.unwrap();
     assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
     let found = s.look(&s.backup).await;
     assert!(found.is_good(), "{found:?}");
@@ -57,7 +57,7 @@ async fn what_users_assert_is_asked_of_each_drill() {
         all
     };
     let drilled = async || {
-        let id = requests::backups::drill(s.app(), &somebody(), &s.backup).await.unwrap();
+        let id = requests::backups::drill(s.app(), &test_actor(), &s.backup).await.unwrap();
         let end = s.end(&id).await;
         let found = s.look(&s.backup).await;
         let record = restore_tests::list(s.app(), &s.cluster, &Paging::default())
@@ -92,7 +92,7 @@ async fn what_users_assert_is_asked_of_each_drill() {
 
     // One that cannot be answered now says nothing of the backup.
     s.world.outside.faults.fail("engine.ask", 9, away());
-    let id = requests::backups::drill(s.app(), &somebody(), &s.backup).await.unwrap();
+    let id = requests::backups::drill(s.app(), &test_actor(), &s.backup).await.unwrap();
     let end = s.end(&id).await;
     let found = s.look(&s.backup).await;
     s.world.outside.faults.clear();
@@ -118,7 +118,7 @@ async fn what_users_assert_is_asked_of_each_drill() {
     set(&[]).await;
     assert!(drilled().await.2.is_good());
     set(&[("understood", "?", "not empty")]).await;
-    let id = requests::backups::drill(s.app(), &somebody(), &s.backup).await.unwrap();
+    let id = requests::backups::drill(s.app(), &test_actor(), &s.backup).await.unwrap();
     let end = s.end(&id).await;
     let found = s.look(&s.backup).await;
     let record =

@@ -19,7 +19,7 @@ use mainstay_model::{
 use mainstay_operations::{ExecutionStatus, OperationFilter, OperationView, RunnerOptions};
 use mainstay_rpc::verbs::RemoveNode;
 use mainstay_testkit::fake_engine::read_log;
-use mainstay_world::{Ack, Desk, World, cluster, hasty, somebody, topology};
+use mainstay_world::{Ack, Desk, World, cluster, hasty, test_actor, topology};
 use std::{
     collections::BTreeSet,
     path::PathBuf,
@@ -323,7 +323,7 @@ impl Operator {
             _ => {
                 let performed = remedies::perform(
                     &app,
-                    &somebody(),
+                    &test_actor(),
                     &cluster(&app, "shop").await?,
                     &remedy.into(),
                 )

@@ -125,9 +125,10 @@ async fn ask(node: &Node, source: &SourceDatabase, survey: &mut MigrationPreflig
     );
     let others = names(&mut from, &others).await?;
     let live = live(node, &mut from, &grants, &user, &others).await?;
-    survey.is_live = live.fix.is_none();
+    survey.supports_live = live.fix.is_none();
     survey.checks.push(live);
-    survey.before = is_read_only(node, source, &mut from).await?.then(|| WAS_READ_ONLY.into());
+    survey.source_state =
+        is_read_only(node, source, &mut from).await?.then(|| WAS_READ_ONLY.into());
     Ok(())
 }
 

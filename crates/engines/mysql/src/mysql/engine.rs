@@ -50,7 +50,7 @@ impl Engine for MySql {
             // Files of pages that are written in place.
             chunking: Chunking::Fixed(64 * 1024),
             default_port: 3306,
-            modes: &ClusterMode::ALL,
+            modes: &ClusterMode::SELECTABLE,
             peer_ports: Some(group::PEER_PORTS),
             url_scheme: "mysql",
             tls_url: TLS_URL,

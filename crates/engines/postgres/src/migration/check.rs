@@ -160,8 +160,8 @@ pub(super) async fn check(
         checks,
         bytes: facts.bytes,
         tables: facts.tables,
-        before: Some(before),
-        is_live: facts.is_live,
+        source_state: Some(before),
+        supports_live: facts.is_live,
     })
 }
 

@@ -86,7 +86,7 @@ async fn ask(
         node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes,
     ));
     match stoppable(&mut from).await {
-        Ok(before) => survey.before = Some(before),
+        Ok(before) => survey.source_state = Some(before),
         Err(e) => {
             let fix = "log in as a user with the right +config, or stop the applications and load an RDB file with --file";
             checks.push(MigrationCheck::stop(
@@ -108,7 +108,7 @@ async fn ask(
         ));
     }
     let tracking = Tracking::open(source).await;
-    survey.is_live = tracking.is_ok();
+    survey.supports_live = tracking.is_ok();
     survey.checks.push(match tracking {
         Ok(_) => {
             MigrationCheck::ok("live replication", "applications can keep writing during the copy")

@@ -34,14 +34,14 @@ async fn follow(bed: &Bed, old: &Node, new: &Node, made: &str) -> Option<String>
     bed.start(old).await;
     admin(old).await.batch_execute("ALTER ROLE old SUPERUSER").await.unwrap();
     let survey = migration.check(new, Some(&source(old))).await.unwrap();
-    assert!(survey.is_live, "{survey:?}");
+    assert!(survey.supports_live, "{survey:?}");
     migration
         .live()
         .unwrap()
-        .follow(new, &source(old), NAME, survey.before.as_deref(), &Progress::default())
+        .follow(new, &source(old), NAME, survey.source_state.as_deref(), &Progress::default())
         .await
         .unwrap();
-    survey.before
+    survey.source_state
 }
 
 /// Writes to two tables in the opposite order of their creation, until it is stopped. Returns the
@@ -195,6 +195,6 @@ async fn what_the_log_does_not_carry_is_found() {
     nothing_is_left(&old, &new).await;
     run(&old, "INSERT INTO scratch SELECT repeat('x', 1000) FROM generate_series(1, 20000)").await;
     let survey = migration.check(&new, Some(&from)).await.unwrap();
-    assert!(!survey.is_live, "{survey:?}");
+    assert!(!survey.supports_live, "{survey:?}");
     assert!(format!("{survey:?}").contains("more than 16 MB: public.scratch"), "{survey:?}");
 }

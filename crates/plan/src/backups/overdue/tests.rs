@@ -241,7 +241,7 @@ fn a_group_is_watched_like_a_cluster() {
         let schedule = Schedule { owner: (&group).into(), ..schedule(daily(), old) };
         let run = run.map(|status| ScheduleRun {
             schedule: schedule.id.clone(),
-            nominal: hours_ago(9),
+            scheduled_at: hours_ago(9),
             status,
             reason: None,
             backup: None,
@@ -308,7 +308,7 @@ fn a_failed_backup_and_a_missed_run() {
     let mut late = watched(old, vec![schedule(daily(), old)], good(1));
     let run = |status| ScheduleRun {
         schedule: late.schedules[0].0.id.clone(),
-        nominal: hours_ago(9),
+        scheduled_at: hours_ago(9),
         status,
         reason: Some("Mainstay was not running".into()),
         backup: None,

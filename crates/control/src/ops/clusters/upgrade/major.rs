@@ -296,7 +296,7 @@ async fn upgrade(cx: &StepContext<App>, s: &mut State, topology: &Topology) -> R
         to,
         source: String::new(),
         label: label("upgraded", &cx.operation),
-        drill: None,
+        restore_test: None,
     };
     let done = call_agent(cx, verb).await?;
     s.warnings = rehearse::warnings(&done.checks)

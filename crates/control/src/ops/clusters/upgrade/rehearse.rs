@@ -141,17 +141,23 @@ async fn upgrade(cx: &StepContext<App>, s: &mut State) -> Result<()> {
         repository,
         snapshot,
         label: "restored".into(),
-        drill: None,
+        restore_test: None,
         replay: None,
         accept_differences: false,
         slots: None,
     };
     call_agent(cx, restore).await?;
     let to = plan_with(plan.clone(), &s.to);
-    let drill = Some(RestoreTestOptions { assertions });
+    let restore_test = Some(RestoreTestOptions { assertions });
     let done = call_agent(
         cx,
-        StageUpgrade { plan, to, source: "restored".into(), label: "upgraded".into(), drill },
+        StageUpgrade {
+            plan,
+            to,
+            source: "restored".into(),
+            label: "upgraded".into(),
+            restore_test,
+        },
     )
     .await?;
     s.seconds = Some(done.seconds);

@@ -58,7 +58,7 @@ pub(super) async fn gather<'a>(
         if cluster.phase == Some(ClusterStatus::Creating) {
             continue;
         }
-        let engine = description.facts.get(&cluster.engine);
+        let engine = description.engine_properties.get(&cluster.engine);
         let host_loss = host_loss(app, &stored, topology, engine).await?;
         let limits = app.limit_problems.get(&cluster.id);
         let has_plan =
