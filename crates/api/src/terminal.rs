@@ -160,14 +160,14 @@ async fn serve(
     let (troubles, mut trouble) = mpsc::channel(4);
     let mut heard = Instant::now();
     let mut pace = LineRateLimit { since: Instant::now(), lines: 0 };
-    let patience = if held.full { FULL_SEND_TIMEOUT } else { SEND_TIMEOUT };
+    let send_timeout = if held.full { FULL_SEND_TIMEOUT } else { SEND_TIMEOUT };
     loop {
         let step = tokio::select! {
             said = held.terminal.next() => match said {
                 Ok(Some(ConsoleOutput::Ended(ended))) => Err(ended),
                 Ok(Some(said)) => {
                     counted.statements += u64::from(said.ends_statement());
-                    let sent = send_within(socket, &said, patience).await;
+                    let sent = send_within(socket, &said, send_timeout).await;
                     // A client that takes output is there, although it has no time to say so.
                     heard = Instant::now();
                     sent
@@ -214,11 +214,11 @@ async fn send(socket: &mut WebSocket, said: &ConsoleOutput) -> Result<(), Consol
 async fn send_within(
     socket: &mut WebSocket,
     said: &ConsoleOutput,
-    patience: Duration,
+    send_timeout: Duration,
 ) -> Result<(), ConsoleEnded> {
     let text = serde_json::to_string(said)
         .map_err(|_| ConsoleEnded::new(ErrorCode::Failed, "a response could not be written"))?;
-    match timeout(patience, socket.send(Message::Text(text.into()))).await {
+    match timeout(send_timeout, socket.send(Message::Text(text.into()))).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) => Err(gone()),
         Err(_) => Err(ConsoleEnded::new(ErrorCode::Failed, "the client stopped reading")),

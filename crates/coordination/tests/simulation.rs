@@ -28,7 +28,7 @@ enum Flaw {
     None,
     /// The gateway lets clients through whatever it is told.
     NoGate,
-    HeirsWaitTooShort,
+    CandidatesWaitTooShort,
     /// The engine acknowledges alone although it was told to wait.
     AsyncCalledSync,
     ForgetsAtRestart,
@@ -448,7 +448,7 @@ impl World {
 
 fn timing(flaw: Flaw) -> Timing {
     Timing {
-        stale: if flaw == Flaw::HeirsWaitTooShort { 2500 } else { Timing::default().stale },
+        stale: if flaw == Flaw::CandidatesWaitTooShort { 2500 } else { Timing::default().stale },
         ..Timing::default()
     }
 }
@@ -593,7 +593,7 @@ fn a_broken_clock_loses_no_acknowledged_write() {
 fn each_flaw_is_caught() {
     for flaw in [
         Flaw::NoGate,
-        Flaw::HeirsWaitTooShort,
+        Flaw::CandidatesWaitTooShort,
         Flaw::AsyncCalledSync,
         Flaw::ForgetsAtRestart,
         Flaw::PromisesAlways,

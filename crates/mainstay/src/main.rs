@@ -214,13 +214,13 @@ fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> Result<up::Con
     })
 }
 
-/// A verb that talks to a server: to its end, to the end of the caller's patience, or to a Ctrl-C.
+/// Runs a verb that talks to a server, until it ends, the caller's timeout passes or Ctrl-C comes.
 async fn ask(common: Common, verb: Command) -> Outcome {
     if let Some(project) = &common.project {
         advice::set_project(project);
     }
     let begun = Begun::default();
-    let patience = common.timeout;
+    let timeout = common.timeout;
     let session = Session::open(common, begun.clone())?;
     // A console takes a Ctrl-C itself: it is about the statement that runs.
     let takes_interrupts = matches!(
@@ -241,7 +241,7 @@ async fn ask(common: Common, verb: Command) -> Outcome {
             Some(id) => format!("interrupted; {}", goes_on(&id)),
             None => "interrupted; no operation was started".into(),
         })),
-        () = elapsed(patience) => Err(Failure::new(Exit::TimedOut, match operation() {
+        () = elapsed(timeout) => Err(Failure::new(Exit::TimedOut, match operation() {
             Some(id) => format!("timed out; {}", goes_on(&id)),
             None => "timed out before the server answered".into(),
         })),
@@ -262,8 +262,8 @@ async fn run_verb(session: &Session, verb: Command) -> Outcome {
     outcome
 }
 
-async fn elapsed(patience: Option<Duration>) {
-    match patience {
+async fn elapsed(timeout: Option<Duration>) {
+    match timeout {
         Some(time) => tokio::time::sleep(time).await,
         None => std::future::pending().await,
     }

@@ -142,8 +142,11 @@ impl OpenStorages {
     }
 
     /// With another time than a minute that a far storage may be without a good answer.
-    pub fn with_patience(self, patience: Duration) -> Self {
-        OpenStorages { limits: Limits { patience, busy: patience * 4, ..self.limits }, ..self }
+    pub fn with_patience(self, timeout: Duration) -> Self {
+        OpenStorages {
+            limits: Limits { patience: timeout, busy: timeout * 4, ..self.limits },
+            ..self
+        }
     }
 
     /// With another size than 32 MiB beyond which an object goes up in parts of that size.
@@ -288,19 +291,19 @@ impl OpenStorages {
         root: &Path,
         way: OpenMode,
     ) -> Result<Arc<dyn Storage>> {
-        let shelf = reflink::SnapshotDirectory::new(directory(root, repository)?);
+        let snapshot_dir = reflink::SnapshotDirectory::new(directory(root, repository)?);
         let pool = self.pool.clone();
         self.pool
-            .run(PoolLane::Ask, move |_| match shelf.exists() {
+            .run(PoolLane::Ask, move |_| match snapshot_dir.exists() {
                 false if way != OpenMode::OrNew => {
-                    Err(Error::not_found("repository", &shelf.location()))
+                    Err(Error::not_found("repository", &snapshot_dir.location()))
                 }
                 there => {
                     if !there {
-                        shelf.create()?;
+                        snapshot_dir.create()?;
                     }
-                    shelf.sweep()?;
-                    Ok(Arc::new(Snapshots::new(shelf, pool)) as Arc<dyn Storage>)
+                    snapshot_dir.sweep()?;
+                    Ok(Arc::new(Snapshots::new(snapshot_dir, pool)) as Arc<dyn Storage>)
                 }
             })
             .await
@@ -501,8 +504,8 @@ impl Storages for OpenStorages {
                 .await;
         }
         if let StorageLocation::Reflink { path } = &repository.storage.place {
-            let shelf = reflink::SnapshotDirectory::new(directory(path, repository)?);
-            return self.pool.run(PoolLane::Ask, move |_| shelf.destroy()).await;
+            let snapshot_dir = reflink::SnapshotDirectory::new(directory(path, repository)?);
+            return self.pool.run(PoolLane::Ask, move |_| snapshot_dir.destroy()).await;
         }
         let objects = self.objects(repository)?;
         let shared = self.shared(&site_name(objects.as_ref(), &repository.storage.place));

@@ -78,18 +78,18 @@ async fn until_cancelled(progress: &Progress) {
     }
 }
 
-/// The result of `ask`, or an error after `patience`.
+/// The result of `ask`, or an error after `timeout`.
 pub(crate) async fn within<T>(
-    patience: Duration,
+    timeout: Duration,
     ask: impl Future<Output = Result<T>>,
 ) -> Result<T> {
     let silent = || {
         Error::unavailable(
             ErrorCode::StorageSilent,
-            format!("the storage did not answer within {} s", patience.as_secs()),
+            format!("the storage did not answer within {} s", timeout.as_secs()),
         )
     };
-    tokio::time::timeout(patience, ask).await.unwrap_or_else(|_| Err(silent()))
+    tokio::time::timeout(timeout, ask).await.unwrap_or_else(|_| Err(silent()))
 }
 
 /// Detects whether there is progress between two checks.
@@ -376,17 +376,17 @@ async fn put_alone(
     source: Box<dyn SnapshotSource>,
     base: Option<String>,
     progress: &Progress,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<StoredSnapshot> {
     let watchdog = Arc::<StallWatchdog>::default();
     let watched = Box::new(WatchedSource { source, base, watchdog: watchdog.clone() });
     tokio::select! {
         stored = moving(progress, storage.put(label, watched, progress)) => stored,
-        () = left_lying(|| watchdog.idle(), storage, patience) => {
+        () = left_lying(|| watchdog.idle(), storage, timeout) => {
             watchdog.close();
             let sentence = format!(
                 "storage {name} accepted no data for {} s and was skipped; check it with `storage check {name}`, or choose another one",
-                patience.as_secs()
+                timeout.as_secs()
             );
             Err(Error::failed(ErrorCode::StorageStalled, sentence))
         }
@@ -400,7 +400,7 @@ async fn one_pass(
     source: Box<dyn SnapshotSource>,
     bases: Vec<Option<String>>,
     progress: &Progress,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Vec<Result<StoredSnapshot>>> {
     let keeping: Vec<bool> = storages.iter().map(|(_, storage)| storage.uses_reflinks()).collect();
     let storing = keeping
@@ -413,7 +413,7 @@ async fn one_pass(
     let puts = storages.iter().zip(views).zip(&own).enumerate().map(
         |(n, (((name, storage), view), own))| {
             let line = tee.line(n);
-            async move { put(name, &**storage, label, view, &line, own, patience).await }
+            async move { put(name, &**storage, label, view, &line, own, timeout).await }
         },
     );
     let results = tokio::select! {
@@ -435,14 +435,14 @@ async fn put(
     view: QueueSource,
     line: &StorageQueue,
     own: &Progress,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<StoredSnapshot> {
     let result = tokio::select! {
         stored = moving(own, storage.put(label, Box::new(view), own)) => stored,
-        () = left_lying(|| line.idle(), storage, patience) => {
+        () = left_lying(|| line.idle(), storage, timeout) => {
             // Adds what the storage is waiting for, for example another process that uses it.
             let waits = Some(own.sample().sentence).filter(|s| s.starts_with("waiting")).map(|s| format!(": it is {s}")).unwrap_or_default();
-            let sentence = format!("storage {name} accepted no data for {} s and was skipped{waits}", patience.as_secs());
+            let sentence = format!("storage {name} accepted no data for {} s and was skipped{waits}", timeout.as_secs());
             Err(Error::failed(ErrorCode::StorageStalled, sentence))
         }
     };
@@ -453,16 +453,12 @@ async fn put(
     result
 }
 
-/// Returns when the storage has taken no data for `patience`. A storage that still transfers
+/// Returns when the storage has taken no data for `timeout`. A storage that still transfers
 /// earlier data is slow, not broken.
-async fn left_lying(
-    idle: impl Fn() -> Option<Duration>,
-    storage: &dyn Storage,
-    patience: Duration,
-) {
+async fn left_lying(idle: impl Fn() -> Option<Duration>, storage: &dyn Storage, timeout: Duration) {
     let mut moved = storage.transferred_bytes();
     let mut since = Instant::now();
-    while idle().is_none_or(|idle| idle.min(since.elapsed()) < patience) {
+    while idle().is_none_or(|idle| idle.min(since.elapsed()) < timeout) {
         tokio::time::sleep(LOOK).await;
         let now = storage.transferred_bytes();
         if now != moved {

@@ -42,11 +42,12 @@ fn by_key(
             .filter_map(address)
             .collect();
         // After a takeover, a replica that does not follow may have writes that were given up.
-        let heirs: Vec<_> = key.candidates.iter().filter_map(address).collect();
+        let candidates: Vec<_> = key.candidates.iter().filter_map(address).collect();
         read_only.target = to(targets
             .iter()
             .filter(|target| {
-                !primaries.contains(target) && (key.replaced.is_empty() || heirs.contains(target))
+                !primaries.contains(target)
+                    && (key.replaced.is_empty() || candidates.contains(target))
             })
             .cloned()
             .collect());

@@ -30,12 +30,12 @@ pub async fn resume(app: &App, cluster: Option<&ClusterId>) -> Result<bool> {
     };
     let mut is_resumed = false;
     for operation in stuck.iter().filter(waits_for_host).filter(is_meant) {
-        let census = cached_clusters(app).await?;
+        let cache = cached_clusters(app).await?;
         let topology = operation
             .cluster_key
             .as_deref()
             .and_then(ClusterId::parse)
-            .and_then(|id| census.get(&id));
+            .and_then(|id| cache.get(&id));
         let are_back = match topology {
             Some(topology) => {
                 topology.nodes.iter().all(|node| !app.agent.is_unreachable(node.host.as_ref()))

@@ -150,7 +150,7 @@ async fn set_up(desk: &Desk, s3: &s3::Server) -> Cluster {
         limits,
         offsite: None,
     };
-    // With so little patience, the check can take a busy machine for a silent server.
+    // With such a short timeout, the check can take a busy machine for a silent server.
     mainstay_testkit::eventually("the storage is added", async || {
         storages::add(&desk.app, &project.id, cloud()).await.is_ok()
     })

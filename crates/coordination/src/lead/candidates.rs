@@ -30,14 +30,14 @@ impl InStep {
         &mut self,
         before: &EngineObservation,
         look: &EngineObservation,
-        heirs: &BTreeSet<NodeId>,
+        candidates: &BTreeSet<NodeId>,
         serves: bool,
         now: u64,
     ) {
         let wanted = before.position.as_ref().map(|position| position.bytes);
         let is_in_step = |node: &NodeId, has: Option<u64>| {
             let gets_on =
-                heirs.contains(node) && before.replicas.get(node).is_none_or(|had| has > *had);
+                candidates.contains(node) && before.replicas.get(node).is_none_or(|had| has > *had);
             has.is_none() || gets_on || wanted.is_some_and(|wanted| has >= Some(wanted))
         };
         self.now = look
@@ -47,7 +47,7 @@ impl InStep {
             .map(|(node, _)| node.clone())
             .collect();
         // Nobody falls behind a primary that does not serve.
-        let counted = if serves { &self.now } else { heirs };
+        let counted = if serves { &self.now } else { candidates };
         self.last.extend(counted.iter().map(|node| (node.clone(), now)));
     }
 
@@ -111,7 +111,7 @@ impl FailoverMachine {
             && !key
                 .candidates
                 .difference(&members.leaving)
-                .any(|heir| in_step.within(heir, ALONE, now));
+                .any(|candidate| in_step.within(candidate, ALONE, now));
         match key.replication {
             ReplicationMode::Sync if is_alone => return wanted,
             ReplicationMode::Strict if wanted.is_empty() => return key.candidates.clone(),
@@ -120,7 +120,7 @@ impl FailoverMachine {
         wanted.extend(
             key.candidates
                 .iter()
-                .filter(|heir| is_elsewhere(heir) && in_step.within(heir, LOST, now))
+                .filter(|candidate| is_elsewhere(candidate) && in_step.within(candidate, LOST, now))
                 .cloned(),
         );
         wanted
@@ -135,32 +135,32 @@ impl FailoverMachine {
         now: u64,
         actions: &mut Vec<Action>,
     ) {
-        let heirs = self.desired_candidates(key, members, now);
+        let candidates = self.desired_candidates(key, members, now);
         // With its first candidate the gate begins to close, so the lease has to be there.
         let is_leased = self.lease_end().is_some_and(|end| now + self.timing.renew < end);
-        if !is_leased && !heirs.is_subset(&key.candidates) {
+        if !is_leased && !candidates.is_subset(&key.candidates) {
             return;
         }
         let waited_for = match key.replication {
             ReplicationMode::Async => BTreeSet::new(),
             // With nobody to wait for yet, it waits for whoever comes.
-            ReplicationMode::Strict if heirs.is_empty() => self.whoever_comes(members),
-            _ => heirs.clone(),
+            ReplicationMode::Strict if candidates.is_empty() => self.whoever_comes(members),
+            _ => candidates.clone(),
         };
         let told = self.primary.waits_for.clone().filter(|(told, _)| *told == waited_for);
-        if heirs.is_empty() && !key.candidates.is_empty()
-            || key.replication == ReplicationMode::Async && key.candidates != heirs
+        if candidates.is_empty() && !key.candidates.is_empty()
+            || key.replication == ReplicationMode::Async && key.candidates != candidates
         {
-            (key.candidates, key.candidate_has_all_writes) = (heirs, false);
-        } else if key.candidate_has_all_writes && !heirs.is_subset(&key.candidates) {
-            key.candidates.extend(heirs);
+            (key.candidates, key.candidate_has_all_writes) = (candidates, false);
+        } else if key.candidate_has_all_writes && !candidates.is_subset(&key.candidates) {
+            key.candidates.extend(candidates);
         } else if let Some((_, from)) = told {
             if key.replication != ReplicationMode::Async
-                && heirs
-                    .iter()
-                    .any(|heir| self.look.replicas.get(heir).is_some_and(|has| *has >= Some(from)))
+                && candidates.iter().any(|candidate| {
+                    self.look.replicas.get(candidate).is_some_and(|has| *has >= Some(from))
+                })
             {
-                (key.candidates, key.candidate_has_all_writes) = (heirs, true);
+                (key.candidates, key.candidate_has_all_writes) = (candidates, true);
             }
         } else if self.is_settled() && (self.kept.waits || !waited_for.is_empty()) {
             self.tell_engine(waited_for, now, actions);

@@ -197,8 +197,8 @@ impl FailoverMachine {
         let is_due = self.primary.round.as_ref().is_none_or(|(began, _)| now >= began + AGAIN);
         if is_late && is_due && !self.kept.candidates.is_empty() {
             self.primary.round = Some((now, self.kept.candidates.clone()));
-            actions.extend(self.kept.candidates.iter().map(|heir| Action::Promise {
-                to: heir.clone(),
+            actions.extend(self.kept.candidates.iter().map(|candidate| Action::Promise {
+                to: candidate.clone(),
                 epoch,
                 round: now,
             }));

@@ -116,10 +116,10 @@ impl FailoverMachine {
         if key.last_primary == self.me {
             return is_stale && !key.has_leader();
         }
-        let is_heir = key.allows_takeover()
+        let is_candidate = key.allows_takeover()
             && key.candidates.contains(&self.me)
             && matches!(self.look.engine, Engine::Replica { .. });
-        is_heir
+        is_candidate
             && now >= self.takeover.promised_until
             && (is_stale || key.phase == LeaderPhase::Vacant)
     }
@@ -181,11 +181,11 @@ fn successor(
 ) -> Option<(NodeId, Option<u64>)> {
     // The part of a history that no promotion changes.
     let origin = |position: &WalPosition| position.history.split('/').next().map(String::from);
-    let has = |heir: &NodeId| match answers.get(heir)? {
+    let has = |candidate: &NodeId| match answers.get(candidate)? {
         ElectionReply::Replica(at)
             if key.position.as_ref().is_none_or(|last| origin(last) == origin(at)) =>
         {
-            Some((heir.clone(), at.bytes))
+            Some((candidate.clone(), at.bytes))
         }
         _ => None,
     };
@@ -201,10 +201,10 @@ fn successor(
     let lost = |bytes: u64| {
         is_async.then(|| key.position.as_ref().map_or(0, |last| last.bytes.saturating_sub(bytes)))
     };
-    let heir = best
+    let candidate = best
         .map(|(node, bytes)| (node, lost(bytes)))
         .filter(|(_, lost)| is_enough && *lost <= Some(MOST_LOST_BYTES));
     let is_back = answers.get(&key.last_primary) == Some(&ElectionReply::Primary)
         && (waited >= CANDIDATES_TIMEOUT_MS || !key.allows_takeover());
-    heir.or_else(|| is_back.then(|| (key.last_primary.clone(), None)))
+    candidate.or_else(|| is_back.then(|| (key.last_primary.clone(), None)))
 }

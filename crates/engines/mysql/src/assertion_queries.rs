@@ -49,10 +49,10 @@ impl AssertionQueries for MariaDb {
         let mut connection = connect::open(login).await.map_err(unreachable)?;
         let conn = connection.get().map_err(unreachable)?;
         // The server ends it by itself; this is for one that does not even do that.
-        let patience = within + Duration::from_secs(10);
-        match tokio::time::timeout(patience, answer(conn, question, within)).await {
+        let timeout = within + Duration::from_secs(10);
+        match tokio::time::timeout(timeout, answer(conn, question, within)).await {
             Ok(answer) => answer,
-            Err(_) => Err(Error::timed_out(format!("no answer within {patience:?}"))),
+            Err(_) => Err(Error::timed_out(format!("no answer within {timeout:?}"))),
         }
     }
 }

@@ -36,10 +36,10 @@ impl AssertionQueries for Postgres {
             .await
             .map_err(sql("preparing the query"))?;
         // The server ends it by itself; this is for one that does not even do that.
-        let patience = within + Duration::from_secs(10);
-        match tokio::time::timeout(patience, answer(&session, question)).await {
+        let timeout = within + Duration::from_secs(10);
+        match tokio::time::timeout(timeout, answer(&session, question)).await {
             Ok(answer) => answer,
-            Err(_) => Err(Error::timed_out(format!("no answer within {patience:?}"))),
+            Err(_) => Err(Error::timed_out(format!("no answer within {timeout:?}"))),
         }
     }
 }

@@ -22,7 +22,7 @@ pub(super) fn open(
     name: &str,
     location: &str,
     open_bucket: OpenBucket,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Arc<dyn BucketReader>> {
     let refuse =
         |name: &str, why: &str| Error::invalid(&format!("settings.{name}"), why.to_string());
@@ -58,7 +58,7 @@ pub(super) fn open(
         ca,
         as_of: None,
     };
-    open_bucket(&place, &secret, patience).map_err(|e| {
+    open_bucket(&place, &secret, timeout).map_err(|e| {
         let name = if e.field.as_deref() == Some("ca") { S3_CA } else { S3_URL };
         e.with_field(&format!("settings.{name}"))
     })

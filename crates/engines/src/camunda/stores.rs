@@ -46,13 +46,13 @@ pub(super) type Items = BTreeMap<PathBuf, ChecksummedItem>;
 pub(super) type Listing = BTreeMap<PathBuf, u64>;
 
 impl Stores {
-    pub fn of(node: &Node, open_bucket: OpenBucket, patience: Duration) -> Result<Stores> {
+    pub fn of(node: &Node, open_bucket: OpenBucket, timeout: Duration) -> Result<Stores> {
         let open = |name: &str| -> Result<(PathBuf, Store)> {
             let value = setting(node, name);
             match value.strip_prefix(buckets::SCHEME) {
                 Some(location) => Ok((
                     location.into(),
-                    Store::Bucket(buckets::open(node, name, location, open_bucket, patience)?),
+                    Store::Bucket(buckets::open(node, name, location, open_bucket, timeout)?),
                 )),
                 None if value.contains("://") => {
                     Err(Error::invalid(&format!("settings.{name}"), SUPPORTED))

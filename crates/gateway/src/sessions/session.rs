@@ -74,10 +74,10 @@ impl Session {
     /// For a session that has left its node.
     pub(super) async fn reach_again(
         &mut self,
-        patience: Duration,
+        timeout: Duration,
     ) -> Option<(Backend, SocketAddress)> {
         self.accepted = Instant::now();
-        self.reach(None, patience).await
+        self.reach(None, timeout).await
     }
 
     /// A connection to a backend, or `None` where the client is to be turned away. Only a new
@@ -85,12 +85,12 @@ impl Session {
     pub(super) async fn reach(
         &mut self,
         client: Option<&TcpStream>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Option<(Backend, SocketAddress)> {
         let _waiting = self.cluster.waiting.enter();
         loop {
             let deadline =
-                self.accepted + Duration::from_millis(self.policy.route.hold_ms).max(patience);
+                self.accepted + Duration::from_millis(self.policy.route.hold_ms).max(timeout);
             tokio::select! {
                 biased;
                 changed = self.changes.changed() => {

@@ -197,7 +197,7 @@ pub fn outlook(f: &LeaderFacts) -> FailoverForecast {
         }
         (_, Some(key))
             if !key.allows_takeover()
-                || key.candidates.iter().all(|heir| f.broken.contains(heir)) =>
+                || key.candidates.iter().all(|candidate| f.broken.contains(candidate)) =>
         {
             Some("no replica on another host is up to date")
         }

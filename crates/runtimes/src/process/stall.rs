@@ -62,18 +62,14 @@ pub(crate) enum WorkKind {
 }
 
 /// Returns when nothing of the family has moved for so long.
-pub(crate) async fn stands_still(
-    family: &Family,
-    patience: Duration,
-    work: WorkKind,
-) -> Result<()> {
-    let pause = (patience / 10).clamp(Duration::from_millis(10), Duration::from_secs(1));
+pub(crate) async fn stands_still(family: &Family, timeout: Duration, work: WorkKind) -> Result<()> {
+    let pause = (timeout / 10).clamp(Duration::from_millis(10), Duration::from_secs(1));
     let mut stillness = StallTimer::new(Instant::now());
     loop {
         tokio::time::sleep(pause).await;
         let family = family.clone();
         let look = blocking(move || Ok(usage::moves(&family, work))).await?;
-        if stillness.lasts(look, Instant::now()) >= patience {
+        if stillness.lasts(look, Instant::now()) >= timeout {
             return Ok(());
         }
     }

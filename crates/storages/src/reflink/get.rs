@@ -88,16 +88,16 @@ impl SnapshotRead {
 }
 
 pub fn get(
-    shelf: &SnapshotDirectory,
+    snapshot_dir: &SnapshotDirectory,
     snapshot: &str,
     sink: &dyn SnapshotSink,
     progress: &Progress,
     abandoned: Arc<AtomicBool>,
 ) -> Result<()> {
     progress.start_phase("restoring");
-    let whole = shelf.whole(snapshot)?;
+    let whole = snapshot_dir.whole(snapshot)?;
     let reading = Arc::new(SnapshotRead {
-        tree: Tree::open(shelf.snapshot(snapshot).join(FILES))?,
+        tree: Tree::open(snapshot_dir.snapshot(snapshot).join(FILES))?,
         progress: progress.clone(),
         abandoned,
     });
@@ -141,16 +141,16 @@ fn give(
 }
 
 pub fn verify(
-    shelf: &SnapshotDirectory,
+    snapshot_dir: &SnapshotDirectory,
     snapshot: &str,
     depth: ScrubDepth,
     progress: &Progress,
     abandoned: Arc<AtomicBool>,
 ) -> Result<u64> {
     progress.start_phase("verifying");
-    let whole = shelf.whole(snapshot)?;
+    let whole = snapshot_dir.whole(snapshot)?;
     let reading = SnapshotRead {
-        tree: Tree::open(shelf.snapshot(snapshot).join(FILES))?,
+        tree: Tree::open(snapshot_dir.snapshot(snapshot).join(FILES))?,
         progress: progress.clone(),
         abandoned,
     };

@@ -45,8 +45,8 @@ pub struct Snapshots {
 }
 
 impl Snapshots {
-    pub fn new(shelf: SnapshotDirectory, pool: Pool) -> Self {
-        Snapshots { shelf, pool }
+    pub fn new(snapshot_dir: SnapshotDirectory, pool: Pool) -> Self {
+        Snapshots { shelf: snapshot_dir, pool }
     }
 
     async fn run<T, F>(&self, lane: PoolLane, work: F) -> Result<T>
@@ -54,8 +54,8 @@ impl Snapshots {
         T: Send + 'static,
         F: FnOnce(&SnapshotDirectory, Arc<AtomicBool>) -> Result<T> + Send + 'static,
     {
-        let shelf = self.shelf.clone();
-        self.pool.run(lane, move |abandoned| work(&shelf, abandoned)).await
+        let snapshot_dir = self.shelf.clone();
+        self.pool.run(lane, move |abandoned| work(&snapshot_dir, abandoned)).await
     }
 }
 
@@ -69,16 +69,16 @@ impl Storage for Snapshots {
     ) -> Result<StoredSnapshot> {
         let label = label.clone();
         let progress = progress.clone();
-        self.run(PoolLane::Write, move |shelf, abandoned| {
-            put::put(shelf, &label, source, &progress, abandoned)
+        self.run(PoolLane::Write, move |snapshot_dir, abandoned| {
+            put::put(snapshot_dir, &label, source, &progress, abandoned)
         })
         .await
     }
 
     async fn entries(&self, snapshot: &str) -> Result<Vec<SnapshotEntry>> {
         let snapshot = snapshot.to_owned();
-        self.run(PoolLane::Ask, move |shelf, _| {
-            Ok(shelf.whole(&snapshot)?.files.into_iter().map(|f| f.entry).collect())
+        self.run(PoolLane::Ask, move |snapshot_dir, _| {
+            Ok(snapshot_dir.whole(&snapshot)?.files.into_iter().map(|f| f.entry).collect())
         })
         .await
     }
@@ -91,16 +91,18 @@ impl Storage for Snapshots {
     ) -> Result<()> {
         let snapshot = snapshot.to_owned();
         let progress = progress.clone();
-        self.run(PoolLane::reading(&progress), move |shelf, abandoned| {
-            get::get(shelf, &snapshot, sink.as_ref(), &progress, abandoned)
+        self.run(PoolLane::reading(&progress), move |snapshot_dir, abandoned| {
+            get::get(snapshot_dir, &snapshot, sink.as_ref(), &progress, abandoned)
         })
         .await
     }
 
     async fn metadata(&self, snapshot: &str) -> Result<(SnapshotLabel, BackupMetadata)> {
         let snapshot = snapshot.to_owned();
-        self.run(PoolLane::Ask, move |shelf, _| shelf.record(&snapshot).map(|r| (r.label, r.facts)))
-            .await
+        self.run(PoolLane::Ask, move |snapshot_dir, _| {
+            snapshot_dir.record(&snapshot).map(|r| (r.label, r.facts))
+        })
+        .await
     }
 
     async fn describe(&self, snapshot: &str) -> Result<SnapshotDescription> {
@@ -110,40 +112,45 @@ impl Storage for Snapshots {
             facts: r.facts,
             data_bytes: r.data_bytes,
         };
-        self.run(PoolLane::Ask, move |shelf, _| shelf.record(&snapshot).map(described)).await
+        self.run(PoolLane::Ask, move |snapshot_dir, _| {
+            snapshot_dir.record(&snapshot).map(described)
+        })
+        .await
     }
 
     async fn list(&self) -> Result<Vec<Snapshot>> {
-        self.run(PoolLane::Ask, |shelf, _| shelf.list()).await
+        self.run(PoolLane::Ask, |snapshot_dir, _| snapshot_dir.list()).await
     }
 
     async fn verify(&self, snapshot: &str, depth: ScrubDepth, progress: &Progress) -> Result<u64> {
         let snapshot = snapshot.to_owned();
         let progress = progress.clone();
-        self.run(PoolLane::Quiet, move |shelf, abandoned| {
-            get::verify(shelf, &snapshot, depth, &progress, abandoned)
+        self.run(PoolLane::Quiet, move |snapshot_dir, abandoned| {
+            get::verify(snapshot_dir, &snapshot, depth, &progress, abandoned)
         })
         .await
     }
 
     async fn delete(&self, snapshots: &[String]) -> Result<()> {
         let ids = snapshots.to_vec();
-        self.run(PoolLane::Ask, move |shelf, _| ids.iter().try_for_each(|id| shelf.delete(id)))
-            .await
+        self.run(PoolLane::Ask, move |snapshot_dir, _| {
+            ids.iter().try_for_each(|id| snapshot_dir.delete(id))
+        })
+        .await
     }
 
     /// A snapshot's space comes back with the snapshot. What is left are the remnants of
     /// interrupted work.
     async fn prune(&self) -> Result<u64> {
-        self.run(PoolLane::Ask, |shelf, _| shelf.sweep().map(|()| 0)).await
+        self.run(PoolLane::Ask, |snapshot_dir, _| snapshot_dir.sweep().map(|()| 0)).await
     }
 
     async fn usage(&self) -> Result<StorageUsage> {
-        self.run(PoolLane::Ask, |shelf, _| shelf.usage()).await
+        self.run(PoolLane::Ask, |snapshot_dir, _| snapshot_dir.usage()).await
     }
 
     async fn free_bytes(&self) -> Result<Option<u64>> {
-        self.run(PoolLane::Ask, |shelf, _| shelf.free().map(Some)).await
+        self.run(PoolLane::Ask, |snapshot_dir, _| snapshot_dir.free().map(Some)).await
     }
 
     fn uses_reflinks(&self) -> bool {

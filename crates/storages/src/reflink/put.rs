@@ -29,7 +29,7 @@ use std::{
 };
 
 pub fn put(
-    shelf: &SnapshotDirectory,
+    snapshot_dir: &SnapshotDirectory,
     label: &SnapshotLabel,
     source: Box<dyn SnapshotSource>,
     progress: &Progress,
@@ -37,11 +37,11 @@ pub fn put(
 ) -> Result<StoredSnapshot> {
     admit_label(label)?;
     let id = id_of(label.backup.as_str());
-    if let Some(stored) = already(shelf, &id)? {
+    if let Some(stored) = already(snapshot_dir, &id)? {
         return Ok(stored);
     }
     let tally = Tally::new(progress, abandoned);
-    let staging = shelf.stage(label.kind == WAL_KIND)?;
+    let staging = snapshot_dir.stage(label.kind == WAL_KIND)?;
     let clones = Clones::new(&staging, &tally);
     let filled = SnapshotWriter::new(&staging, &tally, &clones).run(label, source, progress);
     let closed = clones.close();
@@ -49,12 +49,12 @@ pub fn put(
     // better.
     let filled = filled.map_err(|e| tally.verdict().err().unwrap_or(e))?;
     closed?;
-    finish(shelf, staging, &id, filled, progress, &tally)
+    finish(snapshot_dir, staging, &id, filled, progress, &tally)
 }
 
 /// The same backup, published by an earlier call whose reply was lost.
-fn already(shelf: &SnapshotDirectory, id: &str) -> Result<Option<StoredSnapshot>> {
-    match shelf.whole(id) {
+fn already(snapshot_dir: &SnapshotDirectory, id: &str) -> Result<Option<StoredSnapshot>> {
+    match snapshot_dir.whole(id) {
         Err(e) if missing(&e) => Ok(None),
         found => found.map(|whole| Some(stored(id, whole.record, whole.seal))),
     }
@@ -198,7 +198,7 @@ impl<'a> SnapshotWriter<'a> {
 }
 
 fn finish(
-    shelf: &SnapshotDirectory,
+    snapshot_dir: &SnapshotDirectory,
     staging: Staging,
     id: &str,
     filled: WrittenSnapshot,
@@ -222,11 +222,10 @@ fn finish(
     };
     staging.seal(&record, &list, &seal)?;
     tally.verdict()?;
-    match shelf.publish(staging, id)? {
+    match snapshot_dir.publish(staging, id)? {
         true => Ok(stored(id, filled.record, seal)),
-        false => {
-            already(shelf, id)?.ok_or_else(|| Error::internal("no name is free for the snapshot"))
-        }
+        false => already(snapshot_dir, id)?
+            .ok_or_else(|| Error::internal("no name is free for the snapshot")),
     }
 }
 

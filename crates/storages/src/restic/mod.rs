@@ -97,8 +97,8 @@ pub struct Restic {
 
 impl Restic {
     pub(crate) fn open(opening: OpenParameters, way: OpenMode, pool: Pool) -> Result<Restic> {
-        let patience = opening.patience;
-        Ok(Restic { repo: opening.run(way)?, pool, patience, described: Arc::default() })
+        let timeout = opening.patience;
+        Ok(Restic { repo: opening.run(way)?, pool, patience: timeout, described: Arc::default() })
     }
 
     /// Whether what it was opened from lies there still, and no other repository in its place:

@@ -120,14 +120,14 @@ impl Session<'_> {
         }
     }
 
-    async fn next_event(&mut self, patience: Duration) -> Event {
+    async fn next_event(&mut self, timeout: Duration) -> Event {
         tokio::select! {
             biased;
             () = self.out.closed() => Event::ClientGone,
             () = self.interrupts.came.notified() => Event::Interrupted,
             line = self.lines.recv() => Event::Line(line),
             said = self.conversation.wait_for_message() => Event::Engine(said),
-            () = tokio::time::sleep(patience) => Event::Idle,
+            () = tokio::time::sleep(timeout) => Event::Idle,
         }
     }
 

@@ -41,8 +41,8 @@ pub async fn wait_for_primary(
             (last, since) = (sign, Instant::now());
         }
         let settle = cx.app.options.node_start_timeout;
-        let patience = if seen.state == EngineState::Starting { settle * 5 } else { settle / 3 };
-        if since.elapsed() > patience {
+        let timeout = if seen.state == EngineState::Starting { settle * 5 } else { settle / 3 };
+        if since.elapsed() > timeout {
             return Ok(seen);
         }
         cx.progress(

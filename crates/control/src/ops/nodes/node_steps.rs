@@ -95,13 +95,13 @@ pub async fn wait_for(
             }
         }
         // A server that recovers its data reports no position meanwhile.
-        let patience = cx.app.options.node_start_timeout
+        let timeout = cx.app.options.node_start_timeout
             * if missing.iter().any(|one| one.is_starting) { 5 } else { 2 };
         let names = missing.iter().map(|one| one.text.as_str()).collect::<Vec<_>>().join(", ");
-        if moved.elapsed() > patience {
+        if moved.elapsed() > timeout {
             return Err(cx.mark_stalled(format!(
                 "still not running after {} s without progress: {names}",
-                patience.as_secs()
+                timeout.as_secs()
             )));
         }
         cx.progress(None, &format!("waiting for {names}"));

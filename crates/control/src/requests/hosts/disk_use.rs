@@ -38,10 +38,10 @@ pub async fn on_disk(
     disk: &DiskStatus,
     tenant: &Tenant,
 ) -> Result<Option<Vec<DiskUse>>> {
-    let census = cached_clusters(app).await?;
+    let cache = cached_clusters(app).await?;
     let mut nodes: Vec<(&Topology, &Node)> = vec![];
     for (id, _) in &tenant.clusters {
-        let Some(topology) = census.get(id) else { continue };
+        let Some(topology) = cache.get(id) else { continue };
         nodes.extend(
             topology
                 .nodes

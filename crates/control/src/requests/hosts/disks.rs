@@ -26,7 +26,7 @@ const SPACE_FOR_REQUEST: u64 = 1 << 20;
 
 /// Asks the agents for all disks. Those of other hosts are named `host:path`.
 pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
-    let census = cached_clusters(app).await?;
+    let cache = cached_clusters(app).await?;
     let (storages, thresholds) = {
         let mut conn = app.store.read().await?;
         (store::storages::all(&mut conn).await?, AllThresholds::read(&mut conn).await?)
@@ -51,7 +51,7 @@ pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
         }));
     }
     app.disks.record(found, now);
-    let staying: Vec<_> = census.not_deleting().collect();
+    let staying: Vec<_> = cache.not_deleting().collect();
     let mut owners = HashMap::new();
     for (n, topology) in staying.iter().enumerate() {
         owners.extend(topology.nodes.iter().map(|node| (&node.id, n)));

@@ -79,9 +79,9 @@ impl HostShutdown<'_> {
     }
 
     async fn all_clusters(&self) -> Result<Vec<String>> {
-        let census = cached_clusters(self.app).await?;
+        let cache = cached_clusters(self.app).await?;
         let mut each = vec![];
-        for topology in census.not_deleting() {
+        for topology in cache.not_deleting() {
             // The operations of all clusters stop with the first host.
             let is_concerned = self.host.id_unless_first().is_none() || self.has_node(topology);
             if is_concerned && !topology.cluster.setup.attached {
@@ -218,9 +218,9 @@ impl HostShutdown<'_> {
     async fn wait_for_hosts(&self) -> Result<Option<String>> {
         let began = Instant::now();
         loop {
-            let census = cached_clusters(self.app).await?;
+            let cache = cached_clusters(self.app).await?;
             let mut unsettled = vec![];
-            for topology in census.expected_running() {
+            for topology in cache.expected_running() {
                 if self.has_node(topology)
                     && !topology.cluster.setup.attached
                     && !is_settled(self.app, topology)

@@ -55,11 +55,11 @@ async fn with_facts<T>(
 ) -> Result<T> {
     let mut visible = store::projects::list(&mut *app.store.read().await?).await?;
     visible.retain(|project| by.can_see(&project.id) && only.is_none_or(|id| *id == project.id));
-    let census = cached_clusters(app).await?;
-    let projects = projects::gather(app, &census, visible).await?;
+    let cache = cached_clusters(app).await?;
+    let projects = projects::gather(app, &cache, visible).await?;
     let description = app.first_host_description().await?;
     let mut facts = DoctorFacts {
-        clusters: clusters::gather(app, &census, &projects, &description).await?,
+        clusters: clusters::gather(app, &cache, &projects, &description).await?,
         projects: projects.values().cloned().collect(),
         ..DoctorFacts::default()
     };
@@ -181,12 +181,12 @@ pub async fn accept(app: &App, by: &Actor, target: &Target, reason: Option<&str>
 /// The keys are read first, so that none of an object that is created meanwhile is among them.
 async fn orphaned_keys(app: &App) -> Result<HashSet<String>> {
     let mut keys = accepted_keys(app).await?;
-    let census = cached_clusters(app).await?;
+    let cache = cached_clusters(app).await?;
     let hosts = hosts::all(app).await?;
     keys.retain(|key| {
         let object = key.split('/').next().unwrap_or_default();
         let is_deleted_cluster =
-            ClusterId::parse(object).is_some_and(|id| census.get(&id).is_none());
+            ClusterId::parse(object).is_some_and(|id| cache.get(&id).is_none());
         let is_removed_host =
             HostId::parse(object).is_some_and(|id| hosts.iter().all(|host| host.id != id));
         is_deleted_cluster || is_removed_host

@@ -21,9 +21,9 @@ pub async fn load(app: &App, cluster: &ClusterId) -> Result<Topology> {
 
 /// The nodes on a host, each with its cluster.
 pub async fn nodes_on(app: &App, host: &Host) -> Result<Vec<(Cluster, Node)>> {
-    let census = cached_clusters(app).await?;
+    let cache = cached_clusters(app).await?;
     let key = host.id_unless_first();
-    let all = census
+    let all = cache
         .all()
         .flat_map(|topology| topology.nodes.iter().map(|node| (&topology.cluster, node)));
     Ok(all
@@ -36,7 +36,7 @@ pub async fn nodes_on(app: &App, host: &Host) -> Result<Vec<(Cluster, Node)>> {
 pub async fn cached_clusters(app: &App) -> Result<Arc<ClusterCache>> {
     let mut known = app.cluster_cache.lock().await;
     let (head, changed) = changed_since(app, known.as_ref().map(|(seq, _)| *seq)).await?;
-    let mut census = known.as_ref().map(|(_, census)| census.clone()).unwrap_or_default();
+    let mut cache = known.as_ref().map(|(_, cache)| cache.clone()).unwrap_or_default();
     for id in changed {
         let now = match load(app, &id).await {
             Ok(topology) => Some(topology).filter(|topology| topology.cluster.deleted_at.is_none()),
@@ -52,11 +52,11 @@ pub async fn cached_clusters(app: &App) -> Result<Arc<ClusterCache>> {
             Some(_) => app.last_changes.set(id.clone(), head),
             None => app.last_changes.remove(&id),
         }
-        if census.get(&id) != now.as_ref() {
-            Arc::make_mut(&mut census).replace(id, now);
+        if cache.get(&id) != now.as_ref() {
+            Arc::make_mut(&mut cache).replace(id, now);
         }
     }
-    Ok(known.insert((head, census)).1.clone())
+    Ok(known.insert((head, cache)).1.clone())
 }
 
 /// With the number of the last change. That is read first, so a later one is found again next time.

@@ -30,8 +30,8 @@ pub(crate) enum Send {
 pub(crate) async fn rules(app: &App) -> Result<Vec<FirewallRule>> {
     let hosts = hosts::all(app).await?;
     let machines = providers::machines(app).await?;
-    let census = cached_clusters(app).await?;
-    Ok(plan::hosts::machines::firewall(&hosts, &machines, census.clusters()))
+    let cache = cached_clusters(app).await?;
+    Ok(plan::hosts::machines::firewall(&hosts, &machines, cache.clusters()))
 }
 
 /// Returns the ID of the firewall.

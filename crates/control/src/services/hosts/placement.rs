@@ -177,16 +177,14 @@ async fn rooms(
     cluster: &Cluster,
     homeless: &BTreeSet<NodeId>,
 ) -> Result<(Vec<PlacementHost>, Vec<Node>)> {
-    let census = crate::services::clusters::topology::cached_clusters(app).await?;
+    let cache = crate::services::clusters::topology::cached_clusters(app).await?;
     let mut nodes = store::nodes::all(&mut *app.store.read().await?).await?;
     nodes.retain(|node| !homeless.contains(&node.id));
     let is_primary = |node: &Node| {
-        census
-            .get(&node.cluster)
-            .is_some_and(|of| of.is_primary(node) && !of.cluster.setup.attached)
+        cache.get(&node.cluster).is_some_and(|of| of.is_primary(node) && !of.cluster.setup.attached)
     };
     let memory = |node: &Node| {
-        Some(census.get(&node.cluster)?.cluster.setup.plan_for_node(&node.id)?.memory_bytes)
+        Some(cache.get(&node.cluster)?.cluster.setup.plan_for_node(&node.id)?.memory_bytes)
     };
     let all = hosts::all(app).await?;
     let mut asked = vec![];
@@ -212,7 +210,7 @@ async fn rooms(
                 .map(|e| e.message));
         }
     }
-    if census
+    if cache
         .get(&cluster.id)
         .is_some_and(|topology| topology.accounts.users.iter().any(|account| account.has_options()))
     {

@@ -56,8 +56,8 @@ pub(crate) async fn update(app: &App) -> Result<Vec<TunnelFailure>> {
     let mut with_peers = BTreeMap::new();
     if all.len() > 1 {
         let facts = app.first_host_description().await?.engine_properties;
-        let census = cached_clusters(app).await?;
-        let clusters = census.clusters().filter(|cluster| {
+        let cache = cached_clusters(app).await?;
+        let clusters = cache.clusters().filter(|cluster| {
             facts.get(&cluster.engine).is_some_and(|facts| engines::has_peers(cluster, facts))
         });
         with_peers.extend(clusters.map(|cluster| (cluster.id.clone(), cluster.engine.clone())));

@@ -17,7 +17,7 @@ use std::{collections::BTreeMap, time::Instant};
 /// Longer than an agent waits for a node.
 const PROBE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(8);
 
-/// A cluster to probe. If it has its version from the census, hosts get its plans only once.
+/// A cluster to probe. If it has its version from the cluster cache, hosts get its plans only once.
 pub(crate) type ProbeTarget<'a> = (&'a Topology, Option<u64>);
 
 /// Probes all nodes of a cluster now. The results have the order of the topology's nodes.

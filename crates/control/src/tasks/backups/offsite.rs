@@ -57,8 +57,8 @@ async fn start_copy(app: &App, entry: &copy_queue::Entry) -> Result<()> {
 }
 
 pub async fn settle_alerts(app: &App) -> Result<()> {
-    let census = cached_clusters(app).await?;
-    let clusters: Vec<&Cluster> = census.not_deleting().map(|topology| &topology.cluster).collect();
+    let cache = cached_clusters(app).await?;
+    let clusters: Vec<&Cluster> = cache.not_deleting().map(|topology| &topology.cluster).collect();
     let assessments = offsite::assess(app, &clusters).await?;
     let condition = |cluster: &&Cluster| {
         let sentence = assessments.get(&cluster.id)?.alert(cluster, app.now())?;

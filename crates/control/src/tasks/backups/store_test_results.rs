@@ -23,9 +23,9 @@ pub(crate) const KEY_PREFIX: &str = "restore_tests/";
 
 /// A storage that does not respond does not delay the others and is updated the next time.
 pub async fn all(app: &App) -> Result<()> {
-    let census = cached_clusters(app).await?;
-    app.test_results_stored.retain(|id| census.get(id).is_some());
-    for topology in census.all() {
+    let cache = cached_clusters(app).await?;
+    app.test_results_stored.retain(|id| cache.get(id).is_some());
+    for topology in cache.all() {
         let cluster = &topology.cluster;
         let Some(change) = app.last_changes.get(&cluster.id) else { continue };
         if app.test_results_stored.get(&cluster.id) == Some(change) {

@@ -16,11 +16,11 @@ use mainstay_model::{
 use std::collections::HashSet;
 
 pub async fn all(app: &App) -> Result<()> {
-    let census = cached_clusters(app).await?;
+    let cache = cached_clusters(app).await?;
     let facts = app.first_host_description().await?.engine_properties;
     let hosts = hosts::all(app).await?;
     let mut known: HashSet<NodeId> = HashSet::new();
-    for topology in census.not_deleting() {
+    for topology in cache.not_deleting() {
         let cluster = &topology.cluster;
         if facts.get(&cluster.engine).is_some_and(|facts| facts.has_node_certificates) {
             known.extend(topology.nodes.iter().map(|node| node.id.clone()));

@@ -16,14 +16,14 @@ use mainstay_model::{
 const EXPECTED_SECONDS: f64 = 300.0;
 
 pub async fn all(app: &App) -> Result<()> {
-    let census = cached_clusters(app).await?;
+    let cache = cached_clusters(app).await?;
     alerts::settle(
         app,
         &[AlertKind::MaintenanceRefused],
-        &Vec::from_iter(census.not_deleting().filter_map(|topology| refusal(&topology.cluster))),
+        &Vec::from_iter(cache.not_deleting().filter_map(|topology| refusal(&topology.cluster))),
     )
     .await?;
-    for cluster in census.expected_running().map(|topology| &topology.cluster) {
+    for cluster in cache.expected_running().map(|topology| &topology.cluster) {
         let Some(planned) = &cluster.setup.maintenance else { continue };
         if !schedule::has_time(&planned.window, app.now(), EXPECTED_SECONDS)?
             || app.runner.lock_holder(cluster.id.as_str()).await?.is_some()

@@ -50,20 +50,20 @@ pub struct Memory {
 }
 
 pub async fn all(app: &App, memory: &mut Memory) -> Result<()> {
-    let census = cached_clusters(app).await?;
+    let cache = cached_clusters(app).await?;
     let now = app.now();
     if memory
         .idle
         .as_ref()
-        .is_some_and(|(seen, time)| seen.ptr_eq(&Arc::downgrade(&census)) && time.contains(&now))
+        .is_some_and(|(seen, time)| seen.ptr_eq(&Arc::downgrade(&cache)) && time.contains(&now))
     {
         return Ok(());
     }
-    outcome::settle_alerts(app, &census).await?;
-    let (due, next_window) = due(&census, now);
+    outcome::settle_alerts(app, &cache).await?;
+    let (due, next_window) = due(&cache, now);
     if due.is_empty() {
         *memory =
-            Memory { idle: Some((Arc::downgrade(&census), now..next_window)), ..Memory::default() };
+            Memory { idle: Some((Arc::downgrade(&cache), now..next_window)), ..Memory::default() };
         return Ok(());
     }
     // Packages may have been upgraded since the first host was last asked.
@@ -98,10 +98,10 @@ fn run_of(cluster: &Cluster) -> Option<&MaintenanceRun> {
 
 /// The clusters with work under way or with a window that has begun, and when the next other window
 /// begins. Work under way comes first, then the clusters that have waited longest.
-fn due(census: &ClusterCache, now: Time) -> (Vec<(&Topology, Option<Span>)>, Time) {
+fn due(cache: &ClusterCache, now: Time) -> (Vec<(&Topology, Option<Span>)>, Time) {
     let mut due = vec![];
     let mut next_window = Time(i64::MAX);
-    for topology in census.not_deleting() {
+    for topology in cache.not_deleting() {
         let cluster = &topology.cluster;
         let span = windows::unhandled(cluster).unwrap_or_else(|e| {
             tracing::warn!(

@@ -10,8 +10,8 @@ use crate::{
 use mainstay_model::Result;
 
 pub async fn all(app: &App) -> Result<()> {
-    let census = cached_clusters(app).await?;
-    let clusters: Vec<_> = census
+    let cache = cached_clusters(app).await?;
+    let clusters: Vec<_> = cache
         .not_deleting()
         .map(|topology| &topology.cluster)
         .filter(|cluster| cluster.setup.pooling.is_some())

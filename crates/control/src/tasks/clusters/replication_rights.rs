@@ -10,8 +10,8 @@ use mainstay_model::Result;
 use mainstay_rpc::verbs::UpdateReplicationRights;
 
 pub async fn all(app: &App) -> Result<()> {
-    let census = cached_clusters(app).await?;
-    let clusters: Vec<&Topology> = census
+    let cache = cached_clusters(app).await?;
+    let clusters: Vec<&Topology> = cache
         .expected_running()
         .filter(|topology| topology.accounts.has_replication_user())
         .map(|t| &**t)

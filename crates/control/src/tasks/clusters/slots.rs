@@ -40,8 +40,8 @@ struct Findings {
 }
 
 pub async fn all(app: &App) -> Result<()> {
-    let census = cached_clusters(app).await?;
-    let clusters: Vec<&Topology> = census
+    let cache = cached_clusters(app).await?;
+    let clusters: Vec<&Topology> = cache
         .not_deleting()
         .filter(|topology| topology.accounts.has_replication_user())
         .map(|t| &**t)

@@ -35,8 +35,8 @@ const ALERT_DAYS: i64 = 1;
 pub(crate) type LastRounds = HashMap<Option<HostId>, Option<LimitRound>>;
 
 pub(crate) async fn all(app: &App, last: &mut LastRounds) -> Result<()> {
-    let census = cached_clusters(app).await?;
-    let clusters: Vec<&Topology> = census.expected_running().map(|topology| &**topology).collect();
+    let cache = cached_clusters(app).await?;
+    let clusters: Vec<&Topology> = cache.expected_running().map(|topology| &**topology).collect();
     *last = app
         .agent
         .reachable_hosts()
@@ -45,7 +45,7 @@ pub(crate) async fn all(app: &App, last: &mut LastRounds) -> Result<()> {
         .collect();
     let rounds: Vec<_> = last
         .iter_mut()
-        .map(|(host, round)| limit_if_due(app, &census, &clusters, host.as_ref(), round))
+        .map(|(host, round)| limit_if_due(app, &cache, &clusters, host.as_ref(), round))
         .collect();
     join_all(rounds)
         .await
@@ -56,7 +56,7 @@ pub(crate) async fn all(app: &App, last: &mut LastRounds) -> Result<()> {
 
 async fn limit_if_due(
     app: &App,
-    census: &ClusterCache,
+    cache: &ClusterCache,
     clusters: &[&Topology],
     host: Option<&HostId>,
     last: &mut Option<LimitRound>,
@@ -70,7 +70,7 @@ async fn limit_if_due(
     let round = LimitRound {
         at: app.now(),
         free_bytes: facts.disk_free_bytes,
-        nodes: (census.nodes_version, clusters.len()),
+        nodes: (cache.nodes_version, clusters.len()),
     };
     if last.is_some_and(|last| !disk_use::is_due(&last, &round)) {
         return Ok(());

@@ -96,9 +96,9 @@ impl UsedStorages {
 
 /// On one machine everything depends on it, and each cluster's page says so.
 pub(crate) async fn check_backups(app: &App, used: &mut UsedStorages) -> Result<()> {
-    let census = cached_clusters(app).await?;
+    let cache = cached_clusters(app).await?;
     let mut exposed = BTreeMap::<&ProjectId, Vec<&Cluster>>::new();
-    used.0.retain(|id, _| census.get(id).is_some());
+    used.0.retain(|id, _| cache.get(id).is_some());
     if !app.agent.is_single_host() {
         let has_standby = app.options.standby_secret.is_some()
             && app.agent.joined_hosts().iter().any(|known| known.host.standby);
@@ -116,7 +116,7 @@ pub(crate) async fn check_backups(app: &App, used: &mut UsedStorages) -> Result<
         schedules.retain(|schedule| schedule.enabled && are_here(&schedule.storages));
         let scheduled_here: BTreeSet<&ClusterId> =
             schedules.iter().filter_map(|schedule| schedule.owner.cluster()).collect();
-        for cluster in census
+        for cluster in cache
             .not_deleting()
             .map(|topology| &topology.cluster)
             .filter(|cluster| !cluster.setup.attached)

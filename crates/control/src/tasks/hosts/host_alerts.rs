@@ -29,7 +29,7 @@ pub(crate) async fn check_unreachable(app: &App, pending: &mut PendingAlerts) ->
     if others.is_empty() && !has_alert {
         return Ok(());
     }
-    let census = cached_clusters(app).await?;
+    let cache = cached_clusters(app).await?;
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let mut holding = vec![];
     for known in others {
@@ -39,7 +39,7 @@ pub(crate) async fn check_unreachable(app: &App, pending: &mut PendingAlerts) ->
         if seen.health_error.is_none() && pending.is_empty() && !has_alert {
             continue;
         }
-        let there: Vec<_> = census
+        let there: Vec<_> = cache
             .not_deleting()
             .filter(|of| of.nodes.iter().any(|node| node.host == key))
             .map(|of| &of.cluster)
@@ -125,8 +125,8 @@ pub async fn check_unknown_nodes(app: &App) -> Result<()> {
 async fn strangers(app: &App, host: &Host) -> Result<Option<Vec<String>>> {
     let key = host.id_unless_first();
     let there = app.agent.on(key.as_ref()).call(&GetAgentRecords {}).await?.nodes;
-    let census = cached_clusters(app).await?;
-    let expected: HashSet<&str> = census
+    let cache = cached_clusters(app).await?;
+    let expected: HashSet<&str> = cache
         .all()
         .flat_map(|topology| &topology.nodes)
         .filter(|node| node.host == key)

@@ -45,14 +45,14 @@ pub async fn check_unused_machines(app: &App) -> Result<()> {
     let machines = providers::machines(app).await?;
     let mut holding = vec![];
     let hosts = hosts::all(app).await?;
-    let census = cached_clusters(app).await?;
+    let cache = cached_clusters(app).await?;
     let project = project(app).await?;
     for machine in machines
         .iter()
         .filter(|machine| app.now().seconds_since(machine.created_at) > UNUSED_SECONDS)
     {
         let has_nodes = |host: &Host| {
-            census
+            cache
                 .all()
                 .any(|cluster| cluster.nodes.iter().any(|node| node.host == host.id_unless_first()))
         };

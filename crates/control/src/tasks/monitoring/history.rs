@@ -66,10 +66,10 @@ async fn prune_keys(app: &App) -> Result<()> {
             unused.push(key);
         }
     }
-    let census = cached_clusters(app).await?;
+    let cache = cached_clusters(app).await?;
     let bin = store::clusters::in_bin(&mut *app.store.read().await?).await?;
     let is_deleted =
-        |id: ClusterId| census.get(&id).is_none() && bin.iter().all(|cluster| cluster.id != id);
+        |id: ClusterId| cache.get(&id).is_none() && bin.iter().all(|cluster| cluster.id != id);
     for prefix in [store_test_results::KEY_PREFIX, repositories::PRUNED_PREFIX] {
         let keys = store::kv::keys(&mut *app.store.read().await?, prefix).await?;
         unused.extend(keys.into_iter().filter(|key| {
@@ -84,7 +84,7 @@ async fn prune_keys(app: &App) -> Result<()> {
 }
 
 /// Deletes the changes from before the previous run. The event stream has read them long ago, and
-/// the census reads them here.
+/// the cluster cache reads them here.
 async fn prune_changes(app: &App) -> Result<()> {
     cached_clusters(app).await?;
     let mut tx = app.store.begin_write().await?;

@@ -19,8 +19,8 @@ use std::collections::HashMap;
 pub(crate) type Meters = HashMap<Option<HostId>, (Time, Counted)>;
 
 pub(crate) async fn all(app: &App, meters: &mut Meters) -> Result<()> {
-    let census = cached_clusters(app).await?;
-    let nodes: Vec<&Node> = census.not_deleting().flat_map(|topology| &topology.nodes).collect();
+    let cache = cached_clusters(app).await?;
+    let nodes: Vec<&Node> = cache.not_deleting().flat_map(|topology| &topology.nodes).collect();
     if app.metrics.try_begin_step(nodes.len(), app.now()) {
         app.metrics.retain_nodes(&nodes.iter().map(|n| n.id.clone()).collect::<Vec<_>>());
         if !nodes.is_empty() {

@@ -18,15 +18,15 @@ const TOGETHER: usize = 12;
 const CALLS: usize = 3;
 
 pub async fn all(app: &App) -> Result<()> {
-    let census = cached_clusters(app).await?;
-    let batches = batches(&census);
+    let cache = cached_clusters(app).await?;
+    let batches = batches(&cache);
     let mut looks = vec![];
     for batch in &batches {
         looks.push(probe::probe_clusters(app, batch));
     }
     stream::iter(looks).buffer_unordered(CALLS).collect::<()>().await;
     // Each of these nodes has a result now, so further results are those of other nodes.
-    let nodes = || census.not_deleting().flat_map(|topology| &topology.nodes);
+    let nodes = || cache.not_deleting().flat_map(|topology| &topology.nodes);
     if app.probes.count() > nodes().count() {
         let alive: HashSet<_> = nodes().map(|node| &node.id).collect();
         app.probes.retain(|node| alive.contains(node));
@@ -34,11 +34,11 @@ pub async fn all(app: &App) -> Result<()> {
     Ok(())
 }
 
-fn batches(census: &ClusterCache) -> Vec<Vec<ProbeTarget<'_>>> {
+fn batches(cache: &ClusterCache) -> Vec<Vec<ProbeTarget<'_>>> {
     let mut batches = vec![];
     let mut batch = vec![];
     let mut on_host = HashMap::<Option<&HostId>, usize>::new();
-    for (topology, version) in census
+    for (topology, version) in cache
         .with_versions()
         .filter(|(topology, _)| topology.cluster.desired_state != DesiredState::Deleted)
     {

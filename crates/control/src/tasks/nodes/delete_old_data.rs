@@ -20,14 +20,14 @@ use mainstay_store as store;
 
 pub async fn all(app: &App) -> Result<()> {
     let stored = leaders::stored(app).await?;
-    let census = cached_clusters(app).await?;
+    let cache = cached_clusters(app).await?;
     let mut holding: Vec<AlertCondition> = vec![];
     for aside in &stored.replaced_data {
         let until = aside.since.plus_days(app.options.replaced_data_days);
         if until <= app.now() && expire(app, aside).await? {
             continue;
         }
-        let topology = census.get(&aside.cluster);
+        let topology = cache.get(&aside.cluster);
         let (Some(topology), Some(risk)) = (topology, &aside.risk) else { continue };
         let Ok(node) = topology.node(&aside.node) else { continue };
         let sentence = format!(

@@ -62,13 +62,13 @@ fn serving(cluster: &Cluster) -> Option<&NodeId> {
 }
 
 pub(crate) async fn all(app: &App, outages: &Outages) -> Result<()> {
-    let census = cached_clusters(app).await?;
+    let cache = cached_clusters(app).await?;
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
-    let primaries: HashSet<&NodeId> = census.clusters().filter_map(serving).collect();
+    let primaries: HashSet<&NodeId> = cache.clusters().filter_map(serving).collect();
     outages.0.lock().retain(|node, _| primaries.contains(node));
     let mut holding = vec![];
     let mut looks = vec![];
-    for topology in census.all() {
+    for topology in cache.all() {
         holding.extend(taken_over(app, topology));
         if let Some(primary) = in_doubt(app, outages, &topology.cluster) {
             looks.push(Box::pin(async move {

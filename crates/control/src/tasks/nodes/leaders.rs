@@ -69,12 +69,12 @@ pub async fn all(app: &App) -> Result<()> {
     };
     let told: Vec<&Host> = all.iter().filter(is_told).collect();
     let routes = polling::routes(app, None).await?;
-    let census = cached_clusters(app).await?;
-    let told = hear_in_turn(app, told, &census).await;
+    let cache = cached_clusters(app).await?;
+    let told = hear_in_turn(app, told, &cache).await;
     note_hosts(app, &all, &told);
-    forget_deleted(app, &census);
+    forget_deleted(app, &cache);
     let mut open = vec![];
-    for topology in census.all().filter(|topology| !topology.cluster.setup.attached) {
+    for topology in cache.all().filter(|topology| !topology.cluster.setup.attached) {
         let id = &topology.cluster.id;
         let route = routes.clusters.get(id);
         let record = app.failover.leader_record(id).map(|value| value.record);
@@ -117,26 +117,26 @@ pub async fn all(app: &App) -> Result<()> {
 
 /// An entry of a deleted cluster only takes memory, so the entries are searched only when there are
 /// too many.
-fn forget_deleted(app: &App, census: &ClusterCache) {
+fn forget_deleted(app: &App, cache: &ClusterCache) {
     let mut settled = app.failover.synced.lock();
-    if settled.clusters.len() > census.all().len() {
-        settled.clusters.retain(|id, _| census.get(id).is_some());
+    if settled.clusters.len() > cache.all().len() {
+        settled.clusters.retain(|id, _| cache.get(id).is_some());
     }
 }
 
 /// Returns the hosts without those that did not answer in time.
-async fn hear_in_turn<'a>(app: &App, told: Vec<&'a Host>, census: &ClusterCache) -> Vec<&'a Host> {
+async fn hear_in_turn<'a>(app: &App, told: Vec<&'a Host>, cache: &ClusterCache) -> Vec<&'a Host> {
     let round = {
         let mut settled = app.failover.synced.lock();
         settled.round += 1;
         settled.round
     };
-    let rounds = (told.len() * census.all().len()).div_ceil(HEARD_A_ROUND).max(1);
+    let rounds = (told.len() * cache.all().len()).div_ceil(HEARD_A_ROUND).max(1);
     let mut heard = vec![];
     for (n, host) in told.into_iter().enumerate() {
         let is_due = host.id_unless_first().is_none() || (n + round).is_multiple_of(rounds);
         heard.push(async move {
-            (!is_due || tokio::time::timeout(HEARD_WITHIN, hear(app, host, census)).await.is_ok())
+            (!is_due || tokio::time::timeout(HEARD_WITHIN, hear(app, host, cache)).await.is_ok())
                 .then_some(host)
         });
     }
@@ -154,14 +154,14 @@ fn note_hosts(app: &App, all: &[Host], told: &[&Host]) {
 }
 
 /// Takes in the keys that a host has seen, and closes its endpoints of clusters that were deleted.
-async fn hear(app: &App, host: &Host, census: &ClusterCache) -> Result<()> {
+async fn hear(app: &App, host: &Host, cache: &ClusterCache) -> Result<()> {
     polling::update_keys(app, host).await?;
     if host.id_unless_first().is_none() {
         return Ok(());
     }
     let mut problem = None;
     for (id, status) in &polling::routes(app, host.id_unless_first()).await?.clusters {
-        if let Some(Topology { cluster, .. }) = census.get(id) {
+        if let Some(Topology { cluster, .. }) = cache.get(id) {
             problem = problem
                 .or(status.problem.as_ref().map(|why| {
                     format!("clients cannot reach {} on this host: {why}", cluster.name)

@@ -26,8 +26,8 @@ pub async fn all(app: &App) -> Result<()> {
         return Ok(());
     }
     let statuses = app.agent.call(&ListRouteStatuses {}).await?;
-    let census = cached_clusters(app).await?;
-    for topology in census.not_deleting() {
+    let cache = cached_clusters(app).await?;
+    for topology in cache.not_deleting() {
         let Some(status) = statuses.get(topology.cluster.id.as_str()) else { continue };
         if without_reads(app, topology, status).is_some()
             && let Err(e) = update_route(app, topology, status).await

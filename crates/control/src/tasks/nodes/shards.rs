@@ -37,10 +37,10 @@ const MOVES: [&str; 2] = [Reshard::KIND, ConvertToShards::KIND];
 pub(crate) type Unspread = HashMap<ClusterId, Time>;
 
 pub(crate) async fn all(app: &App, unspread: &mut Unspread) -> Result<()> {
-    let census = cached_clusters(app).await?;
+    let cache = cached_clusters(app).await?;
     let mut holding = vec![];
-    unspread.retain(|cluster, _| census.get(cluster).is_some());
-    for topology in census.all().filter(|t| {
+    unspread.retain(|cluster, _| cache.get(cluster).is_some());
+    for topology in cache.all().filter(|t| {
         t.cluster.is_sharded()
             && t.cluster.desired_state == DesiredState::Running
             && t.cluster.phase.is_none()
@@ -60,7 +60,7 @@ pub(crate) async fn all(app: &App, unspread: &mut Unspread) -> Result<()> {
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
     for alert in open.iter().filter(|alert| alert.condition.kind == AlertKind::KeysInDoubt) {
         let is_deleted =
-            alert.condition.cluster.as_ref().is_none_or(|cluster| census.get(cluster).is_none());
+            alert.condition.cluster.as_ref().is_none_or(|cluster| cache.get(cluster).is_none());
         if is_deleted || alert.acknowledged_at.is_some() {
             let mut tx = app.store.begin_write().await?;
             alerts::over(&mut tx, app.now(), AlertKind::KeysInDoubt, &alert.condition.object)

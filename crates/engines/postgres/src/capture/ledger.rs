@@ -79,10 +79,10 @@ impl Ledger {
         self.state.lock().failure.clone()
     }
 
-    /// Waits until nobody reads, or for `patience`; says whether nobody does.
-    pub fn idle_within(&self, patience: Duration) -> bool {
+    /// Waits until nobody reads, or for `timeout`; says whether nobody does.
+    pub fn idle_within(&self, timeout: Duration) -> bool {
         let mut state = self.state.lock();
-        self.changed.wait_while_for(&mut state, |s| s.outstanding > 0, patience);
+        self.changed.wait_while_for(&mut state, |s| s.outstanding > 0, timeout);
         state.outstanding == 0
     }
 

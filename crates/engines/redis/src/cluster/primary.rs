@@ -78,7 +78,7 @@ impl Primary {
             .filter(|_| info.role() == Some(NodeRole::Primary))
             .ok_or_else(|| demoted(&self.name))?;
         let connected = info.replicas();
-        let patience = STALL_TIMEOUT + self.extra_time;
+        let stall_timeout = STALL_TIMEOUT + self.extra_time;
         for replica in others(node)
             .iter()
             .filter(|other| connected.contains(&format!("{}:{}", other.address, other.port)))
@@ -91,7 +91,7 @@ impl Primary {
                     new.insert(session)
                 }
             };
-            session.set_timeout(patience);
+            session.set_timeout(stall_timeout);
             let mut last = None;
             let mut since = Instant::now();
             loop {
@@ -102,7 +102,7 @@ impl Primary {
                 match seen.position().and_then(|position| position.bytes_behind(&wanted)) {
                     Some(0) => break,
                     behind if behind != last => (last, since) = (behind, Instant::now()),
-                    _ if since.elapsed() > patience => {
+                    _ if since.elapsed() > stall_timeout => {
                         return Err(Error::unavailable(
                             ErrorCode::ReplicaBehind,
                             format!("{} does not keep up with {}", replica.name, self.name),

@@ -69,7 +69,7 @@ pub fn open_with(
     Some(fleet)
 }
 
-pub fn is_ready(m: &Mainstay, cluster: &str, heirs: usize) {
+pub fn is_ready(m: &Mainstay, cluster: &str, candidates: usize) {
     let able = |shown: Value| {
         shown["nodes"]
             .as_array()
@@ -79,7 +79,7 @@ pub fn is_ready(m: &Mainstay, cluster: &str, heirs: usize) {
             .count()
     };
     until(&format!("replicas of {cluster} can take over"), || {
-        able(m.cli(&["cluster", "show", cluster, "--explain-failover"])) == heirs
+        able(m.cli(&["cluster", "show", cluster, "--explain-failover"])) == candidates
     });
 }
 

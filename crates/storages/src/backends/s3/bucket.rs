@@ -17,13 +17,13 @@ const RANGE: u64 = 8 << 20;
 pub fn open_bucket(
     place: &S3Location,
     secret: &Secret,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Arc<dyn BucketReader>> {
     let usual = Limits::default();
-    // Less patience than usual means that a user is waiting.
+    // A shorter timeout than usual means that a user is waiting.
     let limits = Limits {
-        patience,
-        busy: if patience < usual.patience { patience } else { usual.busy },
+        patience: timeout,
+        busy: if timeout < usual.patience { timeout } else { usual.busy },
         ..usual
     };
     let client = Client::new(&place.bucket, place, Some(secret), limits, Arc::default())?;

@@ -232,15 +232,15 @@ impl Client {
         &self,
         door: &S3Addressing,
         ask: &BucketRequest,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Reply> {
         let payload = ask.payload();
         let ask = &if ask.method == Method::PUT { ask.summed() } else { ask.clone() };
         let mut quiet_since: Option<Instant> = None;
         let mut failing_since: Option<Instant> = None;
         // Those who ask a small question give up after a minute, and so do shortened attempts.
-        let busy = if patience < self.limits.patience || pool::is_asking() {
-            patience
+        let busy = if timeout < self.limits.patience || pool::is_asking() {
+            timeout
         } else {
             self.limits.busy
         };
@@ -261,7 +261,7 @@ impl Client {
             quiet_since = (!miss.is_busy).then(|| quiet_since.unwrap_or(miss.quiet_since));
             let pause = miss.pause.unwrap_or_else(|| self.pause(attempts));
             if since.elapsed() + pause >= busy
-                || quiet_since.is_some_and(|quiet| quiet.elapsed() + pause >= patience)
+                || quiet_since.is_some_and(|quiet| quiet.elapsed() + pause >= timeout)
             {
                 // That a question got no answer in time must not cut short the transfers that may
                 // still wait.
@@ -288,7 +288,7 @@ impl Client {
         }
     }
 
-    /// Doubling from a 600th of the patience to a tenth, half of it random.
+    /// The backoff doubles from a 600th of the timeout to a tenth, and half of it is random.
     fn pause(&self, attempts: u32) -> Duration {
         let whole = (self.limits.patience / 600) * 2u32.pow(attempts.min(6));
         whole.mul_f64(0.5 + rand::random::<f64>() / 2.0)
@@ -481,10 +481,10 @@ async fn find_door(client: &Client) -> Result<S3Addressing> {
     let mut last = Err(Error::internal("no style to try"));
     for (n, style) in styles.iter().enumerate() {
         // An address style that gets no answer is given up sooner.
-        let patience =
+        let timeout =
             if n + 1 < styles.len() { client.limits.patience / 10 } else { client.limits.patience };
         let door = S3Addressing::new(place, *style, given)?;
-        last = ask_location(client, door, patience).await;
+        last = ask_location(client, door, timeout).await;
         if last.is_ok() {
             return last;
         }
@@ -495,10 +495,10 @@ async fn find_door(client: &Client) -> Result<S3Addressing> {
 async fn ask_location(
     client: &Client,
     door: S3Addressing,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<S3Addressing> {
     let question = BucketRequest::new(Method::GET, "").query("location", "");
-    let reply = client.send_to(&door, &question, patience).await?;
+    let reply = client.send_to(&door, &question, timeout).await?;
     if let Some(region) = region_of(&reply).filter(|_| client.place.s3_region.is_none()) {
         return S3Addressing::new(&client.place, door.is_path_style(), Some(&region));
     }

@@ -81,7 +81,7 @@ impl Link {
         name: &str,
         place: &SftpLocation,
         secret: Option<&Secret>,
-        patience: Duration,
+        timeout: Duration,
         pace: Arc<RateLimiter>,
     ) -> Result<Self> {
         let missing = || {
@@ -97,7 +97,7 @@ impl Link {
             secret: secret.cloned().ok_or_else(missing)?,
             known: OnceCell::new(),
             handle: Handle::current(),
-            patience,
+            patience: timeout,
             session: tokio::sync::Mutex::default(),
             given_up: Mutex::default(),
         })
@@ -115,7 +115,7 @@ impl Link {
     /// Does `work`, again on a new connection where the one it had broke. What the server itself
     /// says of the request is an answer, good or bad.
     pub async fn with<T>(&self, work: impl AsyncFn(&Session) -> Outcome<T>) -> Result<Outcome<T>> {
-        let patience = self.patience();
+        let timeout = self.patience();
         let mut failing = None;
         let mut pause = self.patience / 200;
         loop {
@@ -138,12 +138,12 @@ impl Link {
                     }
                 },
             };
-            // A request is given up after a third of the patience; before that it moved, however
+            // A request is given up after a third of the timeout; before that it moved, however
             // long it took.
             let quiet = *failing.get_or_insert_with(|| {
                 Instant::now().checked_sub(self.patience / 3).map_or(begun, |t| t.max(begun))
             });
-            if quiet.elapsed() + pause >= patience {
+            if quiet.elapsed() + pause >= timeout {
                 self.note(false);
                 return Err(self.gone(quiet.elapsed(), &why));
             }

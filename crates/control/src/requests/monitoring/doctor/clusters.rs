@@ -1,5 +1,5 @@
-//! Gathers the facts of clusters from the census, from memory and from a few queries for all of
-//! them. No node is asked.
+//! Gathers the facts of clusters from the cluster cache, from memory and from a few queries for all
+//! of them. No node is asked.
 
 use crate::{
     App,
@@ -30,7 +30,7 @@ use std::collections::HashMap;
 /// Clusters that are being created or deleted are left out.
 pub(super) async fn gather<'a>(
     app: &App,
-    census: &'a ClusterCache,
+    cache: &'a ClusterCache,
     projects: &'a HashMap<ProjectId, ProjectFacts>,
     description: &'a AgentDescription,
 ) -> Result<Vec<ClusterFacts<'a>>> {
@@ -44,7 +44,7 @@ pub(super) async fn gather<'a>(
     .await?;
     let tested: HashMap<ClusterId, Time> = tested.into_iter().collect();
     let stored = leaders::stored(app).await?;
-    let topologies: Vec<&Topology> = census.not_deleting().map(|topology| &**topology).collect();
+    let topologies: Vec<&Topology> = cache.not_deleting().map(|topology| &**topology).collect();
     let visible = topologies
         .iter()
         .map(|topology| &topology.cluster)

@@ -22,11 +22,11 @@ use std::collections::{HashMap, HashSet};
 /// holds Mainstay's own backups.
 pub(super) async fn gather(
     app: &App,
-    census: &ClusterCache,
+    cache: &ClusterCache,
     projects: Vec<Project>,
 ) -> Result<HashMap<ProjectId, ProjectFacts>> {
     let in_use: HashSet<&ProjectId> =
-        census.not_deleting().map(|topology| &topology.cluster.project).collect();
+        cache.not_deleting().map(|topology| &topology.cluster.project).collect();
     let mut conn = app.store.read().await?;
     let mut all = HashMap::new();
     for project in projects {

@@ -232,9 +232,9 @@ fn draft(cluster: &Cluster, sentence: &str) -> Draft {
     }
 }
 
-pub(super) async fn settle_alerts(app: &App, census: &ClusterCache) -> Result<()> {
+pub(super) async fn settle_alerts(app: &App, cache: &ClusterCache) -> Result<()> {
     let holding: Vec<AlertCondition> =
-        census.not_deleting().flat_map(|topology| conditions(&topology.cluster)).collect();
+        cache.not_deleting().flat_map(|topology| conditions(&topology.cluster)).collect();
     alerts::settle(app, &[AlertKind::MaintenanceSkipped, AlertKind::MaintenanceFailed], &holding)
         .await
 }

@@ -59,7 +59,7 @@ fn reboot(fleet: &mut Fleet, host: usize) -> String {
     // Longer than a primary waits for a replica that has vanished.
     sleep(Duration::from_secs(4));
     boot(fleet, host);
-    CLUSTERS.iter().for_each(|(cluster, heirs)| is_ready(&fleet.m, cluster, *heirs));
+    CLUSTERS.iter().for_each(|(cluster, candidates)| is_ready(&fleet.m, cluster, *candidates));
     for checked in loads {
         let pause = Duration::from_secs_f64(checked.pass().seconds_without_writes[0].1);
         assert_fast("the pause at a reboot", pause, Duration::from_secs(2));
@@ -82,7 +82,7 @@ fn each_host_hands_its_primaries_over_and_rejoins() {
     until("a replica is removed", || {
         fleet.m.say(&["node", "remove", "postgres", "postgres-3", "--yes"]).code == 0
     });
-    CLUSTERS.iter().for_each(|(cluster, heirs)| is_ready(&fleet.m, cluster, *heirs));
+    CLUSTERS.iter().for_each(|(cluster, candidates)| is_ready(&fleet.m, cluster, *candidates));
 
     let told = reboot(&mut fleet, 2);
     assert!(told.contains("no primary had to be handed over"), "{told}");
