@@ -69,48 +69,130 @@ pub struct NodeRebuilt {
 
 results! {
     /// The result of an operation that only names its cluster.
-    ClusterOutput { cluster: ClusterId }
+    ClusterOutput {
+        cluster: ClusterId
+    }
+
     /// The result of an operation that only names its node.
-    NodeOutput { cluster: ClusterId, node: NodeId }
+    NodeOutput {
+        cluster: ClusterId,
+        node: NodeId
+    }
+
     /// The result of an operation that only names its backup.
-    BackupOutput { backup: BackupId }
+    BackupOutput {
+        backup: BackupId
+    }
+
     /// The result of an operation that only names its group backup.
-    GroupBackupOutput { group_backup: GroupBackupId }
+    GroupBackupOutput {
+        group_backup: GroupBackupId
+    }
+
     /// The result of an operation that only names its host.
-    HostOutput { host: HostId }
-    /// The result of changing engine settings. With `restart_needed`, some take effect only after a
-    /// restart.
-    ClusterConfigured { cluster: ClusterId; restart_needed: bool }
-    /// The result of changing a cluster's size plan. `restarted` says whether the nodes had to
-    /// restart.
-    ClusterResized { cluster: ClusterId; restarted: bool }
-    /// The result of rebuilding a cluster's indexes. `indexes` is their number.
-    ClusterReindexed { cluster: ClusterId; indexes: u64 }
-    /// The result of rebuilding the replicas in `nodes`. `rebuilt` says how each got its data.
-    NodesResynced { cluster: ClusterId; nodes: Vec<NodeId>, rebuilt: Vec<NodeRebuilt> }
-    /// The result of moving a node to another host. `node` is the new node that replaces it.
-    NodeMoved { cluster: ClusterId; node: Option<NodeId> }
-    /// The result of removing a node. `destroyed_machines` and `kept_machines` are as in
-    /// `ClusterDeleted`.
-    NodeRemoved { cluster: ClusterId, node: NodeId; destroyed_machines: Vec<String>, kept_machines: Vec<String> }
-    /// The result of changing point-in-time recovery. `backup` is its base backup, if one was made.
-    PitrSet { cluster: ClusterId; backup: Option<BackupId> }
-    /// The result of changing a database extension. With `restart_needed`, the change takes effect
-    /// only after a restart.
-    ExtensionSet { cluster: ClusterId, extension: String; restart_needed: bool }
-    /// The result of creating or deleting a database. `created` is `false` if it was deleted, and
-    /// `backup` is the safety backup from before the deletion.
-    DatabaseSet { cluster: ClusterId, database: String; created: bool, backup: Option<BackupId> }
-    /// The result of changing a database user. With `restart_needed`, the change needs a restart to
-    /// take full effect.
-    DbUserSet { cluster: ClusterId, user: String, change: DbUserChange; restart_needed: bool }
-    /// The fields that only a planned promotion reports. `lost_slots` is a sentence about the
-    /// replication slots that were lost. `sessions` counts the client sessions that were moved or
-    /// closed, and `connections` is a sentence about them.
-    PlannedPromotion { ; lost_slots: Option<String>, sessions: Option<MovedSessions>, connections: Option<String> }
-    /// The fields that only a forced promotion reports. `fenced` lists the old primary and the
-    /// nodes that were ahead of the new one.
-    ForcedPromotion { lost: DataLoss; fenced: Vec<NodeId> }
+    HostOutput {
+        host: HostId
+    }
+
+    /// The result of changing engine settings.
+    ClusterConfigured {
+        cluster: ClusterId;
+        /// Whether some settings take effect only after a restart.
+        restart_needed: bool
+    }
+
+    /// The result of changing a cluster's size plan.
+    ClusterResized {
+        cluster: ClusterId;
+        /// Whether the nodes had to restart.
+        restarted: bool
+    }
+
+    /// The result of rebuilding a cluster's indexes.
+    ClusterReindexed {
+        cluster: ClusterId;
+        /// The number of indexes that were rebuilt.
+        indexes: u64
+    }
+
+    /// The result of rebuilding replicas.
+    NodesResynced {
+        cluster: ClusterId;
+        /// The replicas that were rebuilt.
+        nodes: Vec<NodeId>,
+        /// How each replica got its data.
+        rebuilt: Vec<NodeRebuilt>
+    }
+
+    /// The result of moving a node to another host.
+    NodeMoved {
+        cluster: ClusterId;
+        /// The new node that replaces the moved one.
+        node: Option<NodeId>
+    }
+
+    /// The result of removing a node.
+    NodeRemoved {
+        cluster: ClusterId,
+        node: NodeId;
+        /// The names of the rented machines that were destroyed.
+        destroyed_machines: Vec<String>,
+        /// A sentence for each rented machine that was kept, and is still paid for.
+        kept_machines: Vec<String>
+    }
+
+    /// The result of changing point-in-time recovery.
+    PitrSet {
+        cluster: ClusterId;
+        /// The base backup, if one was made.
+        backup: Option<BackupId>
+    }
+
+    /// The result of changing a database extension.
+    ExtensionSet {
+        cluster: ClusterId,
+        extension: String;
+        /// Whether the change takes effect only after a restart.
+        restart_needed: bool
+    }
+
+    /// The result of creating or deleting a database.
+    DatabaseSet {
+        cluster: ClusterId,
+        database: String;
+        /// `false` if the database was deleted.
+        created: bool,
+        /// The safety backup from before the deletion.
+        backup: Option<BackupId>
+    }
+
+    /// The result of changing a database user.
+    DbUserSet {
+        cluster: ClusterId,
+        user: String,
+        change: DbUserChange;
+        /// Whether the change takes full effect only after a restart.
+        restart_needed: bool
+    }
+
+    /// The fields that only a planned promotion reports.
+    PlannedPromotion {
+        ;
+        /// A sentence about the replication slots that were lost.
+        lost_slots: Option<String>,
+        /// The numbers of client sessions that were moved or closed.
+        sessions: Option<MovedSessions>,
+        /// A sentence about those sessions.
+        connections: Option<String>
+    }
+
+    /// The fields that only a forced promotion reports.
+    ForcedPromotion {
+        lost: DataLoss;
+        /// The old primary, and the nodes that were ahead of the new one.
+        fenced: Vec<NodeId>
+    }
+
     /// The result of changing the number of shards, or of converting a cluster to shards.
     ClusterResharded {
         cluster: ClusterId;
@@ -118,23 +200,60 @@ results! {
         shards: usize,
         /// The number of hash slots that moved to another shard. Absent if the cluster was
         /// converted to shards.
-        #[serde(skip_serializing_if = "Option::is_none")] slots_moved: Option<usize>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        slots_moved: Option<usize>,
         /// The backup that was made before the change, if any.
         safety_backup: Option<BackupId>
     }
-    /// The result of a rolling update of a cluster's engine to the minor release `version`.
-    MinorUpgrade { cluster: ClusterId, version: String }
-    /// The result of an upgrade to the major release `version`. `away_seconds` is the downtime.
-    /// `backup` is the first backup of the new version.
-    MajorUpgrade { cluster: ClusterId, version: String; away_seconds: Option<f64>, warnings: Vec<String>, backup: Option<BackupId> }
-    /// The result of a trial upgrade to `version`. `pause_seconds` is the expected downtime.
-    /// `broken` describes what works only with the old version.
-    UpgradeRehearsal { cluster: ClusterId, version: String; pause_seconds: Option<f64>, warnings: Vec<String>, broken: Vec<String> }
-    /// The result of undoing an upgrade. `version` is the one that the cluster has returned to, and
-    /// `backup` its first backup since.
-    UpgradeUndone { cluster: ClusterId, version: String; warnings: Vec<String>, backup: Option<BackupId> }
+
+    /// The result of a rolling update of a cluster's engine to a minor release.
+    MinorUpgrade {
+        cluster: ClusterId,
+        /// The new version.
+        version: String
+    }
+
+    /// The result of an upgrade to a major release.
+    MajorUpgrade {
+        cluster: ClusterId,
+        /// The new version.
+        version: String;
+        /// The cluster's downtime.
+        away_seconds: Option<f64>,
+        warnings: Vec<String>,
+        /// The first backup of the new version.
+        backup: Option<BackupId>
+    }
+
+    /// The result of a trial upgrade.
+    UpgradeRehearsal {
+        cluster: ClusterId,
+        /// The version that was tried.
+        version: String;
+        /// The expected downtime.
+        pause_seconds: Option<f64>,
+        warnings: Vec<String>,
+        /// Descriptions of what works only with the old version.
+        broken: Vec<String>
+    }
+
+    /// The result of undoing an upgrade.
+    UpgradeUndone {
+        cluster: ClusterId,
+        /// The version that the cluster has returned to.
+        version: String;
+        warnings: Vec<String>,
+        /// The cluster's first backup since.
+        backup: Option<BackupId>
+    }
+
     /// The result of migrating an external database into a cluster.
-    ClusterMigrated { cluster: ClusterId, #[serde(flatten)] summary: MigrationSummary }
+    ClusterMigrated {
+        cluster: ClusterId,
+        #[serde(flatten)]
+        summary: MigrationSummary
+    }
+
     /// What a migration has copied, and how long it stopped writes.
     MigrationSummary {
         ;
@@ -149,6 +268,7 @@ results! {
         /// What a user runs at the source database to allow writes there again.
         to_allow_writes: Option<String>
     }
+
     /// The result of deleting a cluster.
     ClusterDeleted {
         cluster: ClusterId;
@@ -157,29 +277,66 @@ results! {
         /// The storages that refused to delete the cluster's backups, each with the reason.
         stays: BTreeMap<StorageId, String>,
         /// The names of the rented machines that were destroyed.
-        #[serde(skip_serializing_if = "Vec::is_empty")] destroyed_machines: Vec<String>,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        destroyed_machines: Vec<String>,
         /// A sentence for each rented machine that was kept, and is still paid for.
-        #[serde(skip_serializing_if = "Vec::is_empty")] kept_machines: Vec<String>
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        kept_machines: Vec<String>
     }
-    /// A cluster was deleted permanently from the recycle bin. In every result, `stays` is as in
-    /// `ClusterDeleted`.
-    ClusterPurged { cluster: ClusterId; stays: BTreeMap<StorageId, String> }
-    /// The result of restoring a cluster from the recycle bin. `address` is the read-write endpoint
-    /// now, and `address_before` the one before the deletion.
-    ClusterUndeleted { restore: RestoreId, cluster: ClusterId; address: Option<String>, address_before: String }
-    /// The result of deleting a backup. `stays` has the storages that refused, each with the
-    /// reason.
-    BackupDeleted { backup: BackupId; stays: BTreeMap<StorageId, String> }
-    /// The result of deleting expired backups, and expired single copies of other backups. `stays`
-    /// has the storages that refused, each with the reason.
-    BackupsExpired { ; backups: Vec<BackupId>, copies: Vec<(BackupId, StorageId)>, stays: BTreeMap<StorageId, String> }
-    /// The result of a restore test. `seconds` is its duration.
-    RestoreTested { backup: BackupId; seconds: Option<f64> }
-    /// A table or some keys were copied from a backup into a running cluster.
-    DataExtracted { backup: BackupId; copied: Option<CopiedItem>, restored: Option<RestoredFiles> }
+
+    /// The result of deleting a cluster permanently from the recycle bin.
+    ClusterPurged {
+        cluster: ClusterId;
+        /// The storages that refused to delete the cluster's backups, each with the reason.
+        stays: BTreeMap<StorageId, String>
+    }
+
+    /// The result of restoring a cluster from the recycle bin.
+    ClusterUndeleted {
+        restore: RestoreId,
+        cluster: ClusterId;
+        /// The read-write endpoint now.
+        address: Option<String>,
+        /// The read-write endpoint before the deletion.
+        address_before: String
+    }
+
+    /// The result of deleting a backup.
+    BackupDeleted {
+        backup: BackupId;
+        /// The storages that refused the deletion, each with the reason.
+        stays: BTreeMap<StorageId, String>
+    }
+
+    /// The result of deleting expired backups and copies.
+    BackupsExpired {
+        ;
+        backups: Vec<BackupId>,
+        /// The expired single copies of other backups.
+        copies: Vec<(BackupId, StorageId)>,
+        /// The storages that refused the deletion, each with the reason.
+        stays: BTreeMap<StorageId, String>
+    }
+
+    /// The result of a restore test.
+    RestoreTested {
+        backup: BackupId;
+        /// The test's duration.
+        seconds: Option<f64>
+    }
+
+    /// The result of copying a table or some keys from a backup into a running cluster.
+    DataExtracted {
+        backup: BackupId;
+        copied: Option<CopiedItem>,
+        /// How much of the backup was restored to read them.
+        restored: Option<RestoredFiles>
+    }
+
     /// The result of a restore that replaced the data of an existing cluster.
     RestoredInPlace {
-        restore: RestoreId, cluster: ClusterId;
+        restore: RestoreId,
+        cluster: ClusterId;
         /// The cluster's downtime during the restore.
         away_seconds: Option<f64>,
         /// The backup that was made before the data was replaced, if any.
@@ -187,53 +344,120 @@ results! {
         /// A sentence about the tables that are empty now, because backups lack their rows.
         emptied: Option<String>,
         /// The bytes that were fetched and kept, if only the differences were restored.
-        #[serde(skip_serializing_if = "Option::is_none")] delta: Option<DeltaBytes>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        delta: Option<DeltaBytes>,
         /// The bytes that were fetched and kept for each replica that got only the differences, by
         /// its name.
-        #[serde(skip_serializing_if = "BTreeMap::is_empty")] replica_deltas: BTreeMap<String, DeltaBytes>,
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        replica_deltas: BTreeMap<String, DeltaBytes>,
         /// Remarks for the user, one sentence each.
         notes: Vec<String>
     }
+
     /// The result of a restore to a new cluster.
     RestoredToNew {
-        restore: RestoreId, cluster: ClusterId;
+        restore: RestoreId,
+        cluster: ClusterId;
         /// A sentence about the tables that are empty now, because backups lack their rows.
         emptied: Option<String>,
         /// Remarks for the user, one sentence each.
         notes: Vec<String>,
         /// The bytes that were fetched and kept, if only the differences were restored.
-        #[serde(skip_serializing_if = "Option::is_none")] delta: Option<DeltaBytes>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        delta: Option<DeltaBytes>,
         /// The newer, damaged backups that a recovery skipped.
-        #[serde(skip_serializing_if = "Vec::is_empty")] passed_over: Vec<SkippedBackup>
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        passed_over: Vec<SkippedBackup>
     }
-    /// A backup that a recovery did not use. `doubt` says why it was skipped.
-    SkippedBackup { backup: BackupId, doubt: String }
+
+    /// A backup that a recovery did not use.
+    SkippedBackup {
+        backup: BackupId,
+        /// Why the backup was skipped.
+        doubt: String
+    }
+
     /// The result of undoing a restore: the cluster has its previous data again.
-    RestoreUndone { restore: RestoreId, cluster: ClusterId }
-    /// The result of restoring a group backup. `restores` has the restore of each member.
-    GroupRestored { group_backup: GroupBackupId; restores: Vec<RestoreId> }
-    /// The result of repairing a backup storage. `lost` lists the backups and WAL parts that could
-    /// not be repaired.
-    StorageRepaired { storage: StorageId, #[serde(flatten)] summary: StorageRepair; lost: Vec<BackupId> }
-    /// What the repair of a storage found and fixed. `damaged_files` includes missing packs.
-    /// `repaired` lists the backups whose copies are good again.
-    StorageRepair { ; damaged_files: Vec<String>, repaired: Vec<BackupId>, repaired_wal_parts: usize }
-    /// The result of changing a storage's encryption keys: `storage` replaces the storage `before`.
-    /// `clusters` is the number of clusters that continue in new repositories.
-    StorageRekeyed { storage: StorageId, before: StorageId; clusters: u64 }
-    /// Objects in a versioned bucket were brought back to their state at `as_of`.
-    StorageUndeleted { storage: StorageId, as_of: Time; objects: u64 }
-    /// The result of changing a project's recovery keys. `repositories` is the number of
-    /// repositories whose keys were brought up to date.
-    RecoveryKeysSet { project: ProjectId; repositories: u64 }
-    /// The result of installing engine builds. `builds` are their IDs, and `repaired` is the number
-    /// of their files that were repaired.
-    EngineInstalled { ; builds: Vec<String>, repaired: u64 }
-    /// The result of uninstalling the engine build `build`.
-    EngineRemoved { build: String }
-    /// The result of updating engine builds. `builds` are the IDs of the new ones, and `removed`
-    /// those of old ones. `summary` has a sentence for each build that was checked.
-    EnginesUpdated { ; builds: Vec<String>, summary: Vec<String>, removed: Vec<String> }
+    RestoreUndone {
+        restore: RestoreId,
+        cluster: ClusterId
+    }
+
+    /// The result of restoring a group backup.
+    GroupRestored {
+        group_backup: GroupBackupId;
+        /// The restore of each member.
+        restores: Vec<RestoreId>
+    }
+
+    /// The result of repairing a backup storage.
+    StorageRepaired {
+        storage: StorageId,
+        #[serde(flatten)]
+        summary: StorageRepair;
+        /// The backups and WAL parts that could not be repaired.
+        lost: Vec<BackupId>
+    }
+
+    /// What the repair of a storage found and fixed.
+    StorageRepair {
+        ;
+        /// The damaged files, including missing packs.
+        damaged_files: Vec<String>,
+        /// The backups whose copies are good again.
+        repaired: Vec<BackupId>,
+        repaired_wal_parts: usize
+    }
+
+    /// The result of changing a storage's encryption keys.
+    StorageRekeyed {
+        storage: StorageId,
+        /// The storage that `storage` replaces.
+        before: StorageId;
+        /// The number of clusters that continue in new repositories.
+        clusters: u64
+    }
+
+    /// The result of bringing back objects in a versioned bucket.
+    StorageUndeleted {
+        storage: StorageId,
+        /// The time to whose state the objects were returned.
+        as_of: Time;
+        /// The number of objects that were brought back.
+        objects: u64
+    }
+
+    /// The result of changing a project's recovery keys.
+    RecoveryKeysSet {
+        project: ProjectId;
+        /// The number of repositories whose keys were brought up to date.
+        repositories: u64
+    }
+
+    /// The result of installing engine builds.
+    EngineInstalled {
+        ;
+        /// The IDs of the builds.
+        builds: Vec<String>,
+        /// The number of their files that were repaired.
+        repaired: u64
+    }
+
+    /// The result of uninstalling an engine build.
+    EngineRemoved {
+        build: String
+    }
+
+    /// The result of updating engine builds.
+    EnginesUpdated {
+        ;
+        /// The IDs of the new builds.
+        builds: Vec<String>,
+        /// A sentence for each build that was checked.
+        summary: Vec<String>,
+        /// The IDs of the old builds that were removed.
+        removed: Vec<String>
+    }
 }
 
 /// The result of a planned or forced promotion.
