@@ -26,8 +26,8 @@ use tokio_util::sync::CancellationToken;
 
 impl<W: Send + Sync + 'static> OperationRunner<W> {
     /// Starts the runner's task: it adopts unfinished operations and runs new ones until
-    /// `shutdown`. Steps that do not end within `grace` are then dropped, and the next runner
-    /// adopts their operations.
+    /// `shutdown`. Steps that do not end within `shutdown_grace` are then dropped, and the next
+    /// runner adopts their operations.
     pub async fn start(&self, shutdown: CancellationToken) -> JoinHandle<()> {
         let runner = self.clone();
         self.inner.tasks.spawn(async move {
@@ -132,7 +132,7 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
         };
         // Without the shared services nothing can run: the process is starting or stopping.
         let app = self.app().ok_or_else(|| {
-            Error::unavailable(ErrorCode::Stopping, "there is no world to run operations in")
+            Error::unavailable(ErrorCode::Stopping, "Mainstay is starting or stopping; try again")
         })?;
         OperationRun {
             runner: self.clone(),
