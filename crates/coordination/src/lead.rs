@@ -314,7 +314,8 @@ impl FailoverMachine {
         }
     }
 
-    /// With what [`Work::WaitFor`] tells, or 0; `None` if it failed.
+    /// Reports the end of an action. `outcome` is the position from [`EngineAction::WaitFor`], 0
+    /// for other actions, or `None` if it failed.
     pub fn worked(&mut self, outcome: Option<u64>, now: u64) {
         self.rest_until = if outcome.is_some() { now } else { now + AGAIN };
         match (self.working.take(), outcome) {

@@ -62,7 +62,8 @@ pub trait Engine: SettingsManager {
     async fn probe(&self, node: &Node, now: Time) -> NodeObservation;
 
     /// Applies state that exists only at run time, such as a Redis replica's `masterauth`. Called
-    /// as soon as a started primary or replica is ready, and again while a probe reports `trouble`.
+    /// as soon as a started primary or replica is ready, and again while a probe reports a
+    /// `post_start_problem`.
     async fn after_start(&self, _node: &Node) -> Result<()> {
         Ok(())
     }

@@ -103,7 +103,7 @@ pub trait Migrator: Send + Sync {
     async fn stop_writes(&self, node: &Node, source: &SourceDatabase) -> Result<String>;
 
     /// Makes the source writable again after [`Self::stop_writes`]. `before` is
-    /// `MigrationPreflight::before`.
+    /// [`MigrationPreflight::source_state`].
     async fn allow_writes(
         &self,
         node: &Node,

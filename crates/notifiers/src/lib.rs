@@ -1,7 +1,7 @@
 //! Notification channels: e-mail, signed webhooks, and webhooks of chat services.
 //!
 //! Users choose where this machine connects to, so every address is checked after it was resolved,
-//! and the connection goes to exactly that address ([`mainstay_drivers::outgoing`]). Every channel
+//! and the connection goes to exactly that address ([`mainstay_drivers::egress`]). Every channel
 //! treats names and messages from users as plain text.
 
 mod chat;

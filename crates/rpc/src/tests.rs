@@ -13,7 +13,7 @@ use tokio::{sync::mpsc, time::timeout};
 
 const CHUNK: usize = 64 << 10;
 
-/// If `line` is `stalled`, reads nothing and sends without end. Otherwise echoes its input.
+/// If `chain` is `stalled`, reads nothing and sends without end. Otherwise echoes its input.
 struct Echo;
 
 #[async_trait]

@@ -1,10 +1,10 @@
 //! Backup storages, and the list of their kinds.
 //!
-//! A storage is a location ([`place`]) with one repository for each cluster, at
+//! A storage is a location ([`backends`]) with one repository for each cluster, at
 //! `<place>/<project id>/<cluster id>/`. So damage, deletion and pruning stay within one cluster,
-//! and its keys open nothing else. A new kind of location implements [`place::Objects`] and is
+//! and its keys open nothing else. A new kind of location implements [`backends::Objects`] and is
 //! added to [`KINDS`], `objects`, `check` and `discover` below. Borg ([`borg`]) has its own format
-//! and program, and reflink snapshots ([`snapshot`]) are plain files, so these two implement the
+//! and program, and reflink snapshots ([`reflink`]) are plain files, so these two implement the
 //! whole storage contract.
 
 #![allow(

@@ -1,5 +1,5 @@
-//! The checks on a [`Source`] that all storages share: paths are valid and sorted, all bytes are
-//! counted, errors are recorded, and every file is read to its end.
+//! The checks on a `SnapshotSource` that all storages share: paths are valid and sorted, all bytes
+//! are counted, errors are recorded, and every file is read to its end.
 
 use crate::record;
 use mainstay_drivers::{

@@ -48,7 +48,7 @@ pub struct Head {
     pub hash: String,
 }
 
-/// Appends `entry`, cut to size ([`AuditEntry::clipped`]). To be called in the write that does
+/// Appends `entry`, cut to size ([`AuditEntry::truncated`]). To be called in the write that does
 /// what it tells of.
 pub async fn append(conn: &mut AnyConnection, entry: &AuditEntry) -> Result<()> {
     let entry = entry.clone().truncated();

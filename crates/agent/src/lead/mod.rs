@@ -1,6 +1,6 @@
-//! Automatic failover between hosts. The agent runs [`mainstay_coordination::Lead`] for each of its
-//! nodes, and routes its endpoints by the leader keys in etcd. None of that needs the control
-//! plane.
+//! Automatic failover between hosts. The agent runs [`mainstay_coordination::FailoverMachine`] for
+//! each of its nodes, and routes its endpoints by the leader keys in etcd. None of that needs the
+//! control plane.
 
 pub mod engine_actions;
 pub mod etcd;

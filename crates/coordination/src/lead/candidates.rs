@@ -1,9 +1,10 @@
 //! Maintains the candidates: the replicas that may take over.
 //!
-//! While the leader key says `confirmed`, the engine waits for at least one replica to confirm each
-//! write, and only for candidates. So adding a candidate, or turning synchronous replication off,
-//! changes the key first and the engine second. Removing a candidate, or turning it on, changes the
-//! engine first, and the key only once a remaining replica has all earlier writes.
+//! While the leader key says `candidate_has_all_writes`, the engine waits for at least one replica
+//! to confirm each write, and only for candidates. So adding a candidate, or turning synchronous
+//! replication off, changes the key first and the engine second. Removing a candidate, or turning
+//! it on, changes the engine first, and the key only once a remaining replica has all earlier
+//! writes.
 
 use super::{Action, EngineAction, EngineObservation, FailoverMachine};
 use mainstay_model::{

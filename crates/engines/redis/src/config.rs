@@ -48,7 +48,7 @@ pub(super) fn service(flavour: &Flavour, node: &Node) -> ServiceSpec {
             env: environment(node),
             working_dir: node.paths.root.clone(),
             // One of several primaries would come back with its old data. That of a shard must pass
-            // `startable` each time.
+            // `prepare_start` each time.
             restarts: if served && node.plan.peers.is_none() && node.plan.shard.is_none() {
                 5
             } else {

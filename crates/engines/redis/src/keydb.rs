@@ -45,7 +45,7 @@ pub(super) const TESTED: &str = "All three modes were tested by hand with 6.3.4 
 pub(super) const LOG: &str = "appendonly.aof";
 /// The snapshot of a node that has not copied all data yet.
 pub(super) const HALF_COPY: &str = "joining.rdb";
-/// A setting by which `first_service` says that the node reads its snapshot.
+/// A setting by which `bootstrap_service` says that the node reads its snapshot.
 pub(super) const BEGINS: &str = "begins";
 const COPYING: &str = "it is copying the data of the other nodes";
 

@@ -18,8 +18,8 @@ use std::{
 
 /// In the data directory: all that etcd writes.
 pub(super) const MEMBER_DIR: &str = "member";
-/// In the data directory of a node that has not joined yet: the members. `startable` passes them on
-/// as a setting of this name.
+/// In the data directory of a node that has not joined yet: the members. `prepare_start` passes
+/// them on as a setting of this name.
 pub(super) const JOINS: &str = "initial-cluster";
 pub(super) const QUOTA: &str = "quota-backend-bytes";
 /// etcd wants a port in the name of a socket.

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
 
 pub(super) const HOME: &str = "OPENSEARCH_HOME";
-/// `startable` passes on by a setting of this name that the node begins a cluster.
+/// `prepare_start` passes on by a setting of this name that the node begins a cluster.
 pub(super) const BEGINS: &str = "begins";
 /// In the data directory of a restore: the repository.
 pub(super) const SNAPSHOT_DIR: &str = "snapshot";

@@ -28,7 +28,7 @@ use std::{
 
 /// The variable with the directory of the installed version.
 pub(super) const HOME: &str = "RABBITMQ_HOME";
-/// The setting by which `startable` passes on the address of the first node, in all others.
+/// The setting by which `prepare_start` passes on the address of the first node, in all others.
 pub(super) const FIRST_AT: &str = "first";
 /// In the data directory.
 pub(super) const NODE_DIR: &str = "node";

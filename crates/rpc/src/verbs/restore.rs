@@ -26,11 +26,11 @@ verbs! {
     /// recovery with the plan's accounts and names, compares counts, and stops it. The directory is
     /// then ready for `SwapData`. After an interrupted call it starts over.
     ///
-    /// With `drill`, it also runs the checks of a restore test: see [`StagedData::test_checks`].
-    /// With `replay`, WAL is fetched and replayed to the target time before the checks. With
-    /// `accept_differences`, differing counts are failed checks in the reply instead of an error.
-    /// With `slots`, only the keys of these hash slots are restored; otherwise those of all shards
-    /// of the backup.
+    /// With `restore_test`, it also runs the checks of a restore test: see
+    /// [`StagedData::test_checks`]. With `replay`, WAL is fetched and replayed to the target time
+    /// before the checks. With `accept_differences`, differing counts are failed checks in the
+    /// reply instead of an error. With `slots`, only the keys of these hash slots are restored;
+    /// otherwise those of all shards of the backup.
     StageRestore as "RestoreBeside" { plan: NodePlan, repository: RepositoryRef, snapshot: String, label: String, #[serde(default, rename = "drill")] restore_test: Option<RestoreTestOptions>, #[serde(default)] replay: Option<WalReplay>, #[serde(default)] accept_differences: bool, #[serde(default)] slots: Option<HashSlots> } -> StagedData where on plan.id, using restore_repositories;
     /// Runs a user's masking script on the data that `StageRestore` staged in `label`, in an
     /// isolated instance. After a success it is not run again; after a failure the data must not be

@@ -13,7 +13,7 @@ verbs! {
     /// Stages an upgrade of the stopped node: writes its data, converted for the version of `to`,
     /// to the directory `label`, ready for `SwapData`. `to` is the node after the upgrade. The data
     /// is read from the directory `source`, or from `data` if `source` is empty, and is not
-    /// changed. After an interrupted call it starts over. With `drill`, the checks of a restore
-    /// test run too.
+    /// changed. After an interrupted call it starts over. With `restore_test`, the checks of a
+    /// restore test run too.
     StageUpgrade as "UpgradeBeside" { plan: NodePlan, to: NodePlan, source: String, label: String, #[serde(default, rename = "drill")] restore_test: Option<RestoreTestOptions> } -> StagedData where on plan.id;
 }

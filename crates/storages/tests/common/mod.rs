@@ -160,7 +160,7 @@ impl Read for Noise {
     }
 }
 
-/// Fails after `good` bytes.
+/// Fails where the noise ends.
 pub struct Breaks(pub Noise);
 
 impl Read for Breaks {

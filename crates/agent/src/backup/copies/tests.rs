@@ -149,7 +149,7 @@ impl Bench {
         })
     }
 
-    /// Does the same as `Capture`, and checks when the source was released.
+    /// Does the same as `CaptureBackup`, and checks when the source was released.
     async fn capture(&self, dies: Dies, point: u64) -> Result<Vec<Result<StoredSnapshot>>> {
         let mut copies =
             Copies::find(&self.storages, &self.repositories, &self.label, &self.progress).await;

@@ -179,7 +179,7 @@ pub(crate) async fn route_by_role(
     set_mode(cx, &topology, &RoutingMode::ByRole { without: vec![] }).await
 }
 
-/// As [`lead_by_role`] if the cluster should run, else both endpoints are closed.
+/// As [`route_by_role`] if the cluster should run, else both endpoints are closed.
 pub(crate) async fn route_as_desired(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     let way = match topology.cluster.desired_state {
         DesiredState::Running => RoutingMode::ByRole { without: vec![] },

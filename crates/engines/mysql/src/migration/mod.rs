@@ -48,7 +48,7 @@ async fn allow_large_statements(admin: &mut Session) -> Result<()> {
 
 const USERS: &str = "NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
 
-/// [`Survey::before`] of a source that was read-only already.
+/// The `MigrationPreflight::source_state` of a source that was read-only already.
 const WAS_READ_ONLY: &str = "read-only";
 
 async fn is_read_only(node: &Node, source: &SourceDatabase, from: &mut Session) -> Result<bool> {

@@ -6,7 +6,7 @@
 //! file and the WAL.
 //!
 //! If an earlier backup of the same directory is known, files that are certainly unchanged are not
-//! read ([`earlier`]), but the manifest still lists them.
+//! read ([`incremental`]), but the manifest still lists them.
 //!
 //! One session lasts for the whole backup. It holds a temporary replication slot, which keeps the
 //! server from recycling the WAL. When the session ends for any reason, the server ends the backup

@@ -1,5 +1,5 @@
-//! Restores one table, with its partitions, indexes, sequences, owner and grants, or one [`whole`]
-//! database, from an isolated instance of a backup into the running cluster.
+//! Restores one table, with its partitions, indexes, sequences, owner and grants, or one whole
+//! database ([`whole_database`]), from an isolated instance of a backup into the running cluster.
 //!
 //! In the isolated instance, the table is moved to a uniquely named staging schema. `pg_dump` and
 //! `pg_restore` copy that schema into the cluster, and one transaction then moves the table to its
