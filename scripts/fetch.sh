@@ -107,10 +107,12 @@ cluster_clients() {
   finish "$work/clients"
 }
 
-# The libraries of the dashboard's snippets, and Knex.
+# The libraries of the dashboard's snippets, Knex and SQLAlchemy.
 app_clients() {
+  [[ -e $dir/opt/clients/python/sqlalchemy ]] || rm -rf "${dir:?}/opt"
   begin opt/clients python3 npm
-  library psycopg==3.3.11 "$work/clients/python" psycopg-binary==3.3.11 typing-extensions==4.16.0 PyMySQL==1.2.4 redis==8.2.1 async-timeout==5.0.1
+  library psycopg==3.3.11 "$work/clients/python" psycopg-binary==3.3.11 typing-extensions==4.16.0 PyMySQL==1.2.4 \
+    SQLAlchemy==2.1.10 redis==8.2.1 async-timeout==5.0.1
   npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$work/clients" \
     pg@8.23.1 pg-connection-string@2.14.1 mysql2@3.27.0 knex@3.3.0 redis@6.4.0
   finish "$work/clients"

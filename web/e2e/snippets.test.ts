@@ -113,7 +113,7 @@ it.skipIf(missing).each(['postgres', 'mysql', 'mariadb', 'valkey'] as const)('ru
   world.cli('cluster', 'stop', name, '--yes');
 });
 
-it.skipIf(missing)('prints a URL that a MySQL server accepts as its first login, also where TLS is not required', () => {
+it.skipIf(missing)('prints a URL that a MySQL server accepts as its first login, also where TLS is not required', async () => {
   world.cli('cluster', 'create', 'plain', '--engine', 'mysql');
   const { url } = json<Credentials>('cluster', 'credentials', 'plain');
   const dir = application();
@@ -121,4 +121,8 @@ it.skipIf(missing)('prints a URL that a MySQL server accepts as its first login,
     const { last, stderr } = run(dir, 'Node', program);
     expect(last, stderr).toBe('plain-1');
   }
+  const page = await world.newPage();
+  await new Clusters(page).open('plain');
+  expect(await page.getByRole('checkbox', { name: 'Verified TLS', exact: true }).isEnabled()).toBe(true);
+  await world.close(page);
 });

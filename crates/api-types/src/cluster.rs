@@ -182,8 +182,7 @@ pub struct Endpoint {
     pub host: String,
     /// TCP port.
     pub port: u16,
-    /// Connection URL without user and password. It asks for TLS if the cluster requires that, and
-    /// always for MySQL.
+    /// Connection URL without user and password. It asks for TLS if the cluster requires that.
     pub url: String,
 }
 
@@ -447,13 +446,13 @@ pub struct Credentials {
     /// TCP port of the read-write endpoint.
     pub port: u16,
     /// Connection URL with user and password. If the cluster requires TLS, every URL here has the
-    /// form of `tls_url`. Otherwise that of MySQL encrypts without verifying the server.
+    /// form of `tls_url`.
     pub url: String,
     /// Connection URL through the connection pooler. Absent if pooling is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pooled_url: Option<String>,
     /// Connection URL with TLS. The client needs the CA certificate (`GET /ca-certificate`) in the
-    /// file `ca.pem`; for MySQL and MariaDB, the URL contains it, as mysql2 and Knex read it.
+    /// file `ca.pem`; for MySQL and MariaDB, the URL also contains it, as mysql2 and Knex read it.
     /// Absent if the endpoint does not offer TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_url: Option<String>,

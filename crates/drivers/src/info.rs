@@ -43,8 +43,6 @@ pub struct EngineInfo {
     /// A short URL template that encrypts without verifying the server, for engines whose `tls_url`
     /// embeds the whole CA certificate.
     pub unverified_tls_url: &'static str,
-    /// Whether clients need TLS to log in reliably, even if the cluster allows plain text.
-    pub needs_tls: bool,
     /// The file extension of `backup download`: `tar.zst` for a data directory.
     pub download_extension: &'static str,
     /// Marks an engine whose real server no tests run. The text says, in whole sentences, what was
@@ -120,7 +118,6 @@ impl EngineInfo {
         url_scheme: "http",
         tls_url: "",
         unverified_tls_url: "",
-        needs_tls: false,
         download_extension: "tar.zst",
         experimental: None,
         login_note: None,

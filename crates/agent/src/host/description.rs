@@ -271,7 +271,6 @@ fn facts(engine: &dyn Engine) -> EngineProperties {
         url_scheme: info.url_scheme.into(),
         tls_url: info.tls_url.into(),
         unverified_tls_url: info.unverified_tls_url.into(),
-        needs_tls: info.needs_tls,
         has_node_certificates: engine.capabilities().certificates.is_some(),
         login_note: info.login_note.map(Into::into),
         public_url_setting: info.public_url_setting.map(Into::into),

@@ -50,7 +50,6 @@ fn facts() -> EngineProperties {
         url_scheme: "ledger".into(),
         tls_url: "ledgers://{}".into(),
         unverified_tls_url: String::new(),
-        needs_tls: false,
         has_node_certificates: false,
         login_note: None,
         public_url_setting: None,

@@ -8,7 +8,7 @@ use crate::{
     MariaDb,
     connect::{Session, admin, literal},
     dialect::{Vendor, dialect},
-    mysql::discover::plugins,
+    mysql::{discover::plugins, login_cache},
     read_only_sessions, time_zones,
     tools::base_dir,
     zone_setting,
@@ -42,6 +42,8 @@ pub(super) async fn try_to_ensure(node: &Node) {
 /// Writes only what is missing, and may run at any moment.
 async fn ensure(node: &Node) -> Result<()> {
     const DOING: &str = "installing its hash functions";
+    // This runs once for each process of the server, and so also after a crash.
+    login_cache::fill(node).await;
     let mut session = admin(node).await?;
     session
         .run("leaving its binary log", "SET SESSION sql_log_bin = 0 /*M! , wsrep_on = OFF */")

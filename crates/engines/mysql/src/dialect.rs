@@ -9,10 +9,12 @@ pub(super) const WIRE: WireProtocol =
     WireProtocol { refusal, plain_text_refusal, client_tls, ..WireProtocol::PLAIN };
 
 /// The clients share no option for TLS in a URL. mysql2 and Knex read `ssl` as JSON, here
-/// `{"ca":…}`, and can name no file.
-pub(super) const TLS_URL: &str = "mysql://{}?ssl=%7B%22ca%22%3A{ca}%7D";
-/// `{"rejectUnauthorized":false}`
-pub(super) const UNVERIFIED_TLS_URL: &str = "mysql://{}?ssl=%7B%22rejectUnauthorized%22%3Afalse%7D";
+/// `{"ca":…}`, and can name no file. They stop at `#`, and so do not warn of an unknown option.
+/// SQLAlchemy reads on, and replaces `ssl` with its own options that begin with `ssl_`.
+pub(super) const TLS_URL: &str = "mysql://{}?ssl=%7B%22ca%22%3A{ca}%7D#&ssl_ca=ca.pem";
+/// The same with `{"rejectUnauthorized":false}`.
+pub(super) const UNVERIFIED_TLS_URL: &str =
+    "mysql://{}?ssl=%7B%22rejectUnauthorized%22%3Afalse%7D#&ssl_check_hostname=false";
 
 pub(super) const OTHER_PARAMETERS: Option<&str> = Some(
     "parameters of a session, such as transaction_isolation, can be set with SET SESSION in each connection",

@@ -50,7 +50,10 @@ async fn look(node: &Node, now: Time) -> NodeObservation {
         },
     };
     match seen_with_limits(node, &mut session, now).await {
-        Ok(observed) => observed,
+        Ok(observed) => {
+            mysql::login_cache::refresh(node, session).await;
+            observed
+        }
         Err(e) => NodeObservation::unknown(
             now,
             format!("the server accepted the login, but did not answer: {}", words(&e)),

@@ -87,7 +87,9 @@ impl UserManager for MariaDb {
                     Vendor::MariaDb => accounts::user_login(account),
                     Vendor::MySql => mysql::accounts::user_login(node, account),
                 };
-                grants::ensure(node, &mut session, &account.user, login).await
+                grants::ensure(node, &mut session, &account.user, login).await?;
+                mysql::login_cache::fill(node).await;
+                Ok(())
             }
             None => {
                 session

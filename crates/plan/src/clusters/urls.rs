@@ -1,4 +1,4 @@
-//! Chooses the form of a cluster's connection URLs. A URL without TLS is used only where it works.
+//! Chooses the form of a cluster's connection URLs. They ask for TLS if the cluster requires it.
 
 use mainstay_model::cluster::Cluster;
 use mainstay_rpc::verbs::EngineProperties;
@@ -44,11 +44,7 @@ fn choose(facts: &EngineProperties, is_required: bool, ca: Option<&str>) -> UrlF
     let unverified =
         Some(UrlForm(facts.unverified_tls_url.clone())).filter(|form| !form.0.is_empty());
     let verified = verified(&facts.tls_url, ca);
-    let with_tls = if is_required {
-        verified.clone().or(unverified)
-    } else {
-        unverified.filter(|_| facts.needs_tls)
-    };
+    let with_tls = verified.clone().or(unverified).filter(|_| is_required);
     UrlForms { usual: with_tls.unwrap_or(plain), verified }
 }
 
@@ -78,30 +74,28 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn facts(tls_url: &str, unverified_tls_url: &str, needs_tls: bool) -> EngineProperties {
+    fn facts(tls_url: &str, unverified_tls_url: &str) -> EngineProperties {
         let facts = json!({
             "chunking": "ContentDefined", "url_scheme": "db", "download_extension": "", "consistent": false,
-            "tls_url": tls_url, "unverified_tls_url": unverified_tls_url, "needs_tls": needs_tls,
+            "tls_url": tls_url, "unverified_tls_url": unverified_tls_url,
         });
         serde_json::from_value(facts).unwrap()
     }
 
     #[test]
     fn a_url_is_plain_only_where_that_works() {
-        let by_file = facts("dbs://{}", "", false);
-        let inline = facts("db://{}?ca={ca}", "db://{}?tls", false);
-        let needs_tls = facts("db://{}?ca={ca}", "db://{}?tls", true);
+        let by_file = facts("dbs://{}", "");
+        let inline = facts("db://{}?ca={ca}", "db://{}?tls");
         for (facts, is_required, ca, expected) in [
             (&by_file, false, None, "db://h"),
             (&by_file, true, None, "dbs://h"),
             (&inline, false, Some("a"), "db://h"),
             (&inline, true, Some("a+\n"), "db://h?ca=%22a%2B%5Cn%22"),
             (&inline, true, None, "db://h?tls"),
-            (&needs_tls, false, Some("a"), "db://h?tls"),
         ] {
             assert_eq!(choose(facts, is_required, ca).usual.with("h"), expected);
         }
-        assert_eq!(choose(&facts("", "", false), false, Some("a")).verified, None);
+        assert_eq!(choose(&facts("", ""), false, Some("a")).verified, None);
     }
 
     #[test]

@@ -264,9 +264,6 @@ pub struct EngineProperties {
     /// none.
     #[serde(default)]
     pub unverified_tls_url: String,
-    /// Whether clients need TLS to log in reliably, even if the cluster allows plain text.
-    #[serde(default)]
-    pub needs_tls: bool,
     /// Whether the engine's nodes terminate TLS themselves, and so need certificates.
     #[serde(default)]
     pub has_node_certificates: bool,

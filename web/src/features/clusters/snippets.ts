@@ -99,7 +99,7 @@ const mysql: Family = (login, tls, engine) => {
     { kind: 'node', label: 'Node', text: `${when(tls, NODE_IMPORT)}import mysql from 'mysql2/promise';\n\nconst connection = await mysql.createConnection(${node});` },
     { kind: 'go', label: 'Go', text: `${when(tls, `${GO_ROOTS}mysql.RegisterTLSConfig("mainstay", &tls.Config{RootCAs: roots})\n`)}db, err := sql.Open("mysql", "${user}:${password}@tcp(${address})/${db}${when(tls, '?tls=mainstay')}")` },
     { kind: 'java', label: 'Java', text: `${when(tls && !isMariaDb, KEYTOOL)}DriverManager.getConnection(\n    "jdbc:${engine}://${address}/${db}${when(tls, jdbc)}", "${user}", "${password}");` },
-    { kind: 'env', label: '.env', text: `DATABASE_URL=${url}` },
+    { kind: 'env', label: '.env', text: `DATABASE_URL=${tls ? `"${url}"` : url}` },
   ];
 };
 

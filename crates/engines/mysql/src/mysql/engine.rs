@@ -4,7 +4,7 @@
 use super::{
     MySql, NAME,
     accounts::ensure_all,
-    capture, config, discover, group, parameters, replicate, role, shutdown,
+    capture, config, discover, group, login_cache, parameters, replicate, role, shutdown,
     status::{source, status},
 };
 use crate::{
@@ -55,7 +55,6 @@ impl Engine for MySql {
             url_scheme: "mysql",
             tls_url: TLS_URL,
             unverified_tls_url: UNVERIFIED_TLS_URL,
-            needs_tls: true,
             other_parameters: OTHER_PARAMETERS,
             series_numbers: 2,
             patch_numbers: Some(2),
@@ -226,7 +225,9 @@ impl AccountManager for MySql {
             };
             return role::log_in_anew(node, &mut session, address, port).await;
         }
-        ensure_all(node, &mut session).await
+        ensure_all(node, &mut session).await?;
+        login_cache::fill(node).await;
+        Ok(())
     }
 
     async fn refuse_clients(&self, node: &Node) -> Result<()> {

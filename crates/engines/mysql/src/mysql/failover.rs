@@ -1,7 +1,7 @@
 //! Planned switchover for MySQL, with the same steps as for MariaDB.
 
 use super::{
-    MySql, disk_state, gtid,
+    MySql, disk_state, gtid, login_cache,
     role::{follow_later, refuse_other_history, replica_of, take},
     status::status,
 };
@@ -115,6 +115,8 @@ impl FailoverControl for MySql {
         apply_all(node, &mut session).await?;
         session.run("stopping replication", "STOP REPLICA").await?;
         take(node, &mut session, "becoming primary", &Role::Primary).await?;
+        // The last changes that it applied may have altered an account.
+        login_cache::fill(node).await;
         events::wake_all(&mut session, ASLEEP).await
     }
 

@@ -25,6 +25,7 @@ mod group;
 mod group_config;
 mod group_log;
 pub(super) mod gtid;
+pub(super) mod login_cache;
 pub(super) mod parameters;
 mod password;
 mod point_in_time;

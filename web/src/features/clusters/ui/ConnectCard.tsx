@@ -51,8 +51,7 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
   const open = useDialog();
   const { read_write: rw, read_only: ro, nodes = [] } = c.endpoints;
   const engine = useEngine(project, c);
-  // MySQL accepts a password in plain text only while it remembers a login with TLS.
-  const needsTls = Boolean(c.require_tls) || c.engine === 'mysql';
+  const needsTls = Boolean(c.require_tls);
   const tls = needsTls || (wantsTls ?? !isLocal(rw.host));
   const all = engine ? snippets(engine, login ?? guessed(engine, c.name, rw.host, rw.port), { sharded: isSharded(c), tls }) : [];
   const snippet = all.find((s) => s.kind === kind) ?? all[0];
@@ -109,7 +108,7 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
         </Group>
         {tls && engine?.client_family === 'mysql' && (kind === 'url' || kind === 'env') ? (
           <Text size="xs" c="dimmed">
-            The URL contains the CA certificate, as mysql2 and Knex read it. Other clients need their own options for TLS.
+            The URL contains the CA certificate, as mysql2 and Knex read it. SQLAlchemy reads the file ca.pem. Other clients need their own options for TLS.
           </Text>
         ) : null}
         {login?.all_hosts_url ? (
