@@ -7,7 +7,7 @@ from digitalocean_offers import APPLICATIONS, DISTRIBUTIONS, PLAN, REGION, REGIO
 from network import Filter, Rule
 from rest import Call, Rest, Route, are_ports, is_network, key_fingerprint
 from web import Json, Reply, Request
-from world import CREATED, OTHER, OWN, Machine, Refusal, World
+from world import CREATED, OTHER, OWN, Machine, Refusal, World, take
 
 UNTAGGED_SECONDS = 0.4
 STATUS = {"starting": "new", "running": "active", "off": "off"}
@@ -49,6 +49,7 @@ class DigitalOcean(Rest):
             Route("GET /v2/account", self.account),
             Route("GET /v2/account/keys", self.list_keys, PAGED),
             Route("POST /v2/account/keys", self.create_key, body={"name!": str, "public_key!": str}, status=201),
+            Route("GET /v2/account/keys/{ssh_key_identifier}", self.read_key),
             Route("DELETE /v2/account/keys/{ssh_key_identifier}", self.delete_key, status=204),
             Route("GET /v2/regions", lambda call: self.listed(call, list(REGIONS.values())), PAGED),
             Route("GET /v2/sizes", lambda call: self.listed(call, list(SIZES.values())), PAGED),
@@ -115,6 +116,9 @@ class DigitalOcean(Rest):
             raise self.invalid("", "You have reached the limit of SSH keys", violation=False)
         return {"ssh_key": keys.setdefault(str(id), call.body | {"id": id, "fingerprint": fingerprint})}
 
+    def read_key(self, call: Call) -> Json:
+        return {"ssh_key": self.found(None if take(self.world.faults.unknown_key, "read") else self.keys(call).get(call.id))}
+
     def delete_key(self, call: Call) -> None:
         self.found(self.keys(call).pop(call.id, None))
 
@@ -151,6 +155,8 @@ class DigitalOcean(Rest):
         if body.get("public_networking") is False:
             raise self.invalid("public_networking", "The mock has only droplets with a public address.")
         keys = [self.keys(call).get(str(id), {}).get("public_key", "") for id in body.get("ssh_keys", [])]
+        if self.world.faults.unknown_key.get("read", 0) > 0 or take(self.world.faults.unknown_key, "create"):
+            raise self.invalid("ssh_keys", f"{body.get('ssh_keys')} are invalid key identifiers for Droplet creation.", violation=False)
         known = {"region": region in REGIONS, "size": body["size"] in SIZES, "image": image_named(body["image"]), "ssh_keys": all(keys)}
         for field, is_known in (known | {name: not body.get(name) for name in ("volumes", "vpc_uuid")}).items():
             if not is_known:

@@ -46,6 +46,8 @@ class Faults:
     # DigitalOcean: the token has no scope ssh_key; so many deletions meet a pending event.
     no_key_scopes: bool = False
     pending_events: int = 0
+    # DigitalOcean: so many calls of each name (`read`, `create`) do not know a new SSH key yet.
+    unknown_key: dict[str, int] = field(default_factory=dict)
     # EC2: so many calls of each name do not know the security group yet; the quota of inbound rules for each IP version.
     unknown_group: dict[str, int] = field(default_factory=dict)
     rule_quota: int = 60

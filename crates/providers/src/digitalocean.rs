@@ -18,7 +18,15 @@ use mainstay_model::{
 use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep};
+
+/// A new SSH key can stay unknown for a while. DigitalOcean's Terraform provider waits this long.
+const KEY_TIMEOUT: Duration = Duration::from_secs(120);
+const KEY_POLL: Duration = Duration::from_secs(1);
+/// The pauses before an order with a new key is repeated. The refusal of an unknown key has the
+/// same status and code as others, such as that of a limit, so there are only a few.
+const ORDER_PAUSE_SECONDS: [u64; 3] = [1, 2, 4];
 
 pub(crate) fn open(spec: &ProviderSpec) -> Result<Arc<dyn Provider>> {
     let api = JsonApi {
@@ -114,6 +122,12 @@ struct Firewall {
 struct SshKey {
     id: u64,
     name: String,
+}
+
+/// The SSH key that an order names.
+struct OrderKey {
+    id: u64,
+    is_new: bool,
 }
 
 /// DigitalOcean's refusal does not name the scope that a token lacks.
@@ -245,16 +259,29 @@ impl DigitalOcean {
         Ok(keys.into_iter().filter(|key| key.name == name).map(|key| key.id).collect())
     }
 
-    /// A key that is registered already stays as it is.
-    async fn ensure_key(&self, public_key: &str) -> Result<u64> {
+    /// A key that is registered already stays as it is. A new one is returned once it can be read.
+    async fn ensure_key(&self, public_key: &str) -> Result<OrderKey> {
         if let Some(id) = self.keys().await?.pop() {
-            return Ok(id);
+            return Ok(OrderKey { id, is_new: false });
         }
         let body =
             json!({ "name": names::ssh_key_name(&self.installation), "public_key": public_key });
         let reply = self.api.write(Method::POST, "/v2/account/keys", Some(&body)).await?;
         let created = self.api.http.accept(reply)?;
-        Ok(self.api.read::<SshKey>(&created, "ssh_key")?.id)
+        let id = self.api.read::<SshKey>(&created, "ssh_key")?.id;
+        let path = format!("/v2/account/keys/{id}");
+        let deadline = Instant::now() + KEY_TIMEOUT;
+        while self.api.get::<SshKey>(&path, "ssh_key").await?.is_none() {
+            if Instant::now() >= deadline {
+                return Err(Error::timed_out(format!(
+                    "provider {} does not show the key after {} s",
+                    self.api.http.name(),
+                    KEY_TIMEOUT.as_secs()
+                )));
+            }
+            sleep(KEY_POLL).await;
+        }
+        Ok(OrderKey { id, is_new: true })
     }
 
     async fn delete_keys(&self) -> Result<()> {
@@ -375,10 +402,22 @@ impl Provider for DigitalOcean {
             "size": new.plan.name,
             "image": image,
             "tags": [self.tag, format!("{MACHINE_LABEL}:{}", new.id)],
-            "ssh_keys": [key],
+            "ssh_keys": [key.id],
             "user_data": new.user_data.reveal(),
         });
-        self.api.create_machine("/v2/droplets", "droplet", &new.region, &body).await
+        let order = || self.api.create_machine("/v2/droplets", "droplet", &new.region, &body);
+        if key.is_new {
+            for seconds in ORDER_PAUSE_SECONDS {
+                match order().await {
+                    // This code says that no machine was created.
+                    Err(e) if e.code == ErrorCode::ProviderRefused => {
+                        sleep(Duration::from_secs(seconds)).await;
+                    }
+                    ordered => return ordered,
+                }
+            }
+        }
+        order().await
     }
 
     async fn destroy(&self, _: &str, remote_id: &str) -> Result<()> {

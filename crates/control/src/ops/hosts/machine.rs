@@ -190,7 +190,11 @@ pub(crate) async fn create(cx: &StepContext<App>, id: &MachineId) -> Result<()> 
                 })
                 .await?;
             }
-            Err(e) if e.is_transient() && e.kind != ErrorKind::TooMany => unanswered.push(e),
+            Err(e) if e.is_transient() && e.kind != ErrorKind::TooMany => {
+                // The provider may have waited before it sent the order.
+                change(app, id, |machine| machine.requested_at = Some(app.now())).await?;
+                unanswered.push(e);
+            }
             Err(refused) => {
                 return change(app, id, |machine| machine.requested_at = None)
                     .await

@@ -54,9 +54,16 @@ fn a_host_comes_and_goes(kind: &'static str) {
     );
     assert_eq!(c.state()["created"], 0);
 
-    // Only EC2 has the second fault. Its image is Ubuntu's, and DigitalOcean's stays Debian's.
+    // Only EC2 has the second fault, and only DigitalOcean the third. EC2's image is Ubuntu's, and
+    // DigitalOcean's stays Debian's.
     let distribution = (kind == "hetzner").then_some("rocky");
-    c.control("faults", json!({ "rate_limit": 2, "unknown_group": { "firewall": 4, "create": 2 }, "distribution": distribution }));
+    let faults = json!({
+        "rate_limit": 2,
+        "unknown_group": { "firewall": 4, "create": 2 },
+        "unknown_key": { "read": 2, "create": 1 },
+        "distribution": distribution,
+    });
+    c.control("faults", faults);
     let no_etcd = if kind == "hetzner" { "--no-etcd" } else { "" };
     let host = c.cli(&format!("host add db2 {} {no_etcd}", c.order()));
     check_order_details(&c, kind);
