@@ -5,11 +5,13 @@ mod client;
 mod failure;
 mod http_challenge;
 mod record;
+mod renewal_info;
 mod settings;
 
 pub use certificates::{CHALLENGE_PROTOCOL, Certificates};
 pub use failure::Failure;
-pub use record::{IssuedCertificate, Record};
+pub use record::{IssuedCertificate, Record, RenewalAdvice};
+pub use renewal_info::fetch_renewal_advice;
 pub use settings::{Challenge, Flags, Settings};
 
 use client::Client;
@@ -65,7 +67,15 @@ pub async fn order(
         )));
     }
     certificates.serve(public);
-    Ok(IssuedCertificate { directory: settings.directory.clone(), chain, key, at: now, until })
+    Ok(IssuedCertificate {
+        directory: settings.directory.clone(),
+        chain,
+        key,
+        at: now,
+        until,
+        suggested_renewal: None,
+        next_check: None,
+    })
 }
 
 /// The requests of one order.

@@ -1,14 +1,19 @@
 //! HTTPS to the CA. Unlike the client of `instant-acme`, it uses the proxy variables, reads a file
 //! with several certificates, and keeps the `Retry-After` of a refusal.
 
-use super::failure::Failure;
+use super::failure::{Failure, first_cause, quote};
 use bytes::Bytes;
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
 use jiff::fmt::rfc2822::DateTimeParser;
 use mainstay_model::Time;
 use openidconnect::http;
 use parking_lot::Mutex;
-use reqwest::{Body, Certificate, ClientBuilder, header::RETRY_AFTER, redirect::Policy};
+use reqwest::{
+    Body, Certificate, ClientBuilder,
+    header::{RETRY_AFTER, USER_AGENT},
+    redirect::Policy,
+};
+use serde::de::DeserializeOwned;
 use std::{pin::Pin, sync::Arc, time::Duration};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -17,6 +22,12 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct Client {
     http: reqwest::Client,
     retry_after: Arc<Mutex<Option<String>>>,
+}
+
+pub(super) struct JsonReply<T> {
+    pub body: T,
+    /// The time that the header `Retry-After` names.
+    pub retry_at: Option<Time>,
 }
 
 impl Client {
@@ -37,6 +48,22 @@ impl Client {
     /// The time that the last refusal named for another attempt.
     pub(super) fn retry_at(&self, now: Time) -> Option<Time> {
         self.retry_after.lock().as_deref().and_then(|header| parse_retry_after(header, now))
+    }
+
+    /// Reads a resource that needs no account. The error has no URL, which may contain a secret.
+    pub(super) async fn get_json<T: DeserializeOwned>(
+        &self,
+        url: &str,
+        now: Time,
+    ) -> Result<JsonReply<T>, String> {
+        let failed = |e: reqwest::Error| quote(&first_cause(&e.without_url()));
+        let agent = concat!("Mainstay/", env!("CARGO_PKG_VERSION"));
+        let sent = self.http.get(url).header(USER_AGENT, agent).send().await;
+        let response = sent.and_then(reqwest::Response::error_for_status).map_err(failed)?;
+        let header = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+        let retry_at = header.and_then(|header| parse_retry_after(header, now));
+        let body = response.json().await.map_err(failed)?;
+        Ok(JsonReply { body, retry_at })
     }
 
     async fn send(

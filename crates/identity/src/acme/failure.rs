@@ -87,11 +87,11 @@ fn check_reachable(settings: &Settings) -> String {
     format!("check that {} points to the address of --listen, and that {path}", settings.name)
 }
 
-fn first_cause(error: &(dyn std::error::Error + 'static)) -> String {
+pub(super) fn first_cause(error: &(dyn std::error::Error + 'static)) -> String {
     error.source().map_or_else(|| error.to_string(), first_cause)
 }
 
-fn quote(text: &str) -> String {
+pub(super) fn quote(text: &str) -> String {
     text.chars().take(LONGEST_QUOTE).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 

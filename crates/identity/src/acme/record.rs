@@ -11,6 +11,11 @@ const PAUSE_MINUTES: [i64; 5] = [2, 8, 32, 120, 240];
 const PAUSE_AFTER_RESTART_MINUTES: i64 = 20;
 /// Neither a CA nor a clock that was set back delays an order for longer.
 const LONGEST_PAUSE_DAYS: i64 = 1;
+/// The pause before the first check of the renewal information, and after a failed one. A CA that
+/// wants every certificate renewed at once thus gets at most one order an hour.
+const SHORTEST_CHECK_PAUSE_SECONDS: i64 = 3600;
+/// Let's Encrypt asks for at least two checks a day.
+const LONGEST_CHECK_PAUSE_SECONDS: i64 = 12 * 3600;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Record {
@@ -28,6 +33,21 @@ pub struct IssuedCertificate {
     pub key: Secret,
     pub at: Time,
     pub until: Time,
+    /// The time of renewal that the CA suggested last.
+    #[serde(default)]
+    pub suggested_renewal: Option<Time>,
+    /// When to ask the CA for that advice again. `None` until it was asked.
+    #[serde(default)]
+    pub next_check: Option<Time>,
+}
+
+/// What a CA says about the renewal of a certificate.
+#[derive(Debug, Clone, Copy)]
+pub struct RenewalAdvice {
+    /// `None` if the CA offers no renewal information.
+    pub renew_at: Option<Time>,
+    /// When the CA wants to be asked again, if it says so.
+    pub ask_again_at: Option<Time>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -39,10 +59,11 @@ struct Retry {
 }
 
 impl IssuedCertificate {
-    /// After two thirds of its lifetime.
+    /// After two thirds of its lifetime, or earlier if the CA suggests that.
     fn renewal(&self) -> Time {
         let lifetime = self.until.micros() - self.at.micros();
-        Time::from_micros(self.until.micros() - lifetime / 3)
+        let latest = Time::from_micros(self.until.micros() - lifetime / 3);
+        self.suggested_renewal.map_or(latest, |suggested| suggested.min(latest))
     }
 }
 
@@ -71,6 +92,26 @@ impl Record {
             self.issued.as_ref().filter(|issued| issued.directory == self.settings.directory);
         let retry = self.retry.as_ref().map(|retry| retry.at);
         retry.or(current.map(IssuedCertificate::renewal)).unwrap_or(now)
+    }
+
+    /// The certificate about whose renewal the CA should be asked now.
+    pub fn due_for_check(&self, now: Time) -> Option<&IssuedCertificate> {
+        let issued = self.issued.as_ref()?;
+        let first = issued.at.plus_seconds(SHORTEST_CHECK_PAUSE_SECONDS);
+        let is_due = now >= issued.next_check.unwrap_or(first);
+        (is_due && issued.directory == self.settings.directory).then_some(issued)
+    }
+
+    /// Stores the CA's advice. `None` stands for a failed check, which keeps the earlier advice.
+    pub fn end_check(&mut self, advice: Option<RenewalAdvice>, now: Time) {
+        let Some(issued) = &mut self.issued else { return };
+        let earliest = now.plus_seconds(SHORTEST_CHECK_PAUSE_SECONDS);
+        let latest = now.plus_seconds(LONGEST_CHECK_PAUSE_SECONDS);
+        issued.next_check = Some(earliest);
+        if let Some(advice) = advice {
+            issued.suggested_renewal = advice.renew_at;
+            issued.next_check = Some(advice.ask_again_at.unwrap_or(latest).clamp(earliest, latest));
+        }
     }
 
     /// Why the last order failed, and what to do.
@@ -146,6 +187,8 @@ mod tests {
             key: Secret::new(""),
             at: START,
             until,
+            suggested_renewal: None,
+            next_check: None,
         };
         record.end_order(Ok(issued), START);
         record
@@ -183,6 +226,38 @@ mod tests {
         ] {
             let record = restart(with_certificate(until), START);
             assert_eq!((record.next_order(START), record.failure()), (renewal, None));
+        }
+    }
+
+    #[test]
+    fn the_ca_can_move_a_renewal_forward_but_not_back() {
+        for (suggested, renewal) in
+            [(minutes(5), minutes(5)), (START.plus_days(80), START.plus_days(60))]
+        {
+            let mut record = with_certificate(START.plus_days(90));
+            let advice = RenewalAdvice { renew_at: Some(suggested), ask_again_at: None };
+            record.end_check(Some(advice), minutes(60));
+            record.end_check(None, minutes(780));
+            assert_eq!(restart(record, START).next_order(START), renewal);
+        }
+    }
+
+    #[test]
+    fn the_ca_is_asked_every_one_to_twelve_hours() {
+        let mut record = with_certificate(START.plus_days(90));
+        assert!(record.due_for_check(minutes(59)).is_none());
+        assert!(record.due_for_check(minutes(60)).is_some());
+        let asking = |ask_again_at| Some(RenewalAdvice { renew_at: None, ask_again_at });
+        for (advice, next) in [
+            (None, 60),
+            (asking(None), 720),
+            (asking(Some(minutes(1))), 60),
+            (asking(Some(minutes(360))), 360),
+            (asking(Some(START.plus_days(400))), 720),
+        ] {
+            record.end_check(advice, START);
+            assert!(record.due_for_check(minutes(next - 1)).is_none(), "{advice:?}");
+            assert!(record.due_for_check(minutes(next)).is_some(), "{advice:?}");
         }
     }
 

@@ -113,7 +113,24 @@ impl Renewal {
         }
     }
 
+    /// A failure leaves the renewal where it was, so it raises no alert.
+    async fn ask_ca_if_due(&mut self) {
+        let now = up::now();
+        let Some(issued) = self.record.due_for_check(now) else { return };
+        let advice = acme::fetch_renewal_advice(&self.record.settings, issued, now).await;
+        if let Err(reason) = &advice {
+            tracing::warn!(
+                "the CA at {} did not say when to renew the public certificate ({reason}); \
+                 Mainstay asks again in an hour",
+                self.record.settings.ca()
+            );
+        }
+        self.record.end_check(advice.ok(), now);
+        self.is_saved = false;
+    }
+
     async fn order_if_due(&mut self) -> Result<()> {
+        self.ask_ca_if_due().await;
         let now = up::now();
         if now < self.record.next_order(now) {
             return if self.is_saved { Ok(()) } else { self.save() };
