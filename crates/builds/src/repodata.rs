@@ -10,8 +10,10 @@ use mainstay_model::{Error, ErrorCode, Result, error::sanitize};
 use memchr::memmem;
 use rattler_conda_types::{PackageRecord, RepoDataRecord};
 use reqwest::Url;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use std::{
+    collections::BTreeSet,
     fs::File,
     io::{Read, Seek, Write},
 };
@@ -25,9 +27,12 @@ const MAX_RECORD: usize = 256 << 10;
 const MAX_FILE_NAME: usize = 512;
 /// How many records one reading may keep.
 pub(crate) const MAX_RECORDS: usize = 50_000;
-/// How the key of a record ends. Quotes inside of JSON strings are escaped, so this is always the
-/// end of a string.
-const KEY_END: &str = ".conda\"";
+/// How the key of a record ends, and that of the section [`V3_SECTION`]. Quotes inside of JSON
+/// strings are escaped, so this is always the end of a string.
+const KEY_END: &str = "conda\"";
+/// The key of the object in `v3` that has the `.conda` packages, by their file names without that
+/// ending (CEP 48). No other object of an index has this key.
+const V3_SECTION: &str = "conda";
 
 /// Says which packages a reading keeps.
 pub(crate) type Filter<'a> = &'a dyn Fn(&Release<'_>) -> bool;
@@ -61,12 +66,15 @@ impl Repodata {
     /// The wanted `.conda` packages that have a checksum and a size.
     pub fn records(&self, is_wanted: Filter<'_>) -> Result<Vec<RepoDataRecord>> {
         let mut records = vec![];
+        // The solver refuses a package that is listed twice, as one may be in `v3` and outside.
+        let mut urls = BTreeSet::new();
         for (folder, file) in &self.0 {
             let mut file: &File = file;
             file.rewind()?;
             let json = zstd::Decoder::new(file)?;
             scan(json, is_wanted, &mut |name, value| {
-                records.extend(record(folder, name, value));
+                let found = record(folder, name, value);
+                records.extend(found.filter(|found| urls.insert(found.url.clone())));
                 if records.len() > MAX_RECORDS {
                     Err(format!("more than {MAX_RECORDS} of its packages match"))
                 } else {
@@ -130,8 +138,10 @@ type Take<'a> = &'a mut dyn FnMut(&str, Value) -> Result<(), String>;
 fn scan(json: impl Read, is_wanted: Filter<'_>, take: Take<'_>) -> Result<(), String> {
     let mut json = json.take(MAX_JSON_BYTES);
     let mut buffer = vec![];
+    let key_ends = memmem::Finder::new(KEY_END);
     // Keys that end before this place in the buffer were seen.
-    let mut start = 0;
+    let mut at = 0;
+    let mut is_in_v3 = false;
     loop {
         let is_first = buffer.is_empty();
         let is_last =
@@ -143,29 +153,80 @@ fn scan(json: impl Read, is_wanted: Filter<'_>, take: Take<'_>) -> Result<(), St
             return Err("it is not a complete JSON object".into());
         }
         let end = if is_last { buffer.len() } else { buffer.len() - MAX_RECORD };
-        for at in memmem::find_iter(&buffer[start..], KEY_END)
-            .map(|at| start + at)
-            .take_while(|at| *at < end)
-        {
-            let (before, after) = buffer.split_at(at + KEY_END.len());
-            let Some(name) = last_string(before)
-                .filter(|name| Release::parse(name).is_some_and(|release| is_wanted(&release)))
-            else {
+        while at < end {
+            if is_in_v3 {
+                match take_v3_entry(&buffer[at..], is_wanted, take)? {
+                    Some(rest) => at = buffer.len() - rest.len(),
+                    None => is_in_v3 = false,
+                }
                 continue;
+            }
+            let Some(found) = key_ends.find(&buffer[at..]).filter(|found| at + found < end) else {
+                at = end;
+                break;
             };
+            at += found + KEY_END.len();
+            let (before, after) = buffer.split_at(at);
             // The list of removed packages has names without a record.
-            let Some(rest) = after.trim_ascii_start().strip_prefix(b":") else { continue };
-            match serde_json::Deserializer::from_slice(rest).into_iter::<Value>().next() {
-                Some(Ok(value)) => take(name, value)?,
-                _ => return Err(format!("the record of {} is not JSON", sanitize(name))),
+            let Some(value) = after.trim_ascii_start().strip_prefix(b":") else { continue };
+            let Some(key) = last_string(before) else { continue };
+            if key != V3_SECTION {
+                take_if_wanted(key, value, is_wanted, take)?;
+            } else if let Some(entries) = value.trim_ascii_start().strip_prefix(b"{") {
+                at = buffer.len() - entries.len();
+                is_in_v3 = true;
             }
         }
         if is_last {
             return Ok(());
         }
-        buffer.drain(..end - MAX_FILE_NAME);
-        start = MAX_FILE_NAME;
+        let scanned = end - MAX_FILE_NAME;
+        buffer.drain(..scanned);
+        at -= scanned;
     }
+}
+
+/// Reads the entry of [`V3_SECTION`] that `json` begins with, and returns what follows it. `None`
+/// at the end of the section.
+fn take_v3_entry<'a>(
+    json: &'a [u8],
+    is_wanted: Filter<'_>,
+    take: Take<'_>,
+) -> Result<Option<&'a [u8]>, String> {
+    let json = json.trim_ascii_start();
+    if json.starts_with(b"}") {
+        return Ok(None);
+    }
+    let invalid = "its section v3 is not JSON";
+    let entry = json.strip_prefix(b",").unwrap_or(json);
+    let (stem, after_key) = first_value::<String>(entry).ok_or(invalid)?;
+    let value = after_key.trim_ascii_start().strip_prefix(b":").ok_or(invalid)?;
+    take_if_wanted(&format!("{stem}.conda"), value, is_wanted, take)?;
+    let (_, rest) = first_value::<IgnoredAny>(value).ok_or(invalid)?;
+    Ok(Some(rest))
+}
+
+/// `json` begins with the record of `file`.
+fn take_if_wanted(
+    file: &str,
+    json: &[u8],
+    is_wanted: Filter<'_>,
+    take: Take<'_>,
+) -> Result<(), String> {
+    if !Release::parse(file).is_some_and(|release| is_wanted(&release)) {
+        return Ok(());
+    }
+    match first_value::<Value>(json) {
+        Some((value, _)) => take(file, value),
+        None => Err(format!("the record of {} is not JSON", sanitize(file))),
+    }
+}
+
+/// The value that `json` begins with, and the bytes after it.
+fn first_value<T: DeserializeOwned>(json: &[u8]) -> Option<(T, &[u8])> {
+    let mut values = serde_json::Deserializer::from_slice(json).into_iter::<T>();
+    let value = values.next()?.ok()?;
+    Some((value, &json[values.byte_offset()..]))
 }
 
 /// The content of the JSON string that `json` ends with.
@@ -225,12 +286,26 @@ mod tests {
     }
 
     #[test]
+    fn the_conda_packages_of_v3_are_found_once_wherever_a_chunk_ends() {
+        let v3 = r#""v3": {"conda" : {"a-1-0": {"extra_depends": {"conda": []}}, "b-1-0": {},
+            "a-2-0" : {} }, "tar.bz2": {"a-3-0": {}}}"#;
+        for before in [0, 8, 12, 17, 20, 40, 62, 70, 90, 104] {
+            let first = " ".repeat(CHUNK - MAX_RECORD - before);
+            let second = " ".repeat(MAX_RECORD * 2);
+            let json = format!(r#"{{{first}{v3}, {second}"a-4-0.conda": {{"name": "conda"}}}}"#);
+            let expected = ["a-1-0.conda", "a-2-0.conda", "a-4-0.conda"];
+            assert_eq!(names(&json).unwrap(), expected, "{before}");
+        }
+    }
+
+    #[test]
     fn what_is_no_index_is_refused() {
         for json in [
             "",
             "<html>Sign in</html>",
             r#"{"packages.conda": {"a-1-0.conda": {"name""#,
             r#"{"a-1-0.conda": {name}}"#,
+            r#"{"v3": {"conda": {"b-1-0": {name}}}}"#,
         ] {
             assert!(names(json).is_err(), "{json}");
         }

@@ -272,6 +272,10 @@ mod tests {
     }
 
     fn channel(more: &[&str]) -> Repodata {
+        channel_with_v3(more, &[])
+    }
+
+    fn channel_with_v3(more: &[&str], v3: &[&str]) -> Repodata {
         let record = |line: &&str| {
             let file = file(line);
             let release = Release::parse(&file).unwrap();
@@ -283,7 +287,10 @@ mod tests {
             (file.clone(), record)
         };
         let records: Map<String, Value> = FIRST.iter().chain(more).map(record).collect();
-        Repodata::of_json(json!({ "packages.conda": records }).to_string().as_bytes())
+        let by_stem = |(file, record): (String, Value)| (file.replace(".conda", ""), record);
+        let v3: Map<String, Value> = v3.iter().map(record).map(by_stem).collect();
+        let index = json!({ "packages.conda": records, "v3": { "conda": v3 } });
+        Repodata::of_json(index.to_string().as_bytes())
     }
 
     fn first() -> (Recipes, Build) {
@@ -337,6 +344,16 @@ mod tests {
                 "{more:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_release_in_the_section_v3_is_found() {
+        let (recipes, build) = first();
+        let v3 = [r#"memo-18.5-h_0,zip[version=">=1"]"#, "ssl-3.5-h_1"];
+        let channel = channel_with_v3(&["zip-1.0-h_0"], &v3);
+        let (outcome, _) = newest(&recipes.base(&build).unwrap(), &channel).unwrap();
+        let SearchOutcome::Found { changes, .. } = outcome else { panic!("{outcome:?}") };
+        assert_eq!(changes, ["memo 18.5", "zip 1.0"]);
     }
 
     #[test]
