@@ -127,8 +127,8 @@ pub struct SsoAccount {
     /// they have stopped.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub access_until: Option<Time>,
-    /// Why the last check did not confirm the person. `null` if no check has failed since the last
-    /// confirmation.
+    /// Why the last check did not confirm the person, or did not get the groups. `null` if it did
+    /// both.
     pub problem: Option<String>,
 }
 

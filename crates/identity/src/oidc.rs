@@ -19,12 +19,17 @@ use openidconnect::{
     core::{
         CoreAuthenticationFlow, CoreClient, CoreClientAuthMethod, CoreErrorResponseType,
         CoreGenderClaim, CoreJweContentEncryptionAlgorithm, CoreJwsSigningAlgorithm,
-        CoreProviderMetadata, CoreRequestTokenError, CoreTokenResponse,
+        CoreProviderMetadata, CoreRequestTokenError, CoreSubjectIdentifierType, CoreTokenResponse,
     },
+    http::{Request, StatusCode},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::{borrow::Cow, collections::HashMap};
+
+/// The path of Google's authorization endpoint, which has no scope for refresh tokens.
+const GOOGLE_AUTHORIZATION_PATH: &str = "/o/oauth2/v2/auth";
+const CLIENT_SECRET_FIELD: &str = "client_secret";
 
 type DiscoveredClient = CoreClient<
     EndpointSet,
@@ -71,6 +76,9 @@ pub struct IdentityProvider {
     http: ProviderHttp,
     settings: SsoSettings,
     supported_scopes: Vec<String>,
+    is_google: bool,
+    /// Whether each client gets another subject for the same person, as at Entra ID.
+    has_pairwise_subjects: bool,
 }
 
 impl IdentityProvider {
@@ -81,8 +89,7 @@ impl IdentityProvider {
     ) -> Result<Self> {
         let issuer = parse_issuer(&settings.issuer)?;
         let http = ProviderHttp::new(outgoing, settings.ca.as_deref())?;
-        let metadata =
-            CoreProviderMetadata::discover_async(issuer, &http).await.map_err(failed_discovery)?;
+        let metadata = read_metadata(&issuer, &http).await?;
         let token_endpoint = metadata
             .token_endpoint()
             .ok_or_else(|| unexpected_reply("it names no token endpoint"))?;
@@ -94,6 +101,11 @@ impl IdentityProvider {
             .flatten()
             .map(|scope| scope.as_str().to_string())
             .collect();
+        let is_google = metadata.authorization_endpoint().url().path() == GOOGLE_AUTHORIZATION_PATH;
+        let has_pairwise_subjects = matches!(
+            metadata.subject_types_supported().as_slice(),
+            [CoreSubjectIdentifierType::Pairwise]
+        );
         let auth_type = auth_type(&metadata);
         let client_id = ClientId::new(settings.client_id.clone());
         let client_secret = ClientSecret::new(secret.reveal().to_string());
@@ -104,6 +116,8 @@ impl IdentityProvider {
             http,
             settings: settings.clone(),
             supported_scopes,
+            is_google,
+            has_pairwise_subjects,
         })
     }
 
@@ -119,7 +133,7 @@ impl IdentityProvider {
     /// The URL to send the browser to, and what to keep until the browser comes back.
     pub fn authorize(&self, redirect_uri: &str) -> Result<(String, Authorization)> {
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
-        let (url, state, nonce) = self
+        let mut request = self
             .client
             .authorize_url(
                 CoreAuthenticationFlow::AuthorizationCode,
@@ -128,8 +142,14 @@ impl IdentityProvider {
             )
             .add_scopes(self.settings.scopes.iter().cloned().map(Scope::new))
             .set_pkce_challenge(challenge)
-            .set_redirect_uri(Cow::Owned(parse_redirect_uri(redirect_uri)?))
-            .url();
+            .set_redirect_uri(Cow::Owned(parse_redirect_uri(redirect_uri)?));
+        if self.is_google {
+            // Google issues a refresh token only at a sign-in in which the person consents to it.
+            request = request
+                .add_extra_param("access_type", "offline")
+                .add_extra_param("prompt", "consent");
+        }
+        let (url, state, nonce) = request.url();
         let authorization = Authorization {
             state: state.secret().clone(),
             nonce: Secret::new(nonce.secret()),
@@ -165,7 +185,10 @@ impl IdentityProvider {
         if subject.is_empty() || subject.len() > 255 || subject.contains(char::is_control) {
             return Err(refused_token("its subject is not valid"));
         }
-        let identity = self.complete_identity(&subject, Some(claims), &reply).await?;
+        let identity =
+            self.complete_identity(&subject, Some(claims), &reply).await?.ok_or_else(|| {
+                refused_by_provider("its UserInfo endpoint does not accept the access token")
+            })?;
         Ok((identity, reply.refresh_token()))
     }
 
@@ -176,17 +199,18 @@ impl IdentityProvider {
         let request = self.client.exchange_refresh_token(&token).map_err(Error::internal)?;
         match request.request_async(&self.http).await {
             Ok(reply) => Ok(Some(TokenReply(reply))),
-            Err(RequestTokenError::ServerResponse(e))
-                if *e.error() == CoreErrorResponseType::InvalidGrant =>
-            {
-                Ok(None)
-            }
+            Err(RequestTokenError::ServerResponse(e)) if is_withdrawal(e.error()) => Ok(None),
             Err(e) => Err(failed_token_request(e)),
         }
     }
 
-    /// The person after a refresh. Its ID token is optional, and needs no nonce.
-    pub async fn refreshed_identity(&self, subject: &str, reply: &TokenReply) -> Result<Identity> {
+    /// The person after a refresh. Its ID token is optional, and needs no nonce. `None` if the
+    /// UserInfo endpoint refuses the new access token, which is how GitLab reports a blocked user.
+    pub async fn refreshed_identity(
+        &self,
+        subject: &str,
+        reply: &TokenReply,
+    ) -> Result<Option<Identity>> {
         let claims = self.verified_claims(reply, any_nonce)?;
         self.complete_identity(subject, claims, reply).await
     }
@@ -213,37 +237,48 @@ impl IdentityProvider {
         serde_json::to_value(claims).map(Some).map_err(Error::internal)
     }
 
-    /// Asks the UserInfo endpoint for what the ID token lacks.
+    /// Asks the UserInfo endpoint for what the ID token lacks. `None` if it refuses the access
+    /// token.
     async fn complete_identity(
         &self,
         subject: &str,
         id_token: Option<Value>,
         reply: &TokenReply,
-    ) -> Result<Identity> {
+    ) -> Result<Option<Identity>> {
         let groups_claim = &self.settings.groups_claim;
         let is_complete = id_token.as_ref().is_some_and(|all| {
             claims::groups(all, groups_claim).is_some() && all["email"].is_string()
         });
-        let user_info = if is_complete { None } else { self.user_info(reply).await? };
-        let sources: Vec<Value> = id_token.into_iter().chain(user_info).collect();
+        // At other providers, people may be able to choose the values of claims with these names.
+        let object_id =
+            id_token.as_ref().filter(|_| self.has_pairwise_subjects).and_then(claims::object_id);
+        let mut sources: Vec<Value> = id_token.into_iter().collect();
+        if !is_complete && let Some(url) = self.client.user_info_url() {
+            let Some(user_info) = self.user_info(url.url().as_str(), reply).await? else {
+                return Ok(None);
+            };
+            sources.push(user_info);
+        }
         if sources.is_empty() {
             return Err(unexpected_reply("it has no ID token, and there is no UserInfo endpoint"));
         }
         if sources.iter().any(|source| source["sub"].as_str() != Some(subject)) {
             return Err(unexpected_reply("it describes another person"));
         }
-        Ok(claims::identity(subject, &sources, groups_claim))
+        Ok(Some(Identity { object_id, ..claims::identity(subject, &sources, groups_claim) }))
     }
 
-    /// `None` if the provider has no such endpoint.
-    async fn user_info(&self, reply: &TokenReply) -> Result<Option<Value>> {
-        let Some(url) = self.client.user_info_url() else { return Ok(None) };
-        let request = openidconnect::http::Request::get(url.url().as_str())
+    /// `None` if the endpoint refuses the access token.
+    async fn user_info(&self, url: &str, reply: &TokenReply) -> Result<Option<Value>> {
+        let request = Request::get(url)
             .header("accept", "application/json")
             .header("authorization", format!("Bearer {}", reply.0.access_token().secret()))
             .body(Vec::new())
             .map_err(|_| unexpected_reply("its access token is not valid"))?;
         let response = self.http.send(request).await?;
+        if response.status() == StatusCode::UNAUTHORIZED {
+            return Ok(None);
+        }
         if !response.status().is_success() {
             return Err(unexpected_reply(&format!(
                 "the UserInfo endpoint answers with HTTP status {}",
@@ -254,6 +289,43 @@ impl IdentityProvider {
             .map(Some)
             .map_err(|_| unexpected_reply("the UserInfo endpoint does not answer in JSON"))
     }
+}
+
+/// Reads the provider's configuration and keys.
+async fn read_metadata(issuer: &IssuerUrl, http: &ProviderHttp) -> Result<CoreProviderMetadata> {
+    let error = match CoreProviderMetadata::discover_async(issuer.clone(), http).await {
+        Ok(metadata) => return Ok(metadata),
+        Err(error) => error,
+    };
+    // The error does not say which of the two documents was not readable.
+    if matches!(error, DiscoveryError::Parse(_)) && has_configuration(issuer, http).await? {
+        return Err(unexpected_reply(
+            "it publishes no signing key; choose one for Mainstay's client at the provider",
+        ));
+    }
+    Err(failed_discovery(error))
+}
+
+async fn has_configuration(issuer: &IssuerUrl, http: &ProviderHttp) -> Result<bool> {
+    let url = issuer.join(".well-known/openid-configuration").map_err(Error::internal)?;
+    let request = Request::get(url.as_str()).body(Vec::new()).map_err(Error::internal)?;
+    let response = http.send(request).await?;
+    Ok(serde_json::from_slice::<CoreProviderMetadata>(response.body()).is_ok())
+}
+
+/// The standard's error for a withdrawn refresh token is `invalid_grant`. Dex sends
+/// `invalid_request`, and Entra ID `interaction_required` if a policy demands a new sign-in.
+fn is_withdrawal(error: &CoreErrorResponseType) -> bool {
+    match error {
+        CoreErrorResponseType::InvalidGrant | CoreErrorResponseType::InvalidRequest => true,
+        CoreErrorResponseType::Extension(code) => code == "interaction_required",
+        _ => false,
+    }
+}
+
+/// Whether the provider refused Mainstay's client ID or secret, which says nothing about a person.
+pub fn is_client_refused(error: &Error) -> bool {
+    error.field.as_deref() == Some(CLIENT_SECRET_FIELD)
 }
 
 fn any_nonce(_: Option<&Nonce>) -> std::result::Result<(), String> {
@@ -313,14 +385,14 @@ fn failed_token_request(e: CoreRequestTokenError<Error>) -> Error {
     match e {
         RequestTokenError::Request(e) => e,
         RequestTokenError::ServerResponse(e) => {
-            let hint = match e.error() {
+            let refusal = refused_by_provider(&e.to_string());
+            match e.error() {
                 CoreErrorResponseType::InvalidClient
-                | CoreErrorResponseType::UnauthorizedClient => {
-                    "an administrator must check Mainstay's client ID and client secret"
-                }
-                _ => "sign in again, or tell an administrator",
-            };
-            refused_by_provider(&e.to_string()).with_hint(hint)
+                | CoreErrorResponseType::UnauthorizedClient => refusal
+                    .with_hint("an administrator must check Mainstay's client ID and client secret")
+                    .with_field(CLIENT_SECRET_FIELD),
+                _ => refusal.with_hint("sign in again, or tell an administrator"),
+            }
         }
         RequestTokenError::Parse(..) => {
             unexpected_reply("the token endpoint sent no readable tokens")

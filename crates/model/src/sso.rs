@@ -7,6 +7,10 @@ use std::collections::BTreeMap;
 
 /// How long an account stays valid after the identity provider last confirmed it.
 pub const CONFIRMATION_HOURS: i64 = 12;
+/// How often the identity provider is asked about each linked account.
+pub const CHECK_SECONDS: i64 = 300;
+/// How long an account stays valid after a failed check that no outage of the provider explains.
+pub const GRACE_SECONDS: i64 = 2 * CHECK_SECONDS;
 const MAX_RETURN_ADDRESS_BYTES: usize = 2000;
 
 /// The OpenID Connect configuration. The client secret is stored separately.
@@ -56,12 +60,18 @@ pub struct LinkedAccount {
     pub issuer: String,
     /// The person's ID at the identity provider (the `sub` claim).
     pub subject: String,
+    /// The person's ID for all clients, at a provider whose subjects differ for each client.
+    #[serde(default)]
+    pub object_id: Option<String>,
     /// The person's groups, as the provider last reported them.
     pub groups: Vec<String>,
     /// When the person last signed in through the identity provider.
     pub signed_in_at: Time,
     /// When the provider last confirmed the person. `None` after it has refused to.
     pub confirmed_at: Option<Time>,
+    /// When access ends early, because the checks of this person fail. A confirmation clears it.
+    #[serde(default)]
+    pub grace_until: Option<Time>,
     /// Why the last check did not confirm the person.
     pub problem: Option<String>,
 }
@@ -96,14 +106,17 @@ impl GroupMapping {
 impl SsoSettings {
     /// The rights that the account's groups give. Groups of an earlier provider give none.
     pub fn mapped_rights(&self, account: &LinkedAccount) -> UserRights {
-        let mut rights = UserRights::default();
         if account.issuer != self.issuer {
-            return rights;
+            return UserRights::default();
         }
-        for mapping in self
-            .mappings
-            .iter()
-            .filter(|mapping| account.groups.iter().any(|group| mapping.matches(group)))
+        self.rights_of_groups(&account.groups)
+    }
+
+    /// The rights that these groups of the current provider give.
+    pub fn rights_of_groups(&self, groups: &[String]) -> UserRights {
+        let mut rights = UserRights::default();
+        for mapping in
+            self.mappings.iter().filter(|mapping| groups.iter().any(|group| mapping.matches(group)))
         {
             match &mapping.grant {
                 GroupGrant::Administrator => rights.administrator = true,
@@ -118,7 +131,8 @@ impl LinkedAccount {
     /// When the user's sessions and tokens stop working, unless the provider confirms the person
     /// again.
     pub fn confirmed_until(&self) -> Option<Time> {
-        self.confirmed_at.map(|at| at.plus_seconds(CONFIRMATION_HOURS * 3600))
+        let until = self.confirmed_at?.plus_seconds(CONFIRMATION_HOURS * 3600);
+        Some(self.grace_until.map_or(until, |grace| grace.min(until)))
     }
 
     /// Whether the identity provider has confirmed the person within the last `CONFIRMATION_HOURS`.
@@ -171,9 +185,11 @@ mod tests {
             user: UserId::new(),
             issuer: ISSUER.into(),
             subject: "1".into(),
+            object_id: None,
             groups: groups.iter().map(|group| group.to_string()).collect(),
             signed_in_at: Time(0),
             confirmed_at: Some(Time(0)),
+            grace_until: None,
             problem: None,
         }
     }
@@ -228,6 +244,16 @@ mod tests {
         assert!(account(&[]).is_confirmed(end.plus_seconds(-1)));
         assert!(!account(&[]).is_confirmed(end));
         assert!(!LinkedAccount { confirmed_at: None, ..account(&[]) }.is_confirmed(Time(0)));
+    }
+
+    #[test]
+    fn a_grace_period_never_extends_a_confirmation() {
+        let end = Time(0).plus_seconds(CONFIRMATION_HOURS * 3600);
+        let until = |grace: Time| {
+            LinkedAccount { grace_until: Some(grace), ..account(&[]) }.confirmed_until()
+        };
+        assert_eq!(until(Time(1)), Some(Time(1)));
+        assert_eq!(until(end.plus_seconds(1)), Some(end));
     }
 
     #[test]

@@ -50,11 +50,10 @@ pub async fn put_client_secret(
     secrets::put(conn, sealer, SSO, CLIENT_SECRET, secret).await
 }
 
-/// Adds or updates the user's account. Its issuer and subject never change, and its refresh token
-/// stays.
+/// Adds or updates the user's account. Its issuer never changes, and its refresh token stays.
 pub async fn put_account(conn: &mut AnyConnection, account: &LinkedAccount) -> Result<()> {
     let sql = "INSERT INTO sso_accounts (user_id, issuer, subject, doc) VALUES ($1, $2, $3, $4) \
-               ON CONFLICT (user_id) DO UPDATE SET doc = excluded.doc";
+               ON CONFLICT (user_id) DO UPDATE SET subject = excluded.subject, doc = excluded.doc";
     let put = sqlx::query(sql)
         .bind(account.user.as_str())
         .bind(account.issuer.as_str())

@@ -3,7 +3,7 @@
 
 use crate::{
     people,
-    sso_provider::{CLIENT_ID, CLIENT_SECRET, Provider, Signing},
+    sso_provider::{CLIENT_ID, CLIENT_SECRET, Provider, Signing, Vendor},
     support::{Served, serve},
 };
 use mainstay_control::tasks::people::refresh_sso;
@@ -17,23 +17,23 @@ use serde_json::{Value, json};
 
 const PASSWORD: &str = "correct horse battery";
 
-struct Reply {
-    status: u16,
-    body: Value,
+pub struct Reply {
+    pub status: u16,
+    pub body: Value,
     /// The first cookie that was set, as a browser sends it back.
     cookie: String,
 }
 
 impl Reply {
     #[track_caller]
-    fn expect_cookie(self) -> String {
+    pub fn expect_cookie(self) -> String {
         assert!(self.status < 300, "{}", self.body);
         assert!(!self.cookie.is_empty(), "{}", self.body);
         self.cookie
     }
 
     #[track_caller]
-    fn expect_refusal(&self, status: u16, code: &str, words: &str) {
+    pub fn expect_refusal(&self, status: u16, code: &str, words: &str) {
         assert_eq!(
             (self.status, self.body["code"].as_str()),
             (status, Some(code)),
@@ -60,17 +60,21 @@ async fn send(s: &Served, cookie: &str, method: &str, path: &str, body: Value) -
     }
 }
 
-async fn administer(s: &Served, method: &str, path: &str, body: Value) -> Value {
+pub async fn administer(s: &Served, method: &str, path: &str, body: Value) -> Value {
     let (status, reply) = s.admin(method, path, body).await;
     assert!(status.is_success(), "{method} {path}: {reply}");
     reply
 }
 
+async fn set_up() -> (Served, Provider) {
+    set_up_with(Vendor::Standard).await
+}
+
 /// The group `dba` owns the project `default`, and `it` administers the installation. Bob is in
 /// `dba`.
-async fn set_up() -> (Served, Provider) {
+pub async fn set_up_with(vendor: Vendor) -> (Served, Provider) {
     let s = serve().await;
-    let p = Provider::start().await;
+    let p = Provider::start(vendor).await;
     administer(
         &s,
         "PATCH",
@@ -100,25 +104,25 @@ async fn finish(s: &Served, p: &Provider, started: Reply, subject: &str) -> Repl
     send(s, &started.cookie, "POST", "/session/sso", callback).await
 }
 
-async fn sign_in(s: &Served, p: &Provider, subject: &str) -> Reply {
+pub async fn sign_in(s: &Served, p: &Provider, subject: &str) -> Reply {
     finish(s, p, start(s, json!({})).await, subject).await
 }
 
-async fn me(s: &Served, session: &str) -> Reply {
+pub async fn me(s: &Served, session: &str) -> Reply {
     send(s, session, "GET", "/me", Value::Null).await
 }
 
-async fn role(s: &Served, session: &str) -> Value {
+pub async fn role(s: &Served, session: &str) -> Value {
     me(s, session).await.body["roles"][0]["role"].clone()
 }
 
-async fn owner_token(s: &Served, session: &str) -> String {
+pub async fn owner_token(s: &Served, session: &str) -> String {
     let made =
         send(s, session, "POST", "/tokens", json!({ "name": "script", "role": "owner" })).await;
     made.body["token"].as_str().unwrap().into()
 }
 
-async fn token_status(s: &Served, token: &str) -> u16 {
+pub async fn token_status(s: &Served, token: &str) -> u16 {
     s.send("GET", "/clusters", Some(token), None, &[]).await.status().as_u16()
 }
 

@@ -15,7 +15,7 @@ pub mod supervisor;
 
 use crate::{App, plan::monitoring::metrics, requests};
 use futures::future::BoxFuture;
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, Result, sso};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -260,9 +260,12 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.every("forget_people", Duration::from_secs(3600), |app| async move {
         requests::people::prune_sessions(&app).await
     });
-    tasks.every("refresh_sso", Duration::from_secs(300), |app| async move {
-        people::refresh_sso::all(&app).await
-    });
+    let sso_period = Duration::from_secs(sso::CHECK_SECONDS.unsigned_abs());
+    tasks.every(
+        "refresh_sso",
+        sso_period,
+        |app| async move { people::refresh_sso::all(&app).await },
+    );
     tasks.every("prune_history", Duration::from_secs(3600), |app| async move {
         monitoring::history::prune(&app).await
     });

@@ -8,10 +8,14 @@ const GROUPS_MAX: usize = 1000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     pub subject: String,
+    /// Entra ID's tenant and object ID, which are the same for all clients.
+    pub object_id: Option<String>,
     pub name: Option<String>,
     /// An address that the provider has not verified is left out.
     pub verified_email: Option<String>,
     pub groups: Vec<String>,
+    /// Whether the provider refers to another service in place of listing the groups.
+    pub omits_groups: bool,
 }
 
 /// Of several sources with the same claim, the first one counts.
@@ -22,12 +26,21 @@ pub(super) fn identity(subject: &str, sources: &[Value], groups_claim: &str) -> 
     let verified_email =
         sources.iter().filter(is_verified).find_map(|claims| claims["email"].as_str());
     let groups = sources.iter().find_map(|claims| groups(claims, groups_claim));
+    let refers_elsewhere = |claims: &Value| claims["_claim_names"][groups_claim].is_string();
     Identity {
         subject: subject.into(),
+        object_id: None,
         name: ["preferred_username", "name", "email"].into_iter().find_map(text).map(String::from),
         verified_email: verified_email.map(String::from),
+        omits_groups: groups.is_none() && sources.iter().any(refers_elsewhere),
         groups: groups.unwrap_or_default(),
     }
+}
+
+/// `None` unless the ID token has both of Entra ID's claims.
+pub(super) fn object_id(id_token: &Value) -> Option<String> {
+    let text = |name: &str| id_token[name].as_str().filter(|text| !text.is_empty());
+    Some(format!("{}/{}", text("tid")?, text("oid")?))
 }
 
 /// `None` if the claim is missing. Its name is first taken whole, as it may be a URL, and then as a

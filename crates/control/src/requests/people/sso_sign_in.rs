@@ -130,7 +130,7 @@ pub async fn finish(app: &App, callback: Callback<'_>) -> Result<SignedIn> {
         links::join(app, &mut tx, &link, &user).await?;
     }
     let account = LinkedAccount { signed_in_at: app.now(), ..account };
-    let rights = sso::confirm(&mut tx, &account, identity.groups.clone(), app.now()).await?;
+    let rights = sso::confirm(&mut tx, &account, &identity, app.now()).await?;
     if let Some(token) = &refresh_token {
         store::sso::put_refresh_token(&mut tx, app.store.sealer(), &user.id, token).await?;
     }
@@ -162,7 +162,7 @@ fn open_pending(app: &App, callback: &Callback<'_>) -> Result<PendingSignIn> {
     })
 }
 
-/// Only issuer and subject find an account. Without one, the signed-in user is linked, or a new
+/// Only the provider's IDs find an account. Without one, the signed-in user is linked, or a new
 /// user is created.
 async fn find_account(
     app: &App,
@@ -171,23 +171,13 @@ async fn find_account(
     pending: &PendingSignIn,
     identity: &Identity,
 ) -> Result<(User, LinkedAccount)> {
-    let known = store::sso::account_of_subject(tx, &settings.issuer, &identity.subject).await?;
+    let known = sso::account_of_person(tx, &settings.issuer, identity).await?;
     if let Some(account) = known {
         let user = store::users::get(tx, &account.user).await?;
         check_known(&user, &account, pending)?;
         return Ok((user, account));
     }
-    let new_account = |user: UserId, groups: Vec<String>| LinkedAccount {
-        user,
-        issuer: settings.issuer.clone(),
-        subject: identity.subject.clone(),
-        groups,
-        signed_in_at: app.now(),
-        confirmed_at: None,
-        problem: None,
-    };
-    let has_mapped_role =
-        !settings.mapped_rights(&new_account(UserId::new(), identity.groups.clone())).is_empty();
+    let has_mapped_role = !settings.rights_of_groups(&identity.groups).is_empty();
     let user = match &pending.purpose {
         Purpose::Link(session) => drop_password(app, tx, session).await?,
         Purpose::SignIn if !has_mapped_role => return Err(no_role(identity, settings)),
@@ -197,7 +187,17 @@ async fn find_account(
         format!("the user is linked to the subject {} of {}", identity.subject, settings.issuer);
     sso::audit(tx, "linkSsoAccount", &user, &message, app.now()).await?;
     // It has no groups yet, so that its first roles are recorded as a change.
-    let account = new_account(user.id.clone(), vec![]);
+    let account = LinkedAccount {
+        user: user.id.clone(),
+        issuer: settings.issuer.clone(),
+        subject: identity.subject.clone(),
+        object_id: None,
+        groups: vec![],
+        signed_in_at: app.now(),
+        confirmed_at: None,
+        grace_until: None,
+        problem: None,
+    };
     Ok((user, account))
 }
 
@@ -322,7 +322,9 @@ fn no_role(identity: &Identity, settings: &SsoSettings) -> Error {
     let name = sanitize(identity.name.as_ref().unwrap_or(&identity.subject));
     let groups: Vec<String> =
         identity.groups.iter().take(10).map(|group| sanitize(group)).collect();
-    let why = if groups.is_empty() {
+    let why = if identity.omits_groups {
+        sso::GROUPS_OMITTED.to_string()
+    } else if groups.is_empty() {
         format!("the identity provider names no groups in the claim \"{}\"", settings.groups_claim)
     } else {
         format!("none of the groups is mapped to a role ({})", groups.join(", "))

@@ -6,7 +6,7 @@
 
 use crate::{Actor, App};
 use mainstay_drivers::egress::EgressPolicy;
-use mainstay_identity::oidc::IdentityProvider;
+use mainstay_identity::oidc::{Identity, IdentityProvider};
 use mainstay_model::{
     AuditEntry, AuditId, AuditResult, Error, ErrorCode, ErrorKind, Result, Secret, Time, UserId,
     sso::{LinkedAccount, SsoSettings, UserRights},
@@ -16,6 +16,11 @@ use mainstay_operations::Tx;
 use mainstay_store as store;
 use mainstay_store::tokens::TokenRow;
 use serde_json::json;
+
+/// Why a person whose groups the provider does not list has no mapped role.
+pub const GROUPS_OMITTED: &str = "the identity provider leaves out the groups, as Entra ID does for \
+    more than 200; it must send only the groups that are assigned to the application, or app roles \
+    for `--groups-claim roles`";
 
 /// An error if single sign-on is not set up.
 pub async fn settings(conn: &mut Tx) -> Result<SsoSettings> {
@@ -125,15 +130,39 @@ pub async fn token_creator(app: &App, actor: &Actor) -> Result<Option<UserId>> {
     Ok(store::sso::account(&mut conn, &creator).await?.map(|account| account.user))
 }
 
+/// The person's account. A new client changes the subjects at Entra ID, so object IDs count too.
+pub async fn account_of_person(
+    conn: &mut Tx,
+    issuer: &str,
+    identity: &Identity,
+) -> Result<Option<LinkedAccount>> {
+    let known = store::sso::account_of_subject(conn, issuer, &identity.subject).await?;
+    if known.is_some() || identity.object_id.is_none() {
+        return Ok(known);
+    }
+    let accounts = store::sso::accounts(conn).await?;
+    Ok(accounts
+        .into_iter()
+        .find(|account| account.issuer == issuer && account.object_id == identity.object_id))
+}
+
 /// Stores the groups that the provider has just named, and returns the user's rights with them. A
 /// user without any is signed out.
 pub async fn confirm(
     tx: &mut Tx,
     before: &LinkedAccount,
-    groups: Vec<String>,
+    identity: &Identity,
     now: Time,
 ) -> Result<UserRights> {
-    let after = LinkedAccount { groups, confirmed_at: Some(now), problem: None, ..before.clone() };
+    let after = LinkedAccount {
+        subject: identity.subject.clone(),
+        object_id: identity.object_id.clone().or_else(|| before.object_id.clone()),
+        groups: identity.groups.clone(),
+        confirmed_at: Some(now),
+        grace_until: None,
+        problem: identity.omits_groups.then(|| GROUPS_OMITTED.to_string()),
+        ..before.clone()
+    };
     store::sso::put_account(tx, &after).await?;
     let settings = settings(tx).await?;
     let user = store::users::get(tx, &after.user).await?;
@@ -164,6 +193,7 @@ pub async fn suspend(tx: &mut Tx, account: &LinkedAccount, why: &str, now: Time)
     let after = LinkedAccount {
         groups: vec![],
         confirmed_at: None,
+        grace_until: None,
         problem: Some(why.into()),
         ..account.clone()
     };
