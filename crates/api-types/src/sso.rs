@@ -2,6 +2,7 @@
 
 use mainstay_model::{Role, Secret, Time};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// Settings of single sign-on.
@@ -130,6 +131,42 @@ pub struct SsoAccount {
     /// Why the last check did not confirm the person, or did not get the groups. `null` if it did
     /// both.
     pub problem: Option<String>,
+}
+
+/// A test of single sign-on. It is running while `report` and `error` are both `null`.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct SsoTest {
+    /// ID of the test.
+    pub id: String,
+    /// URL at which a person signs in for the test, in any browser.
+    pub url: String,
+    /// When the test fails if nobody has signed in.
+    #[schema(value_type = String, format = DateTime)]
+    pub expires_at: Time,
+    /// What the sign-in has shown. `null` unless it has succeeded.
+    pub report: Option<SsoTestReport>,
+    /// Why the sign-in has failed. `null` unless it has.
+    pub error: Option<String>,
+}
+
+/// What the identity provider said about a person, and what follows from it.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct SsoTestReport {
+    /// Name of the user who is linked to the person. `null` if there is none.
+    pub user: Option<String>,
+    /// Claims of the ID token, and of the UserInfo endpoint if the token lacks groups or address.
+    #[schema(value_type = Object)]
+    pub claims: serde_json::Map<String, serde_json::Value>,
+    /// Groups in the groups claim.
+    pub groups: Vec<String>,
+    /// Whether a group makes the person an administrator.
+    pub administrator: bool,
+    /// Roles that the groups give, by the name of the project.
+    pub roles: BTreeMap<String, Role>,
+    /// How many seconds the person keeps access at most after the provider has withdrawn it.
+    pub withdrawal_seconds: i64,
+    /// What does not work, each with its remedy.
+    pub problems: Vec<String>,
 }
 
 /// What the sign-in page shows about single sign-on.

@@ -130,14 +130,20 @@ impl IdentityProvider {
         ["profile", "email"].into_iter().chain(offered).map(String::from).collect()
     }
 
-    /// The URL to send the browser to, and what to keep until the browser comes back.
-    pub fn authorize(&self, redirect_uri: &str) -> Result<(String, Authorization)> {
+    /// The URL to send the browser to, and what to keep until the browser comes back. The
+    /// parameter `state` begins with `state_prefix`.
+    pub fn authorize(
+        &self,
+        redirect_uri: &str,
+        state_prefix: &str,
+    ) -> Result<(String, Authorization)> {
+        let state = CsrfToken::new(format!("{state_prefix}{}", CsrfToken::new_random().secret()));
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
         let mut request = self
             .client
             .authorize_url(
                 CoreAuthenticationFlow::AuthorizationCode,
-                CsrfToken::new_random,
+                move || state,
                 Nonce::new_random,
             )
             .add_scopes(self.settings.scopes.iter().cloned().map(Scope::new))

@@ -7,9 +7,10 @@ use mainstay_model::{
 };
 use sqlx::AnyConnection;
 
-/// The key of the settings, and the owner of the client secret.
+/// The key of the settings, and the owner of the client secret and of the last test.
 const SSO: &str = "sso";
 const CLIENT_SECRET: &str = "client secret";
+const TEST: &str = "test";
 const REFRESH_TOKEN: &str = "refresh token";
 
 pub async fn settings(conn: &mut AnyConnection) -> Result<Option<SsoSettings>> {
@@ -27,7 +28,7 @@ pub async fn put_settings(conn: &mut AnyConnection, settings: &SsoSettings) -> R
     kv::put(conn, SSO, &text).await
 }
 
-/// Deletes the client secret too.
+/// Deletes the client secret and the last test too.
 pub async fn delete_settings(conn: &mut AnyConnection) -> Result<()> {
     secrets::delete_owner(conn, SSO).await?;
     kv::delete(conn, SSO).await
@@ -48,6 +49,16 @@ pub async fn put_client_secret(
     secret: &Secret,
 ) -> Result<()> {
     secrets::put(conn, sealer, SSO, CLIENT_SECRET, secret).await
+}
+
+/// The last test of the settings. It is a secret, as it holds the claims of a person.
+pub async fn last_test(conn: &mut AnyConnection, sealer: &Sealer) -> Result<Option<Secret>> {
+    secrets::get(conn, sealer, SSO, TEST).await
+}
+
+/// Replaces the last test.
+pub async fn put_test(conn: &mut AnyConnection, sealer: &Sealer, test: &Secret) -> Result<()> {
+    secrets::put(conn, sealer, SSO, TEST, test).await
 }
 
 /// Adds or updates the user's account. Its issuer never changes, and its refresh token stays.

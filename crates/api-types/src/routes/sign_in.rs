@@ -53,11 +53,14 @@ macro_rules! with_sign_in_routes { ($callback:ident; $($others:tt)*) => { $callb
         map_sso_group() with MapGroup -> reply<Sso>: Put "/sso/mappings", "Map a group to a role", ADMINISTRATOR checked => map;
         unmap_sso_group() with MapGroup -> reply<Sso>: Delete "/sso/mappings", "Remove a group's mapping", ADMINISTRATOR checked => unmap;
         list_sso_accounts() -> list<SsoAccount>: Get "/sso/accounts", "List linked users", ADMINISTRATOR => accounts;
+        start_sso_test() -> created<SsoTest>: Post "/sso/tests", "Start a test of single sign-on", ADMINISTRATOR checked => start_test;
+        show_sso_test(id) -> reply<SsoTest>: Get "/sso/tests/{id}", "Show a test of single sign-on", ADMINISTRATOR => show_test;
     }
     "sso" in sso_session {
         show_sso_offer() -> reply<SsoOffer>: Post "/session/sso/look", "Show whether there is single sign-on", OPEN silent => offer;
         start_sso_sign_in() with StartSso -> reply<SsoRedirect>: Post "/session/sso/start", "Start single sign-on", OPEN discreet => start;
         sign_in_with_sso() with FinishSso -> reply<SsoRedirect>: Post "/session/sso", "Finish single sign-on", OPEN discreet => finish;
+        finish_sso_test() with FinishSso -> no_content: Post "/session/sso/test", "Finish a test of single sign-on", OPEN discreet => finish_test;
         show_sso_link() -> reply<SsoLink>: Get "/me/sso", "Show whether the current user is linked", KNOWN => show_link;
         start_sso_link() with LinkSso -> reply<SsoRedirect>: Post "/me/sso", "Start to link the current user", KNOWN discreet => link;
     }

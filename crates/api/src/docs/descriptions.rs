@@ -304,6 +304,10 @@ const ROWS: &[(&str, &str)] = &[
         "requireSso",
         "Single sign-on can be required only after an administrator has signed in with it.",
     ),
+    (
+        "startSsoTest",
+        "A person has 10 minutes to sign in at `url`, which creates no user and no session. The test replaces the last one.",
+    ),
     ("startSsoSignIn", "Sets a cookie that binds the sign-in to this browser for 10 minutes."),
     (
         "startSsoLink",

@@ -9,7 +9,7 @@ use crate::{
 };
 use axum::{
     Extension, Json,
-    extract::State,
+    extract::{Path, State},
     http::{HeaderMap, StatusCode},
     response::IntoResponse,
 };
@@ -18,6 +18,7 @@ use mainstay_control::{
     requests::people::{
         sso_accounts,
         sso_settings::{self, ProviderChange},
+        sso_trial::{self, Report, Trial},
     },
     services::people::projects,
 };
@@ -138,6 +139,30 @@ pub(crate) async fn unmap(
     let project = mapped_project(&s, &c, &b).await?;
     sso_settings::unmap_group(&s.app, &b.group, project.as_ref()).await?;
     show(State(s), headers).await
+}
+
+pub(crate) async fn start_test(State(s): State<ApiState>, headers: HeaderMap) -> Answer {
+    let trial = sso_trial::start(&s.app, &redirect_uri(&s, &headers)).await?;
+    Ok((StatusCode::CREATED, Json(test_view(trial))).into_response())
+}
+
+pub(crate) async fn show_test(State(s): State<ApiState>, Path(id): Path<String>) -> Answer {
+    Ok(Json(test_view(sso_trial::get(&s.app, &id).await?)).into_response())
+}
+
+fn test_view(trial: Trial) -> dto::SsoTest {
+    let (report, error) = match trial.outcome {
+        None => (None, None),
+        Some(Ok(report)) => (Some(report_view(report)), None),
+        Some(Err(e)) => (None, Some(e.message)),
+    };
+    dto::SsoTest { id: trial.id, url: trial.url, expires_at: trial.expires_at, report, error }
+}
+
+fn report_view(report: Report) -> dto::SsoTestReport {
+    let Report { user, claims, groups, administrator, roles, withdrawal_seconds, problems } =
+        report;
+    dto::SsoTestReport { user, claims, groups, administrator, roles, withdrawal_seconds, problems }
 }
 
 pub(crate) async fn accounts(State(s): State<ApiState>, q: Query) -> Answer {

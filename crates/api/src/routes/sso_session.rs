@@ -15,13 +15,14 @@ use crate::{
 use axum::{
     Extension, Json,
     extract::State,
-    http::{HeaderMap, header},
+    http::{HeaderMap, StatusCode, header},
     response::{AppendHeaders, IntoResponse},
 };
 use mainstay_api_types as dto;
 use mainstay_control::requests::people::{
     sso_accounts, sso_settings,
     sso_sign_in::{self, Callback, PENDING_SECONDS, Purpose},
+    sso_trial,
 };
 use mainstay_model::Secret;
 use std::net::IpAddr;
@@ -120,4 +121,14 @@ pub(crate) async fn finish(
         (header::SET_COOKIE, cookies::set_pending_sso("", 0, s.secure)),
     ]);
     Ok((set_cookies, Json(dto::SsoRedirect { location: done.next })).into_response())
+}
+
+pub(crate) async fn finish_test(
+    State(s): State<ApiState>,
+    Extension(v): Extension<Visitor>,
+    Body(b): Body<dto::FinishSso>,
+) -> Answer {
+    limit(&s.sso_requests, &v)?;
+    sso_trial::finish(&s.app, &b.state, b.code.as_ref(), b.error.as_deref()).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
 }

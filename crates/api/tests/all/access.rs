@@ -159,11 +159,11 @@ fn the_table_says_what_was_agreed() {
             "createDbUser showDbUserCredentials rotateDbUser disableDbUser enableDbUser deleteDbUser createDatabase deleteDatabase \
              deleteSlot freeDiskSpace browseData browseRows resizeCluster setMaintenanceWindow setShards",
         ),
-        (RouteAccess::Open, "showSsoOffer startSsoSignIn signInWithSso"),
+        (RouteAccess::Open, "showSsoOffer startSsoSignIn signInWithSso finishSsoTest"),
         (RouteAccess::Known, "showSsoLink startSsoLink"),
         (
             RouteAccess::Administrator,
-            "showSso setSso removeSso requireSso mapSsoGroup unmapSsoGroup listSsoAccounts",
+            "showSso setSso removeSso requireSso mapSsoGroup unmapSsoGroup listSsoAccounts startSsoTest showSsoTest",
         ),
         (RouteAccess::Role(Role::Admin), "setDbUser endDbUserOverlap acceptFinding reopenFinding"),
         (RouteAccess::Open, "signIn lookAtLink acceptLink"),

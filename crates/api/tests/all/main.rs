@@ -25,6 +25,7 @@ mod second_factor;
 mod settings;
 mod sso;
 mod sso_provider;
+mod sso_trial;
 mod sso_vendors;
 mod storages;
 mod streams;

@@ -21,7 +21,7 @@ pub struct Reply {
     pub status: u16,
     pub body: Value,
     /// The first cookie that was set, as a browser sends it back.
-    cookie: String,
+    pub cookie: String,
 }
 
 impl Reply {
@@ -46,7 +46,7 @@ impl Reply {
 }
 
 /// A request of a browser with this cookie.
-async fn send(s: &Served, cookie: &str, method: &str, path: &str, body: Value) -> Reply {
+pub async fn send(s: &Served, cookie: &str, method: &str, path: &str, body: Value) -> Reply {
     let body = (!body.is_null()).then_some(body);
     let response =
         s.send(method, path, None, body, &[("cookie", cookie), ("x-mainstay-csrf", "1")]).await;

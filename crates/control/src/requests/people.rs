@@ -14,6 +14,7 @@ pub mod sessions;
 pub mod sso_accounts;
 pub mod sso_settings;
 pub mod sso_sign_in;
+pub mod sso_trial;
 pub mod tokens;
 pub mod users;
 

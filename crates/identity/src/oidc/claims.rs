@@ -1,8 +1,10 @@
 //! Reads a person from the claims of an ID token and of the UserInfo endpoint.
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 const GROUPS_MAX: usize = 1000;
+/// These say nothing about the person, and `_claim_sources` can hold an access token.
+const HIDDEN_CLAIMS: [&str; 4] = ["nonce", "at_hash", "c_hash", "_claim_sources"];
 
 /// A person as the provider describes them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,6 +18,8 @@ pub struct Identity {
     pub groups: Vec<String>,
     /// Whether the provider refers to another service in place of listing the groups.
     pub omits_groups: bool,
+    /// The claims that arrived, for an administrator who tests the settings.
+    pub claims: Map<String, Value>,
 }
 
 /// Of several sources with the same claim, the first one counts.
@@ -34,7 +38,15 @@ pub(super) fn identity(subject: &str, sources: &[Value], groups_claim: &str) -> 
         verified_email: verified_email.map(String::from),
         omits_groups: groups.is_none() && sources.iter().any(refers_elsewhere),
         groups: groups.unwrap_or_default(),
+        claims: merge(sources),
     }
+}
+
+fn merge(sources: &[Value]) -> Map<String, Value> {
+    let all = sources.iter().rev().filter_map(Value::as_object).flatten();
+    all.filter(|(name, value)| !value.is_null() && !HIDDEN_CLAIMS.contains(&name.as_str()))
+        .map(|(name, value)| (name.clone(), value.clone()))
+        .collect()
 }
 
 /// `None` unless the ID token has both of Entra ID's claims.

@@ -46,6 +46,15 @@ Example:
         #[arg(long)]
         administrator: bool,
     },
+    /// Try a sign-in, and show the claims, the roles that follow, and how soon a withdrawal takes
+    /// effect
+    #[command(after_help = "\
+Prints a link and waits up to 10 minutes until somebody signs in with it, in any browser. This creates no user and no session.
+The exit code is 1 if the sign-in fails or shows a problem.
+
+Example:
+  mainstay sso test")]
+    Test,
     /// List the users who are linked to the provider, with their groups
     #[command(after_help = "Example:\n  mainstay sso accounts")]
     Accounts,

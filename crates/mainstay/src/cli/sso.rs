@@ -4,13 +4,18 @@ use crate::{
     args::sso::{ProviderOptions, Verb},
     exit::{Exit, Failure, Outcome},
     input,
-    output::{Row, Show, card, grid, local, note, or_dash, yes_no},
+    output::{Row, Show, card, grid, lines, local, note, or_dash, paragraphs, yes_no},
     session::Session,
 };
 use mainstay_api_types::{
-    Confirm, MapGroup, RequireSso, SetSso, Sso, SsoAccount, SsoMapping, request::Request, routes,
+    Confirm, MapGroup, RequireSso, SetSso, Sso, SsoAccount, SsoMapping, SsoTestReport,
+    request::Request, routes,
 };
-use mainstay_model::{Role, project};
+use mainstay_model::{Role, amount::format_duration, project};
+use serde_json::Value;
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
@@ -39,6 +44,7 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
             let would = format!("remove the mapping of the group {group}");
             change(s, routes::unmap_sso_group(&mapping(s, group, administrator)), &would).await?;
         }
+        Verb::Test => return test(s).await,
         Verb::Accounts => s.show(&s.list(routes::list_sso_accounts()).await?)?,
         Verb::Require { switch } => {
             let required = switch == "on";
@@ -81,6 +87,28 @@ async fn change(s: &Session, request: Request<Sso>, would: &str) -> Outcome<()> 
         s.show(&sso)?;
     }
     Ok(())
+}
+
+/// The server ends the wait: a test fails when it expires.
+async fn test(s: &Session) -> Outcome {
+    let started = s.at_once(routes::start_sso_test(), "start a test of single sign-on").await?;
+    let Some(started) = started else { return Ok(Exit::Done) };
+    note(format!(
+        "open this link in a browser before {}, and sign in as the person to test:\n\n{}\n",
+        local(started.expires_at),
+        started.url
+    ));
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let current = s.get(routes::show_sso_test(&started.id)).await?;
+        if let Some(error) = current.error {
+            return Err(Failure::new(Exit::Failed, error));
+        }
+        if let Some(report) = current.report {
+            s.show(&report)?;
+            return Ok(if report.problems.is_empty() { Exit::Done } else { Exit::Failed });
+        }
+    }
 }
 
 async fn remove(s: &Session) -> Outcome<()> {
@@ -137,6 +165,31 @@ impl Show for Sso {
             "{settings}\n\n{}",
             grid(&["group", "project", "role"], self.mappings.iter().map(cells))
         )
+    }
+}
+
+impl Show for SsoTestReport {
+    fn people(&self) -> String {
+        let claims = self.claims.iter().map(|(name, value)| match value {
+            Value::String(text) => vec![name.clone(), text.clone()],
+            other => vec![name.clone(), other.to_string()],
+        });
+        let mut roles: Vec<String> =
+            self.roles.iter().map(|(name, role)| format!("{} in {name}", role.as_str())).collect();
+        if self.administrator {
+            roles.insert(0, "administrator".into());
+        }
+        let list =
+            |all: &[String]| if all.is_empty() { "none".to_string() } else { all.join(", ") };
+        let delay = format_duration(self.withdrawal_seconds.unsigned_abs() * 1000);
+        let summary = card(&[
+            ("linked user", self.user.clone().unwrap_or_else(|| "none".into())),
+            ("groups", list(&self.groups)),
+            ("mapped roles", list(&roles)),
+            ("withdrawal", format!("takes effect within {delay}")),
+        ]);
+        let problems = lines(self.problems.iter().map(|problem| format!("problem: {problem}")));
+        paragraphs(&[grid(&["claim", "value"], claims), summary, problems])
     }
 }
 

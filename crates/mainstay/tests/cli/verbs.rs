@@ -168,6 +168,7 @@ const VERBS: &[&str] = &[
     "sso map dba --role admin",
     "sso unmap dba",
     "sso accounts",
+    "sso test",
     "sso require off",
     "sso remove --yes",
     "storage add abc --kind local --path /x",

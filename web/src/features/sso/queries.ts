@@ -44,6 +44,13 @@ export function useFinishSignIn() {
   });
 }
 
+/** The state of a sign-in that `mainstay sso test` has started begins with this. */
+export const isTest = (body: FinishSso) => body.state.startsWith('test.');
+
+export function useFinishTest() {
+  return useMutation({ mutationFn: (body: FinishSso) => ask(api.POST('/api/v1/session/sso/test', { body })) });
+}
+
 function useChange<T>(send: (body: T) => Promise<unknown>) {
   const client = useQueryClient();
   return useMutation({ gcTime: 0, mutationFn: send, onSuccess: () => client.invalidateQueries({ queryKey: [KEY] }) });

@@ -95,7 +95,7 @@ pub async fn start(
 ) -> Result<(String, Secret)> {
     check_return_address(next)?;
     let (settings, provider) = sso::provider(app).await?;
-    let (url, authorization) = provider.authorize(redirect_uri)?;
+    let (url, authorization) = provider.authorize(redirect_uri, "")?;
     let pending = PendingSignIn {
         authorization,
         issuer: settings.issuer,

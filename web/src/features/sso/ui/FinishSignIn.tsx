@@ -1,10 +1,10 @@
-import { useEffect, useRef } from 'react';
-import { Anchor, Stack } from '@mantine/core';
+import { useEffect, useRef, useState } from 'react';
+import { Anchor, Stack, Text } from '@mantine/core';
 import { Link } from '@tanstack/react-router';
 import type { FinishSso } from '~/api/schema';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Waiting } from '~/shared/ui/Skeletons';
-import { useFinishSignIn } from '../queries';
+import { isTest, useFinishSignIn, useFinishTest } from '../queries';
 
 function callback(): FinishSso {
   const sent = new URLSearchParams(location.search);
@@ -14,12 +14,17 @@ function callback(): FinishSso {
 
 /** Hands the provider's answer to the server, which accepts it only once. */
 export function FinishSignIn() {
-  const { mutate, error } = useFinishSignIn();
+  const [body] = useState(callback);
+  const signIn = useFinishSignIn();
+  const test = useFinishTest();
+  const send: (answer: FinishSso) => void = isTest(body) ? test.mutate : signIn.mutate;
+  const error = test.error ?? signIn.error;
   const sent = useRef(false);
   useEffect(() => {
-    if (!sent.current) mutate(callback());
+    if (!sent.current) send(body);
     sent.current = true;
-  }, [mutate]);
+  }, [send, body]);
+  if (test.isSuccess) return <Text>The test has ended, and its result is on the command line. You can close this page.</Text>;
   if (!error) return <Waiting />;
   return (
     <Stack gap="md">

@@ -29,6 +29,11 @@ export function Provider({ sso }: { sso: Sso }) {
           ]}
         />
       ) : null}
+      {provider ? (
+        <Text size="sm" c="dimmed">
+          <code>mainstay sso test</code> shows the claims that arrive for a person, and the roles that follow.
+        </Text>
+      ) : null}
       <Group gap="sm">
         <ActButton variant={provider ? 'default' : undefined} onClick={() => setDialog('edit')}>
           {provider ? 'Edit provider' : 'Set up provider'}
