@@ -205,6 +205,9 @@ pub struct LinkSso {
     /// Current password. It stops working when the user is linked.
     #[schema(value_type = String)]
     pub password: Secret,
+    /// Code of the authenticator app, or a recovery code. Required if the user has a second factor.
+    #[serde(default)]
+    pub code: Option<String>,
 }
 
 /// Where the browser goes next.

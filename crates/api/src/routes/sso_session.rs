@@ -10,6 +10,7 @@ use crate::{
     cookies,
     problem::Answer,
     rate::{Rate, counted},
+    routes::me,
     shared::ApiState,
 };
 use axum::{
@@ -75,9 +76,8 @@ pub(crate) async fn link(
 ) -> Answer {
     let person = v.person()?;
     v.on("user", person.user_id().as_str(), &person.user.name);
-    limit(&s.tries, &v)?;
-    let purpose = sso_sign_in::link_purpose(&s.app, person, &b.password).await?;
-    s.tries.forgive(&counted(v.peer));
+    let proof = sso_sign_in::link_purpose(&s.app, person, &b.password, b.code.as_deref());
+    let purpose = me::counting(&s, &v, proof).await?;
     send_to_provider(&s, &headers, "/sso", purpose).await
 }
 

@@ -421,7 +421,13 @@ async fn linking_removes_the_second_factor_and_a_password_link_locks_nobody_out(
         200
     );
     p.put_person("ada", &[]);
-    let started = send(&s, &ada, "POST", "/me/sso", json!({ "password": PASSWORD })).await;
+    let refused = send(&s, &ada, "POST", "/me/sso", json!({ "password": PASSWORD })).await;
+    refused.expect_refusal(422, "invalid_field", "enter the code");
+    let guess = json!({ "password": PASSWORD, "code": "a wrong guess" });
+    let refused = send(&s, &ada, "POST", "/me/sso", guess).await;
+    refused.expect_refusal(422, "wrong_code", "recovery code");
+    let proof = json!({ "password": PASSWORD, "code": setup.body["recovery_codes"][0] });
+    let started = send(&s, &ada, "POST", "/me/sso", proof).await;
     let linked = finish(&s, &p, started, "ada").await.expect_cookie();
     assert_eq!(s.get("/users/ada").await["second_factor"], false);
 

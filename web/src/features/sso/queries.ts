@@ -1,7 +1,7 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
 import { api, ask } from '~/api/client';
 import { wholeList } from '~/api/pages';
-import type { FinishSso, MapGroup, SetSso, SsoRedirect, StartSso } from '~/api/schema';
+import type { FinishSso, LinkSso, MapGroup, SetSso, SsoRedirect, StartSso } from '~/api/schema';
 import { tellSession } from '~/api/session';
 
 /** Single sign-on belongs to no project. Its key is no name that a project can have. */
@@ -30,7 +30,7 @@ export function useStartSignIn() {
 }
 
 export function useStartLink() {
-  return useMutation({ gcTime: 0, mutationFn: (password: string) => ask(api.POST('/api/v1/me/sso', { body: { password } })), onSuccess: follow });
+  return useMutation({ gcTime: 0, mutationFn: (body: LinkSso) => ask(api.POST('/api/v1/me/sso', { body })), onSuccess: follow });
 }
 
 /** The next page replaces this one, so that the provider's code leaves the history. */

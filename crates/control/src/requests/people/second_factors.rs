@@ -159,6 +159,16 @@ pub async fn disable(app: &App, user: &UserId, password: &str, code: Option<&str
     verdict
 }
 
+/// Uses up a code if the user has a second factor. A wrong code is counted.
+pub(super) async fn prove(app: &App, user: &UserId, code: Option<&str>) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    let mut factor = load(app, &mut tx, user).await?;
+    let verdict = check_if_enabled(app, &mut factor, code);
+    save(app, &mut tx, user, &factor).await?;
+    store::commit(tx).await?;
+    verdict
+}
+
 /// For a user who has lost the device and the recovery codes. The sessions end too, as one may be
 /// on that device.
 pub async fn reset(app: &App, user: &UserId) -> Result<u64> {

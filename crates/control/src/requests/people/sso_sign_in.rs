@@ -6,11 +6,7 @@
 use crate::{
     App,
     app::SignedInUser,
-    requests::people::{
-        links,
-        passwords::{self, NO_PASSWORD},
-        second_factors, sessions, tokens,
-    },
+    requests::people::{links, passwords::NO_PASSWORD, second_factors, sessions, tokens, users},
     services::people::sso,
 };
 use mainstay_identity::oidc::{self, Authorization, Identity};
@@ -76,13 +72,17 @@ pub async fn join_purpose(app: &App, token: &Secret) -> Result<Purpose> {
     Ok(Purpose::Join(hash))
 }
 
-/// The password is needed, so that an unattended browser is not enough to take over the account.
-pub async fn link_purpose(app: &App, person: &SignedInUser, password: &Secret) -> Result<Purpose> {
+/// Password and second factor are needed, as the link removes both: an unattended browser must not
+/// be enough to take over the account.
+pub async fn link_purpose(
+    app: &App,
+    person: &SignedInUser,
+    password: &Secret,
+    code: Option<&str>,
+) -> Result<Purpose> {
     refuse_if_linked(&mut *app.store.read().await?, &person.user).await?;
-    let hash = store::users::password(&mut *app.store.read().await?, person.user_id()).await?;
-    if !passwords::verify(password.reveal(), Some(&hash)).await? {
-        return Err(Error::invalid("password", "wrong password"));
-    }
+    users::prove(app, person.user_id(), password.reveal()).await?;
+    second_factors::prove(app, person.user_id(), code).await?;
     Ok(Purpose::Link(person.session_id().clone()))
 }
 

@@ -1,6 +1,8 @@
 import { useState } from 'react';
 import { Group, PasswordInput, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
+import { CodeInput } from '~/features/auth';
+import { secondFactorQuery } from '~/features/profile';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { Loaded } from '~/shared/ui/Loaded';
 import { ActButton } from '~/shared/ui/RoleGate';
@@ -30,9 +32,11 @@ export function OwnAccount() {
 
 function LinkDialog({ name, onClose }: { name: string; onClose: () => void }) {
   const [password, setPassword] = useState('');
+  const [code, setCode] = useState('');
+  const factor = useQuery(secondFactorQuery);
   const act = useStartLink();
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Link your account to ${name}`} action="Continue" busy={act.isPending} error={act.error} onConfirm={() => act.mutate(password)}>
+    <ConfirmDialog opened onClose={onClose} title={`Link your account to ${name}`} action="Continue" busy={act.isPending} error={act.error} onConfirm={() => act.mutate({ password, code })}>
       <Text>Next, you sign in at {name}. After that, your password no longer works and your other sessions end. You keep your roles and API tokens.</Text>
       <PasswordInput
         label="Current password"
@@ -42,6 +46,7 @@ function LinkDialog({ name, onClose }: { name: string; onClose: () => void }) {
         visibilityToggleButtonProps={{ 'aria-label': 'Show password', tabIndex: 0 }}
         data-autofocus
       />
+      {factor.data?.enabled === false || factor.isPending ? null : <CodeInput value={code} onChange={setCode} />}
     </ConfirmDialog>
   );
 }

@@ -1,0 +1,1 @@
+export { secondFactorQuery } from './queries';
