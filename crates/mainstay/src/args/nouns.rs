@@ -435,8 +435,8 @@ Examples:
         #[command(flatten)]
         limits: Box<super::copy::TokenLimits>,
     },
-    /// List API tokens, without their secrets; administrators see those of all projects, also with
-    /// --project
+    /// List API tokens, without their secrets; administrators see those of all projects, unless
+    /// they give --project
     #[command(after_help = "Example:\n  mainstay token list")]
     List,
     /// Revoke an API token immediately

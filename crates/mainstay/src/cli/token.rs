@@ -16,7 +16,7 @@ pub(crate) async fn run(s: &Session, verb: TokenVerb) -> Outcome {
             create(s, name, role.as_deref().and_then(Role::parse), expires.flatten(), *limits)
                 .await?
         }
-        TokenVerb::List => s.show(&s.list(routes::list_tokens()).await?)?,
+        TokenVerb::List => s.show(&list(s).await?)?,
         TokenVerb::Revoke { id } => revoke(s, &find_id(s, id).await?).await?,
     }
     Ok(Exit::Done)
@@ -62,6 +62,17 @@ async fn create(
     Ok(())
 }
 
+/// The server sends an administrator the tokens of all projects, so `--project` is applied here.
+async fn list(s: &Session) -> Outcome<Vec<Token>> {
+    let mut tokens = s.list(routes::list_tokens()).await?;
+    if s.common.project.is_some() {
+        tokens.retain(|token| {
+            token.project == s.common.project || token.project_name == s.common.project
+        });
+    }
+    Ok(tokens)
+}
+
 /// Revoked tokens do not count, nor do those outside `--project`. What is no token's name is left
 /// for the server to judge.
 async fn find_id(s: &Session, id_or_name: String) -> Outcome<String> {
@@ -69,13 +80,8 @@ async fn find_id(s: &Session, id_or_name: String) -> Outcome<String> {
     if id_or_name.contains('_') {
         return Ok(id_or_name);
     }
-    let mut tokens = s.list(routes::list_tokens()).await?;
+    let mut tokens = list(s).await?;
     tokens.retain(|token| token.name == id_or_name && token.revoked_at.is_none());
-    if s.common.project.is_some() {
-        tokens.retain(|token| {
-            token.project == s.common.project || token.project_name == s.common.project
-        });
-    }
     if tokens.len() > 1 {
         let ids: Vec<&str> = tokens.iter().map(|token| token.id.as_str()).collect();
         return Err(Failure::usage(format!(

@@ -130,6 +130,9 @@ fn a_token_is_shown_once_and_a_key_written_once() {
         5
     );
     assert!(!up.ask(&["token", "list", "--output", "json"]).out.contains(token));
+    let of_project = up.ask(&["token", "list", "--project", "default"]).out;
+    assert!(of_project.contains("nightly"), "{of_project}");
+    assert!(!of_project.contains("administrator"), "{of_project}");
     assert_eq!(up.ask(&["token", "revoke", created["id"].as_str().unwrap()]).code, 0);
     assert_eq!(up.ask(&["cluster", "list", "--token", token]).code, 5);
 
