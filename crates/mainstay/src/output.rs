@@ -113,8 +113,18 @@ pub fn nullable(value: Option<&str>) -> String {
 }
 
 /// The data of users in one line, where tabs and line ends can be told from spaces.
+/// Backslashes are doubled only where they would look like such an escape, so `\x01` stays.
 pub fn escaped(text: &str) -> String {
-    clean(&text.replace('\n', "\\n").replace('\r', "\\r").replace('\t', "\\t"))
+    let mut shown = String::with_capacity(text.len());
+    let mut backslashes = 0;
+    for c in text.chars() {
+        if matches!(c, 'n' | 'r' | 't' | '\n' | '\r' | '\t') {
+            shown.extend(std::iter::repeat_n('\\', backslashes));
+        }
+        backslashes = if c == '\\' { backslashes + 1 } else { 0 };
+        shown.push(c);
+    }
+    clean(&shown.replace('\n', "\\n").replace('\r', "\\r").replace('\t', "\\t"))
 }
 
 /// Sentences of the server name moments in UTC, and everything else that is printed is in this
@@ -233,6 +243,12 @@ mod tests {
         let checks =
             [Check::new("a", true, ""), Check::new("b", false, ""), Check::skipped("c", "")];
         assert_eq!(checks.each_ref().map(passed), ["yes", "no", "not checked"]);
+    }
+
+    #[test]
+    fn a_backslash_is_not_taken_for_an_escape() {
+        let shown = ["a\nb", r"a\nb", "a\\\nb", r"\\t", r"\x01"].map(escaped);
+        assert_eq!(shown, [r"a\nb", r"a\\nb", r"a\\\nb", r"\\\\t", r"\x01"]);
     }
 
     #[derive(Serialize)]

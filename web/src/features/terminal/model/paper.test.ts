@@ -86,4 +86,5 @@ it('lets nothing steer the terminal', () => {
   }
   expect(clean('a\nb')).toBe('a\ufffdb');
   expect(cell('a\nb')).toBe('a\\nb');
+  expect(cell('a\\nb \\x01')).toBe('a\\\\nb \\x01');
 });

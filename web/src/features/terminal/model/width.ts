@@ -25,9 +25,10 @@ export function clean(text: string): string {
   return text.replace(STEERS, '\ufffd');
 }
 
-/** One line in which line ends and tabs are still to be seen. */
+/** One line in which line ends and tabs are still to be seen. Backslashes are doubled where they would look like their escapes. */
 export function cell(text: string): string {
-  return clean(text.replaceAll('\n', '\\n').replaceAll('\r', '\\r').replaceAll('\t', '\\t'));
+  const doubled = text.replace(/(\\+)([nrt\n\r\t]?)/g, (all, run: string, next: string) => (next ? run + all : all));
+  return clean(doubled.replaceAll('\n', '\\n').replaceAll('\r', '\\r').replaceAll('\t', '\\t'));
 }
 
 /** Lines of their own, each clean. */
