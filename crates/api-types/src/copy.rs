@@ -23,6 +23,10 @@ pub struct CopyCluster {
     /// may have data that it does not change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keep_databases: Vec<String>,
+    /// Whether the data is used although `script` changes no row, now and at each refresh.
+    /// Default: such a script fails.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_no_changes: bool,
     /// When the copy is refreshed: `hourly`, `daily`, `weekly`, or days and times such as
     /// `mon-fri 06:00`. Default: only on request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -68,6 +72,10 @@ pub struct CopyLimits {
     /// SQL that masks each copy before clients can connect. The token can read whatever the script
     /// leaves in the databases where it runs.
     pub script: String,
+    /// Whether the token gets a copy although `script` changes no row in it. Default: such a copy
+    /// fails.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_no_changes: bool,
     /// Text that the names of the copies must begin with. Default: the name of the cluster,
     /// followed by `-pr-`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -289,6 +289,7 @@ pub fn token(row: TokenRow, projects: &[Project]) -> dto::Token {
         copies: row.copies.map(|scope| dto::CopyLimits {
             cluster: scope.source_name,
             script: scope.script,
+            allow_no_changes: scope.allow_no_changes,
             prefix: Some(scope.prefix),
             plan: scope.plan,
             latest: scope.latest,

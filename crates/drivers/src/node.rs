@@ -88,6 +88,10 @@ pub struct NodePlan {
     /// be long.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub allow_list: Vec<AllowEntry>,
+    /// Whether the cluster is a masked copy, which takes the data of another cluster only after its
+    /// script has run on that data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub masked: bool,
 }
 
 impl NodePlan {

@@ -146,6 +146,11 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// Whether the cluster is a copy whose data has to pass a masking script.
+    pub fn is_masked(&self) -> bool {
+        self.setup.copy.as_ref().is_some_and(|copy| copy.script.is_some())
+    }
+
     /// When the cluster is deleted automatically. Only a copy of another cluster can expire.
     pub fn expires_at(&self) -> Option<Time> {
         self.setup.copy.as_ref()?.expires_at
@@ -419,6 +424,9 @@ pub struct CopyConfig {
     /// Databases that are kept besides the default one, although there is a script.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keep_databases: Vec<String>,
+    /// Whether the data is used although the script has changed no row.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_no_changes: bool,
     /// The schedule on which the copy is refreshed from its source. `None`: only on request.
     pub refresh: Option<Timing>,
     /// When the next refresh is due.

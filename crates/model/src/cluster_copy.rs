@@ -37,6 +37,9 @@ pub struct CopyScope {
     pub source_name: String,
     /// The masking script that runs on every copy.
     pub script: String,
+    /// Whether a copy is served although the script has changed no row.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_no_changes: bool,
     /// The names of the copies begin with this, so that the token can neither take nor discover
     /// other names.
     pub prefix: String,

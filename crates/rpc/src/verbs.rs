@@ -137,12 +137,12 @@ pub const READ_ONLY: &[&str] = &[
 pub fn min_protocol(verb: &str) -> u32 {
     match verb {
         AllowRewind::NAME | RewindNode::NAME | StartRewound::NAME => 4,
+        // Earlier hosts know the verb, but would serve data on which the script has failed.
+        MaskStagedData::NAME => 5,
         EndEvacuation::NAME | EvacuateNode::NAME | FindSoleCopies::NAME => 5,
-        CheckAssertions::NAME
-        | CountDatabase::NAME
-        | MaskStagedData::NAME
-        | RebuildIndexes::NAME
-        | VerifySource::NAME => 2,
+        CheckAssertions::NAME | CountDatabase::NAME | RebuildIndexes::NAME | VerifySource::NAME => {
+            2
+        }
         RetainWal::NAME
         | InstallEtcd::NAME
         | ResumeWalArchiving::NAME

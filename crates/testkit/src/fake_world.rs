@@ -148,6 +148,7 @@ impl FakeWorld {
             peers: None,
             shard: None,
             remote_nodes: Default::default(),
+            masked: false,
             endpoint: None,
         }
     }

@@ -1,5 +1,6 @@
 //! Runs a user's script on restored data, in an isolated instance, before that data can replace a
-//! node's.
+//! node's. The marker of the directory records that the script has run to its end, and a masked
+//! copy takes no data of another cluster without that record.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -15,15 +16,17 @@ use crate::{
     },
 };
 use mainstay_drivers::{
-    engine::{Exposure, Node},
+    engine::{Exposure, Node, NodePlan},
     runtime::{InstanceId, StopMode},
-    script::ScriptRunner,
+    script::{MaskReport, Masking, RowChange, ScriptRunner},
 };
-use mainstay_model::{Error, ErrorCode, Result, backup::Check};
+use mainstay_model::{Error, ErrorCode, Result, backup::Check, text::pluralize};
 use mainstay_rpc::verbs::MaskStagedData;
 
 /// In the marker, once the script has run. Its detail has the notes, from the second line on.
 const CHECK: &str = "script";
+/// The result is stored with its operation, so it sums up the statements after these.
+const MAX_LISTED: usize = 200;
 
 impl Agent {
     pub(crate) async fn mask_staged_data(
@@ -49,26 +52,63 @@ impl Agent {
         let paths = self.volumes.prepare_beside(&verb.plan, &label, owner.as_ref())?;
         let node = Node { paths, exposure: Exposure::Isolated, ..self.node(&verb.plan).await? };
         let instance = isolated(&verb.plan.id, &label);
-        let ran = self.run_script(&node, &instance, &verb, act).await;
+        let masking = Masking {
+            script: verb.script.clone(),
+            keep_databases: verb.keep_databases.clone(),
+            source_names: reply.facts.names.clone(),
+            source_settings: verb.source_settings.clone(),
+        };
+        // Data that a script has changed in part is restored again, so no statement runs twice.
+        let begun = Marker {
+            snapshot: marker.snapshot,
+            source: marker.source,
+            until: marker.until,
+            stage: Stage::Checked,
+        };
+        self.markers.put(&verb.plan.id, &label, begun.clone()).await?;
+        let ran = self.run_script(&node, &instance, &masking, act).await;
         // The isolated instance always ends here.
         let ended = self.end_isolated(&instance, StopMode::Kill).await;
         self.clear_isolated_files(&verb.plan.id, &label).await?;
-        let notes = ran?;
+        let report = ran?;
         ended?;
+        if !verb.allow_no_changes {
+            require_changes(&report.changes)?;
+        }
+        let mut notes = describe(&report.changes);
+        notes.extend(report.notes);
         reply.checks.push(Check::new(CHECK, true, format!("the script ran\n{}", notes.join("\n"))));
         self.markers
-            .put(&verb.plan.id, &label, Marker { stage: Stage::Ready { reply }, ..marker })
+            .put(&verb.plan.id, &label, Marker { stage: Stage::Ready { reply }, ..begun })
             .await?;
         Ok(notes)
+    }
+
+    /// Fails if the node is of a masked copy, and the directory has another cluster's data on which
+    /// the script has not run to its end. A directory without a marker was the node's data before.
+    pub(super) fn require_masked(&self, plan: &NodePlan, label: &Label) -> Result<()> {
+        let Some(marker) = self.markers.get(&plan.id, label)? else { return Ok(()) };
+        let has_run = match &marker.stage {
+            Stage::Ready { reply } => reply.checks.iter().any(|check| check.name == CHECK),
+            _ => false,
+        };
+        if !plan.masked || marker.source == plan.cluster || has_run {
+            return Ok(());
+        }
+        let sentence = format!(
+            "{} is a masked copy, and its script has not run to its end on the restored data; abandon the operation if it is stuck, and restore again",
+            plan.cluster_name
+        );
+        Err(Error::conflict(ErrorCode::RestoreUnfinished, sentence))
     }
 
     async fn run_script(
         &self,
         node: &Node,
         instance: &InstanceId,
-        verb: &MaskStagedData,
+        masking: &Masking,
         act: &CallContext,
-    ) -> Result<Vec<String>> {
+    ) -> Result<MaskReport> {
         let engine = self.engine(&node.plan.engine)?;
         let progress = &act.progress;
         let unable = || {
@@ -91,9 +131,40 @@ impl Agent {
         };
         self.wait_until(&awaited, is_ready).await?;
         progress.start_phase("running the script on the restored data");
-        let masking = scripts.mask(node, &verb.script, &verb.keep_databases);
-        let notes = going_on(progress, "running the script on the restored data", masking).await?;
+        let running = scripts.mask(node, masking);
+        let report = going_on(progress, "running the script on the restored data", running).await?;
         self.stop_cleanly(instance, act).await?;
-        Ok(notes)
+        Ok(report)
     }
+}
+
+/// A script that matches nothing has probably missed what it was written to mask.
+fn require_changes(changes: &[RowChange]) -> Result<()> {
+    if changes.iter().any(|change| change.rows != Some(0)) {
+        return Ok(());
+    }
+    let sentence = "the script changed no row, so the copied data is not used; correct the script, \
+                    or create the copy or its token with --allow-no-changes";
+    Err(Error::failed(ErrorCode::ScriptFailed, sentence).with_field("script"))
+}
+
+/// Returns one sentence for each statement.
+fn describe(changes: &[RowChange]) -> Vec<String> {
+    let (listed, others) = changes.split_at(changes.len().min(MAX_LISTED));
+    let sentence = |RowChange { line, keyword, rows }: &RowChange| match rows {
+        Some(rows) => {
+            format!("line {line} of the script ({keyword}) changed {}", pluralize(*rows, "row"))
+        }
+        None => format!("line {line} of the script ({keyword}) deleted all rows"),
+    };
+    let mut sentences: Vec<String> = listed.iter().map(sentence).collect();
+    if let Some(first) = others.first() {
+        let rows: u64 = others.iter().filter_map(|change| change.rows).sum();
+        let changed = pluralize(rows, "row");
+        sentences.push(format!("from line {} on, the script changed {changed}", first.line));
+    }
+    if changes.is_empty() {
+        sentences.push("the script has no statement that changes rows".into());
+    }
+    sentences
 }

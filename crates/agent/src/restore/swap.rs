@@ -96,6 +96,7 @@ impl Agent {
             self.put_aside(root, &verb.plan, &aside).await?;
             return Ok(Done {});
         };
+        self.require_masked(&verb.plan, &label)?;
         let marker = self.markers.get(id, &label)?;
         if marker.as_ref().is_some_and(|m| !m.is_ready()) {
             let sentence = format!(
@@ -127,6 +128,7 @@ impl Agent {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let _beside = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
         let root = self.stopped_root(&verb.plan).await?;
+        self.require_masked(&verb.plan, &aside)?;
         let id = verb.plan.id.clone();
         match &label {
             Some(label) => {

@@ -83,13 +83,23 @@ pub(crate) async fn copy(
 }
 
 fn new_copy(c: &Caller, body: dto::CopyCluster) -> Result<NewCopy> {
-    let dto::CopyCluster { name, latest, script, keep_databases, refresh, plan, expires } = body;
+    let dto::CopyCluster {
+        name,
+        latest,
+        script,
+        keep_databases,
+        allow_no_changes,
+        refresh,
+        plan,
+        expires,
+    } = body;
     let lifetime = expires.as_deref().map(parse_lifetime).transpose()?;
     let new = NewCopy {
         name,
         latest,
         script,
         keep_databases,
+        allow_no_changes,
         refresh,
         plan,
         lifetime_seconds: lifetime.flatten(),

@@ -75,6 +75,7 @@ pub(crate) async fn create(
             Some(dto::CopyLimits {
                 cluster,
                 script,
+                allow_no_changes,
                 prefix,
                 plan,
                 latest,
@@ -83,7 +84,15 @@ pub(crate) async fn create(
             }),
         ) => {
             let source = clusters::resolve(&s.app, &project.id, &cluster).await?;
-            let limits = NewScope { script, prefix, plan, latest, max_expires, max_copies };
+            let limits = NewScope {
+                script,
+                allow_no_changes,
+                prefix,
+                plan,
+                latest,
+                max_expires,
+                max_copies,
+            };
             (Role::Admin, Some(copy_tokens::new_scope(&s.app, &b.name, &source, limits).await?))
         }
         _ => {

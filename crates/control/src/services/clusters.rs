@@ -266,8 +266,8 @@ pub fn unprotected(cluster: &Cluster, what: &str) -> Result<()> {
     Ok(())
 }
 
-/// Refuses data that no script masks, if the cluster is a copy that a limited token can read.
-/// `from` is the cluster that had the data.
+/// Refuses data that no script masks: that of another cluster if the cluster is a masked copy, and
+/// also an import if a limited token can read it. `from` is the cluster that had the data.
 pub(crate) fn accepts_unmasked(cluster: &Cluster, from: Option<&ClusterId>) -> Result<()> {
     match cluster.setup.copy.as_ref().and_then(|copy| copy.token.as_ref()) {
         Some(token) if from != Some(&cluster.id) => {
@@ -275,6 +275,11 @@ pub(crate) fn accepts_unmasked(cluster: &Cluster, from: Option<&ClusterId>) -> R
                 "the limited token {token} can read {}, and this data would not be masked",
                 cluster.name
             );
+            Err(Error::invalid("to", why).with_hint("choose another cluster"))
+        }
+        None if cluster.is_masked() && from.is_some_and(|from| *from != cluster.id) => {
+            let why =
+                format!("{} is a masked copy, and this data would not be masked", cluster.name);
             Err(Error::invalid("to", why).with_hint("choose another cluster"))
         }
         _ => Ok(()),

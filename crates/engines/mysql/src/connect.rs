@@ -240,6 +240,14 @@ impl Session {
         Ok(raw_sql(AssertSqlSafe(statement)).fetch(self.conn.get()?))
     }
 
+    /// Returns the number of rows that the statement has matched, and discards those it returns.
+    pub async fn try_execute(&mut self, statement: &str) -> sqlx::Result<u64> {
+        let query = raw_sql(AssertSqlSafe(statement.to_string()));
+        let asked = sqlx::Executor::execute(self.conn.get()?, query);
+        let done = timeout(self.answer, asked).await.unwrap_or_else(|_| Err(late("no answer")))?;
+        Ok(done.rows_affected())
+    }
+
     pub async fn try_rows(&mut self, statement: &str) -> sqlx::Result<Vec<MySqlRow>> {
         let asked = raw_sql(AssertSqlSafe(statement.to_string())).fetch_all(self.conn.get()?);
         timeout(self.answer, asked).await.unwrap_or_else(|_| Err(late("no answer")))

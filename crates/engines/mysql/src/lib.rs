@@ -38,6 +38,7 @@ mod gtid;
 mod health;
 mod log_format;
 mod login_file;
+mod mask;
 mod migration;
 mod missing_tables;
 pub(crate) mod mysql;

@@ -1,175 +1,258 @@
-//! Runs a user's SQL script, such as a masking script, on restored data.
+//! Runs a user's SQL script, such as a masking script, on restored data, and finds out what each
+//! statement changed and in which databases.
 
 use crate::{
     MariaDb,
     connect::{self, Session, ident},
-    databases::OF_USERS,
     dialect::{Vendor, dialect},
-    split,
+    mask, parameters,
+    split::{Splitter, without_comments},
+    text_settings::{SQL_MODE, TIME_ZONE},
 };
 use async_trait::async_trait;
-use mainstay_drivers::{Result, engine::Node, script::ScriptRunner};
-use mainstay_model::{Error, ErrorCode, error::sanitize};
+use mainstay_drivers::{
+    Result,
+    engine::Node,
+    script::{MaskReport, Masking, RowChange, ScriptRunner},
+};
+use mainstay_engine_support::script::{Statement, StatementKind};
+use mainstay_model::{Error, ErrorCode};
+use std::collections::{BTreeSet, VecDeque};
+
+/// These settings change what a statement means or returns.
+const CLIENT_SETTINGS: [&str; 3] = [SQL_MODE, TIME_ZONE, "group_concat_max_len"];
+/// A statement that begins with one of these may have semicolons in its body.
+const COMPOUND: [&str; 9] =
+    ["CREATE", "ALTER", "BEGIN", "IF", "CASE", "FOR", "WHILE", "LOOP", "REPEAT"];
+const MAX_BODY_STATEMENTS: usize = 1000;
+const PARSE_ERROR: u16 = 1064;
+const DOING: &str = "running the script";
 
 #[async_trait]
 impl ScriptRunner for MariaDb {
-    /// A statement that changes a definition ends the transaction. The caller discards the data
-    /// after an error anyway.
     async fn run(&self, node: &Node, script: &str) -> Result<()> {
-        let mut session = connect::user(node, "SET autocommit = 0").await?.patient();
-        if let Some(database) = &node.plan.accounts.user.database {
-            session
-                .run("opening its database", &format!("USE {}", connect::ident(database)))
-                .await?;
-        }
-        // Nothing may follow the last semicolon but a statement.
-        for statements in
-            [script.trim_end(), "COMMIT"].into_iter().filter(|statements| !statements.is_empty())
-        {
-            session.try_rows(statements).await.map_err(|e| match e {
-                sqlx::Error::Database(_) => Error::failed(
-                    ErrorCode::ScriptFailed,
-                    format!(
-                        "the script failed, so the copied data was discarded: {}",
-                        connect::words(&e)
-                    ),
-                ),
-                _ => Error::unavailable(
-                    ErrorCode::EngineLost,
-                    format!("the connection was lost while the script ran: {}", connect::words(&e)),
-                ),
-            })?;
-        }
-        Ok(())
+        run_script(node, &Masking::new(script)).await.map(drop)
     }
 
-    /// The script can change other databases too, so those that it does not select are deleted
-    /// after it.
-    async fn mask(&self, node: &Node, script: &str, keep: &[String]) -> Result<Vec<String>> {
-        self.run(node, script).await?;
-        let mut session = connect::admin(node).await?.patient();
-        let notes = drop_databases(node, &mut session, keep, &selected(script)).await?;
-        match dialect(node).vendor {
-            Vendor::MySql => drop_histograms(&mut session).await?,
-            Vendor::MariaDb => drop_history(&mut session).await?,
-        }
-        Ok(notes)
+    /// The script can read all databases, so those that it does not mask are deleted after it.
+    async fn mask(&self, node: &Node, masking: &Masking) -> Result<MaskReport> {
+        mask::before_script(node).await?;
+        let (changes, masked) = run_script(node, masking).await?;
+        let notes = mask::after_script(node, &masked, &masking.keep_databases).await?;
+        Ok(MaskReport { changes, notes })
     }
 }
 
-/// The databases of its `USE` statements.
-fn selected(script: &str) -> Vec<String> {
-    let database = |statement: &str| {
-        let (word, name) = statement.trim().split_once(char::is_whitespace)?;
-        word.eq_ignore_ascii_case("use").then(|| name.trim().trim_matches('`').to_string())
-    };
-    split::without_comments(script).iter().map(String::as_str).filter_map(database).collect()
+/// Returns the changes, and the databases that the script has both selected and worked in. A
+/// statement that changes a definition ends the transaction, but the caller discards the data after
+/// an error anyway.
+async fn run_script(node: &Node, masking: &Masking) -> Result<(Vec<RowChange>, BTreeSet<String>)> {
+    let mut session = connect::user(node, &session_settings(node, masking)?).await?.patient();
+    let own = node.plan.accounts.user.database.clone().unwrap_or_default();
+    if !own.is_empty() {
+        session.run("opening its database", &format!("USE {}", ident(&own))).await?;
+    }
+    let modes = session.one(DOING, "SELECT @@sql_mode").await?;
+    let mut rest = split(&masking.script, !modes.contains("NO_BACKSLASH_ESCAPES"))?;
+    let mut current = own.clone();
+    let mut selected = BTreeSet::from([own.clone()]);
+    let mut targets = BTreeSet::new();
+    let mut changes = vec![];
+    while let Some(mut statement) = rest.pop_front() {
+        statement.refuse_discarding()?;
+        complete(&mut session, &mut statement, &mut rest).await?;
+        let rows = execute(node, &mut session, &statement).await?;
+        if statement.keyword == "USE" {
+            current = session.one(DOING, "SELECT DATABASE()").await?;
+            selected.insert(current.clone());
+        }
+        targets.extend(target(&statement, rows, &current));
+        changes.extend(statement.change(rows));
+    }
+    session.run("committing the script", "COMMIT").await?;
+    // A script that works nowhere fails later, unless its owner wants the data as it is.
+    if targets.is_empty() {
+        targets.insert(own);
+    }
+    Ok((changes, &targets & &selected))
 }
 
-async fn drop_databases(
-    node: &Node,
+/// The isolated instance has none of the settings that were chosen for the source.
+fn session_settings(node: &Node, masking: &Masking) -> Result<String> {
+    let all = parameters::wanted((dialect(node).parameters)(), &masking.source_settings)?;
+    let chosen =
+        all.iter().filter(|setting| setting.is_chosen && CLIENT_SETTINGS.contains(&setting.name));
+    let mut assignments = vec!["autocommit = 0".to_string()];
+    assignments.extend(chosen.map(|setting| setting.assignment(&setting.value)));
+    Ok(format!("SET SESSION {}", assignments.join(", ")))
+}
+
+fn split(script: &str, backslash_escapes: bool) -> Result<VecDeque<Statement>> {
+    let mut splitter = Splitter::default();
+    splitter.backslash_escapes = backslash_escapes;
+    let mut statements = VecDeque::new();
+    let mut first_line = 1;
+    for (number, line) in (1..).zip(script.split('\n').map(Some).chain([None])) {
+        if !splitter.is_unfinished() {
+            first_line = number;
+        }
+        // The last statement may lack its delimiter.
+        let delimiter = String::from_utf8_lossy(&splitter.delimiter).into_owned();
+        for text in splitter.line(line.unwrap_or(&delimiter)) {
+            let code = without_comments(&text).join(";");
+            statements.push_back(Statement::new(first_line, text, &code));
+            first_line = number;
+        }
+    }
+    if splitter.is_unfinished() {
+        let sentence = format!(
+            "the script cannot run: the statement in line {first_line} has no end; close its quotes and comments"
+        );
+        return Err(Error::failed(ErrorCode::ScriptFailed, sentence).with_field("script"));
+    }
+    Ok(statements)
+}
+
+/// Joins what was split inside the body of a routine or block. Only the server's parser knows where
+/// such a body ends, and `PREPARE` asks it without running anything.
+async fn complete(
     session: &mut Session,
-    keep: &[String],
-    selected: &[String],
-) -> Result<Vec<String>> {
-    let doing = "deleting the other databases";
-    let all = session
-        .rows(
-            doing,
-            &format!(
-                "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {OF_USERS}"
-            ),
-        )
-        .await?;
-    let all: Vec<String> = all.into_iter().flatten().flatten().collect();
-    let unknown = keep.iter().filter(|name| !all.contains(name));
-    let mut notes: Vec<String> = unknown
-        .map(|name| format!("the backup has no database {} to keep", sanitize(name)))
-        .collect();
-    session.run(doing, "SET SESSION foreign_key_checks = 0").await?;
-    for name in all.iter().filter(|name| {
-        node.plan.accounts.user.database.as_ref() != Some(name) && !keep.contains(name)
-    }) {
-        if selected.contains(name) {
-            notes.push(format!(
-                "database {} is kept, as the script selects it with USE",
-                sanitize(name)
-            ));
-            continue;
-        }
-        if dialect(node).has_read_only_databases {
-            session.run(doing, &format!("ALTER DATABASE {} READ ONLY = 0", ident(name))).await?;
-        }
-        session.run(doing, &format!("DROP DATABASE {}", ident(name))).await?;
-        notes.push(format!(
-            "left out: database {}; if the script masks it too, keep it with --keep-database",
-            sanitize(name)
-        ));
-    }
-    Ok(notes)
-}
-
-/// Runs a statement for each row of `listing`, which has names.
-async fn for_each<const N: usize>(
-    session: &mut Session,
-    doing: &str,
-    listing: &str,
-    statement: impl Fn([String; N]) -> String,
+    statement: &mut Statement,
+    rest: &mut VecDeque<Statement>,
 ) -> Result<()> {
-    for row in session.rows(doing, listing).await? {
-        let names: Vec<String> = row.into_iter().flatten().map(|name| ident(&name)).collect();
-        let names = names.try_into().map_err(|_| {
-            Error::failed(
-                ErrorCode::EngineRefused,
-                format!("{doing}: a name is missing in the reply"),
-            )
-        })?;
-        session.rows(doing, &statement(names)).await?;
+    if !COMPOUND.contains(&statement.keyword.as_str()) {
+        return Ok(());
+    }
+    for _ in 0..MAX_BODY_STATEMENTS {
+        let text = hex::encode(&statement.sql);
+        session
+            .run(DOING, &format!("SET @mainstay_sql = CONVERT(X'{text}' USING utf8mb4)"))
+            .await?;
+        let parsed = session.try_rows("PREPARE mainstay_sql FROM @mainstay_sql").await;
+        if !parsed.is_err_and(|e| matches!(connect::server_error(&e), Some((PARSE_ERROR, _)))) {
+            break;
+        }
+        let Some(next) = rest.pop_front() else { break };
+        statement.sql.push_str("\n;");
+        statement.sql.push_str(&next.sql);
     }
     Ok(())
 }
 
-/// Histograms have values of their columns.
-async fn drop_histograms(session: &mut Session) -> Result<()> {
-    const ALL: &str =
-        "SELECT SCHEMA_NAME, TABLE_NAME, COLUMN_NAME FROM information_schema.COLUMN_STATISTICS";
-    let doing = "deleting the histograms";
-    for_each(session, doing, ALL, |[database, table, column]| {
-        format!("ANALYZE TABLE {database}.{table} DROP HISTOGRAM ON {column}")
-    })
-    .await?;
-    // A refusal of that statement is a row, not an error.
-    match session.rows(doing, ALL).await?.is_empty() {
-        true => Ok(()),
-        false => Err(Error::failed(
+/// Runs the statement, and returns the number of rows that it has written.
+async fn execute(node: &Node, session: &mut Session, statement: &Statement) -> Result<u64> {
+    let before = match statement.kind {
+        StatementKind::Calls => Some(written_rows(node, session).await?),
+        _ => None,
+    };
+    let rows = session.try_execute(&statement.sql).await.map_err(|e| match e {
+        sqlx::Error::Database(_) => Error::failed(
             ErrorCode::ScriptFailed,
-            "a histogram with original values could not be deleted, so the copied data was discarded",
-        )),
+            format!(
+                "the script failed in line {}, so the copied data is not used: {}",
+                statement.line,
+                connect::words(&e)
+            ),
+        ),
+        _ => Error::unavailable(
+            ErrorCode::EngineLost,
+            format!("the connection was lost while the script ran: {}", connect::words(&e)),
+        ),
+    })?;
+    match before {
+        Some(before) => Ok(written_rows(node, session).await?.saturating_sub(before)),
+        None => Ok(rows),
     }
 }
 
-/// Tables with system versioning keep every row as it was before the script, and statistics have
-/// values of their columns.
-async fn drop_history(session: &mut Session) -> Result<()> {
-    let versioned = format!(
-        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE = 'SYSTEM VERSIONED' AND TABLE_SCHEMA {OF_USERS}"
-    );
-    for_each(session, "deleting the history of rows", &versioned, |[database, table]| {
-        format!("DELETE HISTORY FROM {database}.{table}")
-    })
-    .await?;
-    session.run("deleting the statistics", "DELETE FROM mysql.column_stats").await
+/// MySQL's counters of a session include the internal tables of queries, and MariaDB lacks those of
+/// InnoDB.
+async fn written_rows(node: &Node, session: &mut Session) -> Result<u64> {
+    let counters = match dialect(node).vendor {
+        Vendor::MariaDb => "'Handler_write', 'Handler_update', 'Handler_delete'",
+        Vendor::MySql => "'Innodb_rows_inserted', 'Innodb_rows_updated', 'Innodb_rows_deleted'",
+    };
+    let query = format!("SHOW SESSION STATUS WHERE Variable_name IN ({counters})");
+    let rows = session.rows("counting the changed rows", &query).await?;
+    Ok(rows.iter().filter_map(|row| row.get(1)?.as_ref()?.parse::<u64>().ok()).sum())
+}
+
+/// Returns the database of the first table or routine that the statement works on. A statement that
+/// only reads or prepares has none, so that a preamble cannot make a database count as masked.
+fn target(statement: &Statement, rows: u64, current: &str) -> Option<String> {
+    const BEFORE_NAME: &str = "UPDATE INSERT REPLACE TRUNCATE CALL ALTER DROP LOW_PRIORITY IGNORE \
+                               INTO FROM TABLE IF EXISTS";
+    let code = without_comments(&statement.sql).join(";");
+    let upper = code.to_ascii_uppercase();
+    let keyword = statement.keyword.as_str();
+    let is_work = match statement.kind {
+        StatementKind::Writes | StatementKind::Truncates => true,
+        StatementKind::Calls => rows > 0 || keyword == "CALL",
+        StatementKind::Discards | StatementKind::Other => {
+            matches!(keyword, "ALTER" | "DROP") && upper.split_whitespace().nth(1) == Some("TABLE")
+        }
+    };
+    if !is_work {
+        return None;
+    }
+    let start = upper.find("FROM").filter(|_| keyword == "DELETE").unwrap_or(0);
+    let mut rest = &code[start..];
+    loop {
+        let (name, after) = split_name(rest.trim_start());
+        if after.trim_start().starts_with('.') {
+            return Some(name.into());
+        }
+        if !BEFORE_NAME.split(' ').any(|word| word.eq_ignore_ascii_case(name)) {
+            return Some(current.into());
+        }
+        rest = after;
+    }
+}
+
+/// Returns the name or keyword with which the text begins, and what follows it.
+fn split_name(text: &str) -> (&str, &str) {
+    match text.chars().next() {
+        Some(quote @ ('`' | '"')) => text[1..].split_once(quote).unwrap_or_default(),
+        _ => {
+            let end = text.find(|c: char| !c.is_alphanumeric() && !"_$".contains(c));
+            text.split_at(end.unwrap_or(text.len()))
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::{split, target};
+
     #[test]
-    fn only_statements_select_a_database() {
-        let script = "-- use notes;\nuse Shop;\n/* USE old; */ UPDATE t SET a = 'use x'; # use y;\nUSE `Odd Name`;\nDELETE FROM crm.people";
-        assert_eq!(super::selected(script), ["Shop", "Odd Name"]);
-        assert_eq!(
-            super::selected("UPDATE t SET a = '; use crm;', b = '/*', c = '#'; USE shop"),
-            ["shop"]
-        );
+    fn statements_are_found_with_their_lines() {
+        let script =
+            "-- use notes;\nuse Shop;\n/* USE old; */ UPDATE t\nSET a = '; use x'; # use y;\nDO 1";
+        let found = split(script, true).unwrap();
+        let found: Vec<_> = found.iter().map(|one| (one.line, one.keyword.as_str())).collect();
+        assert_eq!(found, [(2, "USE"), (3, "UPDATE"), (5, "DO")]);
+    }
+
+    #[test]
+    fn a_backslash_escapes_as_the_sql_mode_says() {
+        let script = "DO 'a';\nDO 'b\\';\nDO 1";
+        assert_eq!(split(script, false).unwrap().len(), 3);
+        assert!(split(script, true).is_err());
+    }
+
+    #[test]
+    fn only_work_on_its_tables_makes_a_database_count() {
+        for (sql, database) in [
+            ("UPDATE people JOIN crm.names USING (id) SET a = b", Some("app")),
+            ("update ignore `Odd Name` . people set a = 1", Some("Odd Name")),
+            ("DELETE p FROM crm.people p", Some("crm")),
+            ("ALTER TABLE people DROP mail", Some("app")),
+            ("TRUNCATE TABLE crm.people", Some("crm")),
+            ("SELECT 'masking'", None),
+            ("SET foreign_key_checks = 0", None),
+        ] {
+            let statements = split(sql, true).unwrap();
+            assert_eq!(target(&statements[0], 0, "app").as_deref(), database, "{sql}");
+        }
     }
 }

@@ -67,7 +67,11 @@ impl Splitter {
     }
 
     pub fn clear(&mut self) {
-        *self = Splitter { delimiter: std::mem::take(&mut self.delimiter), ..Splitter::default() };
+        *self = Splitter {
+            delimiter: std::mem::take(&mut self.delimiter),
+            backslash_escapes: self.backslash_escapes,
+            ..Splitter::default()
+        };
     }
 
     pub fn open_comment(&mut self) {

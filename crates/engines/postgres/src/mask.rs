@@ -1,6 +1,6 @@
 //! Removes what a masking script does not reach, but would expose original data or allow the
 //! original logins: other databases, prepared transactions, passwords, user mappings, and derived
-//! data such as materialized views and statistics.
+//! data such as materialized views, statistics and old entries of indexes.
 
 use crate::{
     access::{ADMIN, REPLICATION},
@@ -12,6 +12,7 @@ use crate::{
     views,
 };
 use mainstay_drivers::{Result, engine::Node};
+use mainstay_engine_support::remove_file;
 use mainstay_model::{Error, ErrorCode, error::sanitize};
 
 /// Before the script, which may then give a role a password of its own. `masked` are the databases
@@ -41,8 +42,37 @@ pub(super) async fn before_script(
     for database in databases(node).await? {
         let Some(session) = admin_in(node, &database).await? else { continue };
         notes.extend(drop_user_mappings(&session).await?);
+        clear_catalogues(&session).await?;
     }
+    // A server that has this file shows the texts of the source's queries.
+    remove_file(&node.paths.data.join("pg_stat/pg_stat_statements.stat")).await?;
     Ok(notes)
+}
+
+/// The statistics of the catalogues have samples of passwords and of large objects. Any login can
+/// store large objects in the server's own databases, where no script runs.
+async fn clear_catalogues(session: &Session) -> Result<()> {
+    const CLEAR: &str = "DELETE FROM pg_statistic WHERE starelid < 16384;
+        SELECT lo_unlink(oid) FROM pg_largeobject_metadata WHERE current_database() IN ('postgres', 'template1')";
+    session.batch_execute(CLEAR).await.map_err(sql("clearing the catalogues"))
+}
+
+/// `EXPLAIN ANALYZE` counts the index entries of replaced rows, which confirms a guess. The long
+/// values of a dropped column stay readable in the TOAST table until its table is rewritten.
+async fn remove_old_values(node: &Node, database: &str) -> Result<()> {
+    const WITH_DROPPED: &str = "SELECT c.oid::regclass::text FROM pg_class c
+        WHERE c.relkind = 'r' AND c.relpersistence <> 't' AND c.oid >= 16384 AND pg_relation_size(nullif(c.reltoastrelid, 0)) > 0
+          AND EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attisdropped AND a.attlen = -1)";
+    // The server runs the functions of an index as its owner, and they expect a client's path.
+    const AS_CLIENT: &str = "SET search_path = \"$user\", public; SET temp_file_limit = -1";
+    let doing = "removing old versions of rows";
+    let session = admin_named(node, database).await?;
+    let tables: Vec<String> = session.query_scalar(WITH_DROPPED, &[]).await.map_err(sql(doing))?;
+    session.batch_execute(AS_CLIENT).await.map_err(sql(doing))?;
+    for table in tables {
+        session.batch_execute(&format!("VACUUM FULL {table}")).await.map_err(sql(doing))?;
+    }
+    session.batch_execute("VACUUM (INDEX_CLEANUP ON)").await.map_err(sql(doing))
 }
 
 /// Everything that was computed from the original rows is computed again.
@@ -53,9 +83,9 @@ pub(super) async fn after_script(node: &Node, database: &str) -> Result<Vec<Stri
     notes.extend(emptied.iter().map(|(view, why)| {
         format!("the materialized view {view} is empty, as it could not be refreshed: {why}")
     }));
+    remove_old_values(node, database).await?;
     // ANALYZE alone keeps the statistics of a table that is empty now.
-    let forget =
-        "DELETE FROM pg_statistic WHERE starelid >= 16384; DELETE FROM pg_statistic_ext_data";
+    let forget = "DELETE FROM pg_statistic; DELETE FROM pg_statistic_ext_data";
     session.batch_execute(forget).await.map_err(sql("deleting the statistics"))?;
     if let Err(e) = session.batch_execute("ANALYZE").await.map_err(sql("updating the statistics")) {
         notes.push(format!("{}; queries may be slow until you run ANALYZE", e.message));

@@ -3,60 +3,133 @@
 
 use crate::{
     Postgres,
-    connect::{as_owner_in, own_database},
+    connect::{Session, as_owner_in, own_database, sql},
     console::Splitter,
     mask,
 };
 use async_trait::async_trait;
-use mainstay_drivers::{Result, engine::Node, script::ScriptRunner};
+use futures::TryStreamExt;
+use mainstay_drivers::{
+    Result,
+    engine::Node,
+    script::{MaskReport, Masking, RowChange, ScriptRunner},
+};
+use mainstay_engine_support::script::{Statement, StatementKind};
 use mainstay_model::{Error, ErrorCode, error::sanitize};
-use tokio_postgres::error::{ErrorPosition, SqlState};
+use std::pin::pin;
+use tokio_postgres::{
+    SimpleQueryMessage,
+    error::{ErrorPosition, SqlState},
+};
 
 #[async_trait]
 impl ScriptRunner for Postgres {
     async fn run(&self, node: &Node, script: &str) -> Result<()> {
-        for part in split(script, own_database(node))? {
-            let session = as_owner_in(node, part.database).await?;
-            // Statements that are sent together are one transaction, unless the script ends it
-            // itself.
-            session.batch_execute(&part.sql).await.map_err(|e| part.failure(&e))?;
-            // A transaction that the script begins and does not end would change nothing.
-            session.batch_execute("COMMIT").await.map_err(|e| part.failure(&e))?;
+        for section in split(script, own_database(node))? {
+            section.run(&as_owner_in(node, section.database).await?).await?;
         }
         Ok(())
     }
 
-    async fn mask(&self, node: &Node, script: &str, keep: &[String]) -> Result<Vec<String>> {
-        let mut masked: Vec<String> = split(script, own_database(node))?
-            .iter()
-            .map(|part| part.database.to_string())
-            .collect();
+    async fn mask(&self, node: &Node, masking: &Masking) -> Result<MaskReport> {
+        let own = own_database(node);
+        let source = masking.source_names.get("database").map_or(own, String::as_str);
+        // The restore has given the source's own database the name of the copy's.
+        let on_copy = |name: &str| String::from(if name == source { own } else { name });
+        let sections = split(&masking.script, source)?;
+        let mut masked: Vec<String> =
+            sections.iter().map(|section| on_copy(section.database)).collect();
         masked.sort();
         masked.dedup();
-        let mut notes = mask::before_script(node, &masked, keep).await?;
-        self.run(node, script).await?;
+        let keep: Vec<String> =
+            masking.keep_databases.iter().map(|name| on_copy(name.as_str())).collect();
+        let mut notes = mask::before_script(node, &masked, &keep).await?;
+        let mut changes = vec![];
+        for section in &sections {
+            let session = as_owner_in(node, &on_copy(section.database)).await?;
+            if let Some(role) = masking.source_names.get("role") {
+                use_search_path_of(&session, role).await?;
+            }
+            changes.extend(section.run(&session).await?);
+        }
         for database in &masked {
             notes.extend(mask::after_script(node, database).await?);
         }
-        Ok(notes)
+        Ok(MaskReport { changes, notes })
     }
 }
 
-/// Consecutive lines of a script that run in one database.
+/// The restore has renamed the source's user, so `$user` would no longer find that user's schema.
+async fn use_search_path_of(session: &Session, role: &str) -> Result<()> {
+    const SET: &str = "SELECT pg_catalog.set_config('search_path', pg_catalog.replace(
+        pg_catalog.current_setting('search_path'), '\"$user\"', pg_catalog.quote_ident($1)), false)";
+    session.execute(SET, &[&role]).await.map(drop).map_err(sql("setting the search path"))
+}
+
+/// Returns how many rows of users' tables were written so far. The server moves its counts from
+/// the session to the totals at times of its own choice, so both are added.
+async fn written_rows(session: &Session) -> Result<i64> {
+    const WRITTEN: &str = "
+SELECT coalesce(sum(pg_stat_get_tuples_inserted(oid) + pg_stat_get_xact_tuples_inserted(oid)
+                  + pg_stat_get_tuples_updated(oid) + pg_stat_get_xact_tuples_updated(oid)
+                  + pg_stat_get_tuples_deleted(oid) + pg_stat_get_xact_tuples_deleted(oid)), 0)::bigint
+  FROM pg_catalog.pg_class WHERE relkind = 'r' AND relpersistence <> 't' AND oid >= 16384";
+    let doing = "counting the changed rows";
+    session.batch_execute("SELECT pg_stat_clear_snapshot()").await.map_err(sql(doing))?;
+    session.query_one_scalar(WRITTEN, &[]).await.map_err(sql(doing))
+}
+
+/// Runs the statement, and returns the number of rows in the server's reply.
+async fn execute(
+    session: &Session,
+    statement: &str,
+) -> std::result::Result<u64, tokio_postgres::Error> {
+    let mut replies = pin!(session.simple_query_raw(statement).await?);
+    let mut rows = 0;
+    while let Some(reply) = replies.try_next().await? {
+        if let SimpleQueryMessage::CommandComplete(count) = reply {
+            rows += count;
+        }
+    }
+    Ok(rows)
+}
+
+/// Consecutive statements of a script that run in one database.
 #[derive(Debug)]
 struct ScriptSection<'a> {
     database: &'a str,
-    first_line: usize,
-    sql: String,
-    has_statement: bool,
+    statements: Vec<Statement>,
 }
 
-impl<'a> ScriptSection<'a> {
-    fn new(database: &'a str, first_line: usize) -> Self {
-        ScriptSection { database, first_line, sql: String::new(), has_statement: false }
+impl ScriptSection<'_> {
+    /// The statements are one transaction, unless the script ends it itself. A single statement
+    /// gets none, so that it can call a procedure that commits.
+    async fn run(&self, session: &Session) -> Result<Vec<RowChange>> {
+        let Some(last) = self.statements.last() else { return Ok(vec![]) };
+        let mut changes = vec![];
+        let mut must_begin = self.statements.len() > 1;
+        for statement in &self.statements {
+            statement.refuse_discarding()?;
+            if must_begin {
+                session.batch_execute("BEGIN").await.map_err(|e| self.failure(statement, &e))?;
+            }
+            must_begin = matches!(statement.keyword.as_str(), "COMMIT" | "END");
+            let before = match statement.kind {
+                StatementKind::Calls => Some(written_rows(session).await?),
+                _ => None,
+            };
+            let mut rows =
+                execute(session, &statement.sql).await.map_err(|e| self.failure(statement, &e))?;
+            if let Some(before) = before {
+                rows = u64::try_from(written_rows(session).await? - before).unwrap_or(0);
+            }
+            changes.extend(statement.change(rows));
+        }
+        session.batch_execute("COMMIT").await.map_err(|e| self.failure(last, &e))?;
+        Ok(changes)
     }
 
-    fn failure(&self, e: &tokio_postgres::Error) -> Error {
+    fn failure(&self, statement: &Statement, e: &tokio_postgres::Error) -> Error {
         let Some(refused) = e.as_db_error() else {
             return Error::unavailable(
                 ErrorCode::EngineLost,
@@ -66,18 +139,13 @@ impl<'a> ScriptSection<'a> {
         let code = refused.code().code();
         let why = refused.message();
         let database = sanitize(self.database);
-        let line = match refused.position() {
-            Some(ErrorPosition::Original(at)) => {
-                format!(
-                    " in line {}",
-                    self.sql.chars().take(*at as usize).filter(|c| *c == '\n').count()
-                        + self.first_line
-                )
-            }
-            _ => String::new(),
+        let at = match refused.position() {
+            Some(ErrorPosition::Original(at)) => *at as usize,
+            _ => 0,
         };
+        let line = statement.line + statement.sql.chars().take(at).filter(|c| *c == '\n').count();
         let message = format!(
-            "the script failed{line} in database {database}, so the copied data was discarded: {why} ({code})"
+            "the script failed in line {line} in database {database}, so the copied data is not used: {why} ({code})"
         );
         let error = Error::failed(ErrorCode::ScriptFailed, message);
         if refused.code() == &SqlState::UNDEFINED_TABLE {
@@ -100,35 +168,47 @@ fn split<'a>(script: &'a str, own: &'a str) -> Result<Vec<ScriptSection<'a>>> {
             .with_field("script")
     };
     let mut splitter = Splitter::default();
-    let mut part = ScriptSection::new(own, 1);
+    let mut part = ScriptSection { database: own, statements: vec![] };
     let mut parts: Vec<ScriptSection<'a>> = vec![];
-    for (index, line) in script.split_inclusive('\n').enumerate() {
+    let mut first_line = 1;
+    // The last statement may lack its semicolon.
+    for (number, line) in (1..).zip(script.split('\n').chain([";"])) {
+        if !splitter.is_unfinished() {
+            first_line = number;
+        }
         if splitter.is_unfinished() || !line.trim_start().starts_with('\\') {
-            part.has_statement |= !splitter.line(line).is_empty();
-            part.sql.push_str(line);
+            for text in splitter.line(line) {
+                let words: Vec<&str> = splitter.tokens(&text).take(2).map(|at| &text[at]).collect();
+                let code = words.join(" ");
+                part.statements.push(Statement::new(first_line, text, &code));
+                first_line = number;
+            }
             continue;
         }
         let unsupported = || {
             refusal(format!(
-                "line {} is not \\c NAME, the only psql command that is supported",
-                index + 1
+                "line {number} is not \\c NAME, the only psql command that is supported"
             ))
         };
         let database = selected_database(line).ok_or_else(unsupported)?;
-        if parts.is_empty() && part.has_statement {
+        if parts.is_empty() && !part.statements.is_empty() {
             return Err(refusal(format!(
                 "it has statements before its first \\c; if they mask database {0}, put \\c {0} first",
                 sanitize(own)
             )));
         }
-        parts.push(std::mem::replace(&mut part, ScriptSection::new(database, index + 2)));
+        parts.push(std::mem::replace(&mut part, ScriptSection { database, statements: vec![] }));
+    }
+    if splitter.is_unfinished() {
+        return Err(refusal(format!(
+            "the statement in line {first_line} has no end; close its quotes, comments and parentheses"
+        )));
     }
     if parts.is_empty() {
         return Ok(vec![part]);
     }
-    part.has_statement |= splitter.is_unfinished();
     parts.push(part);
-    parts.retain(|part| part.has_statement);
+    parts.retain(|part| !part.statements.is_empty());
     if parts.is_empty() { Err(refusal("it has no statement".into())) } else { Ok(parts) }
 }
 
@@ -152,7 +232,8 @@ mod tests {
     use super::split;
 
     fn databases(script: &str) -> Vec<(&str, usize)> {
-        split(script, "shop").unwrap().iter().map(|part| (part.database, part.first_line)).collect()
+        let parts = split(script, "shop").unwrap();
+        parts.iter().map(|part| (part.database, part.statements[0].line)).collect()
     }
 
     #[test]
@@ -170,6 +251,16 @@ mod tests {
     }
 
     #[test]
+    fn statements_keep_their_text() {
+        let parts =
+            split("/* a */ UPDATE t SET a = ';\n';\n\n-- b\nTRUNCATE t -- c", "shop").unwrap();
+        let found: Vec<_> =
+            parts[0].statements.iter().map(|one| (one.line, one.keyword.as_str())).collect();
+        assert_eq!(found, [(1, "UPDATE"), (5, "TRUNCATE")]);
+        assert_eq!(parts[0].statements[0].sql, "/* a */ UPDATE t SET a = ';\n';");
+    }
+
+    #[test]
     fn unclear_scripts_are_refused() {
         for start in [
             "SET work_mem = 64;\n\\c orders",
@@ -178,6 +269,7 @@ mod tests {
             "\\c orders admin",
             "\\c dbname=orders",
             "\\i other.sql",
+            "SELECT 'open",
         ] {
             assert!(split(&format!("{start}\nDELETE FROM t;"), "shop").is_err(), "{start}");
         }

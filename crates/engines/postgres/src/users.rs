@@ -17,7 +17,19 @@ use mainstay_engine_support::{
     unless_stopped,
     users::{check_changed_scope, check_scope, is_mainstays, made_by_hand, reserved},
 };
-use mainstay_model::{db_user::DbUser, error::sanitize, text::pluralize};
+use mainstay_model::{Error, ErrorCode, db_user::DbUser, error::sanitize, text::pluralize};
+
+/// A replication connection can run `BASE_BACKUP`, even if it is admitted only to a database.
+fn refuse_replication_on_masked(node: &Node, user: &DbUser) -> Result<()> {
+    if !node.plan.masked || !user.is_replication_user() || user.disabled {
+        return Ok(());
+    }
+    let sentence = format!(
+        "{} is a masked copy, and a replication user could read the original values in its files; use the access read-only",
+        node.plan.cluster_name
+    );
+    Err(Error::conflict(ErrorCode::NotAllowed, sentence))
+}
 
 #[async_trait]
 impl UserManager for Postgres {
@@ -30,6 +42,7 @@ impl UserManager for Postgres {
             return Err(reserved(name));
         }
         names::check_length(name)?;
+        refuse_replication_on_masked(node, user)?;
         check_scope(user, &DatabaseManager::list(self, node).await?)?;
         match replicates(&admin(node).await?, name).await? {
             Some(_) => Err(made_by_hand(name)),
@@ -43,6 +56,9 @@ impl UserManager for Postgres {
         before: &DbUser,
         after: &DbUser,
     ) -> Result<Vec<String>> {
+        if before.disabled || !before.is_replication_user() {
+            refuse_replication_on_masked(node, after)?;
+        }
         check_changed_scope(before, after, &DatabaseManager::list(self, node).await?)?;
         let session = admin(node).await?;
         if !after.is_replication_user() && is_last_replicating(&session, node, &after.name).await? {

@@ -13,6 +13,7 @@ mod parameters;
 mod queries;
 pub mod restore_checksums;
 pub mod row_clauses;
+pub mod script;
 pub mod staged;
 pub mod start_parameters;
 pub mod tables;

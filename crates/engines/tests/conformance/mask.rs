@@ -2,6 +2,7 @@
 //! history and statistics.
 
 use crate::fixture::*;
+use mainstay_drivers::script::Masking;
 use std::time::Duration;
 
 /// What makes derived data, and a query for all of it.
@@ -65,9 +66,10 @@ async fn derived_data_and_other_databases_do_not_outlast_a_mask() {
             .capabilities()
             .scripts
             .unwrap()
-            .mask(&primary, "UPDATE people SET mail = 'hidden'", &[])
+            .mask(&primary, &Masking::new("UPDATE people SET mail = 'hidden'"))
             .await
-            .unwrap();
+            .unwrap()
+            .notes;
         assert!(matches!(&notes[..], [only] if only.contains("personal")), "{notes:?}");
         assert_eq!(ask().await, if bed.engine.info().name == "mysql" { "" } else { "hidden" });
         bed.client(&primary).await.run("CREATE DATABASE personal").await.expect("it was deleted");

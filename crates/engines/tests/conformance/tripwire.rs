@@ -7,6 +7,7 @@ use crate::{
 use mainstay_drivers::{
     engine::Node,
     extract::{ExtractAction, ExtractSpec},
+    script::Masking,
 };
 use mainstay_model::{backup_contents::ExportFormat, browse::PageRequest};
 use mainstay_testkit::tripwire;
@@ -71,7 +72,7 @@ async fn not_in_restore_tests_exports_pages_or_masks() {
                 assert!(std::fs::read_to_string(&file).unwrap().contains(expected), "{}", item.name);
             }
         }
-        let notes = abilities.scripts.unwrap().mask(&opened.source, "UPDATE wired SET id = id + 10", &[]).await.unwrap();
+        let notes = abilities.scripts.unwrap().mask(&opened.source, &Masking::new("UPDATE wired SET id = id + 10")).await.unwrap().notes;
         assert!(notes.iter().all(|note| note.contains("passwords")), "{notes:?}");
         assert_eq!(said(bed, &opened.source, "SELECT sum(id) FROM wired_view").await, "23");
         opened.close().await;

@@ -108,6 +108,7 @@ impl Bed {
                 replication: Secret::new("repl-secret"),
             },
             remote_nodes: Default::default(),
+            masked: false,
             shard: None,
         };
         let root = self.dir.path().join(format!("{cluster}{number}"));

@@ -1,6 +1,7 @@
 //! Changed collations, roles after an upgrade, and what a mask leaves of the original data.
 
 use super::*;
+use mainstay_drivers::script::Masking;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changed_collations_are_noticed_until_their_indexes_are_rebuilt() {
@@ -110,9 +111,10 @@ async fn a_mask_leaves_no_original_value_and_no_original_login() {
         .capabilities()
         .scripts
         .unwrap()
-        .mask(&node, script, &["postcodes".into()])
+        .mask(&node, &Masking { keep_databases: vec!["postcodes".into()], ..Masking::new(script) })
         .await
         .unwrap()
+        .notes
         .join("\n");
     let now = shown().await;
     assert!(!now.contains("real"), "{now}");
@@ -159,15 +161,19 @@ async fn a_mask_keeps_only_the_databases_in_which_it_has_statements() {
     let elsewhere = scripts.run(&node, "DELETE FROM people").await.unwrap_err().message;
     assert!(elsewhere.contains("line 1 in database masked"), "{elsewhere}");
     assert!(elsewhere.contains("\\c NAME"), "{elsewhere}");
-    let mistyped =
-        scripts.mask(&node, "\\c ordres\nDELETE FROM people", &[]).await.unwrap_err().message;
+    let mistyped = scripts
+        .mask(&node, &Masking::new("\\c ordres\nDELETE FROM people"))
+        .await
+        .unwrap_err()
+        .message;
     assert!(mistyped.contains("database ordres"), "{mistyped}");
 
     for _ in 0..2 {
         let notes = scripts
-            .mask(&node, "\\c idle\n\\c orders\nUPDATE people SET mail = 'hidden'", &[])
+            .mask(&node, &Masking::new("\\c idle\n\\c orders\nUPDATE people SET mail = 'hidden'"))
             .await
             .unwrap()
+            .notes
             .join("\n");
         assert!(notes.contains("database masked is empty"), "{notes}");
     }

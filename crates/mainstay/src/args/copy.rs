@@ -9,8 +9,8 @@ use std::path::PathBuf;
 On a file system with reflinks (XFS, Btrfs), the copy shares unchanged disk blocks with the cluster.
 
 The SQL script given with --run changes the copied data before clients can connect, for example to remove personal
-data. The script runs as the cluster's user, in one transaction. If the script fails, the copy is not created. If
-the script fails during a refresh, the copy keeps its previous data.
+data. The script runs as the cluster's user, in one transaction. If the script fails or changes no row, the copy is
+not created. If that happens during a refresh, the copy keeps its previous data.
 
 With --run, other databases are left out, other logins are disabled, and statistics and materialized views are
 computed anew, so that they do not show the original values. To mask another database, select it in the script:
@@ -45,6 +45,9 @@ pub struct Copy {
     /// --run: only the cluster's own]
     #[arg(long = "keep-database", value_name = "NAME", requires = "script")]
     pub keep_databases: Vec<String>,
+    /// Use the data even if the script changes no row, now and at each refresh
+    #[arg(long, requires = "script")]
+    pub allow_no_changes: bool,
     /// Plan of the copy, as listed by `mainstay plan list` [default: the plan of the cluster]
     #[arg(long, value_name = "PLAN")]
     pub plan: Option<String>,
@@ -98,6 +101,9 @@ pub struct TokenLimits {
     /// File with the SQL that masks each copy; use - for standard input
     #[arg(long = "run", value_name = "FILE", conflicts_with = "role")]
     pub script: Option<PathBuf>,
+    /// Give the token a copy even if the script changes no row in it
+    #[arg(long, conflicts_with = "role")]
+    pub allow_no_changes: bool,
     /// Text that the names of the copies must begin with [default: CLUSTER-pr-]
     #[arg(long, value_name = "TEXT", conflicts_with = "role")]
     pub prefix: Option<String>,

@@ -17,6 +17,7 @@ pub(crate) async fn copy(s: &Session, a: Copy) -> Outcome {
         latest: a.latest,
         script: input::optional(a.script)?,
         keep_databases: a.keep_databases,
+        allow_no_changes: a.allow_no_changes,
         refresh: a.refresh,
         plan: a.plan,
         expires: a.expires,

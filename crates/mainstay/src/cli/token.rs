@@ -29,7 +29,16 @@ async fn create(
     expires: Option<i64>,
     limits: TokenLimits,
 ) -> Outcome<()> {
-    let TokenLimits { copies_of, script, prefix, plan, latest, max_expires, max_copies } = limits;
+    let TokenLimits {
+        copies_of,
+        script,
+        allow_no_changes,
+        prefix,
+        plan,
+        latest,
+        max_expires,
+        max_copies,
+    } = limits;
     let would = match role {
         Some(role) => format!("create token {name} with the role {}", role.as_str()),
         None => format!(
@@ -41,6 +50,7 @@ async fn create(
     let copies = copies_of.map(|cluster| CopyLimits {
         cluster,
         script,
+        allow_no_changes,
         prefix,
         plan,
         latest,

@@ -106,6 +106,7 @@ impl Topology {
             peers: if self.cluster.is_multi_primary() { Some(self.peers_of(node)?) } else { None },
             shard: self.cluster.shard_of(&node.id).map(shard).transpose()?,
             remote_nodes: far.collect(),
+            masked: self.cluster.is_masked(),
             endpoint: self.cluster.setup.node_endpoints.get(&node.name).map(on_its_host),
             limits: self
                 .cluster

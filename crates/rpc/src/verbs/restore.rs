@@ -16,6 +16,7 @@ use mainstay_model::{
     shard::HashSlots,
 };
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 verbs! {
     /// Prepares a possibly lost node for a restore. If its directory is gone, creates an empty one
@@ -33,9 +34,11 @@ verbs! {
     /// otherwise those of all shards of the backup.
     StageRestore as "RestoreBeside" { plan: NodePlan, repository: RepositoryRef, snapshot: String, label: String, #[serde(default, rename = "drill")] restore_test: Option<RestoreTestOptions>, #[serde(default)] replay: Option<WalReplay>, #[serde(default)] accept_differences: bool, #[serde(default)] slots: Option<HashSlots> } -> StagedData where on plan.id, using restore_repositories;
     /// Runs a user's masking script on the data that `StageRestore` staged in `label`, in an
-    /// isolated instance. After a success it is not run again; after a failure the data must not be
-    /// served. Returns what was left out because the script cannot reach it.
-    MaskStagedData as "MaskBeside" { plan: NodePlan, label: String, script: String, keep_databases: Vec<String> } -> Vec<String> where on plan.id;
+    /// isolated instance. After a success it is not run again; after a failure or an interruption
+    /// the data has to be staged again. A script that changes no row fails, unless
+    /// `allow_no_changes` is set. Returns the rows that each statement changed, and what was left
+    /// out because the script cannot reach it.
+    MaskStagedData as "MaskBeside" { plan: NodePlan, label: String, script: String, keep_databases: Vec<String>, #[serde(default)] source_settings: BTreeMap<String, String>, #[serde(default)] allow_no_changes: bool } -> Vec<String> where on plan.id;
     /// Fails if the running node can never run one of these assertions, for example because of a
     /// syntax error.
     CheckAssertions { plan: NodePlan, assertions: Vec<Assertion> } -> Done where on plan.id;

@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{Exposure, Node},
-    script::ScriptRunner,
+    script::{MaskReport, Masking, RowChange, ScriptRunner},
 };
 use mainstay_model::{Error, ErrorCode};
 
@@ -24,7 +24,11 @@ impl ScriptRunner for FakeEngine {
         }
     }
 
-    async fn mask(&self, node: &Node, script: &str, _: &[String]) -> Result<Vec<String>> {
-        self.run(node, script).await.map(|()| vec![])
+    /// The script `idle` reports that it has matched no row.
+    async fn mask(&self, node: &Node, masking: &Masking) -> Result<MaskReport> {
+        self.run(node, &masking.script).await?;
+        let rows = Some(u64::from(masking.script != "idle"));
+        let change = RowChange { line: 1, keyword: "INSERT".into(), rows };
+        Ok(MaskReport { changes: vec![change], notes: vec![] })
     }
 }

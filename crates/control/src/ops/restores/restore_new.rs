@@ -26,7 +26,7 @@ use crate::{
 };
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
-    BackupId, ClusterId, ErrorCode, NodeId, RestoreId, Result, StorageId, Time,
+    BackupId, ClusterId, ErrorCode, NodeId, OptionalExtension, RestoreId, Result, StorageId, Time,
     backup::{Backup, COLLATIONS_CHECK, Check},
     output,
     restore::{DeltaBytes, RestoreStatus},
@@ -242,7 +242,7 @@ async fn inherit_users(app: &App, tx: &mut Tx, s: &State) -> Result<()> {
     let cluster = store::clusters::get(tx, &s.create.cluster).await?;
     let accounts = store::accounts::get(tx, app.store.sealer(), &cluster.id).await?;
     let users = db_users::of_backup(app, tx, &backup, s.until, &accounts).await?;
-    let is_masked = cluster.setup.copy.is_some_and(|copy| copy.script.is_some());
+    let is_masked = cluster.is_masked();
     db_users::add(
         app,
         tx,
@@ -320,8 +320,8 @@ pub(crate) fn findings(checks: Vec<Check>, accepted: &mut Option<Vec<String>>) -
         .collect()
 }
 
-/// If the cluster is a copy, its script changes the restored data before anybody can connect. Data
-/// of other clusters is left as it is. Returns what was left out.
+/// If the cluster is a copy, its script changes the restored data before anybody can connect. The
+/// copy's own backups have passed it already. Returns what was changed and what was left out.
 pub(crate) async fn run_script(
     cx: &StepContext<App>,
     topology: &Topology,
@@ -333,12 +333,17 @@ pub(crate) async fn run_script(
     let Some((copy, script)) = copy.and_then(|copy| Some((copy, copy.script.clone()?))) else {
         return Ok(vec![]);
     };
-    match call_agent(
-        cx,
-        MaskStagedData { plan, label, script, keep_databases: copy.keep_databases.clone() },
-    )
-    .await
-    {
+    let source =
+        store::clusters::get(&mut *cx.app.store.read().await?, &copy.source).await.optional()?;
+    let verb = MaskStagedData {
+        source_settings: source.map_or_else(|| plan.settings.clone(), |source| source.settings),
+        plan,
+        label,
+        script,
+        keep_databases: copy.keep_databases.clone(),
+        allow_no_changes: copy.allow_no_changes,
+    };
+    match call_agent(cx, verb).await {
         // An error with a field is about the text of the script, so newer data would not help.
         Err(e) if e.code == ErrorCode::ScriptFailed && e.field.is_none() && !copy.latest => Err(e
             .with_hint(format!(

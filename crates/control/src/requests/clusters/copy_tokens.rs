@@ -18,6 +18,7 @@ const DEFAULT_MAX_COPIES: u32 = 20;
 /// The limits of a new token, as they were given.
 pub struct NewScope {
     pub script: String,
+    pub allow_no_changes: bool,
     pub prefix: Option<String>,
     pub plan: Option<String>,
     pub latest: bool,
@@ -35,12 +36,7 @@ pub async fn new_scope(
     alive(source)?;
     managed(source)?;
     test_copies::check_scripts(app, source).await?;
-    if new
-        .script
-        .lines()
-        .map(str::trim)
-        .all(|line| line.is_empty() || line.starts_with("--") || line.starts_with(['#', '\\']))
-    {
+    if test_copies::is_empty_script(&new.script) {
         return Err(Error::invalid(
             "script",
             "the masking script has no statement, so the token could read all data",
@@ -68,6 +64,7 @@ pub async fn new_scope(
         source: source.id.clone(),
         source_name: source.name.to_string(),
         script: new.script,
+        allow_no_changes: new.allow_no_changes,
         prefix,
         plan: new.plan,
         latest: new.latest,
@@ -139,8 +136,17 @@ pub async fn copies_left_behind(app: &App, scope: &CopyScope) -> Result<Vec<Stri
 /// Returns the copy that the token gets for this request. What goes beyond its limits is refused,
 /// and not changed silently.
 pub fn restrict(scope: &CopyScope, asked: NewCopy) -> Result<NewCopy> {
-    let NewCopy { name, latest, script, keep_databases, refresh, plan, lifetime_seconds, .. } =
-        asked;
+    let NewCopy {
+        name,
+        latest,
+        script,
+        keep_databases,
+        allow_no_changes,
+        refresh,
+        plan,
+        lifetime_seconds,
+        ..
+    } = asked;
     let lifetime_seconds = lifetime_seconds.unwrap_or(scope.lifetime_seconds);
     let longest = amount::format_duration(scope.lifetime_seconds.unsigned_abs() * 1000);
     let has_other_plan = plan
@@ -156,6 +162,10 @@ pub fn restrict(scope: &CopyScope, asked: NewCopy) -> Result<NewCopy> {
         (
             !keep_databases.is_empty(),
             "cannot keep other databases, as they would not be masked".into(),
+        ),
+        (
+            allow_no_changes && !scope.allow_no_changes,
+            "gets no copy in which its masking script has changed no row".into(),
         ),
         (
             refresh.is_some(),
@@ -182,6 +192,7 @@ pub fn restrict(scope: &CopyScope, asked: NewCopy) -> Result<NewCopy> {
         latest: scope.latest,
         script: Some(scope.script.clone()),
         keep_databases: vec![],
+        allow_no_changes: scope.allow_no_changes,
         refresh: None,
         plan: scope.plan.clone().or(plan),
         lifetime_seconds: Some(lifetime_seconds),

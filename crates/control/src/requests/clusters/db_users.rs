@@ -209,6 +209,16 @@ pub async fn plan_change(
                 })
                 .await?
         }
+        // A masked copy inherits its users, and the engine may not admit each of them there.
+        Change::Enable if cluster.is_masked() && user.is_replication_user() => {
+            app.agent
+                .call(&CheckUserChange {
+                    plan: topology.primary_plan()?,
+                    before: user.clone(),
+                    after: DbUser { disabled: false, ..user.clone() },
+                })
+                .await?
+        }
         Change::Delete => {
             app.agent
                 .call(&CheckUserRemoval { plan: topology.primary_plan()?, name: name.into() })

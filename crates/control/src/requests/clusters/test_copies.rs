@@ -40,6 +40,8 @@ pub struct NewCopy {
     pub latest: bool,
     pub script: Option<String>,
     pub keep_databases: Vec<String>,
+    /// Whether the data is used although the script changes no row.
+    pub allow_no_changes: bool,
     /// `hourly`, `daily`, `weekly`, or days with times.
     pub refresh: Option<String>,
     /// With `None`, the copy gets the plan of its source.
@@ -195,6 +197,15 @@ pub(crate) async fn check_scripts(app: &App, source: &Cluster) -> Result<()> {
     ))
 }
 
+/// Whether the script has nothing but comments and commands of a client. A failed export or
+/// checkout leaves such a file.
+pub(crate) fn is_empty_script(script: &str) -> bool {
+    script
+        .lines()
+        .map(str::trim)
+        .all(|line| line.is_empty() || line.starts_with("--") || line.starts_with(['#', '\\']))
+}
+
 /// What the copy would be, and a plan of its restore.
 pub async fn plan(
     app: &App,
@@ -203,6 +214,12 @@ pub async fn plan(
 ) -> Result<(PlannedRestore, CopyConfig)> {
     if new.script.is_some() {
         check_scripts(app, source).await?;
+    }
+    if !new.allow_no_changes && new.script.as_deref().is_some_and(is_empty_script) {
+        return Err(Error::invalid(
+            "script",
+            "the masking script has no statement, so the copy would have the original data; check the file",
+        ));
     }
     if new.script.is_none() && !new.keep_databases.is_empty() {
         return Err(Error::invalid(
@@ -217,6 +234,7 @@ pub async fn plan(
         latest: new.latest,
         script: new.script.clone(),
         keep_databases: new.keep_databases.clone(),
+        allow_no_changes: new.allow_no_changes,
         refresh,
         next_at,
         problem: None,

@@ -90,6 +90,12 @@ impl Overwrite {
                 "blocks that the data shares with copies or snapshots need new space when they are overwritten; this is not counted".into(),
             );
         }
+        if cluster.is_masked() && backup.cluster != cluster.id {
+            plan.warnings.push(format!(
+                "the masking script runs after the files were overwritten; if it fails, {} stays down until it is restored again",
+                cluster.name
+            ));
+        }
         plan.warnings.extend(delta::warnings(method == DeltaMethod::Compare));
         if !self.skip_safety_backup {
             let days = app.options.replaced_data_days;

@@ -90,6 +90,7 @@ fn make_copy(cluster: &mut Cluster) {
         latest: false,
         script: None,
         keep_databases: vec![],
+        allow_no_changes: false,
         refresh: None,
         next_at: None,
         problem: None,

@@ -1,5 +1,5 @@
 import { useState } from 'react';
-import { NativeSelect, Textarea, TextInput } from '@mantine/core';
+import { Checkbox, NativeSelect, Textarea, TextInput } from '@mantine/core';
 import { useDebouncedValue } from '@mantine/hooks';
 import { keepPreviousData, useQuery } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
@@ -24,6 +24,7 @@ const DATA = [
 export function CopyDialog({ project, cluster: c, onClose }: { project: string; cluster: Cluster; onClose: () => void }) {
   const [draft, setDraft] = useState({ name: `${c.name.slice(0, 32)}-staging`, data: c.recoverability.to ? 'backup' : 'present', script: '', databases: '', refresh: 'off', plan: '', expires: 'never' });
   const [key, setKey] = useState(newKey);
+  const [allowNoChanges, setAllowNoChanges] = useState(false);
   const [tried, setTried] = useState(false);
   const { data: clusters } = useQuery(clustersQuery(project));
   const runsScripts = useEngine(project, c)?.capabilities.includes('scripts');
@@ -53,7 +54,7 @@ export function CopyDialog({ project, cluster: c, onClose }: { project: string; 
       onClose();
       void navigate({ to: '/p/$project/clusters/$cluster', params: { project, cluster: name } });
     };
-    act.mutate({ key, body: { name, latest, refresh, expires, plan: plan || undefined, ...(masked ? { script, keep_databases: databases } : {}) } }, { onSuccess });
+    act.mutate({ key, body: { name, latest, refresh, expires, plan: plan || undefined, ...(masked ? { script, keep_databases: databases, allow_no_changes: allowNoChanges } : {}) } }, { onSuccess });
   };
   const none = latest || c.recoverability.to ? undefined : `${c.name} has no backup to copy yet. Back it up first, or copy the present data.`;
   return (
@@ -62,10 +63,20 @@ export function CopyDialog({ project, cluster: c, onClose }: { project: string; 
       <TextInput label="Name" {...field('name')} error={(tried && fault) || refused} autoComplete="off" spellCheck={false} />
       <NativeSelect label="Data to copy" description={latest ? 'A backup is made first, also at each refresh. It is kept for one day.' : origin && <Message text={origin} />} data={DATA} {...field('data')} />
       {runsScripts ? (
-        <Textarea label="Masking script" description="Optional SQL that runs before anybody can connect, and again after each refresh. If it fails, the copied data is discarded." placeholder="UPDATE users SET email = NULL;" {...field('script')} autosize minRows={3} maxRows={10} spellCheck={false} />
+        <Textarea label="Masking script" description="Optional SQL that runs before anybody can connect, and again after each refresh. If it fails or changes no row, the copied data is discarded." placeholder="UPDATE users SET email = NULL;" {...field('script')} autosize minRows={3} maxRows={10} spellCheck={false} />
       ) : null}
       {masked ? (
-        <TextInput label="Other databases to keep" description="Separated by commas. All others are left out, and other logins are disabled." {...field('databases')} autoComplete="off" spellCheck={false} />
+        <>
+          <TextInput label="Other databases to keep" description="Separated by commas. All others are left out, and other logins are disabled." {...field('databases')} autoComplete="off" spellCheck={false} />
+          <Checkbox
+            label="Use the data even if no row is changed"
+            checked={allowNoChanges}
+            onChange={(event) => {
+              setAllowNoChanges(event.currentTarget.checked);
+              setKey(newKey());
+            }}
+          />
+        </>
       ) : (
         <Sentence tone="warn">The copy is not masked: it has all data of {c.name}, including personal data.</Sentence>
       )}

@@ -27,6 +27,7 @@ export function LimitFields({ project, value, showFaults, onChange }: Props) {
     <>
       <NativeSelect label="Cluster to copy" description="The token cannot read or change this cluster itself." data={[none, ...maskable.map((c) => c.name)]} {...field('cluster', '')} error={faults.cluster} />
       <Textarea label="Masking script" description="This SQL runs on each copy before anybody can connect. The token can read all data that the script does not mask." placeholder="UPDATE users SET email = NULL;" {...field('script', '')} error={faults.script} autosize minRows={3} maxRows={10} spellCheck={false} />
+      <Checkbox label="Use the data even if no row is changed" checked={value.allow_no_changes ?? false} onChange={(event) => onChange({ ...value, allow_no_changes: event.currentTarget.checked })} />
       <SimpleGrid cols={{ base: 1, xs: 2 }}>
         <TextInput label="Names begin with" placeholder={value.cluster && `${value.cluster}-pr-`} {...field('prefix')} autoComplete="off" />
         <PlanSelect project={project} none="Any plan" {...field('plan')} />

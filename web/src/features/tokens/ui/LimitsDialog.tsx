@@ -11,6 +11,7 @@ export function LimitsDialog({ name, limits, onClose }: { name: string; limits: 
           facts={[
             ['Cluster to copy', limits.cluster],
             ['Data to copy', limits.latest ? 'The present data' : 'The newest backup'],
+            ['If no row is changed', limits.allow_no_changes ? 'The data is used' : 'The copy fails'],
             ['Names begin with', limits.prefix],
             ['Plan', limits.plan ?? 'Any plan'],
             ['Copies expire within', limits.max_expires?.replace(/^(\d+)d$/, (_, days: string) => count(Number(days), 'day'))],

@@ -1,0 +1,182 @@
+//! Removes what a masking script does not reach, but would expose original data: other databases,
+//! prepared transactions, binary logs, statistics, and old versions of rows.
+
+use crate::{
+    connect::{self, Session, ident},
+    databases::OF_USERS,
+    dialect::{Vendor, dialect},
+    transactions,
+};
+use mainstay_drivers::{
+    Result,
+    engine::{Exposure, Node},
+    files,
+};
+use mainstay_engine_support::remove_file;
+use mainstay_model::{Error, ErrorCode, error::sanitize};
+use std::collections::BTreeSet;
+
+/// Rolls back prepared transactions, whose rows would appear when somebody commits them.
+pub(super) async fn before_script(node: &Node) -> Result<()> {
+    let mut session = connect::admin(node).await?.patient();
+    // The list has a limit, so it is read until it is empty.
+    loop {
+        let prepared = transactions::prepared(&mut session, node).await?;
+        if prepared.is_empty() {
+            return Ok(());
+        }
+        for transaction in prepared {
+            session.run("rolling back prepared transactions", &transaction.rollback).await?;
+        }
+    }
+}
+
+/// `masked` are the databases in which the script has worked. Returns what was left out.
+pub(super) async fn after_script(
+    node: &Node,
+    masked: &BTreeSet<String>,
+    keep: &[String],
+) -> Result<Vec<String>> {
+    let mut session = connect::admin(node).await?.patient();
+    let notes = drop_databases(node, &mut session, masked, keep).await?;
+    match dialect(node).vendor {
+        Vendor::MySql => drop_histograms(&mut session).await?,
+        Vendor::MariaDb => {
+            drop_history(&mut session).await?;
+            drop_deleted_rows(&mut session).await?;
+        }
+    }
+    if node.exposure == Exposure::Isolated {
+        remove_binary_logs(node).await?;
+        // Until replaced rows are purged, a client can lock them and see them in the list of locks.
+        session.run("purging old rows at its stop", "SET GLOBAL innodb_fast_shutdown = 0").await?;
+    }
+    Ok(notes)
+}
+
+async fn drop_databases(
+    node: &Node,
+    session: &mut Session,
+    masked: &BTreeSet<String>,
+    keep: &[String],
+) -> Result<Vec<String>> {
+    let doing = "deleting the other databases";
+    let listing = format!(
+        "SELECT SCHEMA_NAME, DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {OF_USERS}"
+    );
+    let all: Vec<(String, String)> =
+        session.rows(doing, &listing).await?.into_iter().filter_map(crate::config::pair).collect();
+    let unknown = keep.iter().filter(|name| all.iter().all(|(found, _)| found != *name));
+    let mut notes: Vec<String> = unknown
+        .map(|name| format!("the backup has no database {} to keep", sanitize(name)))
+        .collect();
+    session.run(doing, "SET SESSION foreign_key_checks = 0").await?;
+    for (name, collation) in &all {
+        let is_own = node.plan.accounts.user.database.as_ref() == Some(name);
+        let shown = sanitize(name);
+        if masked.contains(name) {
+            if !is_own {
+                notes.push(format!("database {shown} is kept, as the script selects it with USE"));
+            }
+            continue;
+        }
+        if keep.contains(name) {
+            notes.push(format!("database {shown} is kept with all that the script has left in it"));
+            continue;
+        }
+        if dialect(node).has_read_only_databases {
+            session.run(doing, &format!("ALTER DATABASE {} READ ONLY = 0", ident(name))).await?;
+        }
+        session.run(doing, &format!("DROP DATABASE {}", ident(name))).await?;
+        if is_own {
+            // The credentials of the copy name this database, so it has to exist.
+            let create = format!("CREATE DATABASE {} COLLATE {}", ident(name), ident(collation));
+            session.run(doing, &create).await?;
+            notes.push(format!(
+                "database {shown} is empty on the copy, as the script changes no table there"
+            ));
+        } else {
+            notes.push(format!(
+                "left out: database {shown}; if the script masks it too, select it with USE, or keep it with --keep-database"
+            ));
+        }
+    }
+    Ok(notes)
+}
+
+/// Runs a statement for each row of `listing`, which has names.
+async fn for_each<const N: usize>(
+    session: &mut Session,
+    doing: &str,
+    listing: &str,
+    statement: impl Fn([String; N]) -> String,
+) -> Result<()> {
+    for row in session.rows(doing, listing).await? {
+        let names: Vec<String> = row.into_iter().flatten().map(|name| ident(&name)).collect();
+        let names = names.try_into().map_err(|_| {
+            Error::failed(
+                ErrorCode::EngineRefused,
+                format!("{doing}: a name is missing in the reply"),
+            )
+        })?;
+        session.rows(doing, &statement(names)).await?;
+    }
+    Ok(())
+}
+
+/// Histograms have values of their columns.
+async fn drop_histograms(session: &mut Session) -> Result<()> {
+    const ALL: &str =
+        "SELECT SCHEMA_NAME, TABLE_NAME, COLUMN_NAME FROM information_schema.COLUMN_STATISTICS";
+    let doing = "deleting the histograms";
+    for_each(session, doing, ALL, |[database, table, column]| {
+        format!("ANALYZE TABLE {database}.{table} DROP HISTOGRAM ON {column}")
+    })
+    .await?;
+    // A refusal of that statement is a row, not an error.
+    match session.rows(doing, ALL).await?.is_empty() {
+        true => Ok(()),
+        false => Err(Error::failed(
+            ErrorCode::ScriptFailed,
+            "a histogram with original values could not be deleted, so the copied data is not used",
+        )),
+    }
+}
+
+/// Tables with system versioning keep every row as it was before the script, and statistics have
+/// values of their columns.
+async fn drop_history(session: &mut Session) -> Result<()> {
+    let versioned = format!(
+        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE = 'SYSTEM VERSIONED' AND TABLE_SCHEMA {OF_USERS}"
+    );
+    for_each(session, "deleting the history of rows", &versioned, |[database, table]| {
+        format!("DELETE HISTORY FROM {database}.{table}")
+    })
+    .await?;
+    session.run("deleting the statistics", "DELETE FROM mysql.column_stats").await
+}
+
+/// MyISAM and Aria leave deleted rows in their files, where `REPAIR TABLE` can find them again.
+async fn drop_deleted_rows(session: &mut Session) -> Result<()> {
+    let doing = "rewriting the MyISAM and Aria tables";
+    let tables = format!(
+        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE ENGINE IN ('MyISAM', 'Aria') AND TABLE_TYPE <> 'SEQUENCE' AND TABLE_SCHEMA {OF_USERS}"
+    );
+    session.run(doing, "SET SESSION system_versioning_alter_history = KEEP").await?;
+    for_each(session, doing, &tables, |[database, table]| {
+        format!("ALTER TABLE {database}.{table} FORCE")
+    })
+    .await
+}
+
+/// A restore to a point in time logs the rows that it replays, and a replication user could read
+/// them. The instance that runs the script has no log open.
+async fn remove_binary_logs(node: &Node) -> Result<()> {
+    for entry in files::read_dir(&node.paths.data)? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with("binlog.") {
+            remove_file(&entry.path()).await?;
+        }
+    }
+    Ok(())
+}
