@@ -23,6 +23,7 @@ mod history;
 mod long_retention;
 mod machines;
 mod maintenance_windows;
+mod masking;
 mod migrations;
 mod multi_primary;
 mod nodes;

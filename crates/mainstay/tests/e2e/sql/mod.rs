@@ -4,6 +4,7 @@ mod client_urls;
 mod daily;
 mod isolation;
 mod major_upgrades;
+mod masking;
 mod migrations;
 mod node_certificates;
 mod plans;

@@ -1,0 +1,230 @@
+//! No node of a masked copy gets data on which its script has not run, whether Mainstay is killed
+//! at a step, or a user skips or abandons it.
+
+use mainstay_control::{
+    App,
+    ops::restores::{
+        fresh_backup::{CopyLatest, RefreshLatest},
+        restore_delta::DeltaRestore,
+        restore_in_place::RestoreInPlace,
+        restore_new::RestoreNew,
+    },
+    requests::{
+        clusters::test_copies::{self, NewCopy},
+        restores::{self, RestoreRequest},
+    },
+};
+use mainstay_model::{Error, ErrorCode, NodeId, OperationId, Result, backup::Backup};
+use mainstay_operations::{
+    ExecutionStatus, FaultAction, FaultPoint, FaultTiming, Operation, RunnerOptions, Step,
+};
+use mainstay_testkit::fake_engine::read_log;
+use mainstay_world::{World, cluster, hasty, project, somebody};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+/// The row of the source, and the row that the fake engine adds when it runs the script.
+const ORIGINAL: &str = "original";
+const SCRIPT: &str = "masked";
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Way {
+    Copy,
+    Refresh,
+    Delta,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Fault {
+    Kill,
+    /// The step and all undos fail, and the user skips each.
+    Skip,
+    /// The step and all undos fail, and the user abandons the operation.
+    Abandon,
+}
+
+fn new_copy(name: &str, script: &str) -> NewCopy {
+    NewCopy { name: name.into(), script: Some(script.into()), ..NewCopy::default() }
+}
+
+async fn create(app: &App, new: &NewCopy) -> Result<OperationId> {
+    Ok(test_copies::create(app, &somebody(), &cluster(app, "shop").await?, new).await?.1)
+}
+
+async fn restore(app: &App, backup: &Backup, delta: bool) -> Result<OperationId> {
+    let request = RestoreRequest {
+        backup: Some(backup.id.to_string()),
+        to: Some("staging".into()),
+        confirm: Some("staging".into()),
+        delta,
+        ..RestoreRequest::default()
+    };
+    let project = project(app).await?.id;
+    let hash = restores::plan(app, &project, &request).await?.hash;
+    Ok(restores::run(app, &somebody(), &project, &request, &hash).await?.1)
+}
+
+/// Whether a node other than the source's could start on the original row without the script's.
+fn has_leak(world: &World, source: &NodeId) -> bool {
+    let nodes = std::fs::read_dir(world.outside.data_dir().join("nodes")).unwrap();
+    nodes.flatten().filter(|node| node.file_name() != source.as_str()).any(|node| {
+        let rows = read_log(&node.path().join("data"));
+        rows.iter().any(|row| row == ORIGINAL) && !rows.iter().any(|row| row == SCRIPT)
+    })
+}
+
+/// Injects the fault at the step, and sets `leaked` if [`has_leak`] is true at any fault point.
+fn options(
+    world: &Arc<World>,
+    source: &NodeId,
+    leaked: &Arc<AtomicBool>,
+    step: Option<&'static str>,
+    fault: Fault,
+) -> RunnerOptions {
+    let world = world.clone();
+    let source = source.clone();
+    let leaked = leaked.clone();
+    let inject = move |point: FaultPoint| {
+        leaked.fetch_or(has_leak(&world, &source), Ordering::Relaxed);
+        let is_step = step == Some(point.step.as_str());
+        let is_before = point.when == FaultTiming::BeforeStep;
+        match fault {
+            Fault::Kill if is_step && !is_before => FaultAction::Crash,
+            Fault::Skip | Fault::Abandon if is_before && (is_step || point.undo) => {
+                FaultAction::Fail(Error::failed(ErrorCode::Injected, "the test let it fail"))
+            }
+            _ => FaultAction::Proceed,
+        }
+    };
+    RunnerOptions { faults: Arc::new(inject), ..hasty() }
+}
+
+/// Without a step, it is the script that fails.
+async fn never_leaks(way: Way, latest: bool, steps: &[Step]) {
+    let world = Arc::new(World::new().await.unwrap());
+    *world.stall.lock() = Some(Duration::from_millis(300));
+    world.clients.stay_away(true);
+    let desk = world.desk().await.unwrap();
+    let shop = desk.deploy("shop", "ledger", 0).await.unwrap();
+    world.write(&shop, ORIGINAL).unwrap();
+    let backup = desk.back_up(&shop).await.unwrap();
+    let new = NewCopy { latest, ..new_copy("staging", SCRIPT) };
+    if way != Way::Copy {
+        desk.done(&create(&desk.app, &new).await.unwrap()).await.unwrap();
+    }
+    desk.close().await;
+    let saved = world.save().await.unwrap();
+    let source = shop.primary.unwrap();
+
+    for step in steps.iter().map(|step| Some(step.name)).chain([None]) {
+        for fault in [Fault::Kill, Fault::Skip, Fault::Abandon] {
+            world.put_back(&saved).await.unwrap();
+            if step.is_none() {
+                let error = Error::failed(ErrorCode::ScriptFailed, "no such column");
+                world.outside.faults.fail("engine.script", 100, error);
+            }
+            let leaked = Arc::new(AtomicBool::new(false));
+            let faulty = options(&world, &source, &leaked, step, fault);
+            let mut desk = world.desk_with(faulty).await.unwrap();
+            let id = match way {
+                Way::Copy => create(&desk.app, &new).await,
+                Way::Delta => restore(&desk.app, &backup, true).await,
+                Way::Refresh => {
+                    let staging = cluster(&desk.app, "staging").await.unwrap();
+                    test_copies::refresh(&desk.app, &somebody(), &staging).await
+                }
+            };
+            let id = id.unwrap();
+            loop {
+                let runner = desk.app.runner.clone();
+                let status = tokio::select! {
+                    biased;
+                    _ = runner.fatal_error() => None,
+                    view = runner.wait(&id) => Some(view.unwrap().status),
+                    () = tokio::time::sleep(Duration::from_secs(60)) => {
+                        panic!("{fault:?} at {step:?}: the operation does not end")
+                    }
+                };
+                match status {
+                    None => {
+                        desk.close().await;
+                        world.kill_agent().await;
+                        world.start_agent().await.unwrap();
+                        let calm = options(&world, &source, &leaked, None, Fault::Kill);
+                        desk = world.desk_with(calm).await.unwrap();
+                    }
+                    Some(ExecutionStatus::Stuck) => {
+                        if fault != Fault::Skip || runner.skip(&id, "test").await.is_err() {
+                            runner.abandon(&id, "test").await.unwrap();
+                        }
+                    }
+                    Some(_) => break,
+                }
+            }
+            desk.close().await;
+            assert!(!leaked.load(Ordering::Relaxed), "{fault:?} at {step:?}, during the operation");
+            assert!(!has_leak(&world, &source), "{fault:?} at {step:?}, after the operation");
+        }
+    }
+}
+
+#[tokio::test]
+async fn each_step_of_a_copy() {
+    never_leaks(Way::Copy, false, RestoreNew::STEPS).await;
+}
+
+#[tokio::test]
+async fn each_step_of_a_copy_of_the_present_data() {
+    never_leaks(Way::Copy, true, CopyLatest::STEPS).await;
+}
+
+#[tokio::test]
+async fn each_step_of_a_refresh() {
+    never_leaks(Way::Refresh, false, RestoreInPlace::STEPS).await;
+}
+
+#[tokio::test]
+async fn each_step_of_a_refresh_with_the_present_data() {
+    never_leaks(Way::Refresh, true, RefreshLatest::STEPS).await;
+}
+
+#[tokio::test]
+async fn each_step_of_a_delta_restore() {
+    never_leaks(Way::Delta, false, DeltaRestore::STEPS).await;
+}
+
+#[tokio::test]
+async fn a_skipped_script_in_a_delta_restore_serves_nothing() {
+    never_leaks(Way::Delta, false, &[]).await;
+}
+
+#[tokio::test]
+async fn data_that_no_script_has_changed_is_refused() {
+    let world = World::new().await.unwrap();
+    world.clients.stay_away(true);
+    let desk = world.desk().await.unwrap();
+    let shop = desk.deploy("shop", "ledger", 0).await.unwrap();
+    world.write(&shop, ORIGINAL).unwrap();
+    desk.back_up(&shop).await.unwrap();
+
+    let empty = create(&desk.app, &new_copy("empty", "-- nothing\n")).await.unwrap_err();
+    assert_eq!(empty.field.as_deref(), Some("script"));
+    let idle = create(&desk.app, &new_copy("idle", "idle")).await.unwrap();
+    assert_eq!(desk.done(&idle).await.unwrap_err().code, ErrorCode::ScriptFailed);
+
+    let allowed = NewCopy { allow_no_changes: true, ..new_copy("staging", "idle") };
+    let done = desk.done(&create(&desk.app, &allowed).await.unwrap()).await.unwrap();
+    let notes = done.output["notes"].to_string();
+    assert!(notes.contains("line 1 of the script (INSERT) changed 0 rows"), "{notes}");
+
+    let other = desk.deploy("other", "ledger", 0).await.unwrap();
+    let foreign = desk.back_up(&other).await.unwrap();
+    let refused = restore(&desk.app, &foreign, false).await.unwrap_err();
+    assert!(refused.message.contains("would not be masked"), "{refused:?}");
+    desk.close().await;
+}
