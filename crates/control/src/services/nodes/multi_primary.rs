@@ -70,20 +70,24 @@ pub async fn may_leave(app: &App, topology: &Topology, node: &Node) -> Result<()
         return Err(Error::conflict(ErrorCode::MajorityLost, sentence));
     }
     multi_primary::may_leave(&node.name, &nodes)?;
-    if vote(app, &topology.cluster).await? {
-        app.agent
-            .call(&CheckCanStop { plan: topology.plan(node)?, purpose: StopReason::Removal })
-            .await?;
-    }
-    Ok(())
+    check_can_stop(app, topology, node, StopReason::Removal).await
 }
 
 /// An error if the node has data that a new node would not get.
 pub async fn may_move(app: &App, topology: &Topology, node: &Node) -> Result<()> {
-    if vote(app, &topology.cluster).await? {
-        app.agent
-            .call(&CheckCanStop { plan: topology.plan(node)?, purpose: StopReason::Move })
-            .await?;
+    check_can_stop(app, topology, node, StopReason::Move).await
+}
+
+/// The engine may copy data to answer. A dry run would end there, before it has checked the lock
+/// and the guard, so it does not ask.
+async fn check_can_stop(
+    app: &App,
+    topology: &Topology,
+    node: &Node,
+    purpose: StopReason,
+) -> Result<()> {
+    if !mainstay_store::dry_run::is_active() && vote(app, &topology.cluster).await? {
+        app.agent.call(&CheckCanStop { plan: topology.plan(node)?, purpose }).await?;
     }
     Ok(())
 }
