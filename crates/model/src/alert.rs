@@ -246,13 +246,15 @@ impl AlertKind {
 /// The problem that an alert reports. `kind` and `object` together identify it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct AlertCondition {
+    /// The ID of the project in which the alert is listed.
     pub project: ProjectId,
+    /// The type of the problem, such as an overdue backup or a full disk.
     pub kind: AlertKind,
     /// The type of the affected object: `cluster`, `node`, `operation`, `disk`, `machine`, `host`,
     /// `certificate`, `storage`, `schedule`, `group`, `notifier`, `task`, `provider` or
     /// `control_plane`.
     pub object_kind: String,
-    /// Identifies the affected object, usually by its ID.
+    /// Identifies the affected object: usually its ID, or a key such as `https` for a certificate.
     pub object: String,
     /// The display name of the affected object.
     pub object_name: String,
@@ -260,7 +262,7 @@ pub struct AlertCondition {
     pub cluster: Option<ClusterId>,
     /// The name of `cluster`.
     pub cluster_name: Option<String>,
-    /// The affected clusters, if the object is something that they share.
+    /// The IDs of the affected clusters, if the object is one that they share, such as a disk.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub clusters: Vec<ClusterId>,
     /// The message: the problem and when it began. It has no numbers that change over time.
@@ -274,6 +276,7 @@ pub struct Alert {
     /// The problem, and the object that has it.
     #[serde(flatten)]
     pub condition: AlertCondition,
+    /// When Mainstay noticed the problem and raised the alert.
     pub raised_at: Time,
     /// When a user acknowledged the alert. `None` if nobody has.
     pub acknowledged_at: Option<Time>,

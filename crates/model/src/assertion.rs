@@ -6,9 +6,9 @@ use regex::Regex;
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 
-/// The maximum number of assertions of a cluster.
+/// The maximum number of assertions (a user's queries that check restored data) of a cluster.
 pub const MAX_ASSERTIONS: usize = 50;
-/// The maximum length of a query, in bytes.
+/// The maximum length of a query with which a user checks restored data, in bytes.
 pub const MAX_QUERY_BYTES: usize = 8 << 10;
 /// The maximum length of an expected result, in bytes.
 pub const MAX_EXPECT_BYTES: usize = 1 << 10;
@@ -19,6 +19,7 @@ const MAX_SHOWN_CHARS: usize = 200;
 /// runs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Assertion {
+    /// The name that the user gave this data check. The restore test reports its result under it.
     pub name: Name,
     /// One query, or one command with its arguments.
     pub query: String,
@@ -44,16 +45,16 @@ impl Assertion {
         Ok(Assertion { name, query: query.into(), expect: expect.parse()? })
     }
 
-    /// The name of the restore test's check that reports this assertion's result: `assertion:NAME`.
+    /// The name under which a restore test reports this data check's result: `assertion:NAME`.
     pub fn check_name(&self) -> String {
         format!("{CHECK_PREFIX}{}", self.name)
     }
 }
 
-/// The prefix of the names of checks that report assertions.
+/// The prefix that marks, among a restore test's results, those of the user's own queries.
 pub const CHECK_PREFIX: &str = "assertion:";
-/// The name of the check that lists the assertions that were not run, because this kind of backup
-/// lacks their data.
+/// The name of the restore test's result that lists the user's queries that were not run, because
+/// this kind of backup lacks their data.
 pub const SKIPPED_CHECK: &str = "skipped_assertions";
 
 /// The expected result of a query. A result is text, with one line per row and tabs between

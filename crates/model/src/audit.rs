@@ -6,9 +6,9 @@
 use crate::{AuditId, ProjectId, Time};
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of characters kept of each text field.
+/// The maximum number of characters kept of each text field of an audit log entry.
 pub const MAX_TEXT: usize = 1_000;
-/// The maximum size of `detail` as JSON, in bytes.
+/// The maximum size of an audit log entry's `detail` as JSON, in bytes.
 pub const MAX_DETAIL: usize = 16 * 1024;
 
 /// The outcome of an audited request.

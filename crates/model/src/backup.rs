@@ -126,8 +126,8 @@ impl Check {
         !self.ok && !self.optional
     }
 
-    /// Whether the check compares numbers that Mainstay counted, such as `key_counts`. Such a check
-    /// can fail for intact data.
+    /// Whether the check compares counts from before the backup and after the restore, such as
+    /// `key_counts`. Such a check can fail for intact data.
     pub fn compares_counts(&self) -> bool {
         self.name.ends_with("_counts")
     }
@@ -166,6 +166,7 @@ pub struct RestoreStep {
 }
 
 impl RestoreStep {
+    /// A step of the instructions for a manual restore, with the shell commands to run.
     pub fn new(
         title: &str,
         text: impl Into<String>,
@@ -226,11 +227,12 @@ pub struct BackupMetadata {
     pub engine: String,
     /// The version of the database server that was backed up.
     pub engine_version: String,
-    /// The IDs of the engine builds that ran the server. Empty if Mainstay did not install it.
+    /// The IDs of the builds (exact sets of program files) that the server ran from. Empty if
+    /// Mainstay did not install the engine.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub builds: Vec<String>,
-    /// For each build that consists of packages from the channel: their paths in the channel. This
-    /// is untrusted input.
+    /// The paths of each build's packages in the conda channel, by build ID, so that a restore can
+    /// install the same files. Omits builds from an archive. This is untrusted input.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub packages: BTreeMap<String, Vec<String>>,
     /// Identifies the replication history: a system identifier or a replication ID.
@@ -245,18 +247,18 @@ pub struct BackupMetadata {
     /// Estimated counts by name, such as `rows.public.t`. They only serve to notice a suspicious
     /// size.
     pub estimates: BTreeMap<String, u64>,
-    /// The names of the database and the role at the source, so that a restore to another cluster
-    /// can rename them.
+    /// The names of the cluster's own database and login, under the keys `database` and `role`, so
+    /// that a restore to another cluster can rename them.
     pub names: BTreeMap<String, String>,
     /// Describes what the backup contains, for engines whose backups differ in that:
     /// `definitions, no messages`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub contents: Option<String>,
-    /// The database roles besides the one in `names`. A cluster that the backup is restored to
-    /// cannot have the name of one of them.
+    /// The source's database roles besides the cluster's own login. A cluster that the backup is
+    /// restored to cannot have the name of one of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub roles: Vec<String>,
-    /// The database users that Mainstay managed at that time.
+    /// The database users that Mainstay managed in the cluster when the backup was made.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<crate::db_user::DbUser>,
     /// The memory that the data used, for engines whose data must fit into memory.
@@ -300,7 +302,8 @@ pub struct BackupMetadata {
 }
 
 impl BackupMetadata {
-    /// The engine's version with its builds, as clusters and backups store it.
+    /// The engine's version with its build IDs, as clusters and backups store it:
+    /// `18.6+3fa9c1d2e4b5`.
     pub fn pinned_version(&self) -> String {
         crate::build::pin_version(&self.engine_version, &self.builds)
     }
@@ -350,11 +353,12 @@ pub struct IncrementalState {
     pub kept_bytes: u64,
 }
 
-/// The stored backup.
+/// The record of one backup of a cluster, with its copy in each storage.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Backup {
     pub id: BackupId,
     pub project: ProjectId,
+    /// The ID of the cluster that was backed up.
     pub cluster: ClusterId,
     pub cluster_name: ClusterName,
     /// Why the backup was made.
@@ -362,19 +366,21 @@ pub struct Backup {
     /// The schedule that made the backup, if one did.
     #[serde(default)]
     pub schedule: Option<ScheduleId>,
-    /// The group backup that this backup was started for. That group backup's `parts` say whether
-    /// it still belongs to it.
+    /// The group backup (of several clusters at one consistent point) that this backup was started
+    /// for. If that was restarted, its `parts` no longer list this backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub part_of: Option<GroupBackupId>,
+    /// Whether the backup is running, completed, missing a copy, failed, being deleted or expired.
     pub status: BackupStatus,
-    /// How far the backup has been verified.
+    /// Whether the backup is unverified, was read back, passed a restore test, or is suspicious.
     #[serde(rename = "proof")]
     pub verification: Verification,
     /// A free-text note about the backup.
     pub description: String,
     /// The name of the database engine, such as `postgres`.
     pub engine: String,
-    /// The cluster's version when the backup was made, with the IDs of its builds if it has any.
+    /// The cluster's engine version when the backup was made, with the IDs of its builds if
+    /// Mainstay installed it: `18.6+3fa9c1d2e4b5`.
     pub engine_version: String,
     pub created_at: Time,
     /// When the backup ended. `None` while it runs.
@@ -388,8 +394,8 @@ pub struct Backup {
     pub retention: Option<Retention>,
     /// Retention never deletes a pinned backup.
     pub pinned: bool,
-    /// Set while a deletion by retention can be undone. If the status is `deleting` and this is
-    /// `None`, it no longer can.
+    /// The pending deletion by the retention policy, while it can be undone. If the status is
+    /// `deleting` and this is `None`, it no longer can.
     #[serde(default)]
     pub deleting: Option<PendingDeletion>,
     /// The size of the data before compression and deduplication, once it is known.
@@ -412,13 +418,16 @@ pub struct Backup {
 /// A backup's copy in one storage.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StoredCopy {
+    /// The ID of the backup storage that holds this copy of the backup.
     pub storage: StorageId,
+    /// The name of the backup storage that holds this copy of the backup.
     pub storage_name: String,
     /// The type of the storage. Empty for copies from versions that did not record it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub kind: String,
+    /// The state of this one copy of the backup, such as running, completed or failed.
     pub status: BackupStatus,
-    /// The snapshot's id in the repository, once published.
+    /// The ID of the snapshot that holds this copy in the storage's repository, once it is stored.
     pub snapshot: Option<String>,
     /// Bytes that the copy added to the storage, after compression and deduplication.
     pub added_bytes: Option<u64>,
@@ -440,8 +449,8 @@ pub struct StoredCopy {
     /// the backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Time>,
-    /// Until when the copy's deletion can be undone. If the status is `deleting` and this is
-    /// `None`, it no longer can.
+    /// The end of the grace period in which this copy's deletion can be undone. If the status is
+    /// `deleting` and this is `None`, it no longer can.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deleting_until: Option<Time>,
 }
@@ -451,8 +460,8 @@ pub struct StoredCopy {
 pub struct ObjectLock {
     /// The copy cannot be deleted before this time. `None` if it is not locked yet.
     pub until: Option<Time>,
-    /// The end of the lock that the last attempt asked for. It is kept because the backup's expiry
-    /// may change.
+    /// The lock's end time that was last requested from the storage. It is recorded because the
+    /// backup's expiry may change.
     #[serde(rename = "wanted")]
     pub requested_until: Time,
     /// When Mainstay last tried to set or extend the lock.
@@ -486,8 +495,8 @@ impl Backup {
         matches!(self.status, BackupStatus::Completed | BackupStatus::Partial)
             && self.copies.iter().any(StoredCopy::is_good)
     }
-    /// Whether the backup is failed only because a restore or restore test failed, and no check has
-    /// failed except comparisons of counts or of size.
+    /// Whether a user may still restore this failed backup by accepting differences: a restore or
+    /// restore test failed, but a copy is verified, and no check failed except of counts or size.
     pub fn may_be_intact(&self) -> bool {
         self.status == BackupStatus::Failed
             && self.restore_test.as_ref().is_some_and(|drill| !drill.ok)
@@ -497,8 +506,8 @@ impl Backup {
                 .iter()
                 .all(|c| !c.failed() || c.compares_counts() || c.name == SIZE_CHECK)
     }
-    /// Whether the failure may be limited to one copy. A restore from another copy repeats every
-    /// check that can have failed.
+    /// Whether this failed backup may still be restored from another of its copies. That restore
+    /// repeats every check that can have failed.
     pub fn may_have_intact_copy(&self) -> bool {
         self.copies.len() > 1
             && self.may_be_intact()
@@ -547,8 +556,8 @@ impl StoredCopy {
     pub fn is_damaged(&self) -> bool {
         self.status == BackupStatus::Failed && self.snapshot.is_some()
     }
-    /// Whether the copy was or is being deleted on purpose, so that its absence is no fault of the
-    /// backup.
+    /// Whether this copy of the backup has expired or is being deleted, so that its absence does
+    /// not make the backup incomplete.
     pub fn is_discarded(&self) -> bool {
         matches!(self.status, BackupStatus::Deleting | BackupStatus::Expired)
     }

@@ -19,7 +19,7 @@ pub struct PageRequest {
     pub name: String,
     /// The `next_cursor` of the previous page. `None` for the first page.
     pub cursor: Option<String>,
-    /// The filter and sort order of the rows. Older agents ignore this field, which
+    /// The filter and sort order of the rows. Hosts with an older Mainstay ignore this field, which
     /// `DataRows::check_selection` detects.
     #[serde(default)]
     pub selection: RowSelection,
@@ -80,7 +80,8 @@ pub struct DataRows {
 }
 
 impl DataRows {
-    /// Refuses a page from an agent that has ignored the selection.
+    /// Returns an error if a filter or sort order was requested, and the host ignored it because it
+    /// runs an older Mainstay.
     pub fn check_selection(&self, selection: &RowSelection) -> Result<()> {
         if self.sortable || selection.is_empty() {
             return Ok(());

@@ -13,10 +13,11 @@ use std::{
 
 /// The number of hexadecimal digits in a build's ID.
 pub const ID_LENGTH: usize = 12;
-/// The hint in errors about a version that Mainstay has no build of.
+/// The hint in errors about an engine version that Mainstay cannot install itself.
 pub const OTHER_VERSIONS_HINT: &str = "other versions must be installed as packages of the machine";
 
-/// An engine build in the catalogue: all that is needed to install the same files on any host.
+/// A build: an exact set of an engine's program files, with all that is needed to install the same
+/// files on any host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Build {
     /// The build's ID. It is derived from the name, version and files, and computed whenever an
@@ -42,7 +43,7 @@ pub struct Build {
     #[serde(default)]
     pub check: Vec<String>,
     /// Whether the build is a single archive from the engine's vendor. Otherwise its files are
-    /// packages from the download channel.
+    /// packages from the conda channel (conda-forge or a mirror).
     #[serde(default)]
     pub is_archive: bool,
     /// The packages or the archive to download.
@@ -52,7 +53,7 @@ pub struct Build {
 /// One file to download for a build.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Package {
-    /// The file's path, relative to the URL of the download channel.
+    /// The file's path, relative to the URL of the conda channel (conda-forge or a mirror).
     pub path: String,
     /// The file's size in bytes.
     pub size: u64,
@@ -200,7 +201,7 @@ pub fn plain_version(version: &str) -> &str {
     split_version(version).0
 }
 
-/// The build IDs of a pinned version.
+/// The build IDs at the end of a version such as `18.6+3fa9c1d2e4b5`. Empty if it has none.
 pub fn build_ids(version: &str) -> Vec<&str> {
     split_version(version).1.map_or(vec![], |ids| ids.split('+').collect())
 }
@@ -210,7 +211,7 @@ pub fn is_pinned(version: &str) -> bool {
     split_version(version).1.is_some()
 }
 
-/// Appends build IDs to a version.
+/// Appends build IDs to a version, so that it names exact program files: `18.6+3fa9c1d2e4b5`.
 pub fn pin_version(version: &str, ids: impl IntoIterator<Item: AsRef<str>>) -> String {
     ids.into_iter().fold(version.into(), |pinned, id| format!("{pinned}+{}", id.as_ref()))
 }
@@ -252,7 +253,8 @@ impl VersionRequirement {
         self.version.is_empty() || self.version.split('.').all(|part| parts.next() == Some(part))
     }
 
-    /// Whether an installed version matches. `builds` tell which extensions its IDs stand for.
+    /// Whether an installed version, such as `18.6+3fa9c1d2e4b5`, meets the requirement. The
+    /// extensions that its build IDs include are looked up in `builds`.
     pub fn matches(&self, version: &str, builds: &[EngineBuild]) -> bool {
         let ids = build_ids(version);
         let extensions: Vec<&String> = builds
@@ -269,7 +271,7 @@ impl VersionRequirement {
     }
 
     /// The matching build with the newest version, then the fewest extensions. A tie goes to the
-    /// last build that no other replaces.
+    /// last one in `builds` that has no `replaced_by`.
     pub fn best_match<'a>(&self, builds: &'a [EngineBuild]) -> Option<&'a EngineBuild> {
         let candidates =
             builds.iter().filter(|build| self.matches(&build.pinned_version(), builds));

@@ -10,8 +10,8 @@ pub struct BuildSearch {
     pub label: String,
     /// Whether a newer build was found.
     pub outcome: SearchOutcome,
-    /// A sentence about a newer release in the channel that is incompatible with the build's other
-    /// packages.
+    /// A message about a newer release in the conda channel that was not chosen, because it is
+    /// incompatible with the build's other packages.
     pub held_back: Option<String>,
 }
 
@@ -43,6 +43,7 @@ impl BuildSearch {
         }
     }
 
+    /// Whether the search itself failed. Finding no newer build is not a failure.
     pub fn is_failed(&self) -> bool {
         matches!(self.outcome, SearchOutcome::Failed { .. })
     }

@@ -6,20 +6,24 @@ use std::net::IpAddr;
 
 const MAX_MACHINE_CHARS: usize = 63;
 
-/// A control plane's claim to be the active one of the installation; the highest claim wins. The
-/// default is the claim of a control plane that has never replaced another one.
+/// The rank of a control plane, like a term in Raft: if a recovery or takeover has made a second
+/// one, the one with the higher rank is active. The default is the rank of a control plane that has
+/// never replaced another one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LeadershipClaim {
-    /// The rank of the claim: the higher number wins. 0 for a control plane that has never replaced
-    /// another one.
+    /// Of two control planes, the one with the higher number is active. 0 for a control plane that
+    /// has never replaced another one.
     pub number: i64,
-    /// When the claim was made, by the clock of the claiming machine.
+    /// When this control plane took over from another one, by its own machine's clock.
     pub at: Time,
-    /// The name of the claiming machine, reduced to characters that are safe in file names.
+    /// The name of the machine whose control plane took over, reduced to characters that are safe
+    /// in file names.
     pub machine: String,
 }
 
 impl LeadershipClaim {
+    /// The rank of a control plane that takes over on `machine`. Shortens that name to 63
+    /// characters that are safe in file names.
     pub fn new(number: i64, at: Time, machine: &str) -> LeadershipClaim {
         let is_plain = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.');
         LeadershipClaim {
@@ -29,17 +33,17 @@ impl LeadershipClaim {
         }
     }
 
-    /// Whether the control plane has never replaced another one.
+    /// Whether this control plane has never replaced another one, by a recovery or a takeover.
     pub fn is_original(&self) -> bool {
         self.number == 0
     }
 
-    /// Encodes the claim as text for RPC calls and file names.
+    /// Encodes the control plane's rank as `NUMBER_MICROSECONDS_MACHINE`, for RPC and file names.
     pub fn encode(&self) -> String {
         format!("{}_{}_{}", self.number, self.at.micros(), self.machine)
     }
 
-    /// Parses the result of `encode`. `None` if the text is malformed.
+    /// Parses a control plane's rank from `NUMBER_MICROSECONDS_MACHINE`. `None` if it is malformed.
     pub fn decode(text: &str) -> Option<LeadershipClaim> {
         let mut parts = text.splitn(3, '_');
         let number = parts.next()?.parse().ok()?;

@@ -102,8 +102,8 @@ pub struct Cluster {
     /// Whether the cluster should be running, stopped or deleted.
     #[serde(rename = "wanted")]
     pub desired_state: DesiredState,
-    /// A status set by an operation (creating, restoring, deleting, failed). With `None`, the
-    /// status is derived from the observed nodes.
+    /// A status that an operation has set (creating, restoring, deleting, failed), and that
+    /// overrides the one derived from the observed nodes.
     pub phase: Option<ClusterStatus>,
     /// The message that explains `phase`.
     pub phase_reason: Option<String>,
@@ -129,6 +129,7 @@ pub struct Cluster {
     /// lower ones.
     pub generation: i64,
     pub created_at: Time,
+    /// When the cluster was deleted. `None` while it exists.
     pub deleted_at: Option<Time>,
     /// The cluster's entry in the recycle bin, if it was deleted and its backups were kept.
     #[serde(default)]
@@ -146,7 +147,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Whether the cluster is a copy whose data has to pass a masking script.
+    /// Whether the cluster is a copy of another one with a script, for example to anonymize data,
+    /// that must run before clients can connect.
     pub fn is_masked(&self) -> bool {
         self.setup.copy.as_ref().is_some_and(|copy| copy.script.is_some())
     }
@@ -161,8 +163,8 @@ impl Cluster {
         self.settings.contains_key(setting) && !self.setup.reasons.contains_key(setting)
     }
 
-    /// The cluster's settings, with the overrides for this node's size. A value that a user chose
-    /// is never overridden.
+    /// The engine settings for one node: the cluster's, with overrides if the node has its own
+    /// size. A value that a user chose is never overridden.
     pub fn settings_of(&self, node: &NodeId) -> BTreeMap<String, String> {
         let mut settings = self.settings.clone();
         let own = self.setup.node_sizes.get(node).into_iter().flat_map(|size| &size.settings);
@@ -222,7 +224,7 @@ impl Cluster {
     }
 
     /// Whether anybody who reaches the machine can try to log in: the allow-list is empty, and the
-    /// endpoint is not on loopback. Always false for an attached cluster.
+    /// endpoint is not on loopback. Always false for a cluster that Mainstay only backs up.
     pub fn is_open_to_all(&self) -> bool {
         self.allow_list.is_empty() && !self.read_write.is_local() && !self.setup.attached
     }
@@ -252,8 +254,8 @@ pub struct LastFailover {
 /// A cluster's further configuration and state, besides the engine settings in `Cluster::settings`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ClusterSetup {
-    /// Whether settings that were not chosen use the server's own defaults. Clusters of earlier
-    /// versions keep Mainstay's values until a user changes them.
+    /// Whether engine parameters that are not set use the database server's own defaults. Clusters
+    /// of earlier Mainstay versions keep Mainstay's values until a user changes them.
     #[serde(default)]
     pub server_defaults: bool,
     /// Settings that the engine failed to start with and that were rolled back. Kept until other
@@ -274,17 +276,17 @@ pub struct ClusterSetup {
     /// The version from before the last upgrade, as long as the upgrade can be undone.
     #[serde(default)]
     pub previous_version: Option<PreviousVersion>,
-    /// An upgrade that was rehearsed and waits for its window.
+    /// An engine upgrade that was tried on a backup, and waits for its scheduled time window.
     #[serde(default)]
     pub planned_upgrade: Option<PlannedUpgrade>,
-    /// A restart or resize that a user has scheduled, and that waits for its window.
+    /// A restart or resize that a user has scheduled, and that waits for its time window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<PlannedMaintenance>,
     /// The recurring window in which Mainstay may restart and update the nodes by itself. `None` if
     /// it is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance_window: Option<Box<MaintenanceWindow>>,
-    /// The running and the last work in the maintenance window.
+    /// The update or restart that runs in the maintenance window now, and the last one's result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance_log: Option<Box<MaintenanceLog>>,
     /// The rolling update to another version that is under way, if any.
@@ -293,7 +295,8 @@ pub struct ClusterSetup {
     /// Nodes that were added with another size than `plan`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub node_sizes: BTreeMap<NodeId, NodeSize>,
-    /// Whether a resize is under way. Meanwhile it sets the resource limits of the nodes itself.
+    /// Whether a resize is under way. The resize then sets the nodes' CPU and memory limits, and
+    /// the background task that usually does so skips the cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_resizing: bool,
     /// The replication mode if the nodes are on several hosts. `None`: the engine's safest mode
@@ -309,8 +312,8 @@ pub struct ClusterSetup {
     /// The source and options if this cluster is a copy of another one, such as one for tests.
     #[serde(default)]
     pub copy: Option<CopyConfig>,
-    /// Whether the cluster runs without Mainstay, at the address `read_write`, and is only backed
-    /// up.
+    /// Whether the cluster is attached: it runs without Mainstay, at the address `read_write`, and
+    /// Mainstay only backs it up.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub attached: bool,
     /// The endpoint of each node by node name, for engines whose clients connect to every node
@@ -320,7 +323,7 @@ pub struct ClusterSetup {
     /// The shards with their nodes. Empty unless the cluster is sharded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shards: Vec<Shard>,
-    /// When it became sharded, if it was created without shards.
+    /// When the cluster was converted to a sharded one, if it was created without shards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub converted_at: Option<Time>,
     /// The default storages for backups and the WAL archive. Empty for clusters of earlier
@@ -331,24 +334,24 @@ pub struct ClusterSetup {
     /// with this cluster's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovered_from: Option<ClusterId>,
-    /// The kind of an operation that was abandoned while the roles or the data of the nodes
-    /// differed from the records. The endpoints stay closed until a forced promotion or a restore
-    /// has decided which data counts.
+    /// The kind of an operation that was abandoned halfway, so that the nodes' roles or data differ
+    /// from what Mainstay has recorded. The endpoints stay closed until a forced promotion or a
+    /// restore has decided which data counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interrupted_by: Option<String>,
-    /// Whether the cluster needs a start to admit clients again, because an operation that may have
-    /// paused or refused them was neither completed nor rolled back.
+    /// Whether Mainstay must run the start operation to admit clients again, because an operation
+    /// that may have paused or refused them was neither completed nor rolled back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_start_due: bool,
-    /// The nodes that did not answer when such a start applied the stored passwords. Another start
-    /// follows as soon as one of them serves again.
+    /// The nodes that did not answer when the start after an abandoned operation applied the stored
+    /// users and passwords. The start is repeated as soon as one of them serves again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missed_accounts: Vec<NodeId>,
 }
 
 impl ClusterSetup {
-    /// The setup for a cluster that gets new nodes and addresses. Drops everything that belongs to
-    /// the old ones or was planned for them.
+    /// Returns the setup for a cluster that gets new nodes and addresses. Drops everything that
+    /// belongs to the old nodes and addresses, or was planned for them.
     pub fn for_new_nodes(self) -> ClusterSetup {
         let ClusterSetup {
             server_defaults,
@@ -421,10 +424,11 @@ pub struct CopyConfig {
     /// A script that changes the restored data, for example to mask it, before any client can
     /// connect.
     pub script: Option<String>,
-    /// Databases that are kept besides the default one, although there is a script.
+    /// The databases to keep besides the cluster's own. With a `script`, all others are left out,
+    /// as they may have data that it does not mask.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keep_databases: Vec<String>,
-    /// Whether the data is used although the script has changed no row.
+    /// Whether a masking script that changes no row is accepted. Otherwise it counts as failed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_no_changes: bool,
     /// The schedule on which the copy is refreshed from its source. `None`: only on request.
@@ -438,14 +442,14 @@ pub struct CopyConfig {
     /// `CopyConfig`, and so never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Time>,
-    /// The name of the limited token that created the copy.
+    /// The name of the API token that created the copy, if that token is limited to making copies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
 }
 
 impl CopyConfig {
-    /// Whether its expiry or a limited token can delete the copy, which both do without a final
-    /// backup.
+    /// Whether the copy can be deleted without a final backup: by its expiry, or by the copy-only
+    /// API token that created it.
     pub fn is_disposable(&self) -> bool {
         self.expires_at.is_some() || self.token.is_some()
     }
@@ -467,20 +471,21 @@ pub struct PlannedUpgrade {
 /// A version of the engine, with the cluster's settings for that version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionConfig {
+    /// The engine version, in the form of `Cluster::version`: `18.6+3fa9c1d2e4b5`.
     pub version: String,
     /// The engine parameters for this version, by name.
     pub settings: BTreeMap<String, String>,
 }
 
-/// The version that a cluster had before an upgrade, with the data of that moment. After an undo:
-/// the newer one.
+/// The engine version and data from before an upgrade, kept so that it can be undone. After an
+/// undo, the newer version and its data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreviousVersion {
-    /// The engine version and the settings that belong to the kept data.
+    /// The engine version and settings with which the data that was kept at the upgrade can run.
     pub release: VersionConfig,
     /// The node that holds this version's data.
     pub node: NodeId,
-    /// The name of the directory in which `node` keeps this version's data.
+    /// The name of the directory in which `node` keeps the replaced version's data.
     pub label: String,
     /// When the version was replaced. Its data lacks all later writes.
     pub since: Time,

@@ -29,7 +29,7 @@ pub fn parse_lifetime(text: &str) -> Result<Option<i64>> {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CopyScope {
-    /// The name of the token.
+    /// The name of the API token that these limits apply to.
     pub token: String,
     /// The only cluster that the token may copy.
     pub source: ClusterId,
@@ -37,7 +37,7 @@ pub struct CopyScope {
     pub source_name: String,
     /// The masking script that runs on every copy.
     pub script: String,
-    /// Whether a copy is served although the script has changed no row.
+    /// Whether a masking script that changes no row is accepted. Otherwise it counts as failed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_no_changes: bool,
     /// The names of the copies begin with this, so that the token can neither take nor discover
@@ -54,8 +54,8 @@ pub struct CopyScope {
 }
 
 impl CopyScope {
-    /// Whether the cluster is a copy of this token. A new token with the same name, source and
-    /// script takes over the old one's copies.
+    /// Whether the cluster is a copy that this API token created. A new token with the same name,
+    /// source and script takes over the old one's copies.
     pub fn owns(&self, cluster: &Cluster) -> bool {
         let Some(copy) = &cluster.setup.copy else { return false };
         copy.token.as_ref() == Some(&self.token)
@@ -63,8 +63,8 @@ impl CopyScope {
             && copy.script.as_ref() == Some(&self.script)
     }
 
-    /// The `requested_by` value of the token's operations. No other token has this value, because
-    /// token names have no spaces.
+    /// The text by which operations record that this API token requested them. No other token has
+    /// this value, because token names have no spaces.
     pub fn requester(&self) -> String {
         format!("token:{} for copies of {}", self.token, self.source_name)
     }

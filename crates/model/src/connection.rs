@@ -46,7 +46,7 @@ pub struct SessionClient {
     pub host: String,
 }
 
-/// One gateway's report about the client connections of a cluster.
+/// The report of one gateway (a host's proxy for client endpoints) on a cluster's connections.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectionReport {
     /// Whether the gateway has a certificate to show to clients.
@@ -55,7 +55,7 @@ pub struct ConnectionReport {
     pub open: Vec<OpenConnection>,
     /// The recent connection attempts, accepted or refused, grouped by hour.
     pub log: Vec<LoggedConnections>,
-    /// The connections that other hosts have opened to the nodes of this host.
+    /// The connections that other hosts have forwarded to this host's nodes, through TLS tunnels.
     pub tunnels: Vec<TunnelEnd>,
 }
 
@@ -88,9 +88,11 @@ pub enum NodeLink {
 /// Identifies a tunnel between two gateways. Both ends derive the same ID from their TLS session.
 pub type TunnelId = [u8; 16];
 
-/// The end of a tunnel on the host of its node.
+/// The receiving end of a TLS tunnel, through which another host forwards a connection to a node on
+/// this host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TunnelEnd {
+    /// The tunnel's ID. Both hosts have the same, which links this end to the client's connection.
     pub id: TunnelId,
     /// The address of the node that the tunnel's connection goes to.
     pub node: SocketAddr,

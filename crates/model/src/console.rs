@@ -7,7 +7,7 @@ use crate::ErrorCode;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Longest line, and longest statement of several lines, in bytes.
+/// The maximum length of a console's input line, and of a statement of several lines, in bytes.
 pub const MAX_STATEMENT_BYTES: usize = 64 << 10;
 /// The most rows, or elements of a reply, that are shown for one statement.
 pub const MAX_SHOWN_ROWS: usize = 1_000;
@@ -229,6 +229,7 @@ pub struct ConsoleEnded {
 }
 
 impl ConsoleEnded {
+    /// The last message of a console session, with the code and the text of why it was closed.
     pub fn new(code: ErrorCode, reason: impl Into<String>) -> Self {
         ConsoleEnded { code, reason: reason.into() }
     }

@@ -11,12 +11,14 @@ const KEY_PREFIX: &str = "mscp_";
 /// any cluster existed.
 const REPOSITORY_PREFIX: &str = "cl_00ma1nstay";
 
-/// Makes a control-plane key from a random secret, by adding the prefix that marks such keys.
+/// Makes the key that opens Mainstay's backups of its own data, by adding the prefix that marks
+/// such keys to a random secret.
 pub fn new_key(random: &Secret) -> Secret {
     Secret::new(format!("{KEY_PREFIX}{}", random.reveal()))
 }
 
-/// Whether the secret has the prefix of a control-plane key, unlike a project's recovery key.
+/// Whether the secret has the prefix of the key to Mainstay's backups of its own data, unlike a
+/// project's recovery key.
 pub fn is_key(key: &Secret) -> bool {
     key.reveal().starts_with(KEY_PREFIX)
 }
@@ -28,8 +30,8 @@ pub fn new_repository_id() -> Result<ClusterId> {
     ClusterId::parse(&text).ok_or_else(|| Error::internal("the ID of the repository is not valid"))
 }
 
-/// Whether the ID marks a repository of Mainstay's own backups. Anyone who can write to a storage
-/// can choose such an ID, so it proves nothing about the content.
+/// Whether the ID marks a repository with Mainstay's backups of its own data. Anyone who can write
+/// to a storage can choose such an ID, so it proves nothing about the content.
 pub fn is_repository(id: &ClusterId) -> bool {
     id.as_str().starts_with(REPOSITORY_PREFIX)
 }

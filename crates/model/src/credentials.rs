@@ -3,7 +3,7 @@
 use crate::{Secret, db_user::DbAccount};
 use serde::{Deserialize, Serialize};
 
-/// The cluster's own user, the one `cluster credentials` shows.
+/// The login of the database user that every cluster has, as `cluster credentials` shows it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credentials {
     /// The name of the database user.
@@ -33,7 +33,8 @@ impl Accounts {
         self.users.iter().find(|account| account.user.name == name)
     }
 
-    /// Whether a managed database user has this name, or has it as its second login.
+    /// Whether a managed database user logs in with this name: its own, or the alternate login that
+    /// a password rotation gave it.
     pub fn has_login(&self, name: &str) -> bool {
         self.users.iter().any(|account| account.logins().contains(&name))
     }

@@ -200,9 +200,9 @@ pub struct DbAccount {
     /// `old_password_until`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_password: Option<Secret>,
-    /// The user's other login name, for engines that allow only one password per login. It is set
-    /// from the first rotation with an overlap on. The old password belongs to the login that is
-    /// not the current one.
+    /// The user's alternate login name, for engines that allow only one password per login. It is
+    /// set by the first rotation that keeps the old password valid. The old password belongs to the
+    /// login that is not the current one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_login: Option<String>,
 }
@@ -249,7 +249,8 @@ impl DbAccount {
         self.old_password.as_ref().filter(|_| self.logins().contains(&login))
     }
 
-    /// Whether the account has limits, an old password or a second login.
+    /// Whether the account has limits, an old password or an alternate login, all of which hosts
+    /// with an older Mainstay would ignore.
     pub fn has_options(&self) -> bool {
         self.user.has_limits() || self.old_password.is_some() || self.second_login.is_some()
     }

@@ -129,8 +129,8 @@ pub struct Parameter {
 pub struct EngineConfig {
     /// The engine parameters that are set, by name.
     pub settings: BTreeMap<String, String>,
-    /// Whether parameters that are not set use the server's own defaults, instead of the values
-    /// that Mainstay used to write.
+    /// Whether parameters that are not set use the database server's own defaults, instead of the
+    /// values that earlier versions of Mainstay chose.
     #[serde(default)]
     pub server_defaults: bool,
 }

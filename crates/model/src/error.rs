@@ -83,7 +83,8 @@ pub struct Error {
     /// The request field at fault, for [`ErrorKind::Invalid`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub field: Option<String>,
-    /// The operation that holds the lock, for [`ErrorKind::Conflict`].
+    /// The ID of the operation that the error refers to, such as the one that has locked the
+    /// object.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<String>,
     /// Seconds after which the same call may succeed, where that is known.
@@ -97,6 +98,7 @@ pub struct Error {
     pub install: Option<Box<InstallOffer>>,
 }
 
+/// The result type of all of Mainstay, with `Error` as its default error.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Turns the `NotFound` error of a lookup into `Ok(None)`.
@@ -174,6 +176,7 @@ impl Error {
     pub fn failed(code: ErrorCode, message: impl Into<String>) -> Self {
         Error::new(ErrorKind::Failed, code, message)
     }
+    /// A transient error for a call or a wait that did not end in time.
     pub fn timed_out(message: impl Into<String>) -> Self {
         Error::new(ErrorKind::TimedOut, ErrorCode::TimedOut, message)
     }
@@ -189,6 +192,7 @@ impl Error {
             )
         }
     }
+    /// Replaces the code that programs match on, and keeps the kind and the message.
     pub fn with_code(mut self, code: ErrorCode) -> Self {
         self.code = code;
         self

@@ -86,7 +86,8 @@ impl ErrorCode {
         self.as_ref()
     }
 
-    /// Whether the source of a migration is at fault, and not the cluster.
+    /// Whether a migration failed because of the external database that it copies from, and not
+    /// because of the cluster.
     pub fn is_about_source(&self) -> bool {
         self.as_str().starts_with("source_")
     }

@@ -9,8 +9,8 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
-/// An extra name in every certificate whose private key an engine holds. Mainstay's own clients
-/// trust no server that presents it.
+/// An extra DNS name that marks every certificate whose private key an engine holds. Mainstay's own
+/// clients trust no server that presents it, so that an engine cannot pose as the API.
 pub const NODE_MARKER_NAME: &str = "node.mainstay.invalid";
 /// The common name in the certificates of hosts, and in no others.
 pub const HOST_COMMON_NAME: &str = "Mainstay host";
@@ -30,8 +30,8 @@ const MAX_LABELS: usize = 32;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Host {
     pub id: HostId,
-    /// The host's name. Empty for the first host until it is given one; until then it has the name
-    /// of its machine.
+    /// The host's name. Empty for the control-plane host until it is given one; until then it has
+    /// the name of its machine.
     pub name: String,
     /// The address at which other hosts reach this host. The first host has none until it is given
     /// one.
@@ -52,10 +52,11 @@ pub struct Host {
     /// Whether the host may take over the control plane, and so become the first host.
     #[serde(default)]
     pub standby: bool,
-    /// The identity of a host that joined. `None` for the first host, which runs the control plane.
+    /// The public key and certificate expiry of a host that joined the installation. `None` for the
+    /// host that runs the control plane.
     pub member: Option<HostIdentity>,
-    /// Former primaries that must still be fenced, because they were replaced while this host did
-    /// not answer. Each has the generation of that promotion.
+    /// Former primaries on this host that must still be fenced (kept from running), because they
+    /// were replaced while the host did not answer. Each has that promotion's fencing token.
     #[serde(default)]
     pub to_fence: Vec<(NodeId, i64)>,
     pub joined_at: Time,
@@ -132,8 +133,9 @@ pub struct StandbyConfig {
     pub name: String,
     /// The address at which other hosts reach the standby host.
     pub address: IpAddr,
-    /// The store's credentials, the CA and the flags. Only the program that starts a control plane
-    /// parses this text.
+    /// The configuration that all standby hosts share, as JSON: the credentials of Mainstay's own
+    /// database, the CA and the command-line flags. Only the code that starts a control plane
+    /// parses it.
     pub shared: Secret,
 }
 
@@ -147,7 +149,8 @@ pub struct HostIdentity {
 }
 
 impl Host {
-    /// The host as `Node::host` refers to it: its ID, or `None` for the first (control-plane) host.
+    /// The host's ID, or `None` for the host that runs the control plane, as `Node::host` stores
+    /// it.
     pub fn id_unless_first(&self) -> Option<HostId> {
         self.member.as_ref().map(|_| self.id.clone())
     }
@@ -218,7 +221,8 @@ pub struct TunnelConfig {
     /// The nodes on this host that other hosts may reach through this gateway.
     #[serde(rename = "near")]
     pub inbound: Vec<InboundTunnel>,
-    /// Nodes with further ports. The agent turns these into entries of `outbound` and `inbound`.
+    /// Nodes that also have ports for traffic within their cluster. The host's agent turns these
+    /// into entries of `outbound` and `inbound`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub peers: Vec<MultiPortNode>,
     /// The installation's floating IP address, if it has one. Endpoints that are open to other
@@ -275,20 +279,24 @@ impl SharedAddress {
     }
 }
 
-/// A node whose engine has further ports, for the other nodes of its cluster.
+/// A node whose engine listens on extra ports for traffic within its cluster, which need tunnels
+/// too.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MultiPortNode {
     /// The name of the node's engine.
     pub engine: String,
+    /// The ID of the node whose extra ports need tunnels.
     pub node: NodeId,
-    /// The node's address, as in `TunnelConfig::outbound` or `TunnelConfig::inbound`.
+    /// The node's loopback address with its main port, as in the node's outbound or inbound tunnel.
     pub address: SocketAddr,
 }
 
 /// A tunnel from this host's gateway to a node on another host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutboundTunnel {
+    /// The ID of the cluster of the node that the tunnel leads to.
     pub cluster: ClusterId,
+    /// The ID of the node on another host that the tunnel leads to.
     pub node: NodeId,
     /// The node's loopback address, at which this host's gateway listens.
     pub address: SocketAddr,

@@ -15,11 +15,15 @@ pub const MAX_MEMBERS: usize = 8;
 /// A set of clusters that are backed up and restored together, at one consistent point.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Group {
+    /// The ID of this group of clusters that are backed up together.
     pub id: GroupId,
+    /// The ID of the project that owns the group and its clusters.
     pub project: ProjectId,
+    /// The name that a user gave this group of clusters that are backed up together.
     pub name: Name,
     /// The clusters of the group: at least two, in the order in which they were named.
     pub members: Vec<ClusterId>,
+    /// When this group of clusters was created.
     pub created_at: Time,
 }
 
@@ -37,13 +41,17 @@ pub enum GroupBackupStatus {
     Failed,
 }
 
-/// One consistent recovery point of all members. Its parts are ordinary backups.
+/// A backup of all clusters of a group at one consistent point. It consists of an ordinary backup
+/// of each cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GroupBackup {
     pub id: GroupBackupId,
     pub project: ProjectId,
+    /// The ID of the group of clusters that was backed up.
     pub group: GroupId,
+    /// The name of the group of clusters that was backed up.
     pub group_name: Name,
+    /// Whether the backup of the whole group is running, completed, missing a copy, or failed.
     pub status: GroupBackupStatus,
     /// A free-text note about the group backup.
     pub description: String,
@@ -52,12 +60,12 @@ pub struct GroupBackup {
     pub finished_at: Option<Time>,
     /// The backup of each member cluster.
     pub parts: Vec<MemberBackup>,
-    /// How often the backups of all members were restarted, because they did not reach one
-    /// consistent point.
+    /// How often the backups of all clusters of the group were restarted, because they did not
+    /// reach one consistent point.
     pub round: u32,
     /// The days to keep each member's backup, if that is set.
     pub retention_days: Option<i64>,
-    /// The full retention rules of the parts, if a schedule made the group backup.
+    /// The retention rules for each cluster's backup, if a schedule made the group backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<Retention>,
     /// The schedule that made the group backup, if one did.
@@ -65,11 +73,12 @@ pub struct GroupBackup {
     pub schedule: Option<ScheduleId>,
     /// The names or IDs of the storages that the members' backups are written to.
     pub storages: Vec<String>,
-    /// The days to keep the copies, for the storages that have their own retention.
+    /// The days to keep the backups' copies, by storage, for storages that have their own
+    /// retention.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub copy_retention: BTreeMap<String, i64>,
-    /// Whether all parts reached one consistent point. Their status may still change: a failed copy
-    /// is retried, or a restore test fails.
+    /// Whether the backups of all clusters reached one consistent point. Their status may still
+    /// change: a failed copy is retried, or a restore test fails.
     #[serde(default)]
     #[serde(rename = "met")]
     pub is_consistent: bool,
@@ -118,8 +127,11 @@ fn part_problem(part: Option<&Backup>) -> Option<(GroupBackupStatus, String)> {
 /// One member's backup in a group backup.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MemberBackup {
+    /// The ID of the cluster, one of a group that is backed up together.
     pub cluster: ClusterId,
+    /// The name of the cluster, one of a group that is backed up together.
     pub cluster_name: String,
+    /// The ID of this cluster's own backup within the group backup.
     pub backup: BackupId,
     /// The operation that makes the backup.
     pub operation: OperationId,

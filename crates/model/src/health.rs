@@ -8,17 +8,18 @@ pub const DAMAGE_REPORT_SECONDS: u64 = 3600;
 /// A transaction or a wait for a lock is reported once it has lasted this long.
 pub const SLOW_SESSION_SECONDS: u64 = 30;
 
-/// The health findings in each probe of a node. A value is `None` if it was not checked yet, or
-/// could not be checked.
+/// The findings of a probe (a node's periodic status check) on resource limits, replication and
+/// damage. A value is `None` if it was not checked yet, or could not be checked.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HealthFindings {
-    /// The usage of the resource limits that each probe measures itself.
+    /// The usage of the resource limits that are measured at every status check of the node.
     pub limits: Vec<NodeLimit>,
-    /// The latest result of the slower check that runs in the background. `None` if there is none.
+    /// The latest result of the less frequent background check for long transactions, lock waits
+    /// and damage. `None` if there is none.
     pub report: Option<Box<HealthReport>>,
-    /// The usage of the sequence that is closest to exhaustion. Empty if there is none, and for a
-    /// replica. `None` if it was not checked.
+    /// The usage of the SQL sequence or auto-increment column that is closest to exhaustion. Empty
+    /// if there is none, and for a replica. `None` if it was not checked.
     pub sequences: Option<Vec<NodeLimit>>,
     /// Why a replica has stopped receiving changes. The data that it has received still matches the
     /// primary's.
@@ -35,7 +36,7 @@ pub struct HealthFindings {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HealthReport {
-    /// The usage of the resource limits that the background check measures.
+    /// The usage of the resource limits that are measured in the background, not at every probe.
     pub limits: Vec<NodeLimit>,
     /// The place of a damaged page that the server read recently: `database shop`.
     pub damage: Option<String>,

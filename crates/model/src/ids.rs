@@ -37,17 +37,19 @@ macro_rules! id {
         #[serde(try_from = "String")]
         pub struct $name([u8; LENGTH]);
         impl $name {
-            /// The two letters that IDs of this type begin with.
+            /// The two letters that IDs of this type begin with, such as `cl` for a cluster.
             pub const PREFIX: &'static str = $prefix;
-            /// Generates a new unique ID.
+            /// Generates a new unique ID from the current time and random bits (a UUIDv7).
             pub fn new() -> Self {
                 Self(encode($prefix, uuid::Uuid::now_v7().as_u128()))
             }
-            /// `None` unless the text is an ID of this type.
+            /// Parses an ID. `None` unless the text is this type's prefix, `_` and 26 base-32
+            /// characters.
             pub fn parse(s: &str) -> Option<Self> {
                 s.strip_prefix($prefix)?.strip_prefix('_').filter(|b| is_body(b))?;
                 s.as_bytes().try_into().ok().map(Self)
             }
+            /// The whole ID as text, including its prefix.
             pub fn as_str(&self) -> &str {
                 std::str::from_utf8(&self.0).expect("an ID is ASCII")
             }

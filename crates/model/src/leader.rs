@@ -43,8 +43,8 @@ pub enum ReplicationMode {
     Strict,
 }
 
-/// The state of the primary role. A failover goes through `Electing`, `Elected` (unless the node
-/// chose itself), `Held` and `Open`.
+/// The state of a cluster's primary role, as recorded in etcd. A failover goes through `Electing`,
+/// `Elected` (unless the node chose itself), `Held` and `Open`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LeaderPhase {
@@ -64,15 +64,16 @@ pub enum LeaderPhase {
     Elected,
 }
 
-/// A cluster's leader record in etcd. It is only replaced by compare-and-swap on its revision, so
-/// all changes have one order.
+/// The record in etcd that says which node of a cluster is the primary. It is only replaced by
+/// compare-and-swap on its revision, so all changes have one order.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LeaderRecord {
-    /// Increases with each attempt to change the primary.
+    /// The election term: it increases with each attempt to change the primary.
     pub epoch: u64,
     /// The state of the primary role: open to clients, vacant, or in a step of a failover.
     pub phase: LeaderPhase,
-    /// The primary, or during a failover the node that `phase` describes.
+    /// The ID of the primary. During a failover, that of the node that runs or has won the
+    /// election.
     pub node: NodeId,
     /// The node that last took the primary role, and so has every acknowledged write.
     #[serde(rename = "by")]
@@ -80,7 +81,7 @@ pub struct LeaderRecord {
     /// The failover candidates: replicas that may take over without the control plane.
     #[serde(rename = "heirs")]
     pub candidates: BTreeSet<NodeId>,
-    /// Whether at least one failover candidate has each acknowledged write.
+    /// Whether every acknowledged write is on at least one of the replicas in `candidates`.
     #[serde(rename = "confirmed")]
     pub candidate_has_all_writes: bool,
     /// The cluster's replication mode: asynchronous, synchronous or strict.
@@ -89,9 +90,11 @@ pub struct LeaderRecord {
     pub paused: bool,
     /// The primary's log position when it last renewed its lease.
     pub position: Option<WalPosition>,
-    /// Primaries that were replaced since the control plane last set the roles, oldest first.
+    /// Primaries that automatic failovers replaced since the control plane last set the nodes'
+    /// roles, oldest first.
     pub replaced: Vec<ReplacedPrimary>,
-    /// The timings of the failover that is under way or that began this epoch. For display only.
+    /// The step durations of the failover that is under way, or that chose the current primary. For
+    /// display only.
     #[serde(default)]
     #[serde(rename = "timeline")]
     pub timings: Option<FailoverTimings>,
@@ -102,7 +105,7 @@ pub struct LeaderRecord {
 pub struct FailoverTimings {
     /// The time from the old primary's last lease renewal to the start of the election.
     pub noticed_ms: u64,
-    /// The duration of the election.
+    /// The duration of the election of a new primary, in milliseconds. `None` until it has ended.
     pub chosen_ms: Option<u64>,
     /// The time from taking the primary role to accepting writes.
     pub promoted_ms: Option<u64>,
@@ -123,14 +126,16 @@ impl FailoverTimings {
 /// A former primary that a failover replaced.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ReplacedPrimary {
+    /// The ID of the node that was the primary before the failover.
     pub node: NodeId,
-    /// How far it was ahead of its successor at its last lease renewal. `None` if no acknowledged
-    /// write can be missing.
+    /// How far the old primary's log was ahead of the new one's at its last lease renewal. `None`
+    /// if no acknowledged write can be missing.
     pub lost_bytes: Option<u64>,
 }
 
 impl LeaderRecord {
-    /// The initial record after the control plane has made `node` the primary.
+    /// A new leader record in which `node` is the primary and open to clients, with no failover
+    /// candidates yet.
     pub fn with_primary(node: &NodeId, epoch: u64, replication: ReplicationMode) -> LeaderRecord {
         let (node, last_primary, candidates) = (node.clone(), node.clone(), BTreeSet::new());
         LeaderRecord {
@@ -148,12 +153,13 @@ impl LeaderRecord {
         }
     }
 
-    /// Whether `last_primary` holds the primary role now, and failover is not paused.
+    /// Whether a node holds the primary role now, and automatic failover is not paused.
     pub fn has_leader(&self) -> bool {
         !self.paused && matches!(self.phase, LeaderPhase::Held | LeaderPhase::Open)
     }
 
-    /// Whether a candidate may take over without the primary's answer.
+    /// Whether a replica may take over from a primary that does not answer: there is a candidate,
+    /// and either replication is asynchronous or the candidates have every acknowledged write.
     pub fn allows_takeover(&self) -> bool {
         !self.candidates.is_empty()
             && (self.candidate_has_all_writes || self.replication == ReplicationMode::Async)
@@ -165,6 +171,7 @@ impl LeaderRecord {
 pub struct VersionedRecord {
     /// The etcd revision of the record, for compare-and-swap. A higher one is newer.
     pub revision: i64,
+    /// The leader record (which node is the primary) as etcd had it at `revision`.
     #[serde(rename = "key")]
     pub record: LeaderRecord,
 }
@@ -173,6 +180,7 @@ pub struct VersionedRecord {
 /// secrets.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClusterMembers {
+    /// The ID of the cluster whose nodes are listed.
     pub cluster: ClusterId,
     /// The cluster's nodes that have data, each with its host and address.
     pub nodes: BTreeMap<NodeId, MemberNode>,
@@ -188,7 +196,9 @@ pub struct ClusterMembers {
 /// A node of a cluster, as the agents need to know it for failover.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MemberNode {
+    /// The node's name: `<cluster>-<number>`.
     pub name: String,
+    /// The ID of the host that runs the node.
     pub host: HostId,
     /// The region of the node's host, if one is set.
     pub region: Option<String>,
@@ -199,8 +209,8 @@ pub struct MemberNode {
 /// The configuration of failover between hosts: the hosts of the installation, and its etcd.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CoordinationConfig {
-    /// Increases each time etcd is set up again without its data. All state from a lower value is
-    /// ignored.
+    /// A counter that increases each time etcd is set up again without its data. Failover state
+    /// from a lower value is ignored.
     #[serde(rename = "life")]
     pub incarnation: i64,
     /// The hosts that run Mainstay's own etcd: three, or none.
@@ -210,15 +220,16 @@ pub struct CoordinationConfig {
     pub external: Vec<String>,
     /// The IP address of each host.
     pub hosts: BTreeMap<HostId, IpAddr>,
-    /// The address that the receiving host listens on, if that is not its address in `hosts`.
+    /// The address to listen on for the host that gets this configuration, if that is not its
+    /// address in `hosts`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listen: Option<IpAddr>,
-    /// The address of the first host, which changes when a standby takes over.
+    /// The address of the host that runs the control plane. It changes when a standby takes over.
     #[serde(default)]
     pub first: Option<IpAddr>,
-    /// The lease of primaries, if not [`DEFAULT_LEASE_MS`]. It changes only together with
-    /// `incarnation`: a host that assumed a shorter lease than the primary's would take over too
-    /// early.
+    /// How long clients reach a primary after its last lease renewal, if not [`DEFAULT_LEASE_MS`].
+    /// It changes only together with `incarnation`: a host that assumed a shorter lease than the
+    /// primary's would take over too early.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_ms: Option<u64>,
     /// The public keys of hosts that were removed. etcd refuses their certificates.
@@ -262,7 +273,8 @@ pub const ETCD_PORT: u16 = 8422;
 /// The port on which the members of Mainstay's own etcd call each other.
 pub const ETCD_PEER_PORT: u16 = 8423;
 
-/// A node's reply in an election, sent after it has cut itself off from the old primary.
+/// A node's reply in the election of a new primary, sent after it has cut itself off from the old
+/// one.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ElectionReply {
     /// The node is the old primary itself, and no client reaches it.
@@ -271,15 +283,15 @@ pub enum ElectionReply {
     Replica(WalPosition),
 }
 
-/// A lease as the gateway enforces it: connections to the node at `address` pass only until
-/// `until`, in milliseconds since boot.
+/// A primary's lease as the gateway (the proxy for clients) enforces it: connections to the node at
+/// `address` pass only until `until`, in milliseconds since boot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseGate {
     /// The address of the node whose connections the lease guards.
     pub address: SocketAddr,
     /// When the lease expires and the gate closes, in milliseconds since the host's boot.
     pub until: u64,
-    /// The node runs on this host, and its processes are frozen while the gate is closed.
+    /// Whether the node runs on this host, and its processes are frozen while its lease is expired.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub freezes: bool,
 }

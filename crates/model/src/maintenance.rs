@@ -13,8 +13,8 @@ pub struct MaintenanceWindow {
     pub auto_upgrade: bool,
     /// Whether the nodes restart once a week, even if no update waits.
     pub weekly_restart: bool,
-    /// Windows that end by this time are not used any more: they were handled, or ended before this
-    /// configuration was set.
+    /// No work starts in a maintenance window that ends by this time: it was handled already, or
+    /// ended before this configuration was set.
     pub done_until: Time,
 }
 
@@ -29,7 +29,8 @@ pub struct MaintenanceLog {
     pub last: Option<LastMaintenance>,
     /// The start of the last window in which the nodes restarted.
     pub restarted_in: Option<Time>,
-    /// A version with which a node failed to start, and that is not tried again.
+    /// The engine version with which a node failed to start in an automatic update. It is not tried
+    /// again.
     pub bad_build: Option<BadBuild>,
 }
 
@@ -80,11 +81,12 @@ pub enum MaintenanceResult {
 pub struct LastMaintenance {
     /// When the result was recorded.
     pub at: Time,
+    /// Whether the maintenance window had no work, or its work was done, was skipped or failed.
     pub result: MaintenanceResult,
     /// The result as a message for users.
     pub sentence: String,
-    /// The cluster's version, if work was left undone. An alert stays active while the cluster has
-    /// this version.
+    /// The cluster's engine version, if the maintenance window's result needs an alert. The alert
+    /// stays active while the cluster has this version.
     pub alert_for: Option<String>,
 }
 

@@ -15,8 +15,8 @@ pub struct MetricsBucket {
     pub nodes: BTreeMap<NodeId, MetricValues>,
 }
 
-/// One value for each metric, by its position in the list of metrics; `None` where nothing was
-/// measured.
+/// A node's average and maximum of each metric over one interval, in the order of the control
+/// plane's `SERIES`. `None` where nothing was measured.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct MetricValues {
     /// The average of each metric, by its position in the list of metrics. `None` if it was not

@@ -72,7 +72,7 @@ impl MigrationCheck {
             fix: Some(fix.into()),
         }
     }
-    /// A check that found a problem which blocks the migration.
+    /// A check before a migration that found a problem which keeps the migration from starting.
     pub fn stop(name: &str, detail: impl Into<String>, fix: &str) -> Self {
         MigrationCheck {
             result: MigrationCheckResult::Stop,

@@ -4,7 +4,7 @@
 use crate::{Error, ErrorCode, Result, error::sanitize};
 use serde::{Deserialize, Serialize};
 
-/// The regular expression that every name matches.
+/// The regular expression that every name of a cluster, project, storage or token matches.
 pub const PATTERN: &str = "^[a-z][a-z0-9-]{0,38}[a-z0-9]$";
 
 fn check(field: &str, s: &str) -> Result<()> {
@@ -35,10 +35,13 @@ macro_rules! name {
         #[serde(try_from = "String", into = "String")]
         pub struct $name(String);
         impl $name {
+            /// Validates a name: 2 to 40 lower-case letters, digits and dashes, with a letter first
+            /// and no dash last.
             pub fn parse(s: &str) -> Result<Self> {
                 check($field, s)?;
                 Ok(Self(s.into()))
             }
+            /// The name as text, unchanged.
             pub fn as_str(&self) -> &str {
                 &self.0
             }

@@ -46,6 +46,7 @@ pub enum NodeStatus {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Node {
     pub id: NodeId,
+    /// The ID of the cluster that the node is a database instance of.
     pub cluster: ClusterId,
     /// The node's name: `<cluster>-<number>`.
     pub name: String,
@@ -56,7 +57,8 @@ pub struct Node {
     pub host: Option<HostId>,
     /// The address on which the node's engine listens. Clients use the cluster's endpoints instead.
     pub address: SocketAddress,
-    /// A status set by an operation while the node does not serve yet, or no longer does.
+    /// A status that an operation has set, such as creating or fenced, while the node does not
+    /// serve yet or no longer does. With `None`, the status comes from probes.
     pub phase: Option<NodeStatus>,
     pub created_at: Time,
 }
@@ -111,7 +113,7 @@ impl PositionUnit {
         if self == PositionUnit::Transactions { bytes.div_ceil(TRANSACTION_BYTES) } else { bytes }
     }
 
-    /// Formats such a difference with its unit: `64 transactions`.
+    /// Formats a difference of two `WalPosition::bytes` values in this unit: `64 transactions`.
     pub fn format_amount(self, bytes: u64) -> String {
         match self {
             PositionUnit::Bytes => format!("{bytes} bytes"),
@@ -159,6 +161,7 @@ impl WalPosition {
 /// An unrequested exit of an engine process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Crash {
+    /// When the engine's process ended, or with `is_noticed_late`, when that was noticed.
     pub at: Time,
     /// How the process ended.
     pub detail: String,
@@ -200,7 +203,7 @@ pub struct NodeObservation {
     /// cannot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_for_replica: Option<bool>,
-    /// The host has no record of the node: its data was lost, or is still to be restored.
+    /// Whether the host has no record of the node: its data was lost, or is still to be restored.
     #[serde(default)]
     pub missing: bool,
     /// The host knows the node, but has never had its complete data, as after a first restore that
@@ -226,8 +229,8 @@ pub struct NodeObservation {
     /// Findings about how well the server serves: resource limits, long transactions, damage.
     #[serde(default, skip_serializing_if = "HealthFindings::is_empty")]
     pub health: HealthFindings,
-    /// A problem of a running node that repeating the steps after a start may fix. The cluster is
-    /// degraded meanwhile.
+    /// A problem of a running node that calling the engine's `after_start` again may fix, such as a
+    /// lost run-time setting. The cluster is degraded meanwhile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "trouble")]
     pub post_start_problem: Option<String>,
@@ -239,7 +242,7 @@ pub struct NodeObservation {
     #[serde(default)]
     #[serde(rename = "waiting")]
     pub pending_settings: Vec<PendingSetting>,
-    /// Settings that the node failed to start with.
+    /// Engine settings that the node failed to start with, and those that it runs with instead.
     #[serde(default)]
     pub refused: Option<RefusedSettings>,
     /// The number of crashes of the node's process so far.
@@ -248,15 +251,16 @@ pub struct NodeObservation {
     /// The last crash, even if the node has been restarted since.
     #[serde(default)]
     pub crash: Option<Crash>,
-    /// The last time that failover killed the node's process, since its agent started.
+    /// When and why the host's agent last killed the node's process because it lost the primary
+    /// role or its lease. Only known since the agent started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kill: Option<Crash>,
     /// The state of the node's firewall rules and resource limits. `None` until its agent has
     /// checked, and from an older agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kernel: Option<Box<KernelReport>>,
-    /// For a primary that is not started because replicas are ahead of its data files: the replicas
-    /// that are furthest ahead.
+    /// The replicas that are furthest ahead of this primary's data files, if it is not started for
+    /// that reason. Otherwise empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty", rename = "held_back_for")]
     pub replicas_ahead: Vec<NodeId>,
     /// Whether this replica has writes that its primary lacks. Set by the control plane.
@@ -294,7 +298,8 @@ impl NodeObservation {
         !self.needs_data() && !self.is_data_set_aside
     }
 
-    /// Whether this primary is not started because replicas are ahead of it.
+    /// Whether this primary is kept from starting, because replicas have writes that its files
+    /// lack.
     pub fn is_held_back(&self) -> bool {
         !self.replicas_ahead.is_empty()
     }
@@ -308,7 +313,7 @@ impl NodeObservation {
         self.blocked.clone().or_else(|| reached.map(NodeLimit::reason))
     }
 
-    /// The observation of a node whose state could not be determined, with the reason.
+    /// A probe result for a node whose state could not be determined, with the reason.
     pub fn unknown(at: Time, why: impl Into<String>) -> Self {
         NodeObservation {
             at,

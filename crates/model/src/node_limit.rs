@@ -103,6 +103,7 @@ impl LimitEffect {
 }
 
 impl NodeLimit {
+    /// A limit of the whole server with its usage. `used` is capped at `max`.
     pub fn new(
         name: LimitName,
         used: u64,

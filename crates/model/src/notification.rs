@@ -53,7 +53,8 @@ pub enum NotificationKind {
 }
 
 impl NotificationKind {
-    /// The kinds that a channel can choose in any combination: all but `Heartbeat` and `Test`.
+    /// The types that a notification channel can choose in any combination: all but `Heartbeat` and
+    /// `Test`.
     pub const SELECTABLE: [NotificationKind; 14] = [
         NotificationKind::BackupFailed,
         NotificationKind::BackupPartial,
@@ -185,6 +186,7 @@ impl EventFilter {
 pub struct Notification {
     pub id: NotificationId,
     pub project: ProjectId,
+    /// The type of event that is reported, by which notification channels filter.
     pub kind: NotificationKind,
     /// When the event happened.
     pub at: Time,

@@ -44,9 +44,10 @@ pub enum RebuildMethod {
 pub struct RebuildResult {
     /// How the node got its primary's data: by a full copy, a rewind, or only resuming replication.
     pub method: RebuildMethod,
-    /// Why everything was copied although a rewind was wanted.
+    /// Why all data was copied although a rewind (a copy of only the differences) was requested.
     pub reason: Option<String>,
-    /// The directory beside the node's data that keeps writes which the primary may lack.
+    /// The directory with the node's old data, if that was kept because it may have writes that the
+    /// primary lacks.
     pub kept_in: Option<String>,
 }
 
@@ -60,7 +61,9 @@ impl RebuildResult {
 /// The result of rebuilding one node from its primary's data.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct NodeRebuilt {
+    /// The ID of the cluster of the node that was rebuilt.
     pub cluster: ClusterId,
+    /// The ID of the node that was rebuilt from its primary.
     pub node: NodeId,
     /// How the node was rebuilt, and where its old data is kept.
     #[serde(flatten)]
@@ -463,12 +466,13 @@ results! {
 /// The result of a planned or forced promotion.
 #[derive(Serialize, Deserialize)]
 pub struct NodePromoted {
+    /// The ID of the cluster that got a new primary.
     pub cluster: ClusterId,
     /// The new primary.
     pub node: NodeId,
     /// How long clients could not write.
     pub gap_seconds: Option<f64>,
-    /// The backup of the new primary.
+    /// The ID of the backup that was made of the new primary after the promotion, if any.
     pub backup: Option<BackupId>,
     /// A sentence about the tables that are empty on the new primary, because their rows are not
     /// replicated.
@@ -508,7 +512,7 @@ pub enum RestoredFiles {
 }
 
 impl RestoredFiles {
-    /// All files were restored, for this reason.
+    /// The result that the whole backup had to be restored to read one table or database, and why.
     pub fn full(reason: impl Into<String>) -> Self {
         RestoredFiles::Full { reason: reason.into() }
     }
@@ -526,7 +530,8 @@ pub struct DataLoss {
     pub primary: Option<String>,
     /// The promoted node's current log position, in the engine's notation.
     pub node: Option<String>,
-    /// Whether the node got the primary's remaining log. Then `bytes` is the exact loss.
+    /// Whether the old primary's remaining WAL was copied to the promoted node. Then `bytes` is the
+    /// exact loss.
     #[serde(default)]
     pub log_taken: bool,
     /// Why the node had stopped applying changes. Then `bytes` is unknown.
@@ -538,7 +543,8 @@ pub struct DataLoss {
 }
 
 impl DataLoss {
-    /// The loss after the primary's remaining log was copied, except its last `unreadable` bytes.
+    /// The data loss after the old primary's remaining WAL was copied to the promoted node, except
+    /// its last `unreadable` bytes.
     pub fn with_recovered_wal(self, unreadable: u64) -> DataLoss {
         DataLoss { bytes: Some(self.bytes.unwrap_or(0).max(unreadable)), log_taken: true, ..self }
     }

@@ -13,6 +13,7 @@ pub const HOURS_PER_MONTH: f64 = 730.0;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ProviderAccount {
     pub id: ProviderId,
+    /// The name by which users refer to this cloud account in Mainstay.
     pub name: String,
     /// The name of the provider's driver, such as `hetzner`.
     pub kind: String,
@@ -109,9 +110,11 @@ impl MachinePlan {
 /// provider confirms that it is gone.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Machine {
+    /// Mainstay's own ID of the rented machine. The provider's is `remote_id`.
     pub id: MachineId,
     /// The provider account through which the machine is rented.
     pub provider: ProviderId,
+    /// The rented machine's name, which it also gets as a host.
     pub name: String,
     /// The provider's name of the region that the machine is in.
     pub region: String,
@@ -126,10 +129,11 @@ pub struct Machine {
     pub remote_id: Option<String>,
     /// The machine's IP address. `None` until the provider has reported it.
     pub address: Option<IpAddr>,
-    /// The spread group or the zone that it was ordered in.
+    /// The provider's placement group or zone that the machine was ordered in, to keep machines on
+    /// different physical servers.
     #[serde(default)]
     pub placement: Option<String>,
-    /// The IDs of the provider's actions that create and start the machine.
+    /// The IDs of the provider's asynchronous jobs that create and start the machine.
     #[serde(default)]
     pub actions: Vec<String>,
     /// Whether the provider has reported that one of the `actions` failed.
@@ -141,8 +145,8 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Whether the provider's machine with this label and ID is this one. The ID decides once it is
-    /// known, as a clone has the same labels.
+    /// Whether a machine that the provider lists is this one: by `remote_id` once that is known, as
+    /// a clone has the same labels, and before that by the `label` with Mainstay's ID.
     pub fn matches(&self, label: Option<&MachineId>, remote_id: &str) -> bool {
         self.remote_id.as_ref().map_or(label == Some(&self.id), |own| own == remote_id)
     }

@@ -38,13 +38,13 @@ pub enum RemedyAction {
 }
 
 impl RemedyAction {
-    /// Whether an API request performs the action, unlike waiting and manual work.
+    /// Whether an API request performs this repair step, unlike waiting and manual work.
     pub fn is_request(self) -> bool {
         !matches!(self, RemedyAction::Wait | RemedyAction::Manual)
     }
 
-    /// Whether it ends the work of another user or shrinks the installation. `cluster repair --yes`
-    /// never chooses such an action.
+    /// Whether this repair step cancels another user's operation, or removes a node or host.
+    /// `cluster repair --yes` never chooses such a step.
     pub fn needs_decision(self) -> bool {
         matches!(
             self,
@@ -93,7 +93,8 @@ pub struct Remedy {
 }
 
 impl Remedy {
-    /// Whether this remedy loses more writes than the loss that `loss` and `loses_after` announced.
+    /// Whether this repair step loses more writes than the user has agreed to, which `loss` and
+    /// `loses_after` describe.
     pub fn loses_more_than(&self, loss: RemedyLoss, loses_after: Option<Time>) -> bool {
         match (self.loss, loss) {
             (RemedyLoss::None, _) | (_, RemedyLoss::Unknown) => false,
@@ -147,8 +148,8 @@ pub fn repair_hint(cluster: &str) -> String {
     format!("`mainstay cluster repair {cluster}` shows what to do")
 }
 
-/// The remedy that an unattended repair takes next. `tried` are those that it has performed, and
-/// the waits whose deadline has passed.
+/// The next step for `cluster repair --yes`: the first that loses no writes, and needs neither
+/// manual work nor a decision. It skips `tried`: the steps performed, and the expired waits.
 pub fn next_unattended<'a>(remedies: &'a [Remedy], tried: &[Remedy]) -> Option<&'a Remedy> {
     let is_harmless =
         |remedy: &&Remedy| remedy.loss == RemedyLoss::None && !remedy.action.needs_decision();

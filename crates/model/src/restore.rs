@@ -41,11 +41,12 @@ pub struct Restore {
     pub previous_label: Option<String>,
     /// The node that keeps the replaced data, so that the restore can be undone.
     pub previous_node: Option<crate::NodeId>,
-    /// For engines with a quorum, the replaced data is that of all nodes: these nodes keep theirs
-    /// under `previous_label` too.
+    /// The other nodes that keep their replaced data under `previous_label`. Set for engines with a
+    /// quorum, whose replaced data is that of all nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub previous_voters: Vec<crate::NodeId>,
-    /// After a delta restore, this backup holds the replaced data instead of a directory.
+    /// The backup that holds the replaced data after a delta restore, which overwrites the existing
+    /// files and so keeps no directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_backup: Option<BackupId>,
     /// Until when the replaced data is kept, and so the restore can be undone.
@@ -60,7 +61,8 @@ pub struct Restore {
     /// The counts of rows or keys that differ from those of the backup, which a user has accepted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differences: Vec<String>,
-    /// The delta restore that this one undoes.
+    /// The ID of the delta restore (one that overwrote the existing files) that this restore
+    /// undoes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undoes: Option<RestoreId>,
     /// Whether the user chose to make no backup of the target before its data was replaced.

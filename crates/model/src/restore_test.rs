@@ -22,6 +22,7 @@ pub enum RestoreTestOutcome {
 pub struct RestoreTestRecord {
     pub id: RestoreTestId,
     pub project: ProjectId,
+    /// The ID of the cluster whose backup was tested.
     pub cluster: ClusterId,
     /// The backup that was tested.
     pub backup: BackupId,
@@ -32,6 +33,7 @@ pub struct RestoreTestRecord {
     pub engine_version: String,
     /// When the result was recorded.
     pub at: Time,
+    /// Whether the restore test passed, failed, or could not run.
     pub result: RestoreTestOutcome,
     /// The time from the start of the restore to the end of the checks. `None` unless the test
     /// passed.

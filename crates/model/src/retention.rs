@@ -58,7 +58,7 @@ pub struct BackupPolicy {
     /// Keeps this many of the latest complete manual backups, instead of seven days. Backups with
     /// their own retention are not affected.
     pub manual_keep_last: Option<u32>,
-    /// Whether manual backups are limited to one per hour.
+    /// Whether a manual backup is refused within an hour of the previous one.
     pub manual_limit: bool,
     /// The number of the newest good backups that retention never deletes.
     pub min_keep: u32,

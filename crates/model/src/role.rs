@@ -31,7 +31,9 @@ pub enum Role {
 }
 
 impl Role {
+    /// All roles in a project, from the fewest rights to the most.
     pub const ALL: [Role; 4] = [Role::Viewer, Role::Operator, Role::Admin, Role::Owner];
+    /// The project role's name in the API, such as `viewer`.
     pub fn as_str(self) -> &'static str {
         match self {
             Role::Viewer => "viewer",
@@ -40,6 +42,7 @@ impl Role {
             Role::Owner => "owner",
         }
     }
+    /// Parses a project role's name, such as `viewer`. `None` if there is no such role.
     pub fn parse(s: &str) -> Option<Role> {
         Role::ALL.into_iter().find(|r| r.as_str() == s)
     }

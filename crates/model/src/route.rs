@@ -12,6 +12,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 /// equal one with equal content changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterRoute {
+    /// The ID of the cluster whose endpoints this configures.
     pub cluster: ClusterId,
     /// The fencing token: the gateway refuses a route with a lower one than it has applied.
     pub generation: i64,
@@ -27,8 +28,8 @@ pub struct ClusterRoute {
     /// One route for each node, for engines whose clients connect to every node themselves.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<Route>,
-    /// New connections to `read_write` go to the first target that accepts them, instead of
-    /// round-robin.
+    /// Whether new connections to the read-write endpoint go to the first node that accepts them,
+    /// instead of round-robin.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_order: bool,
     /// How long a new connection waits for a target before it is closed.
@@ -46,11 +47,12 @@ pub struct ClusterRoute {
     /// Clients that use plain text are refused, and their open sessions are closed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub require_tls: bool,
-    /// As `refusal`, for a client that has begun in plain text although TLS is required.
+    /// The error, in the engine's protocol, that a client gets before it is disconnected for using
+    /// plain text although TLS is required. Empty to send nothing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub plain_text_refusal: Vec<u8>,
-    /// The engine's name, if the gateway tracks the protocol of `read_write` sessions so that they
-    /// can move to another node.
+    /// The name of the engine whose wire protocol the gateway follows in read-write sessions, so
+    /// that they can move to another node. `None` if they cannot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protocol: Option<String>,
 }
@@ -109,8 +111,8 @@ pub struct ClientTls {
     /// Protocols that clients name in the handshake (ALPN) and expect to be confirmed.
     #[serde(default)]
     pub protocols: Vec<String>,
-    /// The bit with which a client announces TLS. Set for engines whose server sends the first
-    /// message and terminates TLS itself.
+    /// The bit with which a client announces TLS. Set for engines such as MySQL, whose server sends
+    /// the first message and terminates TLS itself.
     #[serde(default)]
     pub flag: Option<TlsFlag>,
 }
@@ -161,7 +163,7 @@ pub enum RouteTarget {
 }
 
 impl RouteTarget {
-    /// Whether new connections are let in and wait.
+    /// Whether the endpoint is paused: new connections are accepted, but wait to be forwarded.
     pub fn is_held(&self) -> bool {
         matches!(self, RouteTarget::Hold | RouteTarget::HoldAndCut)
     }
@@ -170,7 +172,8 @@ impl RouteTarget {
 /// The gateway's status report for one cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteStatus {
-    /// The generation of the route that the gateway has applied.
+    /// The fencing token (`ClusterRoute::generation`) of the configuration that the gateway
+    /// applied.
     pub generation: i64,
     /// The number of open sessions on the read-write endpoint.
     pub read_write_sessions: u64,
@@ -182,7 +185,7 @@ pub struct RouteStatus {
     pub refused: u64,
     /// Why a listener could not be opened, and who holds its address. `None` if all are open.
     pub problem: Option<String>,
-    /// Whether new connections to `read_write` wait until the route gets a target.
+    /// Whether the read-write endpoint is paused: new connections wait until it routes to a node.
     #[serde(default)]
     pub held: bool,
     /// The addresses at which the gateway listens for this cluster's clients.

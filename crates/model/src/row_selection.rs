@@ -19,6 +19,7 @@ pub struct RowSelection {
 /// One condition of a row filter: a column, and a test of its value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowCondition {
+    /// The name of the column that the filter tests, unquoted.
     pub column: String,
     /// The test that the column's value must pass.
     pub predicate: RowPredicate,
@@ -67,6 +68,7 @@ impl RowOperator {
 /// A column by which rows are sorted, and the direction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SortKey {
+    /// The name of the column to sort by, unquoted.
     pub column: String,
     pub is_descending: bool,
 }

@@ -102,6 +102,7 @@ pub struct Schedule {
     /// The cluster or group that the schedule backs up.
     #[serde(flatten)]
     pub owner: ScheduleOwner,
+    /// The name by which users refer to this backup schedule.
     pub name: Name,
     /// `false` while the schedule is paused.
     pub enabled: bool,
@@ -118,7 +119,7 @@ pub struct Schedule {
     /// Whether a run is skipped or queued if the previous backup is still running.
     #[serde(default)]
     pub overlap: OverlapPolicy,
-    /// Every run up to this time was started, or recorded as missed or skipped.
+    /// Every backup that was due up to this time was started, or recorded as missed or skipped.
     pub done_until: Time,
     /// When the scheduler next evaluates the schedule. `None` while it is paused.
     pub next_at: Option<Time>,
@@ -144,10 +145,12 @@ pub enum RunStatus {
 /// One due run of a schedule, and its outcome.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ScheduleRun {
+    /// The ID of the backup schedule that was due.
     pub schedule: ScheduleId,
     /// The scheduled time, in UTC. Together with the schedule's ID it identifies the run.
     #[serde(rename = "nominal")]
     pub scheduled_at: Time,
+    /// Whether the scheduled backup was started, missed or skipped.
     pub status: RunStatus,
     /// Why the run was missed or skipped. `None` if it was started.
     pub reason: Option<String>,

@@ -7,9 +7,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ScrubRecord {
     pub project: ProjectId,
+    /// The ID of the cluster whose backup was read again to find damage.
     pub cluster: ClusterId,
+    /// The name of the cluster whose backup was read again to find damage.
     pub cluster_name: String,
+    /// The ID of the backup storage from which the backup was read again to find damage.
     pub storage: StorageId,
+    /// The name of the backup storage from which the backup was read again to find damage.
     pub storage_name: String,
     /// The backup whose data was read.
     pub backup: BackupId,

@@ -10,11 +10,12 @@ use serde::{Deserialize, Serialize};
 #[serde(transparent)]
 pub struct Secret(String);
 
-/// Letters and digits without `0 O o 1 l I`: read aloud and typed without mistakes, and safe
-/// unquoted in every engine's configuration language.
+/// The characters of generated secrets: letters and digits without `0 O o 1 l I`. They are hard to
+/// confuse, and need no quotes in any engine's configuration.
 pub const ALPHABET: &[u8] = b"abcdefghijkmnpqrstuvwxyzABCDEFGHJKLMNPQRSTUVWXYZ23456789";
 
 impl Secret {
+    /// Wraps a password, key or token, so that `Debug` does not show it.
     pub fn new(text: impl Into<String>) -> Self {
         Secret(text.into())
     }
@@ -22,8 +23,8 @@ impl Secret {
     pub fn reveal(&self) -> &str {
         &self.0
     }
-    /// `len` characters drawn from `random` bytes without bias; `random` is called for one byte
-    /// at a time so that this crate needs no source of randomness of its own.
+    /// Generates a secret of `len` characters from `ALPHABET`, without bias. `random` supplies one
+    /// random byte per call, so that this crate needs no source of randomness.
     pub fn generate(len: usize, mut random: impl FnMut() -> u8) -> Self {
         let limit = 256 - 256 % ALPHABET.len();
         let mut pick = || loop {

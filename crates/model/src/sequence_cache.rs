@@ -29,8 +29,8 @@ struct Entry {
 }
 
 impl SequenceCache {
-    /// Marks the sequence as still existing, and returns whether it must be read in this round.
-    /// `activity` is a number that is cheap to get and changes when the sequence is used. It is
+    /// Marks the SQL sequence as still existing, and returns whether the current check must read
+    /// it. `activity` is a number that is cheap to get and changes when the sequence is used. It is
     /// `None` for a sequence that was not used lately.
     pub fn mark_and_check_due(&mut self, key: &str, activity: Option<u64>) -> bool {
         let turns = self.entries.len().div_ceil(READS_PER_ROUND);
@@ -42,8 +42,9 @@ impl SequenceCache {
         was_used || is_near_end || entry.turn % turns == self.round % turns
     }
 
-    /// Stores a sequence's reading. `activity` is the value that the next round will see unless a
-    /// client uses the sequence. `limit` is `None` for a sequence that has generated no value.
+    /// Stores an SQL sequence's usage as `limit`, which is `None` if it has generated no value.
+    /// `activity` is the change indicator that the next check sees unless a client uses the
+    /// sequence.
     pub fn record(&mut self, key: String, activity: Option<u64>, limit: Option<NodeLimit>) {
         let turn = match self.entries.get(&key) {
             Some(entry) => entry.turn,
@@ -55,7 +56,8 @@ impl SequenceCache {
         self.entries.insert(key, Entry { activity, limit, turn, listed_in_round: self.round });
     }
 
-    /// Forgets the sequences that are gone, and returns the one that is nearest to its end.
+    /// Ends a check: forgets the SQL sequences that were not seen in it, and returns the usage of
+    /// the one that is closest to exhaustion.
     pub fn finish_round(&mut self) -> Option<NodeLimit> {
         let round = self.round;
         self.round += 1;

@@ -149,7 +149,7 @@ pub struct Shard {
 pub struct ShardState {
     /// The node's hash slots. For a replica: the slots that it believes its primary to have.
     pub slots: HashSlots,
-    /// The slots that are being migrated to or from the node.
+    /// The hash slots that are being migrated to or from the node.
     pub open: HashSlots,
     /// The node's configuration epoch. If two nodes claim a slot, the higher epoch wins.
     pub epoch: u64,
@@ -161,12 +161,13 @@ pub struct ShardState {
     pub memory_limit_bytes: Option<u64>,
     /// Whether the node serves keys. It does not while it cannot reach a majority of the primaries.
     pub is_up: bool,
-    /// The node's view of the topology. It is equal on nodes that agree on the nodes, their roles
-    /// and their slots.
+    /// A digest of the topology as this node sees it. It is equal on nodes that agree on the nodes,
+    /// their roles and their hash slots.
     pub view: String,
     /// Whether the node still lists nodes that were removed or rebuilt.
     pub knows_former_nodes: bool,
-    /// Whether the node has settings that are meant to apply only while slots are migrated.
+    /// Whether the node has the temporary settings that apply only while hash slots are migrated.
+    /// They must be reset afterwards.
     #[serde(default)]
     pub has_move_settings: bool,
 }

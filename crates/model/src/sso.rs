@@ -5,11 +5,12 @@ use crate::{Error, ProjectId, Result, Role, Time, UserId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// How long an account stays valid after the identity provider last confirmed it.
+/// How long a single sign-on user keeps access after the identity provider last confirmed them.
 pub const CONFIRMATION_HOURS: i64 = 12;
-/// How often the identity provider is asked about each linked account.
+/// How often the identity provider is asked whether each single sign-on user is still valid.
 pub const CHECK_SECONDS: i64 = 300;
-/// How long an account stays valid after a failed check that no outage of the provider explains.
+/// How long a single sign-on user keeps access after a check at the identity provider first failed
+/// for a reason other than an outage.
 pub const GRACE_SECONDS: i64 = 2 * CHECK_SECONDS;
 const MAX_RETURN_ADDRESS_BYTES: usize = 2000;
 
@@ -24,7 +25,7 @@ pub struct SsoSettings {
     pub client_id: String,
     /// The scopes to request besides `openid`, which is always requested.
     pub scopes: Vec<String>,
-    /// The name of the claim that lists a person's groups.
+    /// The name of the OpenID Connect claim (a field of the user's data) that lists their groups.
     pub groups_claim: String,
     /// Certificates in PEM format that are trusted in addition to those of the system.
     pub ca: Option<String>,
@@ -55,12 +56,14 @@ pub enum GroupGrant {
 /// The link between a Mainstay user and a person at the identity provider.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkedAccount {
+    /// The ID of the Mainstay user who signs in through the identity provider.
     pub user: UserId,
     /// The issuer URL of the identity provider that the person belongs to.
     pub issuer: String,
     /// The person's ID at the identity provider (the `sub` claim).
     pub subject: String,
-    /// The person's ID for all clients, at a provider whose subjects differ for each client.
+    /// Microsoft Entra ID's tenant and object ID of the person. Unlike `subject` there, they are
+    /// the same for all OAuth clients.
     #[serde(default)]
     pub object_id: Option<String>,
     /// The person's groups, as the provider last reported them.
@@ -69,7 +72,8 @@ pub struct LinkedAccount {
     pub signed_in_at: Time,
     /// When the provider last confirmed the person. `None` after it has refused to.
     pub confirmed_at: Option<Time>,
-    /// When access ends early, because the checks of this person fail. A confirmation clears it.
+    /// When the user loses access, because the checks of this person at the identity provider keep
+    /// failing. A successful check clears it.
     #[serde(default)]
     pub grace_until: Option<Time>,
     /// Why the last check did not confirm the person.
@@ -104,7 +108,8 @@ impl GroupMapping {
 }
 
 impl SsoSettings {
-    /// The rights that the account's groups give. Groups of an earlier provider give none.
+    /// The rights that a user gets from their groups at the identity provider. Empty if the account
+    /// belongs to another issuer than the configured one.
     pub fn mapped_rights(&self, account: &LinkedAccount) -> UserRights {
         if account.issuer != self.issuer {
             return UserRights::default();

@@ -12,7 +12,8 @@ pub struct StorageLimits {
     /// The number of backups and copies that may be written to the storage at the same time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parallel: Option<u32>,
-    /// How often in a month scrubs and automatic restore tests together may read a cluster's data.
+    /// How many times a month Mainstay may read a cluster's whole backup from the storage by
+    /// itself, for integrity checks (scrubs) and restore tests together.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub read_budget: Option<u32>,
 }
@@ -23,7 +24,8 @@ const PARALLEL_RANGE: std::ops::RangeInclusive<u32> = 1..=1000;
 
 const READ_BUDGET_RANGE: std::ops::RangeInclusive<u32> = 0..=31;
 
-/// The read budget of a new storage. Providers of off-site storage often charge for downloads.
+/// The default limit on a new storage's automatic full reads per month: one if it is off-site, as
+/// providers often charge for downloads, and no limit otherwise.
 pub fn default_read_budget(is_offsite: bool) -> Option<u32> {
     is_offsite.then_some(1)
 }

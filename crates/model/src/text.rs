@@ -110,7 +110,7 @@ pub fn operation_title(kind: &str) -> String {
     }
 }
 
-/// Reformats every RFC 3339 time in `text` that ends with `Z`, using `shown`.
+/// Replaces every RFC 3339 time in `text` that ends with `Z` by what `shown` returns for it.
 pub fn reformat_times(text: &str, shown: impl Fn(Time) -> String) -> String {
     let end = |c: char| c.is_whitespace() || matches!(c, '(' | ')' | ',' | ';');
     let told = |piece: &str| {

@@ -44,6 +44,7 @@ pub struct ThresholdSpec {
     pub min: u64,
     /// The highest value that can be set, in the unit that ends `name`.
     pub max: u64,
+    /// Describes for users what this alert threshold measures, and in which unit.
     pub description: &'static str,
 }
 
@@ -74,7 +75,7 @@ const fn spec(
     ThresholdSpec { threshold, name, default, min, max, description }
 }
 
-/// All thresholds, in display order.
+/// The definitions of all alert thresholds, in display order.
 pub const ALL: [ThresholdSpec; 12] = [
     spec(
         Threshold::DiskPercent,

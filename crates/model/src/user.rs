@@ -51,7 +51,9 @@ impl User {
 /// A user's session, which begins with a sign-in to Mainstay.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UserSession {
+    /// The ID of this sign-in session. It is not the secret that the client sends.
     pub id: SessionId,
+    /// The ID of the Mainstay user who signed in.
     pub user: UserId,
     pub created_at: Time,
     /// When the session was last used.
@@ -81,6 +83,7 @@ pub enum LinkKind {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OneTimeLink {
     pub id: LinkId,
+    /// Whether the link creates the first administrator, invites to a project, or sets a password.
     pub kind: LinkKind,
     /// The project that an invitation is for. `None` for other links.
     pub project: Option<ProjectId>,

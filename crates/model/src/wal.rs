@@ -23,6 +23,7 @@ pub struct PitrConfig {
 /// A WAL chain: one history of the data, from the moment at which its archiving began.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WalChain {
+    /// The unique ID of this unbroken history of the WAL, which its parts store as `chain_id`.
     pub id: String,
     /// When the archiving of this chain began.
     pub started_at: Time,
@@ -31,7 +32,8 @@ pub struct WalChain {
 /// The state of a cluster's WAL archiving.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct WalArchiveState {
-    /// The current WAL chain. `None` until the next archiving attempt begins a new one.
+    /// The WAL chain (one unbroken history of the data) that is being archived. `None` until the
+    /// next archiving attempt begins a new one.
     #[serde(rename = "line")]
     pub chain: Option<WalChain>,
     /// The host that has the spool, where WAL waits for its upload. `None` is the first
@@ -41,10 +43,11 @@ pub struct WalArchiveState {
     /// The primary whose WAL was last received.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<crate::NodeId>,
-    /// Why the spool must be rebuilt from the current primary's WAL. Cleared when that is done.
+    /// Why the buffer of WAL that waits for upload (the spool) must be rebuilt from the current
+    /// primary's WAL. Cleared when that is done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resuming: Option<String>,
-    /// The WAL position at the end of the part of the archive that was stored last.
+    /// The WAL position at which the most recently archived range of WAL ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored: Option<crate::node::WalPosition>,
     /// How far the WAL was received into the spool, where it waits for its upload.
@@ -56,7 +59,8 @@ pub struct WalArchiveState {
     /// The archiving state of each storage.
     #[serde(rename = "places")]
     pub storages: BTreeMap<StorageId, StorageArchiveState>,
-    /// When a base backup was last requested.
+    /// When a base backup for point-in-time recovery was last requested, to limit how often that is
+    /// repeated.
     pub base_asked_at: Option<Time>,
     /// When and why earlier WAL chains ended, newest last.
     #[serde(default)]
@@ -94,10 +98,10 @@ pub struct WalChainBreak {
 /// The archiving state of one storage.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct StorageArchiveState {
-    /// The part that is being stored. It is recorded first, so that the part is recognised if the
-    /// agent's reply is lost.
+    /// The ID of the range of WAL (`WalPart`) that is being uploaded. It is recorded first, so that
+    /// the part is recognised if the agent's reply is lost.
     pub pending: Option<BackupId>,
-    /// Parts that wait for deletion, because a newer part has their WAL too.
+    /// Archived ranges of WAL that wait for deletion, because a newer one contains their WAL too.
     #[serde(default)]
     pub garbage: Vec<SupersededPart>,
     /// The ongoing failure to archive WAL to this storage, if any.
@@ -108,7 +112,7 @@ pub struct StorageArchiveState {
 /// A part of the WAL archive that is to be deleted, because a newer part has its WAL too.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SupersededPart {
-    /// The ID of the `WalPart`.
+    /// The ID of the archived range of WAL (`WalPart`) that is to be deleted.
     pub part: BackupId,
     /// The ID of the snapshot that holds the part in the repository.
     pub snapshot: String,
@@ -118,8 +122,11 @@ pub struct SupersededPart {
 /// read back.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct WalPart {
+    /// The ID of this archived range of WAL. It has the form of a backup's ID.
     pub id: BackupId,
+    /// The ID of the cluster whose WAL this is.
     pub cluster: ClusterId,
+    /// The ID of the backup storage that holds this range of WAL.
     pub storage: StorageId,
     /// The ID of the snapshot that holds the part in the repository.
     pub snapshot: String,
@@ -137,6 +144,7 @@ pub struct WalPart {
     pub to: u64,
     /// Every write acknowledged until this time is in this part or in earlier ones.
     pub until: Time,
+    /// When this range of WAL was first archived. A part that supersedes another keeps its time.
     pub stored_at: Time,
     /// The name of the part's first WAL file.
     pub first: String,

@@ -181,6 +181,7 @@ pub struct ActivityCounters {
     pub expirations: Option<u64>,
     /// The number of transactions that were rolled back.
     pub rollbacks: Option<u64>,
+    /// The number of deadlocks that the server detected. `None` if the engine does not count them.
     pub deadlocks: Option<u64>,
     /// The number of waits for a row lock.
     pub lock_waits: Option<u64>,
