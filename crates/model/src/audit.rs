@@ -58,6 +58,7 @@ pub struct AuditEntry {
     pub object_id: Option<String>,
     /// The name of the action's object, if it has one.
     pub object_name: Option<String>,
+    /// Whether the request was carried out, was refused, or failed.
     pub result: AuditResult,
     /// The caller's IP address. `None` for actions of Mainstay itself.
     pub from: Option<String>,

@@ -82,7 +82,7 @@ pub enum Verification {
     Suspicious,
 }
 
-/// Result of a check.
+/// Result of one check of a backup, of restored data or of a backup storage.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Check {
     /// Name of the check, such as `read_back`, `file_list` or `row_counts`.
@@ -95,7 +95,7 @@ pub struct Check {
     pub optional: bool,
     /// What was found.
     pub detail: String,
-    /// Name of the storage whose copy was checked. Only for `verify`.
+    /// Name of the backup storage whose copy was checked. Only for the check named `verify`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<String>,
 }
@@ -154,7 +154,7 @@ pub fn ensure_checks_passed(checks: &[Check]) -> crate::Result<()> {
     Err(if bad.compares_counts() { error.with_hint(way_out) } else { error })
 }
 
-/// One step of a restore that a person does.
+/// One step of the instructions for a manual restore, for a cluster that Mainstay only backs up.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct RestoreStep {
     /// What to do.

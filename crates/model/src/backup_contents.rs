@@ -3,15 +3,15 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Databases and tables of an opened backup.
+/// Databases and tables of a backup that was opened for browsing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BackupContents {
     /// Names of the databases.
     pub databases: Vec<String>,
     /// Tables of one database. For a key-value engine, one item stands for all keys.
     pub items: Vec<BackupItem>,
-    /// Whether only the table that the backup was opened for was restored. Other tables cannot be
-    /// read then.
+    /// Whether only the table that was named when opening the backup was restored. Other tables
+    /// cannot be read then.
     #[serde(default)]
     pub partial: bool,
 }

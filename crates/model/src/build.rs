@@ -99,11 +99,12 @@ pub struct EngineBuild {
     pub extensions: Vec<String>,
     /// License of the engine, as an SPDX expression. Empty for an uploaded archive.
     pub license: String,
-    /// Bytes that must be downloaded to install the build. `0` if the first host has its files.
+    /// Bytes that must be downloaded to install the build. `0` if the control-plane host has its
+    /// files.
     pub download_bytes: u64,
     /// Bytes that the build takes on a host. An estimate for an uploaded archive.
     pub disk_bytes: u64,
-    /// Whether the build is installed on the first host.
+    /// Whether the build is installed on the control-plane host.
     pub installed: bool,
     /// ID of the newest known build that replaces this one: a later patch release, or the same
     /// version with newer libraries.
@@ -157,7 +158,7 @@ impl EngineBuild {
 pub struct InstallOffer {
     /// The missing builds. Send their IDs as `engines` to `POST /engine-builds`.
     pub builds: Vec<EngineBuild>,
-    /// Names of the hosts that need the builds, besides the first host.
+    /// Names of the hosts that need the builds, besides the control-plane host.
     pub hosts: Vec<String>,
 }
 

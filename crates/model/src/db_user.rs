@@ -66,8 +66,8 @@ pub struct DbUser {
     /// was ever set, 0 if it was removed.
     #[serde(default)]
     pub statement_timeout_ms: Option<u32>,
-    /// The name that clients log in with, if a rotation with an overlap has changed it. `null`
-    /// means `name`.
+    /// The name that clients log in with, if a password rotation that kept the old password valid
+    /// has changed it. `null` means `name`.
     #[serde(default)]
     pub login: Option<String>,
     /// When the password from before the last rotation ends. `null` if the user has only one
@@ -291,8 +291,8 @@ pub struct ReplicationSlot {
     /// Whether changes that the consumer has not read are gone. The consumer must start again with
     /// a new slot.
     pub lost: bool,
-    /// Whether the slot follows a promotion: the cluster has replicas, and each has a complete copy
-    /// of the slot.
+    /// Whether the slot survives the promotion of a replica: the cluster has replicas, and each has
+    /// a complete copy of the slot.
     pub failover: bool,
 }
 

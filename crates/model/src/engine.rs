@@ -264,8 +264,8 @@ pub enum ParameterKind {
     },
 }
 
-/// `host`: a host name or an address, without a port. `url`: a URL that begins with `http://` or
-/// `https://`.
+/// Required format of a text parameter: `host` (a host name or an address, without a port) or `url`
+/// (a URL that begins with `http://` or `https://`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TextForm {

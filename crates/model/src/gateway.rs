@@ -4,11 +4,12 @@ use crate::text::pluralize;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The gateway of a host, which holds the connections of clients and those to other hosts.
+/// Upgrade state of a host's gateway, the proxy process that holds the connections of clients and
+/// those to other hosts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GatewayState {
-    /// Why new connections still go through the gateway of another version of Mainstay. `null` if
-    /// the gateway is up to date.
+    /// Why new connections still go through a gateway (proxy process) of another version of
+    /// Mainstay. `null` if the gateway is up to date.
     pub outdated: Option<String>,
     /// Gateways that were replaced and still hold connections, oldest first.
     pub draining: Vec<DrainingGateway>,

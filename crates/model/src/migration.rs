@@ -93,11 +93,13 @@ pub fn describe_blockers(checks: &[MigrationCheck]) -> Option<String> {
     (!told.is_empty()).then(|| told.join("; "))
 }
 
-/// The state of a live migration that waits for its cutover.
+/// State of a live migration that waits for its cutover, the switch of writes from the external
+/// database to the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[schema(as = Cutover)]
 pub struct CutoverState {
-    /// Whether the cluster follows the source, and waits for somebody to ask for the cutover.
+    /// Whether the cutover can be requested now: the cluster replicates from the external database,
+    /// and waits for that request.
     pub is_offered: bool,
     /// When the last cutover failed. `null` if none did.
     #[schema(value_type = Option<String>, format = DateTime)]

@@ -5,10 +5,10 @@ use crate::{RehearsalId, Time, backup::Check};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Schedule and reports of the rehearsals that Mainstay runs itself.
+/// Schedule and reports of the rehearsals (trial disaster recoveries) that Mainstay runs itself.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Rehearsals {
-    /// Days between two scheduled rehearsals. `null` if none is scheduled.
+    /// Days between two scheduled trial disaster recoveries. `null` if none is scheduled.
     pub every_days: Option<u32>,
     /// When the next scheduled rehearsal begins. `null` if none is scheduled.
     #[schema(value_type = Option<String>, format = DateTime)]
@@ -26,10 +26,11 @@ pub struct Rehearsals {
 /// Report of a rehearsal of the disaster recovery.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Rehearsal {
-    /// ID of the rehearsal.
+    /// ID of the rehearsal (trial disaster recovery).
     #[schema(value_type = String)]
     pub id: RehearsalId,
-    /// When the rehearsal started. Losses are measured from this time.
+    /// When the trial disaster recovery started. Each cluster's data loss is measured up to this
+    /// time.
     #[schema(value_type = String, format = DateTime)]
     pub started_at: Time,
     /// Duration of the whole rehearsal in seconds.
@@ -55,8 +56,9 @@ pub struct Rehearsal {
     pub warnings: Vec<String>,
 }
 
-/// Result of a rehearsal for one cluster: `passed`; `failed` (it was not restored, or failed a
-/// check); `skipped` (it is a copy or attached, so a recovery does not restore it).
+/// Result of a trial disaster recovery for one cluster: `passed`; `failed` (it was not restored, or
+/// failed a check); `skipped` (it is a copy of another cluster, or Mainstay only backs it up, so a
+/// recovery does not restore it).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RehearsalResult {
@@ -88,9 +90,10 @@ pub struct RehearsedCluster {
     pub loss_seconds: Option<f64>,
     /// Duration of the restore and its checks in seconds. `null` if no restore was started.
     pub seconds: Option<f64>,
-    /// Results of the checks, including the cluster's assertions.
+    /// Results of the checks of the restored data, including the cluster's assertions (your own
+    /// queries with expected results).
     pub checks: Vec<Check>,
-    /// What limits the restore point, one sentence each.
+    /// What limits the cluster's recovery, such as tables that would be empty, one sentence each.
     pub notes: Vec<String>,
 }
 

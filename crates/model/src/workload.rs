@@ -53,7 +53,7 @@ pub struct DbSession {
     pub seconds: f64,
     /// Seconds since the transaction began. `null` outside of a transaction.
     pub transaction_seconds: Option<f64>,
-    /// The running or last query. `null` if it is unknown, and for viewers.
+    /// The running or last query. `null` if it is unknown, and for callers with the role `viewer`.
     pub query: Option<String>,
     /// Sessions on the same node that this one waits for.
     pub blocked_by: Vec<u64>,
@@ -86,7 +86,8 @@ pub struct PreparedTransaction {
 pub struct QueryStats {
     /// Identifier that stays the same for this query, database and user.
     pub id: String,
-    /// The query with placeholders for its values, or the name of a command. `null` for viewers.
+    /// The query with placeholders for its values, or the name of a command. `null` for callers
+    /// with the role `viewer`.
     pub query: Option<String>,
     /// Database. `null` if the engine does not record it.
     pub database: Option<String>,
@@ -124,7 +125,7 @@ pub struct LargestItems {
 pub struct LargeItem {
     /// Database.
     pub database: String,
-    /// Name of the table or key. For a key, it is `null` for viewers.
+    /// Name of the table or key. For a key, it is `null` for callers with the role `viewer`.
     pub name: Option<String>,
     /// `table`, or the type of a key.
     pub kind: String,
