@@ -15,7 +15,8 @@ use mainstay_model::{
 };
 use std::{collections::BTreeMap, io::Read, sync::Arc, time::Duration};
 
-/// The name of the setting that holds an attached cluster's main address.
+/// The name of the setting that holds the main address of an attached cluster, one that Mainstay
+/// only backs up.
 pub const URL_SETTING: &str = "url";
 
 /// The extra methods of an engine whose clusters Mainstay does not run, but only backs up.
@@ -28,8 +29,9 @@ pub trait AttachedBackups: Send + Sync {
     /// The manual steps that restore this backup, after its files were unpacked to `$DIR`.
     fn restore_steps(&self, facts: &BackupMetadata) -> Vec<RestoreStep>;
 
-    /// How many completed and how many failed backups a new cluster keeps, where the vendor's own
-    /// service has such a limit. `Some` also limits manual backups to one an hour.
+    /// The default number of completed backups, and of failed ones, that a new cluster keeps.
+    /// `Some` mirrors such a limit of the vendor's own service, and also limits manual backups to
+    /// one an hour.
     fn retention_count(&self) -> Option<u32> {
         None
     }
@@ -46,6 +48,6 @@ pub trait BucketReader: Send + Sync {
     fn open(self: Arc<Self>, key: &str, size: u64) -> Box<dyn Read + Send>;
 }
 
-/// Opens a bucket, given the secret access key and how long the server may go without a successful
-/// response.
+/// A function that opens an S3 bucket for reading, given its location, the secret access key and
+/// how long the server may go without a successful response.
 pub type OpenBucket = fn(&S3Location, &Secret, Duration) -> Result<Arc<dyn BucketReader>>;

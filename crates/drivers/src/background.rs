@@ -11,7 +11,8 @@ use thread_priority::{
 
 static LOW_PRIORITY: AtomicBool = AtomicBool::new(true);
 
-/// Backups and restore tests that this process starts from now on use all processors.
+/// Lets later backups and restore tests of this process use all CPUs. By default they leave one to
+/// the databases.
 pub fn use_normal_priority() {
     LOW_PRIORITY.store(false, Ordering::Relaxed);
 }
@@ -36,8 +37,8 @@ pub fn exclude_one_cpu() {
 pub struct SpareCpu(CpuSet);
 
 impl SpareCpu {
-    /// Finds the CPU that was excluded for the calling thread. `None` if the thread may use all
-    /// processors of its process.
+    /// Finds the CPU that `exclude_one_cpu` took from the calling thread. `None` if the thread may
+    /// use all CPUs of its process.
     pub fn find() -> Option<SpareCpu> {
         let mine = sched_getaffinity(None).ok()?;
         let mut spare = sched_getaffinity(Some(rustix::process::getpid())).ok()?;

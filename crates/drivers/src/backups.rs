@@ -28,8 +28,8 @@ pub trait Backups: Send + Sync {
         None
     }
 
-    /// Checks, before any data moves, that the backup can be restored to a cluster with these names
-    /// and settings. Returns warnings about the effect on the data.
+    /// Checks, before any data moves, that the backup can be restored to a cluster with the user,
+    /// database and settings of `target`. Returns warnings about the effect on the data.
     fn check_restore_target(
         &self,
         _facts: &BackupMetadata,
@@ -43,13 +43,14 @@ pub trait Backups: Send + Sync {
         None
     }
 
-    /// `Some` if a replica on another host than its primary must be initialized from a capture.
+    /// The engine's support for initializing a replica from a backup stream of its primary. `Some`
+    /// if a replica on another host than its primary must be initialized that way.
     fn replica_seeding(&self, _plan: &NodePlan) -> Option<&dyn ReplicaSeeding> {
         None
     }
 
-    /// How a delta restore treats the node's existing files. `None` if a restore must never
-    /// overwrite the files of a node.
+    /// How a delta restore, which fetches only what differs from the backup, treats the node's
+    /// existing files. `None` if a restore must never overwrite the files of a node.
     fn delta_method(&self) -> Option<DeltaMethod> {
         None
     }
@@ -65,8 +66,8 @@ pub trait Backups: Send + Sync {
         None
     }
 
-    /// Returns hooks for one restore, if the engine can do part of [`Self::prepare_restore`] and
-    /// [`Self::finish_restore`] while the files are written.
+    /// Returns hooks for one restore, if the engine can prepare and check the files while they are
+    /// written. They replace [`Self::prepare_restore`] and [`Self::finish_restore`].
     fn begin_restore(&self, _node: &Node) -> Option<Arc<dyn RestoreHooks>> {
         None
     }
@@ -76,15 +77,17 @@ pub trait Backups: Send + Sync {
     /// `node.exposure` is `Isolated`.
     async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>>;
 
-    /// Finishes a restore on the running isolated instance: ends recovery, sets the accounts'
-    /// passwords, renames database and role from `facts.names` to the plan's, runs the engine's
-    /// integrity checks and compares the counts in `facts`, if any. An error means that a check
-    /// could not run; a check that ran and failed is in the list with `ok: false`.
+    /// Finishes a restore on the running instance, which clients cannot reach yet: ends recovery,
+    /// sets the accounts' passwords, renames database and role from `facts.names` to the plan's,
+    /// runs the engine's integrity checks and compares the counts in `facts`, if any. An error
+    /// means that a check could not run; a check that ran and failed is in the list with
+    /// `ok: false`.
     async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>>;
 
-    /// Runs the further checks of a restore test with the engine's own tools, after
-    /// [`Self::check_restore`] and with the same `facts`. Only for a throw-away instance, as the
-    /// tools may write to it. A tool that is not installed gives a `Check::skipped`, not an error.
+    /// Runs the extra checks of a restore test (a trial restore of a backup) with the engine's own
+    /// tools, after [`Self::check_restore`] and with the same `facts`. Only for a throw-away
+    /// instance, as the tools may write to it. A tool that is not installed gives a
+    /// `Check::skipped`, not an error.
     async fn run_test_checks(&self, _node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
         Ok(vec![])
     }
@@ -98,14 +101,16 @@ pub trait Backups: Send + Sync {
     /// as a primary. Called after the isolated instance has stopped cleanly.
     async fn finish_restore(&self, node: &Node) -> Result<()>;
 
-    /// The path in the snapshot of the one file that `backup download` delivers. With `None`, it
-    /// delivers a tar archive laid out by `restored_path`.
+    /// The path in the snapshot of the single file, such as a dump, that the command
+    /// `backup download` delivers. With `None`, it delivers a tar archive laid out by
+    /// `restored_path`.
     fn download_file(&self) -> Option<&'static str> {
         None
     }
 
     /// Maps a path in the snapshot to its path in a plain data directory that works without
-    /// Mainstay: `late/backup_label` becomes `backup_label`. `None` leaves the file out.
+    /// Mainstay: `late/backup_label`, a file that is backed up last, becomes `backup_label`. `None`
+    /// leaves the file out.
     fn restored_path(&self, captured: &Path) -> Option<PathBuf>;
 
     /// The commands that finish a restore without Mainstay, after `restic restore … --target DIR`.
@@ -120,8 +125,8 @@ pub trait RestoreHooks: Send + Sync {
     /// the returned sink.
     fn wrap_file(&self, path: &Path, out: Box<dyn FileSink>) -> io::Result<Box<dyn FileSink>>;
 
-    /// Makes the restored files a startable data directory, and checks them. Called instead of
-    /// [`Backups::prepare_restore`].
+    /// Makes the restored files a data directory that the server can start from, and returns the
+    /// results of checking them. Called instead of [`Backups::prepare_restore`].
     async fn prepare_restore(&self, facts: &BackupMetadata) -> Result<Vec<Check>>;
 
     /// Makes the checked data ready for a normal start as a primary. Called instead of
@@ -133,8 +138,8 @@ pub trait RestoreHooks: Send + Sync {
 /// works only on the same host.
 #[async_trait]
 pub trait ReplicaSeeding: Send + Sync {
-    /// Turns a capture of `upstream` in `paths.data` into a replica's data, after
-    /// [`Backups::prepare_restore`] ran on it. This is the rest of
+    /// Turns the files that were copied from the primary `upstream` to `paths.data` into a
+    /// replica's data, after [`Backups::prepare_restore`] ran on them. Together these steps replace
     /// [`Replicas::join`](crate::engine::Replicas::join).
     async fn make_replica(&self, node: &Node, upstream: &ClusterPeer) -> Result<()>;
 }

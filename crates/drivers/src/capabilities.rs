@@ -36,20 +36,23 @@ pub trait NodeCertificates: Send + Sync {
     async fn install(&self, node: &Node, pem: &Secret) -> Result<()>;
 }
 
-/// Runs a user's read-only queries (assertions) on a running node, served or isolated.
+/// Runs assertions, a user's read-only queries that check the data, on a live node or on the
+/// temporary instance of a restore.
 #[async_trait]
 pub trait AssertionQueries: Send + Sync {
-    /// Describes the accepted query syntax for users: `one SELECT, with or without WITH`.
+    /// Tells users which queries they may write to check their data, such as
+    /// `one SELECT, with or without WITH`.
     fn syntax(&self) -> &'static str;
 
-    /// Runs the query read-only, as the cluster's user. Returns one row per line with tab-separated
-    /// columns and null as empty text, at most [`MAX_RESULT_BYTES`]. The server itself enforces the
-    /// `timeout`, even if the agent dies. A missing table or key is an error with the code
-    /// [`NOT_THERE`], and damaged data one of the kind `Integrity`. Other errors say nothing about
-    /// the data.
+    /// Runs a user's query that checks the data: read-only, and as the cluster's user. Returns one
+    /// row per line with tab-separated columns and null as empty text, at most
+    /// [`MAX_RESULT_BYTES`]. The server itself enforces the `timeout`, even if the agent dies. A
+    /// missing table or key is an error with the code [`NOT_THERE`], and damaged data one of the
+    /// kind `Integrity`. Other errors say nothing about the data.
     async fn run_query(&self, node: &Node, query: &str, timeout: Duration) -> Result<String>;
 
-    /// Whether this backup is expected to contain the data that the query reads.
+    /// Whether the backup should contain the data that a user's check query reads. `false`, for
+    /// example, for a query about messages and a backup that has only definitions.
     fn applies_to(&self, _query: &str, _backup: &BackupMetadata) -> bool {
         true
     }
@@ -59,8 +62,8 @@ pub trait AssertionQueries: Send + Sync {
 /// another type.
 pub const NOT_THERE: ErrorCode = ErrorCode::NotThere;
 
-/// The size limit of a query's result. Larger results are refused: an assertion checks a value, not
-/// all the data.
+/// The size limit for the result of a user's query that checks the data (an assertion). Larger
+/// results are refused: such a query checks a value, not all the data.
 pub const MAX_RESULT_BYTES: usize = 64 << 10;
 
 /// Incremental backups, which read only what changed since a base backup. The result is still a
@@ -70,9 +73,10 @@ pub trait IncrementalBackups: Send + Sync {
     /// The paths of the base backup's files whose content the engine needs, such as its manifest.
     fn manifest_paths(&self) -> &'static [&'static str];
 
-    /// Starts a backup like [`Backups::capture`](crate::engine::Backups::capture) (or with a gate,
-    /// [`WriteBarrier::capture_at_gate`]), but reads only what changed since `base`. The engine
-    /// checks whether it can use the base, and otherwise reads in full.
+    /// Starts a backup like [`Backups::capture`](crate::engine::Backups::capture), but reads only
+    /// what changed since `base`. The engine checks whether it can use the base, and otherwise
+    /// reads in full. `gate` is set in a backup of several clusters at one point in time, as in
+    /// [`WriteBarrier::capture_at_gate`].
     async fn capture_incremental(
         &self,
         node: &Node,
@@ -85,9 +89,9 @@ pub trait IncrementalBackups: Send + Sync {
 /// A write barrier, which lets the clusters of a group be backed up at one consistent point.
 #[async_trait]
 pub trait WriteBarrier: Send + Sync {
-    /// Whether `hold_writes` waits for open transactions. Such engines are held first, so that a
-    /// client in the middle of a transaction can still finish its work on the group's other
-    /// clusters.
+    /// Whether `hold_writes` waits for open transactions. When several clusters are backed up
+    /// together, such engines are blocked first, so that a client in the middle of a transaction
+    /// can still finish its work on the other clusters.
     fn waits_for_transactions(&self) -> bool;
 
     /// Blocks writes: the running primary `node` acknowledges none until the hold is released or
@@ -95,8 +99,9 @@ pub trait WriteBarrier: Send + Sync {
     /// hold on timeout or when the holding session closes, as the agent may have died.
     async fn hold_writes(&self, node: &Node, timeout: Duration) -> Result<Box<dyn WriteHold>>;
 
-    /// Starts a backup like [`Backups::capture`](crate::engine::Backups::capture), but fixes its
-    /// point in time between `gate.wait_until_open()` and `gate.report_point_fixed()`.
+    /// Starts a backup like [`Backups::capture`](crate::engine::Backups::capture), at the same
+    /// point in time as the backups of other clusters. It fixes that point between
+    /// `gate.wait_until_open()` and `gate.report_point_fixed()`.
     async fn capture_at_gate(
         &self,
         node: &Node,
@@ -108,7 +113,8 @@ pub trait WriteBarrier: Send + Sync {
 /// An active hold on writes. If it is dropped, it ends by itself, at the latest at its timeout.
 #[async_trait]
 pub trait WriteHold: Send {
-    /// Fails if a write may have been acknowledged since the hold began.
+    /// Confirms that writes are still blocked. Fails if the server may have acknowledged one since
+    /// `hold_writes` returned.
     async fn confirm(&mut self) -> Result<()>;
     /// Ends the hold, so that writes continue.
     async fn release(self: Box<Self>) -> Result<()>;
@@ -119,8 +125,9 @@ pub trait WriteHold: Send {
 pub trait AccountManager: Send + Sync {
     /// Returns the user and database names for a new cluster with this name.
     fn credentials_for(&self, cluster: &ClusterName, password: Secret) -> Credentials;
-    /// Creates or updates the plan's accounts, with their passwords and privileges, on a running
-    /// primary (and on replicas, for engines that do not replicate accounts). Open sessions stay.
+    /// Creates or updates the database accounts in `node.plan`, with their passwords and
+    /// privileges, on a running primary (and on replicas, for engines that do not replicate
+    /// accounts). Open sessions stay.
     async fn ensure(&self, node: &Node) -> Result<()>;
     /// Ends all client sessions of the running node, and refuses new ones until [`Self::ensure`] or
     /// the next start. Mainstay and the cluster's other nodes can still connect.

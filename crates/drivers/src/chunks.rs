@@ -24,14 +24,17 @@ pub struct ChunkerParams {
 /// The SHA-256 of a chunk's content.
 pub type ChunkId = [u8; 32];
 
-/// The stored chunks that one new snapshot may reference without sending their content.
+/// The index of the chunks that a repository already has, which one new snapshot may reference
+/// without sending their content.
 pub trait ChunkIndex: Send + Sync {
+    /// Whether the repository has the chunk with this hash, so that its content need not be sent.
     fn contains(&self, id: &ChunkId) -> bool;
 }
 
 /// The header of a chunk, as the source sends it. The storage verifies all of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ChunkHeader {
+    /// The SHA-256 of the chunk's content.
     pub id: ChunkId,
     /// The length of the chunk's content in bytes, whether it is sent or not.
     pub size: u32,

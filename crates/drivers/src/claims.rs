@@ -7,24 +7,27 @@ use async_trait::async_trait;
 use mainstay_model::claim::{LeadershipClaim, ReplacementCause};
 use std::time::Duration;
 
-/// Reads, writes and enforces the control planes' leadership claims in backup storages.
+/// Fences a control plane that another one has replaced. Each writes a signed, ranked marker file
+/// (its claim) to the backup storages, and only the one with the highest claim may use them.
 #[async_trait]
 pub trait StorageClaims: Send + Sync {
-    /// From now on, refuses storages that hold a higher leadership claim than `own`, this control
-    /// plane's. Only claims that were signed with `key` count.
+    /// Turns on fencing: from now on, a storage with a higher claim (a control plane's ranked
+    /// marker file) than `own` is refused. Only claims that were signed with `key` count.
     fn enforce(&self, own: LeadershipClaim, key: [u8; 32]);
 
-    /// Reads the highest leadership claim in the storage; `None` if it has none. Writes nothing.
+    /// Reads the storage's highest claim, the marker file that says which control plane is the
+    /// active one. `None` if it has none. Writes nothing.
     async fn highest(&self, spec: &StorageSpec) -> Result<Option<LeadershipClaim>>;
 
-    /// Checks the storage's claims, unless that was done within `max_age`, and writes this control
-    /// plane's claim if it is missing.
+    /// Fails if a marker file (claim) in the storage shows that this control plane was replaced,
+    /// and writes its own claim if that is missing. Skips the check if one passed within `max_age`.
     async fn refresh(&self, spec: &StorageSpec, max_age: Duration) -> Result<()>;
 
-    /// Refuses every storage from now on, because this control plane was replaced.
+    /// Refuses all access to backup storages from now on, because another control plane has
+    /// replaced this one.
     fn refuse_all(&self, replaced: ReplacementCause);
 
-    /// Why this control plane counts as replaced, so that all storages are refused. `None` if it
-    /// was not replaced.
+    /// The evidence that another control plane has replaced this one, which therefore may use no
+    /// backup storage. `None` if it was not replaced.
     fn replaced(&self) -> Option<ReplacementCause>;
 }

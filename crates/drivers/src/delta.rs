@@ -8,7 +8,8 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, ops::Range, path::PathBuf};
 
-/// What a delta restore does with the existing files of an engine.
+/// What a delta restore, which fetches only what differs from the backup, does with a node's
+/// existing files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DeltaMethod {
@@ -23,15 +24,17 @@ pub enum DeltaMethod {
 /// For engines that can initialize a replica from a backup of its primary.
 #[async_trait]
 pub trait ReplicasFromBackups: Send + Sync {
-    /// Makes `upstream` retain its WAL for `node` from now on. Call it before the backup is made.
+    /// Makes the primary `upstream` retain its WAL from now on, so that the new replica `node` can
+    /// catch up. Call it before making the backup that the replica is built from.
     async fn reserve_wal(&self, node: &Node, upstream: &ClusterPeer) -> Result<()>;
 
-    /// Turns the prepared backup in `paths.data` into the data of a replica of `upstream`.
+    /// Turns the restored backup in `paths.data` into the data of a replica of the primary
+    /// `upstream`, after `Backups::prepare_restore` ran on it.
     async fn make_replica(&self, node: &Node, upstream: &ClusterPeer) -> Result<()>;
 }
 
-/// What a storage returns in place of the whole content of a snapshot's files. Entries still have
-/// the size of the whole file.
+/// The part of a snapshot's files that a delta restore asks a storage for: chunk checksums or byte
+/// ranges. Entries still have the size of the whole file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ContentSelection {
     /// In place of each file's content, the storage returns the list of its [`ChunkChecksum`]s.
@@ -45,6 +48,7 @@ pub enum ContentSelection {
 pub struct ChunkChecksum {
     /// The chunk's length in bytes.
     pub size: u32,
+    /// The SHA-256 of the chunk's content.
     pub sha256: [u8; 32],
 }
 

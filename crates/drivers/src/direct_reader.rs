@@ -15,6 +15,7 @@ pub struct DirectReader {
 }
 
 impl DirectReader {
+    /// Opens the file with `O_DIRECT`, or for cached reads if its file system lacks that.
     pub fn open(path: &Path) -> io::Result<DirectReader> {
         let file = files::open(path)?;
         // A file system without direct reads is read through its cache.

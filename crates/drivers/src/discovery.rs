@@ -7,7 +7,8 @@ use mainstay_model::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The verification result of one backup, which is stored separately from the backup.
+/// Whether a backup passed its restore test, is damaged or is in doubt. Stored separately from the
+/// backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "result", content = "reason")]
 pub enum TestVerdict {
@@ -40,6 +41,8 @@ pub struct DiscoveredWalPart {
     pub to: u64,
     /// Every write acknowledged up to this time is in this part or an earlier one.
     pub until: Time,
+    /// When the snapshot of this part of the WAL archive was requested, by the control plane's
+    /// clock.
     pub stored_at: Time,
     /// The name of the part's first WAL segment.
     pub first: String,
@@ -55,10 +58,12 @@ pub struct DiscoveredWalPart {
 /// A repository found by scanning a storage with only a recovery key.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DiscoveredRepository {
+    /// The ID of the project in the repository's path.
     pub project: ProjectId,
+    /// The ID of the cluster in the repository's path.
     pub cluster: ClusterId,
-    /// Which of the cluster's repositories in this storage it is: 1, and higher for each new master
-    /// key.
+    /// The repository's number among those of the cluster in this storage: 1, and higher for each
+    /// change of the master encryption key.
     #[serde(default = "first_edition")]
     pub edition: u32,
     /// Whether the recovery key opens the repository.
@@ -67,7 +72,8 @@ pub struct DiscoveredRepository {
     /// one.
     #[serde(default)]
     pub unchecked: bool,
-    /// Whether more keys could be added. `false` if the storage cannot be written to.
+    /// `false` if adding Mainstay's keys to the repository failed because the storage is read-only
+    /// or full. The repository is then read with the recovery key.
     #[serde(default = "yes")]
     pub takes_keys: bool,
     /// Whether the repository has backups of a cluster, of the control plane, or no usable ones.
@@ -98,8 +104,8 @@ pub fn describe_unopened(found: &[DiscoveredRepository]) -> String {
     locked.into_iter().chain(unchecked).collect()
 }
 
-/// Fails if a newer repository of the same cluster than `chosen` could not be read, as the newest
-/// backup may be in that one.
+/// Fails if the cluster has a newer repository than `chosen` (after a change of the master key)
+/// that could not be read, as the newest backup may be in that one.
 pub fn check_later_editions(
     found: &[DiscoveredRepository],
     chosen: &DiscoveredRepository,
@@ -141,16 +147,19 @@ pub enum RepositoryContent {
 pub struct DiscoveredBackup {
     /// The repository's ID of the snapshot that holds the backup.
     pub snapshot: String,
+    /// Mainstay's ID of the backup.
     pub backup: BackupId,
     /// The kind in the snapshot's label, such as `manual` or `scheduled`.
     pub kind: String,
+    /// The backup's free-text description.
     pub description: String,
+    /// When the backup was created, according to the snapshot's label.
     pub created_at: Time,
     /// The total size of the backup's files, before compression and deduplication.
     pub data_bytes: u64,
     /// The engine's metadata of the backup: version, WAL positions and counts.
     pub facts: BackupMetadata,
-    /// Why the backup must not be used.
+    /// Why the backup must not be restored; `None` if it is usable.
     pub error: Option<String>,
     /// The result of the backup's restore test, as recorded in the storage.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -21,8 +21,8 @@ pub trait DiskLimits: Send + Sync {
     /// The size of the node's temporary files, without unlinked ones.
     fn temporary_bytes(&self, paths: &NodePaths) -> u64;
 
-    /// Sets the limits on the running node, and deletes WAL beyond them. Returns a message if a
-    /// reader lost WAL that it needs.
+    /// Limits the WAL and temporary files of the running node, and deletes WAL beyond the limit.
+    /// Returns a message if a replica or another consumer lost WAL that it needs.
     async fn apply_limits(&self, node: &Node, request: &LimitRequest<'_>)
     -> Result<Option<String>>;
 
@@ -34,11 +34,12 @@ pub trait DiskLimits: Send + Sync {
 pub struct LimitRequest<'a> {
     /// The size and free space of the node's disk.
     pub space: DiskSpace,
-    /// How aggressively to delete WAL.
+    /// How aggressively to delete WAL: from only unneeded WAL to WAL that consumers still need.
     pub goal: CleanupLevel,
     /// The replicas and other consumers that need the node's WAL.
     pub readers: &'a [WalConsumer],
-    /// The directory in which this node's WAL is buffered for the WAL archive.
+    /// The directory in which this node's WAL waits to be archived; `None` if the WAL is not
+    /// archived from this node.
     pub spool: Option<&'a Path>,
     /// The current size of the node's temporary files.
     pub temporary_bytes: u64,
@@ -59,11 +60,13 @@ pub enum CleanupLevel {
 /// A replica, the WAL archive, or another consumer of a node's WAL.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WalConsumer {
-    /// The name that messages show.
+    /// The consumer's name, as messages to users show it.
     pub name: String,
-    /// The position, as `WalPosition::bytes`, up to which the reader has the WAL. Zero if unknown.
+    /// The position, as `WalPosition::bytes`, up to which the consumer has received the WAL. Zero
+    /// if unknown.
     pub reached: u64,
-    /// Whether the reader is the WAL archive, for which the WAL in the spool also counts as read.
+    /// Whether the consumer is the WAL archive. WAL that waits in its local buffer (the spool) then
+    /// counts as received.
     pub is_archive: bool,
 }
 
@@ -87,8 +90,8 @@ impl DiskSpace {
         (self.total_bytes / 20).clamp(128 * MB, 2048 * MB).min(self.total_bytes / 4)
     }
 
-    /// The bytes that WAL and temporary files may always use. Ordinary work needs some, and less
-    /// would not save the disk.
+    /// The lowest size limit, in bytes, that WAL and temporary files ever get. Ordinary work needs
+    /// some space, and a lower limit would not keep the disk from filling up.
     pub fn min_limit(self) -> u64 {
         self.margin() / 4
     }
@@ -109,7 +112,8 @@ impl DiskSpace {
         (used + self.free_bytes).saturating_sub(self.margin()).max(self.min_limit())
     }
 
-    /// The size limit in bytes for WAL that no reader needs, if the WAL now takes `used` bytes.
+    /// The size limit in bytes for WAL that no replica or other consumer needs, if the WAL now
+    /// takes `used` bytes.
     pub fn spare_wal_limit(self, used: u64) -> u64 {
         ((used + self.free_bytes).saturating_sub(self.margin()) / 2).min(self.total_bytes / 10)
     }
@@ -120,8 +124,8 @@ impl DiskSpace {
     }
 }
 
-/// Rounds down by at most an eighth and to whole megabytes, so that a setting does not change with
-/// every write to the disk.
+/// Rounds a size in bytes down by at most an eighth and to whole MiB (at least one), so that a
+/// limit derived from free space does not change with every write to the disk.
 pub fn round_down_to_step(bytes: u64) -> u64 {
     let megabytes = (bytes / MB).max(1);
     let step = 1u64 << megabytes.ilog2().saturating_sub(3);

@@ -16,7 +16,8 @@ pub struct NodeDiskState {
     pub data: DataOnDisk,
 }
 
-/// The data that a node's files hold, as far as it can be compared with that of replicas.
+/// How much data a node's files hold. Before a primary starts, this shows whether a replica has
+/// writes that the primary lacks.
 #[derive(Debug, Clone, PartialEq)]
 pub enum DataOnDisk {
     /// The WAL or the data files are missing.
@@ -32,21 +33,23 @@ pub enum DataOnDisk {
 pub struct WalEnd {
     /// The WAL position that a start from these files would recover to.
     pub position: WalPosition,
-    /// How many bytes a replica can be ahead of `position` without having an additional write.
+    /// The tolerance in bytes: a replica that is at most this far ahead of `position` has no write
+    /// that this node lacks.
     pub slack: u64,
-    /// Histories (timelines) that ended before that of `position` began. Whatever a replica has of
-    /// them beyond their end was discarded.
+    /// The timelines that ended before the timeline of `position` began. WAL that a replica has
+    /// beyond their end was discarded, and so does not count as missing here.
     pub former_histories: Vec<String>,
 }
 
 impl WalEnd {
-    /// A WAL end at `position`, without slack or former histories.
+    /// A WAL end at `position`, with no tolerance for replicas that are ahead and no earlier
+    /// timelines.
     pub fn new(position: WalPosition) -> WalEnd {
         WalEnd { position, slack: 0, former_histories: vec![] }
     }
 
-    /// How many bytes a replica at that position is ahead. Zero if that is within `slack`, or its
-    /// history is unrelated or former.
+    /// The bytes of WAL that a replica at this position has and this node lacks. Zero if that is
+    /// within `slack`, or if the replica is of another database system or an earlier timeline.
     pub fn missing_bytes(&self, replica: &WalPosition) -> u64 {
         let is_related = origin(replica) == origin(&self.position)
             && !self.former_histories.contains(&replica.history);
@@ -63,6 +66,7 @@ fn origin(position: &WalPosition) -> Option<&str> {
 /// How far a replica's WAL reaches, according to its running server and to its files.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReplicaPositions {
+    /// The replica's node ID.
     pub node: NodeId,
     /// The replica's node name.
     pub name: String,

@@ -3,18 +3,20 @@
 
 use mainstay_model::{ClusterId, ProjectId};
 
-/// The edition number of a cluster's first repository in a storage.
+/// The number of a cluster's first repository in a storage. Each change of the master encryption
+/// key starts a repository with a higher number (edition).
 pub fn first_edition() -> u32 {
     1
 }
 
-/// The name of a repository's directory within its project's: `<cluster>` for the first edition,
-/// then `<cluster>.2` and so on.
+/// The name of a repository's directory within its project's: `<cluster>` for the cluster's first
+/// repository (edition 1), then `<cluster>.2` and so on.
 pub fn directory_name(cluster: &ClusterId, edition: u32) -> String {
     if edition <= 1 { cluster.to_string() } else { format!("{cluster}.{edition}") }
 }
 
-/// Parses a repository's directory name into cluster and edition; the inverse of `directory_name`.
+/// Parses a repository's directory name into the cluster's ID and the repository's number
+/// (edition); the inverse of `directory_name`.
 pub fn parse_directory(name: &str) -> Option<(ClusterId, u32)> {
     let (cluster, edition) = match name.split_once('.') {
         None => (ClusterId::parse(name)?, 1),
@@ -23,7 +25,8 @@ pub fn parse_directory(name: &str) -> Option<(ClusterId, u32)> {
     (directory_name(&cluster, edition) == name).then_some((cluster, edition))
 }
 
-/// Identifies a repository within a storage: project, cluster and edition.
+/// Identifies a repository within a storage: project, cluster, and its number (edition) among the
+/// cluster's repositories.
 pub type RepositoryId = (ProjectId, ClusterId, u32);
 
 #[cfg(test)]

@@ -16,19 +16,20 @@ use mainstay_model::{
 };
 use std::{collections::BTreeMap, net::SocketAddr};
 
-/// Controls this host's gateway, the proxy process that forwards client connections to nodes.
+/// The agent's interface to this host's gateway, the separate proxy process that forwards client
+/// connections to nodes.
 #[async_trait]
 pub trait GatewayControl: Send + Sync {
-    /// Replaces a cluster's route. A lower generation than the applied one is refused; the same
-    /// generation changes nothing.
+    /// Replaces a cluster's route, which tells the gateway where to forward clients. A lower
+    /// `generation` (fencing token) than the applied one is refused; the same one changes nothing.
     async fn set_route(&self, route: &ClusterRoute) -> Result<RouteStatus>;
 
     /// Closes the cluster's listeners and sessions. Succeeds if the cluster has no route.
     async fn remove_route(&self, cluster: &ClusterId) -> Result<()>;
 
-    /// Pauses the open `read_write` sessions where possible, so that they continue at the route's
-    /// next target. Call it while new connections are held. Returns when no more sessions are
-    /// expected to pause, or after `within_ms`.
+    /// Pauses the client sessions of the read-write endpoint where possible, so that they continue
+    /// on the new primary after a switchover. Call it while the route holds back new connections.
+    /// Returns when no more sessions are expected to pause, or after `within_ms`.
     async fn pause_sessions(
         &self,
         cluster: &ClusterId,
@@ -36,17 +37,18 @@ pub trait GatewayControl: Send + Sync {
         within_ms: u64,
     ) -> Result<()>;
 
-    /// How many sessions of the last pause were kept and closed. `None` if there was no pause.
+    /// Counts the client sessions that moved to the new primary, or were closed, since the last
+    /// `pause_sessions`. `None` if there was no pause.
     async fn moved_sessions(&self, cluster: &ClusterId) -> Result<Option<MovedSessions>>;
 
     /// The status of every applied route, by cluster ID.
     async fn route_statuses(&self) -> Result<BTreeMap<String, RouteStatus>>;
 
-    /// Reports the cluster's connections, even if it has no route. A gateway that is too old for
-    /// this, and so also for requiring TLS, answers `Malformed`.
+    /// Reports the cluster's client connections, even if it has no route. A gateway process too old
+    /// for this call answers `Malformed`; such a gateway cannot require TLS either.
     async fn connections(&self, cluster: &ClusterId) -> Result<ConnectionReport>;
 
-    /// Replaces the table of tunnels to nodes on other hosts.
+    /// Replaces the gateway's table of tunnels to nodes on other hosts, and reports their problems.
     async fn set_tunnels(&self, tunnels: &TunnelConfig) -> Result<TunnelProblems>;
 
     /// Whether an older version of Mainstay started the gateway. Fails if the gateway does not
@@ -60,8 +62,8 @@ pub trait GatewayControl: Send + Sync {
         Ok(GatewayState::default())
     }
 
-    /// Closes the cluster's connections that gateways of other versions hold. `nodes` are the
-    /// addresses of its nodes on this host.
+    /// Closes the cluster's client connections that gateway processes of other Mainstay versions
+    /// still hold. `nodes` are the addresses of the cluster's nodes on this host.
     async fn end_old_connections(&self, _cluster: &ClusterId, _nodes: &[SocketAddr]) -> Result<()> {
         Ok(())
     }
@@ -71,12 +73,12 @@ pub trait GatewayControl: Send + Sync {
         Ok(())
     }
 
-    /// Replaces the gates that were set on behalf of this node. A gate lets connections through to
-    /// a node until its lease ends.
+    /// Replaces the leases that the gateway enforces on behalf of `node`. Each gate lets
+    /// connections through to one node's address only until its lease expires.
     async fn set_gates(&self, node: &NodeId, gates: &[LeaseGate]) -> Result<()>;
 
-    /// The pid and name of the process that listens on exactly `address`, unless it is the pid
-    /// `expected` or a child of it.
+    /// Detects a port conflict: returns the pid and name of the process that listens on exactly
+    /// `address`, unless it is the pid `expected` or a child of it.
     async fn foreign_listener(
         &self,
         address: SocketAddr,

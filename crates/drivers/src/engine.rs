@@ -62,8 +62,8 @@ pub trait Engine: SettingsManager {
     async fn probe(&self, node: &Node, now: Time) -> NodeObservation;
 
     /// Applies state that exists only at run time, such as a Redis replica's `masterauth`. Called
-    /// as soon as a started primary or replica is ready, and again while a probe reports a
-    /// `post_start_problem`.
+    /// as soon as a started primary or replica is ready, and again while the health probe reports
+    /// that this state is wrong (`post_start_problem`).
     async fn after_start(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
@@ -95,7 +95,7 @@ pub struct Capabilities<'a> {
     pub incremental: Option<&'a dyn IncrementalBackups>,
     /// Briefly blocks writes, so that several clusters are backed up at one consistent point.
     pub write_barrier: Option<&'a dyn WriteBarrier>,
-    /// Runs a user's read-only queries that check the data, as in restore tests.
+    /// Runs a user's read-only queries that check the data (assertions), as in restore tests.
     pub assertion_queries: Option<&'a dyn AssertionQueries>,
     /// Archives and replays WAL for point-in-time recovery.
     pub wal_archive: Option<&'a dyn WalArchiver>,
@@ -121,7 +121,7 @@ pub struct Capabilities<'a> {
     pub pooler: Option<&'a dyn Pooler>,
     /// Moves open client sessions to the new primary in a switchover.
     pub sessions: Option<&'a dyn SessionHandover>,
-    /// Supports clusters that Mainstay does not run, but only backs up.
+    /// The extra methods for attached clusters, which Mainstay does not run, but only backs up.
     pub attached: Option<&'a dyn AttachedBackups>,
     /// Manages the members of clusters in which every node accepts writes.
     pub multi_primary: Option<&'a dyn MultiPrimary>,
@@ -144,8 +144,8 @@ pub struct Capabilities<'a> {
 }
 
 impl dyn Engine + '_ {
-    /// The engine's `server` capability, or an error if Mainstay does not run this engine's
-    /// servers.
+    /// The interface that initializes and runs this engine's servers, or an error if Mainstay only
+    /// backs them up.
     pub fn server(&self) -> Result<&dyn ManagedServer> {
         let sentence = || {
             format!(
@@ -156,7 +156,7 @@ impl dyn Engine + '_ {
         self.capabilities().server.ok_or_else(|| Error::conflict(ErrorCode::Attached, sentence()))
     }
 
-    /// The engine's `replicas` capability, or an error if it has none.
+    /// The interface that adds and removes replicas, or an error if the engine has no replicas.
     pub fn replicas(&self) -> Result<&dyn Replicas> {
         self.capabilities().replicas.ok_or_else(|| {
             Error::conflict(
@@ -166,7 +166,8 @@ impl dyn Engine + '_ {
         })
     }
 
-    /// Returns the files and the process with which the node can start now.
+    /// Prepares the node's start, which may update its configuration files, and returns the files
+    /// to write and the server process to run.
     pub async fn service_for(&self, node: &Node) -> Result<ServiceSpec> {
         let server = self.server()?;
         Ok(server.service(&server.prepare_start(node).await?))

@@ -31,7 +31,8 @@ pub struct ExtractSpec {
     pub stage: String,
 }
 
-/// What to do with a finished copy.
+/// What to do with a table, keys or database that was copied from a backup under a staging name:
+/// publish it, roll it back, or delete what it replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ExtractAction {
     /// Gives the copy its final name. An object that had this name is kept aside.
@@ -45,8 +46,8 @@ pub enum ExtractAction {
 /// Copies a part of a restored backup (a table, keys or a database) to a running cluster or a file.
 #[async_trait]
 pub trait Extractor: Send + Sync {
-    /// Fails if the running primary `target` cannot accept the part, for example because its name
-    /// is in use. Returns the part's row count, if the backup's `facts` have it.
+    /// Fails if the running primary `target` cannot accept the table, keys or database, for example
+    /// because the name is in use. Returns the row count, if the backup's metadata has it.
     async fn check(
         &self,
         target: &Node,
@@ -54,9 +55,9 @@ pub trait Extractor: Send + Sync {
         part: &ExtractSpec,
     ) -> Result<Option<u64>>;
 
-    /// Copies the part from the isolated `source` to the running primary `target`, and compares the
-    /// rows. Replaces the leftovers of an interrupted call. `source` may be modified, as it is
-    /// discarded afterwards.
+    /// Copies the table, keys or database from `source`, a temporary instance with the restored
+    /// backup, to the running primary `target`, and compares the rows. Replaces the leftovers of an
+    /// interrupted call. `source` may be modified, as it is discarded afterwards.
     async fn copy(
         &self,
         source: &Node,
@@ -65,7 +66,8 @@ pub trait Extractor: Send + Sync {
         progress: &Progress,
     ) -> Result<CopiedItem>;
 
-    /// Publishes, withdraws or finishes the copy, in one transaction. Idempotent.
+    /// Gives the copied table, keys or database its final name, rolls it back, or deletes what it
+    /// replaced, in one transaction. Idempotent.
     async fn apply_action(
         &self,
         target: &Node,
@@ -73,11 +75,12 @@ pub trait Extractor: Send + Sync {
         action: ExtractAction,
     ) -> Result<()>;
 
-    /// Lists the contents of the plan's database in the isolated `source`. The queries in the
-    /// result are meant for [`AssertionQueries`](crate::engine::AssertionQueries).
+    /// Lists the contents of the cluster's database in `source`, a temporary instance with the
+    /// restored backup. The queries in the result are meant for
+    /// [`AssertionQueries`](crate::engine::AssertionQueries).
     async fn list_contents(&self, source: &Node) -> Result<BackupContents>;
 
-    /// Writes the table `name` of the plan's database to `output`.
+    /// Writes the table `name` of the cluster's database in the restored `source` to `output`.
     async fn export(
         &self,
         source: &Node,

@@ -55,14 +55,15 @@ pub trait FailoverControl: Send + Sync {
         Ok(None)
     }
 
-    /// Whether a running replica's files, not its reported position, are compared with the
-    /// primary's files. This is needed if the position also counts things other than writes, such
-    /// as published messages.
+    /// Whether the check that no replica is ahead of a starting primary reads a running replica's
+    /// files, not its reported position. This is needed if the position also counts things other
+    /// than writes, such as published messages.
     fn compares_files(&self) -> bool {
         false
     }
 
-    /// How far the replica is ahead of `end`, the end of the WAL in the primary's files.
+    /// The bytes of WAL that the replica has and the primary lacks, given `end`, the end of the WAL
+    /// in the primary's files.
     fn missing_bytes(&self, end: &WalEnd, replica: &WalPosition) -> u64 {
         end.missing_bytes(replica)
     }
@@ -77,7 +78,7 @@ pub trait FailoverControl: Send + Sync {
 /// The result of replaying a lost primary's remaining WAL.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SalvagedWal {
-    /// The bytes of WAL that were written after the last readable record.
+    /// The bytes of WAL after the last readable record, which could not be replayed.
     pub unreadable: u64,
 }
 

@@ -84,11 +84,13 @@ pub fn create(path: impl AsRef<Path>) -> Result<File> {
     open_with(path.as_ref(), OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)
 }
 
+/// Reads a whole file, following no symlink that an engine could plant.
 pub fn read(path: impl AsRef<Path>) -> Result<Vec<u8>> {
     let mut bytes = vec![];
     open(path)?.read_to_end(&mut bytes).map(|_| bytes)
 }
 
+/// Reads a whole file as UTF-8, following no symlink that an engine could plant.
 pub fn read_to_string(path: impl AsRef<Path>) -> Result<String> {
     std::io::read_to_string(open(path)?)
 }
@@ -110,14 +112,17 @@ pub fn metadata(path: impl AsRef<Path>) -> Result<Metadata> {
     .metadata()
 }
 
+/// Whether `path` is a regular file. `false` for a symlink, and on any error.
 pub fn is_file(path: impl AsRef<Path>) -> bool {
     metadata(path).is_ok_and(|found| found.is_file())
 }
 
+/// Whether `path` is a directory. `false` for a symlink, and on any error.
 pub fn is_dir(path: impl AsRef<Path>) -> bool {
     metadata(path).is_ok_and(|found| found.is_dir())
 }
 
+/// Whether anything is at `path`, even a dangling symlink. `false` on any error.
 pub fn exists(path: impl AsRef<Path>) -> bool {
     metadata(path).is_ok()
 }
@@ -126,39 +131,47 @@ pub fn exists(path: impl AsRef<Path>) -> bool {
 pub struct DirEntry(PathBuf);
 
 impl DirEntry {
+    /// The listed directory's path, joined with the entry's name.
     pub fn path(&self) -> PathBuf {
         self.0.clone()
     }
 
+    /// The entry's name, without its directory.
     pub fn file_name(&self) -> OsString {
         self.0.file_name().unwrap_or_default().into()
     }
 
+    /// Reads the metadata of the entry itself, without following a symlink.
     pub fn metadata(&self) -> Result<Metadata> {
         metadata(&self.0)
     }
 }
 
+/// Lists a directory, following no symlink that an engine could plant.
 pub fn read_dir<P: AsRef<Path>>(path: P) -> Result<std::vec::IntoIter<Result<DirEntry>>> {
     let entries = open_dir(path.as_ref(), path.as_ref())?.entries()?;
     Ok(Vec::from_iter(entries.map(|entry| Ok(DirEntry(path.as_ref().join(entry?.file_name())))))
         .into_iter())
 }
 
+/// Renames `from`, replacing a file at `to`. Follows no symlink that an engine could plant.
 pub fn rename(from: impl AsRef<Path>, to: impl AsRef<Path>) -> Result<()> {
     let (from_dir, from) = locate(from.as_ref())?;
     let (to_dir, to) = locate(to.as_ref())?;
     from_dir.rename(from, &to_dir, to)
 }
 
+/// Creates the symlink `link`, which points to `target`. The target is not checked.
 pub fn symlink(target: impl AsRef<Path>, link: impl AsRef<Path>) -> Result<()> {
     locate(link.as_ref()).and_then(|(dir, name)| dir.symlink_contents(target, name))
 }
 
+/// Deletes a file or a symlink itself, following no symlink that an engine could plant.
 pub fn remove_file(path: impl AsRef<Path>) -> Result<()> {
     locate(path.as_ref()).and_then(|(dir, name)| dir.remove_file(name))
 }
 
+/// Deletes a directory with its content, following no symlink that an engine could plant.
 pub fn remove_dir_all(path: impl AsRef<Path>) -> Result<()> {
     locate(path.as_ref()).and_then(|(dir, name)| dir.remove_dir_all(name))
 }

@@ -2,10 +2,10 @@
 
 use crate::Result;
 
-/// The barrier at which the backups of a group of clusters get one common point in time. A capture
-/// first does all it can without fixing its point, then waits at the gate. The gate opens when all
-/// members have arrived and none acknowledges writes. Each capture then fixes its point and reports
-/// that; when all have, writes resume.
+/// The barrier at which the backups of a group of clusters get one common point in time. Each
+/// backup first does all it can without fixing its point, then waits at the gate. The gate opens
+/// when all backups have arrived and no cluster acknowledges writes. Each backup then fixes its
+/// point and reports that; when all have, writes resume.
 ///
 /// Synchronous, like the [`SnapshotSource`](crate::storage::SnapshotSource) that calls it on a
 /// storage's thread.
@@ -14,6 +14,7 @@ pub trait CaptureGate: Send + Sync {
     /// its point in time. An error (a member did not arrive, a hold failed, the backup was
     /// cancelled) ends the capture.
     fn wait_until_open(&self) -> Result<()>;
-    /// Reports that the backup's point in time is fixed: later writes are not in the backup.
+    /// Reports that the backup's point in time is fixed: later writes are not in the backup. The
+    /// clusters accept writes again when all backups of the group have reported this.
     fn report_point_fixed(&self);
 }

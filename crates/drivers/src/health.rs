@@ -19,7 +19,8 @@ pub trait HealthChecks: Send + Sync {
     async fn prepared_transactions(&self, node: &Node) -> Result<Vec<PreparedTransaction>>;
 
     /// Finds the primary's sequence or auto-increment column that is closest to its limit. `cache`
-    /// lasts as long as the server process. The longer this takes, the less often it is called.
+    /// holds earlier readings, and lasts as long as the server process. The longer this call takes,
+    /// the less often it is made.
     async fn fullest_sequence(
         &self,
         node: &Node,

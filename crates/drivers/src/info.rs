@@ -25,8 +25,8 @@ pub struct EngineInfo {
     pub default_port: u16,
     /// The cluster modes (topologies) that the engine supports.
     pub modes: &'static [ClusterMode],
-    /// One line on how to get the engine from its vendor. With an `archive`, it says which file to
-    /// download.
+    /// One line for users on how to get the engine from its vendor. If `archive` is set, it says
+    /// which file to download.
     pub install_hint: &'static str,
     /// The Linux distribution packages that provide the engine.
     pub packages: DistroPackages,
@@ -71,13 +71,13 @@ pub struct EngineInfo {
     pub logs_whole_seconds: bool,
     /// Other engines whose backups this engine can restore.
     pub reads_backups_of: &'static [&'static str],
-    /// Whether a second server, with its own OS user, runs beside the primary, as Keycloak's
-    /// database does.
+    /// Whether a second server process (the companion), with its own OS user, runs beside the
+    /// primary, as Keycloak's database does.
     pub has_companion: bool,
     /// Which nodes clients connect to: by role, only the primary, or every node.
     pub clients: ClientRouting,
-    /// The ports between nodes. With `None`, a multi-primary cluster, or one whose `clients` is not
-    /// `ByRole`, must be on one host.
+    /// The ports that nodes use among themselves, which are tunnelled between hosts. With `None`, a
+    /// multi-primary cluster, or one whose `clients` is not `ByRole`, must be on one host.
     pub peer_ports: Option<PeerPorts>,
     /// Whether each piece of data is on only some nodes, so that two nodes may hold all its copies.
     pub partitions_data: bool,
@@ -187,8 +187,9 @@ pub struct InstallAdvice {
 /// What the gateway needs to know about an engine's wire protocol.
 #[derive(Debug, Clone)]
 pub struct WireProtocol {
-    /// The code that follows the length in a first message that cancels another connection's query.
-    /// The gateway sends it to all nodes.
+    /// The code that marks a connection's first message as a request to cancel another connection's
+    /// query, like PostgreSQL's `CancelRequest`. It follows the length. The gateway sends such a
+    /// request to all nodes.
     pub cancel_request_code: Option<u32>,
     /// Encodes an error message for a client that has not logged in. Returns nothing if the
     /// protocol has no such message.

@@ -64,16 +64,18 @@ impl DistroPackages {
 pub struct VendorArchive {
     /// The name of the archive's single top-level directory, without the version at its end.
     pub folder: &'static str,
-    /// Where the archive's top-level directory goes below the build's directory, so that `discover`
-    /// finds it.
+    /// The path, relative to the installation directory, to which the archive's top-level directory
+    /// is unpacked, so that `Engine::discover` finds it.
     pub home: &'static str,
     /// Directories in the archive that are not unpacked.
     pub unused: &'static [&'static str],
     /// A program in the build and its arguments, which must succeed after the install.
     pub check: &'static [&'static str],
-    /// Returns the names of the builds that must be installed first.
+    /// Returns the names of the dependencies, such as Java, that must be installed first, given the
+    /// directories in which engines are searched.
     pub missing_builds: fn(&[PathBuf]) -> Vec<&'static str>,
-    /// Returns a command to run once in the unpacked directory.
+    /// Returns a setup command to run once after unpacking, given the unpacked directory and the
+    /// directories in which engines are searched.
     pub prepare: fn(&Path, &[PathBuf]) -> Option<ToolCommand>,
 }
 

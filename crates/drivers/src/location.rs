@@ -28,6 +28,7 @@ pub enum StorageLocation {
 pub struct S3Location {
     /// The S3 server's URL: `http(s)://host[:port]`, without bucket.
     pub endpoint: String,
+    /// The bucket's name.
     pub bucket: String,
     /// The key prefix in the bucket, without leading or trailing slashes; empty for the root.
     #[serde(default)]
@@ -86,8 +87,11 @@ pub enum PathStyle {
 /// A directory reached over SFTP.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SftpLocation {
+    /// The SFTP server's host name or IP address.
     pub host: String,
+    /// The SFTP server's SSH port.
     pub port: u16,
+    /// The user name for the SSH login.
     pub user: String,
     /// The storage's absolute directory on the SFTP server.
     pub path: String,
@@ -106,8 +110,9 @@ pub struct BorgLocation {
     pub host_key: Option<String>,
 }
 
-/// The kind of reflink storages. They are unencrypted and on the databases' disk, so a backup there
-/// restores quickly but does not count as an independent copy.
+/// The `kind` of storages that keep backups as reflinks (copy-on-write clones of files). They are
+/// unencrypted and on the databases' disk, so a backup there restores quickly but does not count as
+/// an independent copy.
 pub const REFLINK_KIND: &str = "snapshot";
 
 impl StorageLocation {

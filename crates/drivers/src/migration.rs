@@ -13,16 +13,20 @@ use mainstay_model::{
 use serde::{Deserialize, Serialize};
 use std::{net::IpAddr, path::Path};
 
-/// The external database, and the login for it.
+/// The external database that a migration imports, and the login for it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SourceDatabase {
     /// The host name as the user typed it. The server's certificate must be for this name.
     pub host: String,
     /// The address that `host` resolved to when it was checked. No other address is connected to.
     pub address: IpAddr,
+    /// The TCP port of the external server.
     pub port: u16,
+    /// The name of the database to import from the external server.
     pub database: String,
+    /// The user name for the login at the external server.
     pub user: String,
+    /// The password of `user` at the external server.
     pub password: Secret,
     /// The TLS mode for connections to the source.
     pub tls: SourceTls,
@@ -43,8 +47,9 @@ pub struct MigrationPreflight {
     pub bytes: u64,
     /// The number of tables in the source; 0 if it is unknown.
     pub tables: u64,
-    /// The source's original state, which [`Migrator::allow_writes`] and [`LiveMigration`] need to
-    /// restore it. Opaque to the caller.
+    /// The source's state before the migration, such as whether it was read-only.
+    /// [`Migrator::allow_writes`] and [`LiveMigration`] need it to put that state back. Opaque to
+    /// the caller.
     #[serde(rename = "before")]
     pub source_state: Option<String>,
     /// Whether a live migration is possible: the target can replicate from the source while that
@@ -72,8 +77,8 @@ pub struct MigratedData {
 pub struct LiveVerification {
     /// The tables and rows that the target had at the comparison.
     pub arrived: MigratedData,
-    /// An opaque marker with which [`LiveMigration::cut_over`] detects later changes that the WAL
-    /// does not carry.
+    /// An opaque marker of the source's state at the comparison. [`LiveMigration::cut_over`] uses
+    /// it to detect later changes that replication does not carry.
     pub mark: String,
 }
 
@@ -139,8 +144,9 @@ pub trait Migrator: Send + Sync {
     /// Deletes all data in the target's database.
     async fn clear_target(&self, node: &Node) -> Result<()>;
 
-    /// Fails if the content of a table differs, or if the source was written to since `mark`.
-    /// `quickly` is for a cutover, when applications wait and [`LiveMigration::verify`] has just
+    /// Compares a migration's source and target. Fails if the content of a table differs, or if the
+    /// source was written to since `stop_writes` or `cut_over` returned `mark`. `quickly` shortens
+    /// the comparison in a cutover, when applications wait and [`LiveMigration::verify`] has just
     /// compared the content.
     async fn compare(
         &self,

@@ -33,7 +33,8 @@ pub trait MultiPrimary: Send + Sync {
     async fn join(&self, node: &Node, member: &ClusterPeer, progress: &Progress) -> Result<()>;
 
     /// Makes a joining node a full member, for example by promoting an etcd learner. Called
-    /// repeatedly for a started node until it serves. A call that comes too early is not an error.
+    /// repeatedly for a started node until it accepts writes. A call that comes too early is not an
+    /// error.
     async fn admit_member(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
@@ -44,8 +45,8 @@ pub trait MultiPrimary: Send + Sync {
         Ok(())
     }
 
-    /// Asks the serving `node` which data exists only on `absent`, a node that does not serve.
-    /// Returns a description for users.
+    /// Asks the healthy `node` which data exists only on `absent`, a node that is down or outside
+    /// the quorum. Returns a description for users; `None` if there is no such data.
     async fn sole_copies(&self, _node: &Node, _absent: &ClusterPeer) -> Result<Option<String>> {
         Ok(None)
     }
@@ -68,8 +69,9 @@ pub trait MultiPrimary: Send + Sync {
         Ok(())
     }
 
-    /// Serves the files of `node` that a node on another host requests through
-    /// [`RemoteFiles`](crate::peers::RemoteFiles). The name is input from that host.
+    /// Returns the files of `node` that a node on another host requests through
+    /// [`RemoteFiles`](crate::peers::RemoteFiles). `name` selects them, and is untrusted input from
+    /// that host.
     async fn serve_files(&self, node: &Node, _name: &str) -> Result<Box<dyn SnapshotSource>> {
         Err(Error::forbidden(format!("{} has no files for other nodes", node.plan.name)))
     }

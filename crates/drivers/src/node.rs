@@ -35,10 +35,13 @@ pub struct InstalledEngine {
 /// The desired state of one node. The control plane writes it, and the agent keeps a copy.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodePlan {
+    /// The node's ID.
     pub id: NodeId,
     /// The node's name: `<cluster>-<number>`.
     pub name: String,
+    /// The ID of the node's cluster.
     pub cluster: ClusterId,
+    /// The name of the node's cluster.
     pub cluster_name: ClusterName,
     /// The engine's name, as in `EngineInfo::name`.
     pub engine: String,
@@ -51,8 +54,8 @@ pub struct NodePlan {
     pub port: u16,
     /// The engine parameters that are set for the node, by name.
     pub settings: BTreeMap<String, String>,
-    /// Whether unset settings have the server's own defaults, not the values that earlier versions
-    /// of Mainstay wrote.
+    /// Whether parameters that are not in `settings` have the database server's own defaults. If
+    /// `false`, they keep the values that earlier versions of Mainstay wrote.
     #[serde(default)]
     pub server_defaults: bool,
     /// The locale of a new database, in the format of [`mainstay_model::locale`]; `None` lets the
@@ -73,23 +76,24 @@ pub struct NodePlan {
     /// The node's shard and the cluster's other nodes. `None` if the cluster is not sharded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard: Option<ShardPlan>,
-    /// The host of each of the cluster's nodes that is on another host. Set only if the engine
-    /// fails over by itself.
+    /// The host of each of the cluster's nodes that is not on this node's host. Set only if the
+    /// engine fails over by itself, without Mainstay.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(rename = "far")]
     pub remote_nodes: BTreeMap<NodeId, HostId>,
-    /// Where clients reach this node, in a sharded cluster and with `ClientRouting::EveryNode`.
+    /// The address at which clients reach this particular node. Set if they connect to each node
+    /// separately: in a sharded cluster, and with `ClientRouting::EveryNode`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<SocketAddress>,
     /// The CPU and memory limits for the node's first start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<ResourceLimits>,
-    /// Who may connect to the node until its cluster has a route. Empty after that, as the list may
-    /// be long.
+    /// The client addresses that may connect to the node until the gateway has a route for its
+    /// cluster. Empty after that, as the list may be long.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub allow_list: Vec<AllowEntry>,
-    /// Whether the cluster is a masked copy, which takes the data of another cluster only after its
-    /// script has run on that data.
+    /// Whether the cluster is a masked (anonymized) copy of another one. It accepts that cluster's
+    /// data only after the user's masking script has run on it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub masked: bool,
 }
@@ -113,9 +117,13 @@ impl NodePlan {
 /// Another node of the cluster, such as one to replicate from.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClusterPeer {
+    /// The other node's ID.
     pub node: NodeId,
+    /// The other node's name: `<cluster>-<number>`.
     pub name: String,
+    /// The IP address that the other node's server listens on.
     pub address: IpAddr,
+    /// The port on which the other node's server accepts clients.
     pub port: u16,
 }
 
@@ -124,7 +132,7 @@ pub struct ClusterPeer {
 pub struct ShardPlan {
     /// The number of the node's shard.
     pub number: u32,
-    /// The other nodes, of all shards.
+    /// All other nodes of the cluster, in this shard and in the others.
     pub others: Vec<ClusterPeer>,
 }
 
@@ -175,7 +183,8 @@ pub struct Node {
     pub remote_files: Option<Arc<dyn RemoteFiles>>,
 }
 
-/// How a node's processes are isolated from others, besides by [`InstalledEngine::user`].
+/// How a node's processes are isolated from other processes on the host, in addition to running as
+/// the OS user [`InstalledEngine::user`].
 #[derive(Debug, Clone, Default)]
 pub struct Isolation {
     /// The file access rules that apply if the agent is not root. The writable paths are the

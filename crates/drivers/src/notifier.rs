@@ -14,6 +14,7 @@ use std::{net::SocketAddr, sync::Arc};
 /// all that is needed to post to it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NotifierSpec {
+    /// The name that the user gave the notifier.
     pub name: String,
     /// Where the messages go: to e-mail recipients or to a webhook.
     pub channel: NotificationChannel,
@@ -29,6 +30,7 @@ pub enum NotificationChannel {
     Webhook(WebhookChannel),
 }
 
+/// The mail server, sender and recipients of a notifier that sends e-mail.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct EmailChannel {
     /// The mail server's URL: `smtps://host[:port]` for TLS from the first byte,
@@ -44,6 +46,7 @@ pub struct EmailChannel {
     pub ca: Option<String>,
 }
 
+/// The URL and message format of a notifier that posts to a webhook.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct WebhookChannel {
     /// The `http(s)://…` URL that messages are posted to.

@@ -12,7 +12,7 @@ use std::{
 /// The database or table that will be read from the restored data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreSubset {
-    /// `None` is the cluster's own database.
+    /// The name of the database to read; `None` is the cluster's own database.
     pub database: Option<String>,
     /// The table as the user typed it. `None` is the whole database.
     pub table: Option<String>,

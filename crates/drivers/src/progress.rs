@@ -67,7 +67,7 @@ impl Progress {
         *self.0.note.lock() = note;
     }
     /// Sets or clears a message on how much a slow storage has transferred, for when the byte count
-    /// does not move.
+    /// does not move. It is shown instead of the phase's description, unless a note is set.
     pub fn set_traffic(&self, traffic: Option<String>) {
         *self.0.traffic.lock() = traffic;
     }

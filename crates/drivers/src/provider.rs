@@ -32,8 +32,8 @@ pub struct ProviderSpec {
     pub installation: String,
     /// Mainstay's own addresses, which are never connected to.
     pub own_addresses: Vec<SocketAddr>,
-    /// Whether Mainstay has stored the account. Only then can an error advise changing its
-    /// credentials.
+    /// Whether the account is already stored in Mainstay, not just being added. Only then can an
+    /// error advise changing its credentials.
     pub is_saved: bool,
 }
 
@@ -44,6 +44,7 @@ pub struct NewMachine {
     pub id: MachineId,
     /// The name of the machine's host. The machine's name at the provider begins with it.
     pub name: String,
+    /// The provider's name of the region to create the machine in.
     pub region: String,
     /// The machine type (size) to order.
     pub plan: MachinePlan,
@@ -86,6 +87,7 @@ pub struct FoundMachine {
     pub remote_id: String,
     /// The machine's name at the provider.
     pub name: String,
+    /// The provider's name of the region that the machine is in.
     pub region: String,
     /// The provider's name of the machine type (size).
     pub plan: String,
@@ -95,7 +97,8 @@ pub struct FoundMachine {
     pub address: Option<IpAddr>,
     /// Mainstay's ID of the machine, taken from its label or else from its name.
     pub machine: Option<MachineId>,
-    /// Whether the machine has both labels, that of this installation and that of `machine`.
+    /// Whether the machine has the provider labels (tags) with this installation's ID and with its
+    /// own ID, which show that this installation created it.
     pub is_labelled: bool,
 }
 
@@ -111,6 +114,7 @@ pub struct FirewallRule {
 /// The API client for one account at a cloud provider, where Mainstay rents machines.
 #[async_trait]
 pub trait Provider: Send + Sync {
+    /// Lists the provider's regions, in which machines can be ordered.
     async fn regions(&self) -> Result<Vec<ProviderRegion>>;
 
     /// Lists the region's machine types, including sold-out ones, which have `unavailable` set.
@@ -141,13 +145,14 @@ pub trait Provider: Send + Sync {
     /// Orders a machine, with labels and firewall. Sends at most one request that may create one.
     async fn create(&self, new: &NewMachine) -> Result<AcceptedOrder>;
 
-    /// Whether the actions of an order have finished successfully. The error `MachineSilent` means
-    /// that one has failed.
+    /// Whether the provider has finished the asynchronous `actions` that create an ordered machine.
+    /// The error `MachineSilent` means that one has failed.
     async fn has_started(&self, _actions: &[String]) -> Result<bool> {
         Ok(true)
     }
 
-    /// Deletes the groups and SSH keys that `create` has added and that no machine needs any more.
+    /// Deletes the placement groups and SSH keys that `create` has added and that no machine needs
+    /// any more.
     async fn clean_up(&self) -> Result<()> {
         Ok(())
     }

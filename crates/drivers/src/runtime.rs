@@ -16,8 +16,8 @@ use std::{
 };
 use tokio::sync::broadcast;
 
-/// Identifies one instance (a long-running process): a node's ID, or a node's ID and a purpose
-/// (`nd_….check`).
+/// Identifies one instance (a long-running process). It is the node's ID for the node's own server,
+/// and has a suffix for other processes, such as `nd_….check`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct InstanceId(pub String);
 
@@ -144,13 +144,16 @@ pub enum InstanceState {
 /// The current state of an instance's process, and its crash counts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstanceStatus {
+    /// The ID of the instance (the supervised process).
     pub id: InstanceId,
+    /// Whether the process runs, and if not, why.
     pub state: InstanceState,
     /// The ID of the main process; `None` if it is not running.
     pub pid: Option<i32>,
     /// When the current main process started; `None` if it is not running.
     pub started_at: Option<Time>,
-    /// The number of restarts since the instance last ran steadily.
+    /// The number of automatic restarts in a row. It is reset by a stop, and by a crash after a
+    /// steady run (a minute by default).
     pub restarted: u32,
     /// The total number of unexpected exits.
     #[serde(default)]

@@ -4,20 +4,26 @@ use crate::{Result, node::Node};
 use async_trait::async_trait;
 use std::collections::BTreeMap;
 
-/// A masking script, and what it needs to know of the cluster that it was written for.
+/// A user's script that masks (anonymizes) restored data, and what it needs to know of the source,
+/// the cluster that the data comes from.
 #[derive(Debug, Clone, Default)]
 pub struct Masking {
+    /// The text of the user's SQL script that replaces sensitive values.
     pub script: String,
-    /// The databases that are kept although the script does not run there.
+    /// The databases that the masked copy keeps although the script does not run in them. Other
+    /// such databases lose their data.
     pub keep_databases: Vec<String>,
-    /// The names that a restore replaces, as the metadata of the source's backup lists them.
+    /// The `database` and `role` names of the cluster that was backed up, from the backup's
+    /// metadata. The restore has renamed them, but the script was written for them.
     pub source_names: BTreeMap<String, String>,
-    /// The settings of the source. Those that change the meaning of a statement apply.
+    /// The engine parameters of the cluster that was backed up. The script runs with those that
+    /// change the meaning of a statement.
     pub source_settings: BTreeMap<String, String>,
 }
 
 impl Masking {
-    /// Returns a script that needs nothing of its source, and keeps no further database.
+    /// Wraps `script` with no names or settings of the original cluster, and no extra databases to
+    /// keep.
     pub fn new(script: &str) -> Masking {
         Masking { script: script.into(), ..Masking::default() }
     }
@@ -31,15 +37,18 @@ pub struct RowChange {
     pub line: usize,
     /// The statement's first keyword, such as `UPDATE`.
     pub keyword: String,
-    /// `None` if the statement has emptied tables without counting their rows.
+    /// The number of rows that the statement changed; `None` if it emptied tables without counting
+    /// their rows, as `TRUNCATE` does.
     pub rows: Option<u64>,
 }
 
 /// The result of a masking script that has run to its end.
 #[derive(Debug, Clone, Default)]
 pub struct MaskReport {
+    /// One entry for each statement of the masking script that can change rows.
     pub changes: Vec<RowChange>,
-    /// One sentence for each thing that was left out.
+    /// Sentences for users on what masking did besides the script, such as which databases it left
+    /// out or kept.
     pub notes: Vec<String>,
 }
 

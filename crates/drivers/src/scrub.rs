@@ -27,7 +27,7 @@ pub enum ScrubDepth {
 pub struct SnapshotListing {
     /// The snapshots whose records are intact, oldest first.
     pub snapshots: Vec<Snapshot>,
-    /// An error for each record that cannot be decrypted.
+    /// An error for each snapshot whose record (its metadata file) cannot be decrypted.
     pub damaged: Vec<Error>,
 }
 

@@ -10,9 +10,9 @@ use async_trait::async_trait;
 /// Initializes a node's data and describes its server process, for engines that Mainstay runs.
 #[async_trait]
 pub trait ManagedServer: Send + Sync {
-    /// Returns the node with its settings raised to what its data requires, for
-    /// [`ManagedServer::service`]. Called before each start, and may also update the node's
-    /// configuration files.
+    /// Returns the node with its settings adjusted to what its data requires, for
+    /// [`ManagedServer::service`]: a PostgreSQL replica needs limits as high as its primary's.
+    /// Called before each start, and may also update the node's configuration files.
     async fn prepare_start(&self, node: &Node) -> Result<Node> {
         Ok(node.clone())
     }

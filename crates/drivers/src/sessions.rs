@@ -17,8 +17,8 @@ pub trait SessionHandover: Send + Sync {
     /// that cluster.
     fn tracker_factory(&self) -> TrackerFactory;
 
-    /// Reads the password verifiers from the running primary that session trackers need to repeat a
-    /// login. They alone must not allow a login.
+    /// Reads the password verifiers (hashes) from the running primary, with which the gateway
+    /// repeats a client's login on the new primary. They alone must not allow a login.
     async fn verifiers(&self, _node: &Node) -> Result<PasswordVerifiers> {
         Ok(PasswordVerifiers::new())
     }
@@ -56,12 +56,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Duplex for T {}
 /// Tracks the protocol state of one client session, so that it can be recreated on another node.
 #[async_trait]
 pub trait SessionTracker: Send {
-    /// Called when the session has connected to a node. `epoch` grows whenever the cluster's
-    /// primary may have become another process, even without a promotion.
+    /// Called when the session has connected to a node. `epoch` grows whenever the primary may have
+    /// become another process, even without a promotion, so that older cursors can be recognized.
     fn connected(&mut self, _epoch: u64) {}
 
-    /// Inspects bytes from the client, and returns how many to forward now: all, unless
-    /// `is_pausing`. The rest is passed in again.
+    /// Inspects, and may rewrite, bytes from the client, and returns how many to forward now. That
+    /// is all of them, unless the session is being paused for a switchover (`is_pausing`). The rest
+    /// is passed in again.
     fn client_sent(&mut self, bytes: &mut [u8], is_pausing: bool) -> usize;
 
     /// Inspects bytes that the node sent to the client, to track the protocol state.
@@ -70,8 +71,8 @@ pub trait SessionTracker: Send {
     /// Whether the session can move to another node now, later or not at all.
     fn mobility(&self) -> SessionMobility;
 
-    /// Reads the state that the session needs on the new primary from the old one. Called only
-    /// while the session is `Idle`.
+    /// Reads the session's state from the old primary in a switchover, for `restore_state` on the
+    /// new one. Called only while the session is `Idle`.
     async fn save_state(
         &mut self,
         _node: &mut dyn Duplex,

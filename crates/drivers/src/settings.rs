@@ -71,12 +71,13 @@ pub trait SettingsManager: Send + Sync {
     fn validate(&self, _settings: &BTreeMap<String, String>) -> Result<()> {
         Ok(())
     }
-    /// The size of the running node's data, where all of it must fit into memory.
+    /// The size of the running node's data, for engines that must fit all of it into memory, such
+    /// as Redis. `None` for other engines.
     async fn resident_bytes(&self, _node: &Node) -> Result<Option<u64>> {
         Ok(None)
     }
-    /// A warning about what would happen to the running node's data, if it does not fit
-    /// `node.plan.settings`.
+    /// A warning for users if the running node's data does not fit the new `node.plan.settings`,
+    /// such as a lower memory limit. It says what would happen to the data.
     async fn settings_warning(&self, _node: &Node) -> Result<Option<String>> {
         Ok(None)
     }

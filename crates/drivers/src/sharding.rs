@@ -53,15 +53,18 @@ pub trait Sharding: Send + Sync {
 
     /// Assigns these hash slots to a primary that no other node knows yet.
     async fn assign_slots(&self, node: &Node, slots: &HashSlots) -> Result<()>;
-    /// Introduces the node to the other nodes. Those that are not running meet it later.
+    /// Introduces the node to the cluster's other nodes (`CLUSTER MEET`). Those that are not
+    /// running meet it later.
     async fn meet(&self, node: &Node) -> Result<()>;
-    /// Makes a new, empty node a replica. A node that already has a role in its shard keeps it.
+    /// Makes a new, empty node a replica of its shard's `primary`. A node that already has a role
+    /// in its shard keeps it.
     async fn follow(&self, node: &Node, primary: &ClusterPeer) -> Result<()>;
     /// Promotes the replica to primary of its shard. Without `force`, no acknowledged write is
     /// lost. With it, neither the primary nor a majority is needed, so the caller must know that no
     /// other shard owns one of the node's slots.
     async fn take_over(&self, node: &Node, force: bool) -> Result<()>;
-    /// Makes the node forget `leaving`, and nodes that were removed or rebuilt earlier.
+    /// Removes `leaving`, and nodes that were removed or rebuilt earlier, from this node's list of
+    /// cluster members (`CLUSTER FORGET`).
     async fn forget(&self, node: &Node, leaving: &[ClusterPeer]) -> Result<()>;
 
     /// The slots of other shards that the primary is importing or has keys of.
@@ -76,8 +79,8 @@ pub trait Sharding: Send + Sync {
         slots: &HashSlots,
         progress: &Progress,
     ) -> Result<()>;
-    /// Closes the primary's unfinished slot moves. The caller must know that none of their keys is
-    /// in transit.
+    /// Clears the migrating or importing state of the primary's hash slots
+    /// (`CLUSTER SETSLOT … STABLE`). The caller must know that none of their keys is in transit.
     async fn close_slots(&self, node: &Node) -> Result<()>;
     /// Restores, on all reachable nodes, the settings that a move has changed. After an interrupted
     /// move, a promoted replica refuses writes until this is called or the move is resumed.
@@ -98,7 +101,8 @@ pub trait Sharding: Send + Sync {
         parts: &[RestoredShard],
         slots: Option<&HashSlots>,
     ) -> Result<Vec<Check>>;
-    /// The hash slot of the key in an assertion query. `None` if the query names no key. `node` may
-    /// be isolated.
+    /// The hash slot of the key that a user's check query (assertion) reads, which decides the
+    /// shard to run it on. `None` if the query names no key. `node` may be the temporary instance
+    /// of a restore.
     async fn query_slot(&self, node: &Node, query: &str) -> Result<Option<u16>>;
 }

@@ -18,11 +18,13 @@ pub struct SourceEntry {
     pub path: PathBuf,
     /// The Unix permission bits.
     pub mode: u32,
+    /// The modification time to record in the snapshot.
     pub mtime: Time,
     /// Whether the entry is a directory, a symlink, or a file with its content.
     pub kind: SourceEntryKind,
 }
 
+/// The type of an entry to back up: a directory, a symlink, or a file with its content.
 pub enum SourceEntryKind {
     Dir,
     Symlink {
@@ -59,7 +61,7 @@ pub enum BaseReuse {
 }
 
 impl BaseReuse {
-    /// Bytes of a file of `size` that come from the base.
+    /// How many bytes of a file of `size` bytes are reused from the base of an incremental backup.
     pub fn reused_bytes(&self, size: u64) -> u64 {
         match self {
             BaseReuse::Nothing => 0,
@@ -95,18 +97,20 @@ pub trait SnapshotSource: Send {
     fn finish(&mut self) -> Result<BackupMetadata>;
     /// Bytes expected, where known, for the progress bar.
     fn expected_bytes(&self) -> Option<u64>;
-    /// Offers a `Reflinker`, before the first entry is taken. A source that reads plain files
-    /// passes each through it when opening it. Other sources ignore it, and are read and stored as
-    /// usual.
+    /// Lets the source store files as copy-on-write clones. Called before the first entry is taken.
+    /// A source that reads plain files passes each through `reflinker` when opening it. Other
+    /// sources ignore it, and are read and stored as usual.
     fn offer_reflinker(&mut self, reflinker: Arc<dyn Reflinker>) {
         drop(reflinker);
     }
-    /// The ID, in the target storage, of the base snapshot that [`BaseReuse`] refers to.
+    /// In an incremental backup, the target storage's ID of the snapshot from which unchanged bytes
+    /// are reused (see [`BaseReuse`]). `None` if nothing is reused.
     fn base_snapshot(&self) -> Option<&str> {
         None
     }
-    /// Offers source-side deduplication. A storage with a `ChunkerParams` calls this before it
-    /// takes an entry. If it returns `true`, readers yield [chunks](crate::chunks).
+    /// Offers source-side deduplication against the repository's chunk index. A storage that has
+    /// `ChunkerParams` calls this before it takes an entry. If the source returns `true`, its
+    /// readers yield [chunks](crate::chunks) in place of plain content.
     fn offer_chunk_index(&mut self, _index: Arc<dyn ChunkIndex>) -> bool {
         false
     }

@@ -13,10 +13,12 @@ pub enum SshCredential {
     Password(Secret),
 }
 
+/// The public half of an SSH key with which Mainstay logs in to machines.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SshPublicKey {
     /// The public key as a line of `authorized_keys`.
     pub line: String,
+    /// The key's fingerprint, as `ssh-keygen -l` shows it: `SHA256:…`.
     pub fingerprint: String,
 }
 
@@ -38,7 +40,7 @@ pub struct MachineInspection {
     pub runs_program: bool,
     /// Whether Mainstay's data directory on the machine has records of database nodes.
     pub has_nodes: bool,
-    /// The host ID with which the machine has joined this or another installation.
+    /// The machine's host ID, if it has joined this or another installation of Mainstay.
     pub host: Option<HostId>,
 }
 
@@ -75,9 +77,10 @@ pub trait SshClient: Send + Sync {
     /// Derives the public key and its fingerprint from a private key.
     fn public_key(&self, private: &Secret) -> Result<SshPublicKey>;
 
-    /// Signs in only if the machine presents the host key of `to`. The errors `HostKeyUnknown` and
-    /// `HostKeyChanged` carry the fingerprint of the machine's key as their choice. `SshRefused`
-    /// means a rejected key or password. `own` are Mainstay's own addresses.
+    /// Opens an SSH connection, and signs in only if the machine's host key has the fingerprint in
+    /// `to`. The errors `HostKeyUnknown` and `HostKeyChanged` carry the actual fingerprint in
+    /// `choices`. `SshRefused` means a rejected key or password. `own` are Mainstay's own
+    /// addresses, which are refused.
     async fn connect(
         &self,
         to: &SshLogin,
@@ -124,6 +127,7 @@ pub trait RemoteMachine: Send + Sync {
     /// The last error in the log of Mainstay's service, or else that log's last line.
     async fn last_log_message(&self) -> Result<String>;
 
-    /// Stops Mainstay permanently, if the machine has joined as this host.
+    /// Disables Mainstay's service on the machine, and stops it and its database servers. Does
+    /// nothing unless the machine has joined as `host`.
     async fn leave(&self, host: &HostId) -> Result<()>;
 }

@@ -41,7 +41,9 @@ use std::{
 /// One storage as configured by a user.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StorageSpec {
+    /// Mainstay's ID of the backup storage.
     pub id: StorageId,
+    /// The name that the user gave the backup storage.
     pub name: String,
     /// The storage's kind and location, such as a directory or an S3 bucket.
     pub place: StorageLocation,
@@ -90,6 +92,7 @@ pub const PASSWORD_PREFIX: &str = "password:";
 pub struct RepositoryRef {
     /// The storage that holds the repository, with its credential.
     pub storage: StorageSpec,
+    /// The ID of the project in the repository's path.
     pub project: ProjectId,
     /// The cluster whose backups the repository holds.
     pub cluster: ClusterId,
@@ -100,7 +103,8 @@ pub struct RepositoryRef {
 }
 
 impl RepositoryRef {
-    /// The repository's path relative to the storage: `<project>/<directory>`.
+    /// The repository's path relative to the storage: `<project id>/<cluster id>`, with a suffix
+    /// such as `.2` after a change of the master key.
     pub fn relative_path(&self) -> String {
         format!("{}/{}", self.project, directory_name(&self.cluster, self.storage.edition))
     }
@@ -109,8 +113,8 @@ impl RepositoryRef {
 /// The keys that open a repository. Each has one restic key file in it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RepositoryKeys {
-    /// Mainstay's own key, a restic password. For a joined host it is a ticket instead, with which
-    /// that host asks the first host.
+    /// Mainstay's own key, a restic password. Hosts other than the control plane's never get it:
+    /// for them this is a temporary ticket, with which they reach the repository through that host.
     pub own: Secret,
     /// The project's recovery keys, restic passwords too.
     pub recovery: Vec<Secret>,
@@ -135,7 +139,8 @@ pub struct BaseFile {
     pub size: u64,
     /// The file's modification time, as the base snapshot records it.
     pub mtime: Time,
-    /// The size of all the file's chunks but the last, if parts of the file can be reused.
+    /// The size in bytes of all the file's chunks but the last. `None` if the file can be reused
+    /// only as a whole.
     #[serde(rename = "piece")]
     pub chunk_size: Option<u64>,
 }
@@ -158,13 +163,16 @@ pub struct BaseBackup {
 pub struct SnapshotLabel {
     /// Mainstay's ID of the backup, or of the WAL archive part, that the snapshot holds.
     pub backup: BackupId,
+    /// The ID of the cluster that the snapshot belongs to.
     pub cluster: ClusterId,
+    /// The cluster's name when the snapshot was made.
     pub cluster_name: String,
     /// A backup's kind, such as `manual` or `scheduled`, or `WAL_KIND`, `CONTROL_PLANE_KIND` or
     /// `TEST_RESULTS_KIND`.
     pub kind: String,
     /// The backup's free-text description.
     pub description: String,
+    /// When the control plane created the backup, or requested the snapshot of another kind.
     pub created_at: Time,
 }
 
@@ -223,11 +231,13 @@ pub struct SnapshotEntry {
     pub path: PathBuf,
     /// The Unix permission bits.
     pub mode: u32,
+    /// The modification time that the snapshot records.
     pub mtime: Time,
     /// Whether the entry is a directory, a symlink or a file.
     pub kind: SnapshotEntryKind,
 }
 
+/// The type of an entry in a stored snapshot, with a symlink's target or a file's size.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum SnapshotEntryKind {
     Dir,
@@ -243,7 +253,9 @@ pub trait SnapshotSink: Send + Sync {
         let _ = entry;
         true
     }
+    /// Restores one directory of the snapshot. Called before the entries in it.
     fn create_dir(&self, entry: &SnapshotEntry) -> io::Result<()>;
+    /// Restores one symlink of the snapshot, which points to `target`.
     fn create_symlink(&self, entry: &SnapshotEntry, target: &Path) -> io::Result<()>;
     /// Returns a writer for one file. Bytes are written in order, and the writer is dropped after
     /// `finish`.
@@ -321,8 +333,8 @@ pub trait Storage: Send + Sync {
         Err(Error::conflict(ErrorCode::NotSupported, "this kind of storage gives only whole files"))
     }
 
-    /// Like [`Self::get`], for a sink that does not want the files `skipped`. A storage that cannot
-    /// ask the sink need not transfer them.
+    /// Like [`Self::get`], but names in advance the files that `sink` will skip. A storage that
+    /// cannot ask the sink about each file, such as Borg, then need not transfer them.
     async fn get_except(
         &self,
         snapshot: &str,
@@ -382,7 +394,8 @@ pub trait Storage: Send + Sync {
     /// may fail with `backup_running`.
     async fn prune(&self) -> Result<u64>;
 
-    /// Whether a periodic prune, one that follows no deletion, is worth its cost now.
+    /// Whether the periodic `prune` of unreferenced data is worth its cost now. A prune that
+    /// follows the deletion of snapshots does not ask.
     fn is_prune_due(&self) -> bool {
         true
     }
@@ -411,7 +424,8 @@ pub trait Storage: Send + Sync {
         None
     }
 
-    /// `restic -r … ` commands for a person who has the recovery key in `key_file`.
+    /// The shell commands, such as `restic -r …`, that restore the snapshot to the directory
+    /// `target` without Mainstay, for a person who has the recovery key in `key_file`.
     fn manual_commands(&self, snapshot: &str, key_file: &str, target: &str) -> Vec<String>;
 
     /// Key management; `None` if the storage is not encrypted.
@@ -442,8 +456,8 @@ pub trait KeyManager: Send + Sync {
     /// Tests the key by opening the repository again, from what is in the storage now.
     async fn try_key(&self, key: &Secret) -> Result<()>;
 
-    /// Exports what is needed besides a key if the repository's own copy is lost: Borg's key
-    /// export. `None` if a key is enough.
+    /// Exports the repository's encrypted key file (`borg key export`), which is needed besides the
+    /// password if the repository's own copy is lost. `None` if the password is enough.
     async fn export_key(&self) -> Result<Option<Secret>> {
         Ok(None)
     }
@@ -458,8 +472,8 @@ pub trait KeyManager: Send + Sync {
 /// Provides the bases of incremental backups.
 #[async_trait]
 pub trait BaseSnapshots: Send + Sync {
-    /// Returns what a new snapshot can reuse from this one, and the content of the files in
-    /// `manifest_paths`. After an error the backup only has to read all data.
+    /// Returns what an incremental backup can reuse from `snapshot`, and the content of the files
+    /// in `manifest_paths`. An error does not fail the backup, which then reads all data.
     async fn load_base(&self, snapshot: &str, manifest_paths: &[&str]) -> Result<BaseSnapshot>;
 }
 
@@ -521,8 +535,9 @@ pub trait Storages: Send + Sync {
 /// Finds and undoes deletions in versioned buckets.
 #[async_trait]
 pub trait ObjectVersions: Send + Sync {
-    /// Searches for foreign deletions and overwrites: briefly in the `expected` repositories, or
-    /// with `None` thoroughly in all. Returns `None` if the storage keeps no versions.
+    /// Searches a versioned bucket for objects that somebody other than Mainstay deleted or
+    /// overwrote: briefly in the `expected` repositories, or with `None` thoroughly in all. Returns
+    /// `None` if the storage keeps no versions.
     async fn find_deletions(
         &self,
         spec: &StorageSpec,

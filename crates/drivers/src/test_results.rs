@@ -15,7 +15,8 @@ use std::{
     io::{Cursor, Read},
 };
 
-/// The kind of the snapshots with test results. They are not backups.
+/// The `SnapshotLabel::kind` of the snapshots that record the results of restore tests. They are
+/// not backups.
 pub const TEST_RESULTS_KIND: &str = "restore_tests";
 
 /// The restore test result of each backup.
@@ -79,7 +80,8 @@ impl SnapshotSource for TestResultsSource {
     }
 }
 
-/// Returns the test results in the cluster's newest readable record; empty if there is none.
+/// Reads the cluster's restore test results from the newest readable snapshot among `all` that
+/// records them; empty if there is none.
 pub async fn load_test_results(
     storage: &dyn Storage,
     all: &[Snapshot],

@@ -40,12 +40,14 @@ impl TrafficCounters {
     }
 }
 
-/// The traffic of a storage since its meter was created.
+/// The traffic of a backup storage since this process began to count it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MeterReading {
+    /// The ID of the backup storage whose traffic was counted.
     pub storage: StorageId,
-    /// The meter's ID, which distinguishes it from the meters of earlier processes.
+    /// Identifies this run of the counters, which start at zero in each process. Only readings with
+    /// the same ID can be compared.
     pub meter: u64,
-    /// The storage's bytes and requests since the meter was created.
+    /// The bytes and requests since this process began to count them for the storage.
     pub total: TrafficCounters,
 }

@@ -20,7 +20,8 @@ pub struct UpgradePlan {
     pub warnings: Vec<String>,
 }
 
-/// The name of a check that found something which works only with the old version.
+/// The `Check` name under which a trial upgrade reports something that works only with the old
+/// engine version.
 pub const BROKEN_BY_UPGRADE: &str = "broken_by_upgrade";
 
 /// Upgrades that convert the data. They work on a copy and only read the old data, so that the old

@@ -23,8 +23,8 @@ pub trait UserManager: Send + Sync {
         before: &DbUser,
         after: &DbUser,
     ) -> Result<Vec<String>>;
-    /// The name of the second login that the user needs to have two valid passwords. `None` if one
-    /// login can have both.
+    /// The name of a second login for the user, so that the old and the new password are both valid
+    /// during a rotation. `None` if one login can have two passwords.
     async fn second_login(&self, _node: &Node, _name: &str) -> Result<Option<String>> {
         Ok(None)
     }
@@ -68,8 +68,8 @@ pub trait DatabaseManager: Send + Sync {
 pub trait SlotManager: Send + Sync {
     /// The engine parameters, as name and value, that must be set for a replication user.
     fn required_settings(&self) -> &'static [(&'static str, &'static str)];
-    /// Lists the slots. `failover` says only that a slot is marked to be synced to replicas. A
-    /// replica lists its fully synced slots.
+    /// Lists the node's replication slots. A slot's `failover` says only that it is marked to be
+    /// synced to replicas, not that it was. A replica lists only its fully synced slots.
     async fn list(&self, node: &Node) -> Result<Vec<ReplicationSlot>>;
     /// Marks the running primary's slots for failover, so that they survive a promotion, if the
     /// version supports that.

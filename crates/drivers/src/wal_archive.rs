@@ -19,20 +19,21 @@ use mainstay_model::{BackupId, ClusterId, Time, backup::Check, node::WalPosition
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
-/// The directory that holds the segments, in a part's snapshot and in its fetched copy.
+/// The directory that holds the WAL segments, in a snapshot of the WAL archive and in its fetched
+/// copy.
 pub const SEGMENTS_DIR: &str = "log";
 
-/// The metadata key for the WAL position at which a part of the archive starts.
+/// The metadata key for the WAL position at which a snapshot of the WAL archive starts.
 pub const KEY_FROM: &str = "from";
-/// The metadata key for the time up to which a part of the archive is complete.
+/// The metadata key for the time up to which the WAL archive is complete with this snapshot.
 pub const KEY_UNTIL: &str = "until";
-/// The metadata key for the name of a part's first WAL segment.
+/// The metadata key for the name of the first WAL segment in a snapshot of the WAL archive.
 pub const KEY_FIRST_SEGMENT: &str = "first";
-/// The metadata key for the name of a part's last WAL segment.
+/// The metadata key for the name of the last WAL segment in a snapshot of the WAL archive.
 pub const KEY_LAST_SEGMENT: &str = "last";
 /// The metadata key for the ID of the WAL chain (an unbroken run of WAL) that a part belongs to.
 pub const KEY_CHAIN: &str = "line";
-/// The metadata key for the number of WAL segments in a part.
+/// The metadata key for the number of WAL segments in a snapshot of the WAL archive.
 pub const KEY_SEGMENT_COUNT: &str = "pieces";
 
 impl DiscoveredWalPart {
@@ -144,9 +145,9 @@ pub trait WalArchiver: Send + Sync {
         Ok(())
     }
 
-    /// Prepares the empty `spool`, so that this new primary's WAL continues the archive of an
-    /// earlier primary. Returns the reason if that is not possible; [`WalArchiver::spool_end`] may
-    /// also detect that later.
+    /// After a promotion, prepares the empty `spool` (the local directory of received WAL), so that
+    /// the new primary's WAL continues the existing archive. Returns the reason if that is not
+    /// possible; [`WalArchiver::spool_end`] may also detect that later.
     async fn resume_archiving(
         &self,
         _node: &Node,
@@ -190,15 +191,16 @@ pub struct WalReceiver {
     pub spec: InstanceSpec,
 }
 
-/// How far the WAL in a spool reaches.
+/// How far the WAL reaches in a spool, the local directory in which it waits to be archived.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SpoolEnd {
     /// All WAL up to this position is on disk in the spool.
     pub position: WalPosition,
-    /// Every write acknowledged up to this time is before `position`. `None` if the spool lags
-    /// behind.
+    /// A time up to which the received WAL is complete: every write acknowledged by then is before
+    /// `position`. `None` if receiving lags behind the primary.
     pub at: Option<Time>,
-    /// Why the WAL can never continue from where the spool ended.
+    /// Why the primary's WAL can never continue the WAL received so far, for example because a part
+    /// of it is gone. `None` if archiving can go on.
     pub broken: Option<String>,
 }
 
@@ -209,7 +211,8 @@ pub struct WalSegment {
     pub name: String,
     /// The file's current path in the spool, the local directory of received WAL.
     pub path: PathBuf,
-    /// The path to which a partial segment is renamed if it is completed in the meantime.
+    /// The path that a partial segment is renamed to when it is completed. It is read if `path` is
+    /// gone by then.
     pub completed: Option<PathBuf>,
     /// The WAL positions that the file covers. `None` for a file that goes with every part, such as
     /// a timeline history file.
