@@ -29,13 +29,13 @@ pub struct AgentClient {
     claim: SharedClaim,
 }
 
-/// The control plane's leadership claim, shared by its agent clients, so that a change applies to
-/// all their later calls.
+/// The fencing token by which agents tell the active control plane from a replaced one. All agent
+/// clients share it, so that a change applies to all their later calls.
 #[derive(Clone, Default)]
 pub struct SharedClaim(Arc<Mutex<LeadershipClaim>>);
 
 impl SharedClaim {
-    /// The control plane's current leadership claim.
+    /// The control plane's current leadership claim: the fencing token that its calls carry.
     pub fn get(&self) -> LeadershipClaim {
         self.0.lock().clone()
     }
@@ -50,7 +50,7 @@ impl SharedClaim {
 pub type Dialer =
     Arc<dyn Fn() -> BoxFuture<'static, std::io::Result<Box<dyn PeerStream>>> + Send + Sync>;
 
-/// The bytes that a streaming verb returns.
+/// The output of a streaming RPC request, in chunks of bytes.
 pub type ChunkStream = Pin<Box<dyn Stream<Item = Result<Bytes>> + Send>>;
 
 impl AgentClient {
@@ -92,9 +92,9 @@ impl AgentClient {
         AgentClient { inner, unreachable_message, claim: SharedClaim::default() }
     }
 
-    /// Calls a verb as part of `operation`, fenced by `generation`, and reports its progress to
-    /// `progress`. Dropping the future does not stop the agent: the verb runs to its end, and a
-    /// repeated call waits for it or finds it done.
+    /// Sends an RPC request as part of `operation`, with the fencing token `generation`, and
+    /// reports its progress to `progress`. Dropping the future does not stop the agent: the request
+    /// runs to its end, and a repeated call waits for it or finds it done.
     pub async fn perform<V: Verb>(
         &self,
         operation: &str,
@@ -137,8 +137,8 @@ impl AgentClient {
         })
     }
 
-    /// Calls a verb outside any operation: at generation 0 and without progress. The verb may
-    /// change or delete data.
+    /// Sends an RPC request outside any operation: with fencing token 0 and without progress. The
+    /// request may change or delete data.
     pub async fn call<V: Verb>(&self, verb: &V) -> Result<V::Reply> {
         self.perform("", 0, verb, |_| {}).await
     }

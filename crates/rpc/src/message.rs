@@ -22,14 +22,15 @@ pub struct CallRequest {
     /// The operation that this call belongs to; empty for calls outside an operation.
     #[prost(string, tag = "3")]
     pub operation: String,
-    /// The fencing number: an agent refuses one lower than it has seen for the node.
+    /// The operation's fencing token. An agent refuses to change a node for a lower one than it has
+    /// already seen for that node.
     #[prost(int64, tag = "4")]
     pub generation: i64,
     /// Streamed input for the verb, in the requests that follow the first.
     #[prost(bytes, tag = "5")]
     pub input: Vec<u8>,
-    /// The encoded leadership claim of the caller's control plane. Older hosts neither send nor
-    /// read it.
+    /// The encoded leadership claim: the fencing token by which an agent refuses a replaced control
+    /// plane. Older hosts neither send nor read it.
     #[prost(string, tag = "6")]
     pub claim: String,
 }

@@ -42,9 +42,11 @@ pub struct IncomingCall {
     pub arguments: String,
     /// The ID of the operation that this call belongs to; empty for calls outside an operation.
     pub operation: String,
-    /// The fencing number: an agent refuses one lower than it has seen for the node.
+    /// The operation's fencing token. An agent refuses to change a node for a lower one than it has
+    /// already seen for that node.
     pub generation: i64,
-    /// The leadership claim of the caller's control plane; the default if it sent none.
+    /// The fencing token by which an agent refuses a replaced control plane; the default if the
+    /// caller sent none.
     pub claim: LeadershipClaim,
 }
 

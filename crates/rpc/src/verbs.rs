@@ -18,14 +18,14 @@ pub trait Verb: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The result of a successful call.
     type Reply: Serialize + DeserializeOwned + Send;
 
-    /// The node whose host performs the verb. With `None` it is the first host, unless the caller
-    /// names another.
+    /// The node that the request is about, whose host performs it. With `None`, the first
+    /// (control-plane) host performs it, unless the caller names another host.
     fn node(&self) -> Option<&NodeId> {
         None
     }
 
-    /// The repositories that the node's host needs for this verb, and the rights that it needs in
-    /// them.
+    /// The backup repositories in this request, and the rights that the performing host needs in
+    /// them. For another host than the first, their keys are replaced by expiring tickets.
     fn repositories(&mut self) -> (Vec<&mut RepositoryRef>, RepositoryRights) {
         (vec![], RepositoryRights::default())
     }
@@ -76,7 +76,7 @@ pub use {
     upgrade::*, users::*, wal::*,
 };
 
-/// The verbs that a dry run may call, because they change nothing.
+/// The wire names of the RPC requests that change nothing, and so may be sent during a dry run.
 pub const READ_ONLY: &[&str] = &[
     ListMissingBuilds::NAME,
     CheckAssertions::NAME,

@@ -61,11 +61,13 @@ verbs! {
     /// Copies a backup to another repository of any kind, with the same point in time, label and
     /// metadata.
     CopySnapshot { from: RepositoryRef, snapshot: String, to: RepositoryRef, backup: BackupId } -> StoredSnapshot;
-    /// Checks the integrity of one stored snapshot, to this `depth`. Fails if it is damaged.
+    /// Checks the integrity of one stored snapshot, and fails if it is damaged. `depth` says
+    /// whether only its structure is checked, or its data is read too.
     VerifySnapshot { repository: RepositoryRef, snapshot: String, depth: ScrubDepth } -> SnapshotVerification;
     /// Copies a part of a WAL archive to another storage, under the ID `part`.
     CopyWalPart as "CopyLog" { from: RepositoryRef, snapshot: String, to: RepositoryRef, part: BackupId } -> StoredSnapshot;
-    /// Checks the integrity of these snapshots, to this `depth`, and reports the damaged ones.
+    /// Checks the integrity of these snapshots, and reports the damaged ones. `depth` says whether
+    /// only their structure is checked, or their data is read too.
     ScrubRepository { repository: RepositoryRef, snapshots: Vec<String>, depth: ScrubDepth } -> ScrubReport;
     /// Repairs known damage in a backup repository, as far as its own data allows.
     RepairRepository { repository: RepositoryRef } -> Done;
@@ -86,7 +88,7 @@ verbs! {
     DeleteSnapshots { repository: RepositoryRef, snapshots: Vec<String>, prune: bool } -> DeleteOutcome;
     /// Deletes the whole repository, with all its backups.
     RemoveRepository { repository: RepositoryRef } -> DeleteOutcome;
-    /// Adds and removes keys, so that exactly `keys` open the repository.
+    /// Adds and removes the backup repository's encryption keys, so that exactly `keys` open it.
     EnsureKeys { repository: RepositoryRef, keys: RepositoryKeys } -> Done;
     /// Measures the repository's size, and counts its snapshots.
     GetRepositoryUsage as "RepositoryUsage" { repository: RepositoryRef } -> StorageUsage;

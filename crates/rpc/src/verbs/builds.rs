@@ -20,15 +20,17 @@ verbs! {
     VerifyBuild { id: String } -> Vec<String>;
     /// Deletes the build. Refused while something on this host runs with it.
     RemoveBuild { id: String } -> Done;
-    /// Searches the package channel for a successor of each of these builds, and keeps nothing.
-    /// With `checks_packages`, new packages are downloaded and checked. Only for the first host, as
-    /// are the next two verbs.
+    /// Searches the online package channel for a newer version of each of these engine builds, and
+    /// keeps nothing. With `checks_packages`, new packages are downloaded and checked. Only for the
+    /// first (control-plane) host.
     SearchBuilds { ids: Vec<String>, checks_packages: bool } -> Vec<BuildSearch>;
-    /// Checks the `packages` that a backup lists for the engine build `id` against the package
-    /// channel. The build can then be installed until the agent restarts.
+    /// Makes the engine build `id`, which a backup needs, installable until the agent restarts,
+    /// after checking the `packages` that the backup lists against the online package channel. Only
+    /// for the first (control-plane) host.
     ResolveBuild { id: String, packages: Vec<String> } -> Done;
-    /// Sets the builds that the host knows besides its catalogue. Returns those that it has
-    /// installed for a backup and that `found` lacks.
+    /// Sets the engine builds that the host knows besides its built-in catalogue. Returns the
+    /// builds from `ResolveBuild` that it has installed and that `found` lacks. Only for the first
+    /// (control-plane) host.
     ShareBuilds { found: Vec<Build> } -> Vec<Build>;
     /// Writes one piece of an uploaded engine bundle or archive. Offset 0 starts a new file.
     StoreUpload { upload: String, offset: u64, #[serde(with = "mainstay_model::console::base64_text")] data: Vec<u8> } -> Done;

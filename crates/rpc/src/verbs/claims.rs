@@ -7,10 +7,11 @@ use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
 verbs! {
-    /// Returns the highest leadership claim of a control plane that this host knows. A replaced
-    /// control plane may call this too.
+    /// Returns the highest leadership claim that this host knows: the fencing token of the newest
+    /// control plane. A replaced control plane may call this too.
     ShowClaim {} -> LeadershipClaim;
-    /// Lists the nodes of this host that other hosts may have to reach.
+    /// Lists this host's nodes that are members of a cluster, so that a recovered control plane can
+    /// keep those that it does not know connected to other hosts.
     ListHostedNodes {} -> Vec<HostedNode>;
     /// Starts the node with this name or ID unless it runs, and returns its address and login. Sent
     /// by this host's command line.
@@ -24,6 +25,7 @@ verbs! {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct HostedNode {
     pub id: NodeId,
+    /// The ID of the node's cluster.
     pub cluster: ClusterId,
     /// The name of the node's engine.
     pub engine: String,

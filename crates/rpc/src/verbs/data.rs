@@ -32,7 +32,7 @@ pub struct IncrementalBase {
 pub struct ShardSource {
     /// The shard's number.
     pub number: u32,
-    /// The shard's primary node.
+    /// The desired state of the shard's primary node, which the backup reads from.
     pub plan: NodePlan,
     /// The host of the shard's primary. `None` is the first (control-plane) host.
     pub host: Option<HostId>,
@@ -51,16 +51,18 @@ pub struct LagLimits {
     pub wait_seconds: u64,
 }
 
-/// The barrier that gives several captures one common point in time.
+/// The barrier at which several running backups wait for each other, so that they get one common
+/// point in time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupBarrier {
     /// Identifies the barrier: all backups that share one point in time use the same ID.
     pub id: String,
     /// The number of backups that must arrive at the barrier.
     pub members: usize,
-    /// How long the first capture waits at most for the last one to begin.
+    /// The longest time that the first backup waits at the barrier for the last one to start.
     pub gather_ms: u64,
-    /// How long writes may be held at most.
+    /// The longest time that clients' writes may be blocked while the backups fix their common
+    /// point in time.
     pub hold_ms: u64,
 }
 
@@ -76,12 +78,14 @@ pub struct RestoreTestOptions {
 pub struct WalReplay {
     /// The recovery target time.
     pub until: Time,
-    /// Whether the target is the end of the archive, for which `until` is only a stand-in.
+    /// Whether to replay to the end of the WAL archive. `until` is then just some time after that
+    /// end.
     #[serde(default)]
     pub is_end: bool,
     /// The repository of the WAL archive, which may differ from that of the backup.
     pub repository: RepositoryRef,
-    /// The snapshots of the archive's parts, oldest first.
+    /// The snapshot IDs of the WAL archive's parts to replay, oldest first. A part holds
+    /// consecutive WAL segments.
     pub parts: Vec<String>,
     /// The total size of the WAL archive parts to fetch.
     pub bytes: u64,
@@ -92,10 +96,10 @@ pub struct WalReplay {
 pub struct SpoolStatus {
     /// All WAL up to this position is in the spool.
     pub position: WalPosition,
-    /// Every write acknowledged up to this time is before `position`. `None` if the spool lags
-    /// behind.
+    /// The time up to which every acknowledged write is in the spooled WAL. `None` if the spool
+    /// lags behind the primary.
     pub at: Option<Time>,
-    /// Why the WAL can never continue from where the spool ended.
+    /// Why the primary's WAL can never continue from where the spool ends; `None` if it can.
     pub broken: Option<String>,
     /// The current size of the spool, the local buffer of WAL for the archive.
     pub spool_bytes: u64,
@@ -119,7 +123,8 @@ pub struct StoredWalPart {
     /// The number of WAL segments in the part.
     #[serde(rename = "pieces")]
     pub segments: u64,
-    /// The result of deleting the superseded parts. `None` if that failed and is still to be done.
+    /// The result of deleting the older parts whose WAL a newer part also holds. `None` if that
+    /// failed and is still to be done.
     #[serde(default, rename = "garbage")]
     pub superseded_deletion: Option<DeleteOutcome>,
 }
@@ -156,7 +161,9 @@ pub struct AgentDescription {
     /// The agent's RPC protocol version.
     #[serde(default = "first_protocol")]
     pub protocol: u32,
-    /// The process ID of a gateway that an older version has started.
+    /// The process ID of the host's gateway (client proxy), if an older version of Mainstay started
+    /// it and it speaks an older protocol. It is not replaced unasked, as clients are connected
+    /// through it.
     #[serde(default)]
     pub old_gateway: Option<i32>,
     /// The machine's host name, as `uname` reports it.
@@ -165,7 +172,8 @@ pub struct AgentDescription {
     pub host: HostResources,
     /// The engines that the agent supports, as users see them listed.
     pub engines: Vec<EngineEntry>,
-    /// The loopback block `127.A.B.0` from which nodes and endpoints get their addresses.
+    /// The range of loopback addresses, given as `127.A.B.0`, from which this host's nodes and
+    /// endpoints get their addresses.
     pub block: IpAddr,
     /// The name of the runtime that runs the engines, such as `process`.
     pub runtime: String,
@@ -188,8 +196,8 @@ pub struct FirstHostWatch {
     pub first: String,
     /// The name of this host, which does the watching.
     pub own: String,
-    /// The other host that watches the first host, and whether it sends the alert before this host
-    /// does.
+    /// The other host that watches the first (control-plane) host, if any, and whether that host
+    /// has priority in sending the alert. The two ask each other, to avoid a duplicate alert.
     pub partner: Option<(HostId, bool)>,
     /// The notification channels that get the alert.
     pub channels: Vec<WatchChannel>,
@@ -244,8 +252,8 @@ pub struct ReportedPrimary {
     pub address: Option<IpAddr>,
     /// Whether the primary accepts writes; `false` during a failover.
     pub is_open: bool,
-    /// The former primaries that this one replaced, and that the control plane has not dealt with
-    /// yet.
+    /// The names of the former primaries that this one replaced in failovers, and that the control
+    /// plane has not dealt with yet.
     pub replaced: Vec<String>,
 }
 
@@ -256,8 +264,8 @@ pub struct EngineProperties {
     pub chunking: Chunking,
     /// The scheme of the engine's connection URLs, such as `postgresql`.
     pub url_scheme: String,
-    /// The connection URL template for a client that verifies the server's certificate, as in
-    /// `EngineInfo`. Empty if the agent is too old to report it.
+    /// The connection URL template for a client that verifies the server's certificate; `{}` stands
+    /// for everything after the scheme. Empty if the agent is too old to report it.
     #[serde(default)]
     pub tls_url: String,
     /// The connection URL template that encrypts without verifying the server; empty if there is
@@ -273,7 +281,8 @@ pub struct EngineProperties {
     /// The name of the setting that holds the engine's public URL, if it has one.
     #[serde(default)]
     pub public_url_setting: Option<String>,
-    /// The suffix of a URL with several hosts, if the engine's clients accept such a URL.
+    /// The suffix of a connection URL that lists several hosts, such as `?connect_timeout=3`.
+    /// `None` if the engine's clients accept no such URL.
     #[serde(default)]
     pub multi_host_options: Option<String>,
     /// The unit of the engine's replication positions: bytes, transactions or changes.
@@ -284,28 +293,30 @@ pub struct EngineProperties {
     /// Whether database users are stored with the data, so that a restore brings them back.
     #[serde(default)]
     pub users_in_data: bool,
-    /// The settings that a replication user needs.
+    /// The server settings that a cluster gets when one of its database users becomes a replication
+    /// user.
     #[serde(default)]
     pub replication_settings: BTreeMap<String, String>,
     /// Settings that must have the same value on all nodes.
     #[serde(default)]
     pub shared_settings: Vec<String>,
-    /// Whether the engine has a write barrier, so that it can be backed up at one point with the
-    /// other members of a group.
+    /// Whether the engine can block writes briefly, so that several clusters can be backed up at
+    /// one common point in time.
     #[serde(rename = "consistent")]
     pub has_write_barrier: bool,
     /// Whether the engine needs a quorum: no node of a cluster serves before a majority runs.
     #[serde(default)]
     #[serde(rename = "votes")]
     pub needs_quorum: bool,
-    /// Whether the engine declares its ports between nodes, so that nodes can be on different hosts
-    /// in every mode.
+    /// Whether the engine declares the ports that its nodes use among themselves. Only then can
+    /// they be tunnelled, so that a cluster of any mode can span hosts.
     #[serde(default)]
     pub has_peer_ports: bool,
     /// Whether each piece of data is on only some nodes, so that two nodes may hold all its copies.
     #[serde(default)]
     pub partitions_data: bool,
-    /// Describes the syntax of assertion queries for users. `None` if the engine has none.
+    /// Describes for users the syntax of assertions, the queries with which restore tests check the
+    /// data. `None` if the engine has none.
     #[serde(default)]
     #[serde(rename = "questions")]
     pub assertion_syntax: Option<String>,
@@ -339,7 +350,8 @@ pub struct EngineProperties {
     /// Other engines whose backups this engine can restore.
     #[serde(default)]
     pub reads_backups_of: Vec<String>,
-    /// For an attached engine: how many completed and how many failed backups a new cluster keeps.
+    /// For clusters that run without Mainstay, which only backs them up: how many completed and how
+    /// many failed backups a new one keeps. `None` if the engine sets no such limit.
     #[serde(default)]
     #[serde(rename = "keeps")]
     pub retention_count: Option<u32>,
@@ -366,7 +378,7 @@ pub struct FoundPort {
 /// A summary of the agent's own records: its nodes, and its highest fencing generation.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct AgentRecords {
-    /// The highest generation that the agent has seen for a node or a backup.
+    /// The highest fencing token of an operation that the agent has seen for a node or a backup.
     pub generation: i64,
     /// The names of the host's nodes, by ID.
     pub nodes: BTreeMap<String, String>,
@@ -395,13 +407,14 @@ pub struct DiskStatus {
     pub free_bytes: u64,
     /// The nodes whose data is on this disk.
     pub nodes: Vec<NodeId>,
-    /// The directories named in `ListDisks` that are on this disk.
+    /// The directories that the caller asked about in `ListDisks`, and that are on this disk.
     pub places: Vec<PathBuf>,
-    /// The size of the agent's reserve file on this disk, which does not count as free.
+    /// The size of the file with which the agent reserves space, to release it when this disk is
+    /// full. It does not count as free.
     pub reserve_bytes: u64,
 }
 
-/// How much of the disk reserve was released.
+/// The reply of `ReleaseReserve`: how much of the space reserved for a full disk was freed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleasedBytes {
     /// The disk space that was freed by shrinking the agent's reserve file.
@@ -482,8 +495,8 @@ pub struct StagedData {
     #[serde(default)]
     #[serde(rename = "proof")]
     pub test_checks: Vec<Check>,
-    /// For the restore test of a shard: its results for the assertions that name no key, by
-    /// assertion name.
+    /// For the restore test of one shard: the results of the user's check queries (assertions) that
+    /// name no key, by assertion name. They are judged after those of all shards were combined.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub answers: BTreeMap<String, String>,
     /// How many bytes a delta restore reused and fetched. `None` unless the restore began with

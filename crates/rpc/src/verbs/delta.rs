@@ -10,16 +10,17 @@ use mainstay_model::{NodeId, backup::BackupMetadata, restore::DeltaBytes};
 use serde::{Deserialize, Serialize};
 
 verbs! {
-    /// Reports the node's support for delta restores. With `facts`, fails if the node's binaries
-    /// cannot read that backup.
+    /// Reports whether the node can be restored by fetching only what differs from existing files.
+    /// Given a backup's metadata in `facts`, fails if the node's binaries cannot read that backup.
     CheckDelta { plan: NodePlan, facts: Option<BackupMetadata> } -> DeltaSupport where on plan.id;
-    /// Performs `restore`, but begins with existing files and fetches only what differs from them.
+    /// Stages a restore like `StageRestore`, but begins with the existing files that `basis` names,
+    /// and fetches only what differs from them.
     RestoreDelta { restore: StageRestore, basis: DeltaBasis } -> StagedData where on restore.plan.id, using delta_repositories;
     /// Makes `upstream` retain its WAL for the stopped replica from now on.
     ReserveWal as "ReserveLog" { plan: NodePlan, upstream: ClusterPeer } -> Done where on plan.id;
-    /// Overwrites the files of a stopped replica with a backup of `upstream` that was made after
-    /// `ReserveWal`. `JoinNode` then starts the replica, or copies everything if this verb has not
-    /// finished.
+    /// Overwrites the files of a stopped replica with a backup of its primary `upstream`, which
+    /// must be newer than the `ReserveWal` call. A later `JoinNode` starts the replica, or copies
+    /// all data from the primary if this request has not finished.
     RestoreReplica { plan: NodePlan, upstream: ClusterPeer, repository: RepositoryRef, snapshot: String } -> DeltaBytes where on plan.id, using replica_repositories;
 }
 
@@ -34,8 +35,9 @@ pub enum DeltaBasis {
     Overwrite,
 }
 
-/// The staging directory's label for [`DeltaBasis::Overwrite`]. It is fixed, so that a later
-/// restore finds the files of an abandoned one.
+/// The name of the staging directory of a restore that overwrites the node's own data
+/// ([`DeltaBasis::Overwrite`]). It is fixed, so that a later restore finds the files of an
+/// abandoned one.
 pub const OVERWRITE_LABEL: &str = "overwritten";
 
 /// Whether and how a node can be restored by fetching only what differs from existing files.
@@ -55,8 +57,8 @@ pub struct DeltaSupport {
 }
 
 impl DeltaSupport {
-    /// The space that the agent requires for restored files of this size. Like every full fetch, a
-    /// replacement needs a tenth more.
+    /// The disk space that the agent requires for restored files of this size: a tenth more if
+    /// existing files are replaced instead of compared, as for every full restore.
     pub fn space_for(&self, bytes: u64) -> u64 {
         if self.method == Some(DeltaMethod::Replace) {
             bytes.saturating_add(bytes / 10)

@@ -17,6 +17,7 @@ verbs! {
 /// The disk space that one node uses for one purpose other than its databases.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeDiskUse {
+    /// The ID of the node whose files take the space.
     pub node: NodeId,
     /// What takes the space: WAL, the WAL spool, temporary files or replaced data.
     pub kind: DiskUseKind,
@@ -27,6 +28,7 @@ pub struct NodeDiskUse {
 /// A node and the consumers of its WAL.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeWalConsumers {
+    /// The ID of the node whose WAL the `readers` need.
     pub node: NodeId,
     /// The replicas and other consumers that need the node's WAL, with their positions.
     pub readers: Vec<WalConsumer>,

@@ -21,22 +21,24 @@ verbs! {
     /// Returns the password verifiers that gateways need to repeat the logins of open sessions.
     /// `None` if this engine's sessions cannot move.
     GetSessionVerifiers as "SessionVerifiers" { plan: NodePlan } -> Option<PasswordVerifiers> where on plan.id;
-    /// Pauses open sessions where possible, so that they continue at the route's next target. Sent
-    /// while new connections are held.
+    /// Pauses the cluster's open client sessions in the gateway where possible, so that they
+    /// continue on the next primary. Waits at most `within_ms`. Sent while new connections wait.
     PauseSessions { cluster: ClusterId, verifiers: PasswordVerifiers, within_ms: u64 } -> Done;
     /// Reports how many sessions of the last pause were kept and closed. `None` if there was no
     /// pause.
     CountMovedSessions as "CountSessions" { cluster: ClusterId } -> Option<MovedSessions>;
-    /// Reports the cluster's connections. A host that supports this verb can also require TLS.
+    /// Reports the cluster's client connections through this host's gateway. Support for this
+    /// request also shows that the host can require TLS of clients.
     ListConnections { cluster: ClusterId } -> ConnectionReport;
-    /// Reports whether this host's gateway is outdated, and which replaced gateways still hold
-    /// connections.
+    /// Reports whether this host's gateway (client proxy) is of another version of Mainstay, and
+    /// which replaced gateway processes still hold connections.
     DescribeGateway {} -> GatewayState;
-    /// Closes the cluster's connections that draining gateways hold. A gateway that cannot hand
-    /// over is replaced if no other cluster can have connections through it.
+    /// Closes the cluster's connections that replaced gateway processes still hold. A gateway too
+    /// old to hand its sockets to a successor is replaced instead, but only if no other cluster can
+    /// have connections through it.
     EndOldConnections { cluster: ClusterId } -> Done;
-    /// Replaces an outdated gateway, also if that closes its connections, and ends all draining
-    /// gateways.
+    /// Replaces this host's gateway if it is of another version of Mainstay, even if that closes
+    /// its connections. Also ends the replaced gateway processes that still hold connections.
     ReplaceGateway {} -> Done;
     /// An error unless this host can pool connections of this engine.
     CheckPooler { engine: String } -> Done;

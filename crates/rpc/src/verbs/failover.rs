@@ -18,7 +18,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 verbs! {
-    /// Does in advance the work of `StopWrites` that would otherwise make clients wait.
+    /// Does work in advance that shortens a following `StopWrites`, such as a checkpoint. Clients
+    /// are not interrupted.
     PrepareStop { plan: NodePlan } -> Done where on plan.id;
     /// Stops the primary from accepting writes for a switchover, and returns its last WAL position.
     StopWrites { plan: NodePlan } -> WritesStopped where on plan.id;
@@ -37,24 +38,24 @@ verbs! {
     /// Grants or revokes the access to the primary that other nodes need for a rewind. Fails if the
     /// engine has no rewind.
     AllowRewind { plan: NodePlan, is_allowed: bool } -> Done where on plan.id;
-    /// Builds a replica's data from the former primary's data in `aside`, using the scratch
-    /// directory `work`. If the reply's method is `copy`, the node has no data and needs
-    /// `JoinNode`.
+    /// Turns a former primary's old data, in the directory `aside`, into that of a replica of
+    /// `upstream` by copying only what differs. `work` names a scratch directory. If the reply's
+    /// method is `copy`, the node has no data and needs `JoinNode`.
     RewindNode { plan: NodePlan, upstream: ClusterPeer, aside: String, work: String } -> RebuildResult where on plan.id;
-    /// After `RewindNode`, and with the same reply: starts the node, waits until it has caught up,
-    /// and checks its data.
+    /// Starts the replica that `RewindNode` has prepared, waits until it has caught up, and checks
+    /// its data. The reply has the same meaning as that of `RewindNode`.
     StartRewound { plan: NodePlan, aside: String } -> RebuildResult where on plan.id;
 
-    /// Sets the installation's hosts and etcd members. If etcd was rebuilt (a new `incarnation`),
-    /// fences the host's primaries that are not in `primaries`.
+    /// Tells this host the installation's hosts and etcd members. If etcd was rebuilt (a higher
+    /// `incarnation`), the host fences its primaries that are not in `primaries`.
     SetCoordination { own: HostId, coordination: CoordinationConfig, primaries: Vec<NodeId>, login: Option<EtcdLogin> } -> Done;
     /// Reports the health of each etcd member, as this host sees it.
     CheckEtcd {} -> EtcdHealth;
     /// Installs etcd from the machine's packages, unless it is installed.
     InstallEtcd {} -> Done;
-    /// Sets the cluster's failover members. Those on this host take part in failover, and its
-    /// endpoint follows the cluster's leader key in etcd. With `primary`, the reply waits until
-    /// that node, if it runs, enforces the members' replication mode.
+    /// Tells this host which nodes of the cluster take part in failover. The cluster's endpoint on
+    /// this host then follows the primary that etcd names. With `primary`, the reply waits until
+    /// that node, if it runs, enforces the replication mode in `members`.
     SetMembers { members: ClusterMembers, primary: Option<NodeId> } -> Done;
     /// Enables automatic failover with this node as the primary: the agents now decide the roles.
     /// Returns the resulting leader key.

@@ -32,14 +32,14 @@ verbs! {
     /// Fails if the backup cannot be restored under these names. Returns warnings about the effect
     /// of these settings on its data.
     CheckRestoreTarget as "CheckTarget" { names: AccountNames, settings: BTreeMap<String, String>, facts: BackupMetadata } -> Vec<String>;
-    /// Fails if the settings are invalid, or if one in `changed` contributes to needing more memory
-    /// or disk than this machine allows.
+    /// Fails if the engine settings are invalid, or if they need more memory or disk than this
+    /// machine allows and one of the settings named in `changed` contributes to that.
     CheckSettings { engine: String, version: String, settings: BTreeMap<String, String>, changed: Vec<String> } -> Done;
     /// Returns a warning if the running node's data does not fit the settings of this plan. Changes
     /// nothing.
     CheckSettingsFit as "TrySettings" { plan: NodePlan } -> Option<String> where on plan.id;
-    /// Recommends settings for a node of the size `plan`, or without it for one of `nodes` nodes
-    /// that share this machine.
+    /// Recommends engine settings for a node with the resources of the size plan `plan`. Without
+    /// one, they are for one of `nodes` nodes that share this machine.
     RecommendSettings { engine: String, version: String, nodes: u32, #[serde(default)] plan: Option<SizePlan> } -> Vec<RecommendedSetting>;
     /// Reads the current value of every listed parameter from the running node.
     ShowSettings { plan: NodePlan } -> BTreeMap<String, String> where on plan.id;

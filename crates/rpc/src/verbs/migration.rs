@@ -9,30 +9,32 @@ use mainstay_model::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
 verbs! {
-    /// Checks whether the cluster's database can be migrated from this source, or with `None` from
-    /// a dump. Changes nothing.
+    /// Checks whether the external database `source`, or with `None` an uploaded dump, can be
+    /// imported into the cluster. Changes nothing.
     CheckMigration { plan: NodePlan, source: Option<SourceDatabase> } -> MigrationPreflight where on plan.id;
     /// Writes one piece of the cluster's dump, and truncates the file after it. Offset 0 starts a
     /// new file.
     StoreDump { cluster: ClusterId, offset: u64, #[serde(with = "mainstay_model::console::base64_text")] data: Vec<u8> } -> Done;
     /// Deletes the dump file that was uploaded for the cluster's migration.
     DropDump { cluster: ClusterId } -> Done;
-    /// Makes the migration's source database read-only. Returns a marker for `CompareSource`.
+    /// Makes the external database that is being migrated read-only. Returns a marker with which
+    /// `CompareSource` detects later writes.
     StopSourceWrites { plan: NodePlan, source: SourceDatabase } -> String where on plan.id;
     /// Makes the migration's source database writable again. `before` is its original state, from
     /// `CheckMigration`.
     AllowSourceWrites { plan: NodePlan, source: SourceDatabase, before: Option<String> } -> Done where on plan.id;
-    /// Copies the source, or with `None` the dump, into the cluster's database. Returns what was
-    /// left out.
+    /// Copies the external database `source`, or with `None` the uploaded dump, into the cluster's
+    /// database. Returns one sentence for each thing that was left out.
     CopySource { plan: NodePlan, source: Option<SourceDatabase> } -> Vec<String> where on plan.id;
     /// Counts the contents of the cluster's database after a dump was loaded.
     CountDatabase { plan: NodePlan } -> MigratedData where on plan.id;
     /// Deletes all data in the cluster's database.
     EmptyDatabase { plan: NodePlan } -> Done where on plan.id;
-    /// Fails if source and cluster differ, or if the source was written to since `mark`.
+    /// Fails if the cluster's data differs from the external database `source`, or if that was
+    /// written to since `StopSourceWrites` or `CutOverSource` returned `mark`.
     CompareSource { plan: NodePlan, source: SourceDatabase, mark: String, quickly: bool, before: Option<String> } -> MigrationComparison where on plan.id;
-    /// Like `CopySource`, and then replicates from the source. `name` is the name of the objects
-    /// that this creates on both sides.
+    /// Starts a live migration: copies the external database like `CopySource`, and then replicates
+    /// its changes. The replication objects that this creates on both sides are called `name`.
     FollowSource { plan: NodePlan, source: SourceDatabase, name: String, before: Option<String> } -> Vec<String> where on plan.id;
     /// Returns the replication lag behind the source, in bytes.
     GetSourceLag as "SourceLag" { plan: NodePlan, source: SourceDatabase, name: String } -> u64 where on plan.id;

@@ -39,8 +39,8 @@ verbs! {
     GetLastPosition as "LastPosition" { plan: NodePlan } -> WalPosition where on plan.id;
     /// Fails if a quorum-based cluster cannot do without this node now.
     CheckCanStop as "MayStop" { plan: NodePlan, purpose: mainstay_drivers::multi_primary::StopReason } -> Done where on plan.id;
-    /// In a quorum-based cluster: describes the data that only `absent` has, as the serving node of
-    /// `plan` sees it. `None` if the other nodes have all of its data.
+    /// In a quorum-based cluster: asks the serving node `plan` which data exists only on `absent`,
+    /// a node that does not serve. Returns a description for users, or `None` if there is none.
     FindSoleCopies { plan: NodePlan, absent: ClusterPeer } -> Option<String> where on plan.id;
     /// In a quorum-based cluster: moves the node's data to the other nodes before its removal. Does
     /// nothing if the node does not serve.
@@ -48,8 +48,8 @@ verbs! {
     /// Lets the node take data again, which undoes `EvacuateNode`.
     EndEvacuation { plan: NodePlan } -> Done where on plan.id;
     /// Restarts the node after a crash or a power failure, if it was running. A node that was
-    /// stopped, fenced or never initialized is not started, so this verb needs neither a generation
-    /// nor the cluster's lock.
+    /// stopped, fenced or never initialized is not started, so this request needs neither a fencing
+    /// token nor the cluster's lock.
     ResumeNode { node: NodeId } -> Done where on node;
     /// Stops the node. It is not restarted automatically, only by `StartNode`.
     StopNode { node: NodeId } -> Done where on node;
@@ -65,12 +65,14 @@ verbs! {
     RemoveNode { node: NodeId } -> Done where on node;
     /// Makes the primary forget the node `leaving`: its slots, ACLs or membership.
     RemoveMember as "LeaveNode" { primary: NodePlan, leaving: ClusterPeer } -> Done where on primary.id;
-    /// Applies the plan's settings, by a reload if that is enough.
+    /// Applies the engine settings in `plan`, the node's desired state, by a reload if that is
+    /// enough.
     ConfigureNode { plan: NodePlan } -> ConfigureOutcome where on plan.id;
     /// Installs the certificate for new connections, without a restart. `pem` has the chain and its
     /// private key.
     SetNodeCertificate { node: NodeId, pem: Secret } -> Done where on node;
-    /// Creates or updates the plan's accounts, with their current passwords.
+    /// Creates or updates the database accounts in `plan`, the node's desired state, with their
+    /// current passwords.
     EnsureAccounts { plan: NodePlan } -> Done where on plan.id;
     /// Closes the node's own port to clients, including those that bypass the endpoint.
     /// `EnsureAccounts` undoes it.

@@ -18,17 +18,18 @@ verbs! {
     /// Switches the caller's primaries over to replicas on other hosts, as the caller is about to
     /// shut down. The reply says what happened.
     HandOverPrimaries as "HandOver" {} -> Vec<String>;
-    /// Reports that the caller has a host's identity but not its address. Returns whether that host
-    /// runs elsewhere.
+    /// Detects a cloned machine: the caller reports that it has a host's identity but not that
+    /// host's IP address. Returns whether the host runs elsewhere, so that the caller is a clone.
     ReportMissingAddress {} -> bool;
-    /// Performs `work` in the ticket's repository on behalf of the caller. Input and chunks are
-    /// frames of the agent's `relay`.
+    /// Makes the first (control-plane) host perform `work` for the caller, in the backup repository
+    /// that `ticket` grants access to. Input and output are streamed in the frame format of the
+    /// agent's `relay` module.
     UseRepository { ticket: Secret, work: RepositoryCall, #[serde(default)] compress_reply: bool } -> Done;
     /// Joins a capture on another host to a group's barrier, for as long as the call's input is
     /// open.
     JoinBarrier as "Meet" { barrier: GroupBarrier, waits_for_transactions: bool } -> Done;
-    /// Returns a build's catalogue entry. With `install`, the first host installs the build first,
-    /// so that it has its packages.
+    /// Returns an engine build's catalogue entry to another host. With `install`, the first
+    /// (control-plane) host first installs the build, so that it can send its packages.
     ProvideBuild { id: String, install: bool } -> Build;
     /// Streams the package of a build that has this checksum (chunks).
     SendPackage { sha256: String } -> Done;
@@ -159,14 +160,14 @@ pub struct RepositoryTicket {
 }
 
 impl RepositoryTicket {
-    /// The kind under which a ticket is encrypted for its host.
+    /// The purpose label that a ticket's encryption is bound to, together with the ID of its host.
     pub const KIND: &str = "ticket";
 }
 
 /// What may be done in a repository besides reading.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct RepositoryRights {
-    /// The backup that may be stored, or replaced.
+    /// The ID of the one backup that may be stored or replaced; `None` allows no new snapshot.
     pub store: Option<BackupId>,
     /// Snapshots that may be deleted.
     pub delete: Vec<String>,

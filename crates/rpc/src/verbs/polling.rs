@@ -16,9 +16,9 @@ use std::{
 };
 
 verbs! {
-    /// Probes the nodes with the host's cached plans of these versions, and returns the results in
-    /// the same order. The reply is `None` if the host lacks one of the plans. The caller then
-    /// repeats the call with all `plans`, in the same order.
+    /// Probes the nodes' health, and returns the results in the order of `versions`. The host uses
+    /// its cached copies of the nodes' desired states (plans) in these versions. If it lacks one,
+    /// the reply is `None`, and the caller repeats the call with all `plans`, in the same order.
     PollNodes { versions: Vec<(NodeId, u64)>, plans: Vec<NodePlan> } -> Option<Vec<NodeObservation>>;
     /// Returns each cluster's leader key in etcd as last seen, or `None` if they still have this
     /// digest. Renewing a lease does not change the digest.
@@ -27,8 +27,8 @@ verbs! {
     PollRoutes { digest: Option<u64> } -> Option<Polled<RouteState>>;
 }
 
-/// A value for each cluster. The digest depends only on the values, so it stays valid when an agent
-/// restarts.
+/// A host's reply to a poll: one value for each cluster, with a hash of them all. The hash depends
+/// only on the values, so it stays valid when an agent restarts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Polled<T> {
     /// A hash of the values. The caller sends it with its next poll, to skip an unchanged reply.

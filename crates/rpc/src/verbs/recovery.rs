@@ -12,19 +12,22 @@ use serde::{Deserialize, Serialize};
 verbs! {
     /// Lists the repositories and backups in the storage, using only a recovery key.
     DiscoverStorage { storage: StorageSpec, recovery: Secret } -> Vec<DiscoveredRepository>;
-    /// Searches for foreign deletions and overwrites in the `expected` repositories, or in all.
-    /// `None` if the storage keeps no versions.
+    /// Searches a versioned bucket for objects that something other than Mainstay has deleted or
+    /// overwritten: in the `expected` repositories, or with `None` in all. The reply is `None` if
+    /// the storage keeps no versions.
     FindDeletions { storage: StorageSpec, expected: Option<Vec<ExpectedRepository>> } -> Option<Vec<ForeignDeletion>>;
-    /// Makes the object versions of `as_of` current again.
+    /// Undoes deletions and overwrites in a versioned bucket: makes the object versions of the time
+    /// `as_of` current again, in all its repositories. Newer objects stay.
     UndeleteObjects { storage: StorageSpec, as_of: Time } -> UndeleteReport;
-    /// Opens the repository with a recovery key, adds this installation's keys without removing
-    /// any, and lists its contents. A backup with a damaged structure carries an error.
+    /// Takes over an existing backup repository: opens it with a recovery key, adds this
+    /// installation's keys without removing any, and lists its contents. A backup with a damaged
+    /// structure is listed with an error.
     AdoptRepository { repository: RepositoryRef, recovery: Secret } -> DiscoveredRepository;
     /// Tests the repository key `repository.keys.own`, by opening the repository afresh with only
     /// that key.
     CheckKey { repository: RepositoryRef } -> Done;
-    /// Exports what users must keep besides a key, if the repository's format needs it (Borg). With
-    /// `of_log`, for the WAL archive's repository.
+    /// Returns Borg's key export, which users must keep besides a key in case the repository loses
+    /// its own copy; `None` if a key is enough. With `of_log`, for the WAL archive's repository.
     ExportKey { repository: RepositoryRef, #[serde(default)] of_log: bool } -> Option<Secret>;
     /// Stores the control plane's backup from `control-plane/<backup id>` in this agent's data
     /// directory, and deletes all but the newest `keep` backups in the repository, if the storage

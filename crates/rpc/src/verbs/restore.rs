@@ -19,8 +19,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 verbs! {
-    /// Prepares a possibly lost node for a restore. If its directory is gone, creates an empty one
-    /// and resets the agent's record of its data. Otherwise does nothing.
+    /// Prepares a node whose data may be lost for a restore. If its directory is gone, kills its
+    /// process, creates an empty directory and resets the agent's record of its data. Otherwise
+    /// does nothing.
     ReclaimNode { plan: NodePlan } -> Done where on plan.id;
     /// Stages a restore in the directory `label` below the node's root, without touching the live
     /// data. It writes the snapshot, checks it against its file list, starts it isolated, ends
@@ -39,14 +40,14 @@ verbs! {
     /// `allow_no_changes` is set. Returns the rows that each statement changed, and what was left
     /// out because the script cannot reach it.
     MaskStagedData as "MaskBeside" { plan: NodePlan, label: String, script: String, keep_databases: Vec<String>, #[serde(default)] source_settings: BTreeMap<String, String>, #[serde(default)] allow_no_changes: bool } -> Vec<String> where on plan.id;
-    /// Fails if the running node can never run one of these assertions, for example because of a
-    /// syntax error.
+    /// Fails if the running node can never run one of these assertions, the user's check queries
+    /// for restore tests, for example because of a syntax error.
     CheckAssertions { plan: NodePlan, assertions: Vec<Assertion> } -> Done where on plan.id;
     /// Runs a user's assertions on the running node. Returns one check for each, in their order.
     RunAssertions as "Assert" { plan: NodePlan, assertions: Vec<Assertion> } -> Vec<Check> where on plan.id;
-    /// Swaps staged data in: renames the stopped node's directory `data` to `aside`, and `label` to
-    /// `data`. Does nothing if `label` is gone and `aside` exists. With an empty `label`, it only
-    /// renames `data`.
+    /// Makes restored data the live data: renames the stopped node's directory `data` to `aside`,
+    /// and the staging directory `label` to `data`. Does nothing if `label` is gone and `aside`
+    /// exists. With an empty `label`, it only renames `data`.
     SwapData { plan: NodePlan, label: String, aside: String } -> Done where on plan.id;
     /// Undoes `SwapData`: renames `data` to `label`, and `aside` to `data`.
     SwapBack { plan: NodePlan, label: String, aside: String } -> Done where on plan.id;
@@ -69,7 +70,8 @@ verbs! {
     /// Runs an isolated instance on the data staged in `label`, and returns after `seconds`. The
     /// next three verbs work only meanwhile.
     OpenStagedData as "KeepOpen" { plan: NodePlan, label: String, seconds: u64 } -> Done where on plan.id;
-    /// Lists the contents, such as tables, of the restored backup that `OpenStagedData` is running.
+    /// Lists the contents, such as tables, of a backup restored to the directory `label`. Works
+    /// only while `OpenStagedData` runs a temporary instance on it.
     ListContents { plan: NodePlan, label: String } -> BackupContents where on plan.id;
     /// Runs a read-only query on the instance of `OpenStagedData`.
     QueryStagedData as "QueryOpened" { plan: NodePlan, label: String, query: String } -> String where on plan.id;

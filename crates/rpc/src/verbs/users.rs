@@ -13,13 +13,13 @@ verbs! {
     CheckUser { plan: NodePlan, user: DbUser } -> Done where on plan.id;
     /// Fails unless the running primary can change the user in place. Returns the side effects.
     CheckUserChange { plan: NodePlan, before: DbUser, after: DbUser } -> Vec<String> where on plan.id;
-    /// Returns the name of the second login that the user needs to have two valid passwords, if it
-    /// needs one.
+    /// Returns the name of the second login that a database user needs to have two valid passwords
+    /// at once. `None` if the engine allows both for one login.
     NameSecondLogin { plan: NodePlan, name: String } -> Option<String> where on plan.id;
     /// Fails if deleting the user would break something. Returns the side effects.
     CheckUserRemoval { plan: NodePlan, name: String } -> Vec<String> where on plan.id;
-    /// Creates or updates the user on the running primary to match the plan, or deletes it if the
-    /// plan has no such user.
+    /// Creates or updates the database user `name` on the running primary to match `plan`, the
+    /// node's desired state. Deletes the user if `plan` does not list it.
     ApplyUser { plan: NodePlan, name: String } -> Done where on plan.id;
     /// Applies the user's per-node state that is not replicated, such as access rules, whether the
     /// node runs or not.

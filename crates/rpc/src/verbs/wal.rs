@@ -27,9 +27,12 @@ verbs! {
     /// Starts a new spool for `chain` with a new primary's WAL, continuing the archive of
     /// an earlier primary. Returns the reason if that is not possible.
     ResumeWalArchiving as "ResumeLog" { plan: NodePlan, #[serde(rename = "line")] chain: String, after: mainstay_drivers::wal_archive::WalArchiveEnd } -> Option<String> where on plan.id;
-    /// Stops the WAL receiver on this host, and streams the spool of `chain` (chunks).
+    /// Stops the cluster's WAL receiver on this host and streams its spool, the local buffer of the
+    /// WAL archive, for the new primary's host. Fails unless the spool belongs to the WAL history
+    /// `chain`.
     SendSpool { cluster: ClusterId, #[serde(rename = "line")] chain: String } -> Done;
-    /// Replaces this host's spool of `chain` with the input, which `SendSpool` streamed.
+    /// Replaces this host's spool, the local buffer of the cluster's WAL archive, with the input
+    /// that `SendSpool` streamed. `chain` is the ID of its WAL history.
     ReceiveSpool { plan: NodePlan, #[serde(rename = "line")] chain: String } -> Done where on plan.id;
 }
 
