@@ -25,9 +25,9 @@ use tokio::{task::JoinHandle, time::MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 impl<W: Send + Sync + 'static> OperationRunner<W> {
-    /// Starts the runner's task: it adopts unfinished operations and runs new ones until
+    /// Starts the runner's task, which takes over unfinished operations and runs new ones until
     /// `shutdown`. Steps that do not end within `shutdown_grace` are then dropped, and the next
-    /// runner adopts their operations.
+    /// runner resumes their operations.
     pub async fn start(&self, shutdown: CancellationToken) -> JoinHandle<()> {
         let runner = self.clone();
         self.inner.tasks.spawn(async move {

@@ -23,6 +23,7 @@ pub enum FaultTiming {
 /// A point in an operation's run at which a fault can be injected.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct FaultPoint {
+    /// The ID of the operation that has reached this point.
     pub operation: OperationId,
     /// The operation's kind, such as `back_up`.
     pub kind: String,
@@ -35,11 +36,12 @@ pub struct FaultPoint {
 }
 
 impl FaultPoint {
-    /// The `step` of the point at which a runner adopts the operation.
+    /// The value of `step` for the journal write by which a runner takes ownership of an operation.
     pub const ADOPT: &'static str = "(adopt)";
-    /// The `step` of the point at which a child operation is submitted. The point names the parent.
+    /// The value of `step` for the journal write that submits a child operation. The point's
+    /// `operation` is the parent.
     pub const CHILD: &'static str = "(child)";
-    /// The `step` of the point at which the operation ends or gets stuck.
+    /// The value of `step` for the journal write by which an operation ends or gets stuck.
     pub const FINISH: &'static str = "(finish)";
 }
 

@@ -12,14 +12,18 @@ use mainstay_model::{Error, ErrorCode, OperationId, Result, text::operation_titl
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
+/// A running step's link to its runner, behind its `StepContext`.
 pub(crate) struct StepHandle<W> {
     pub runner: OperationRunner<W>,
+    /// The ID of the operation that the step belongs to.
     pub operation: OperationId,
+    /// The operation's live progress, to which the step reports.
     pub progress: Arc<RunProgress>,
-    /// Never cancelled if the operation can no longer roll back.
+    /// Tells the step that its operation was cancelled. It never fires if the operation can no
+    /// longer roll back.
     pub cancel: CancellationToken,
-    /// False for `db` steps and `finished`: they run inside a write transaction, for which a child
-    /// would wait forever.
+    /// Whether the step may run child operations. False for `db` steps and `finished`: they run
+    /// inside a write transaction, for which a child would wait forever.
     pub may_have_children: bool,
 }
 

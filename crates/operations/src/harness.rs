@@ -46,8 +46,8 @@ pub trait FaultScenario: Send + Sync {
 /// One test environment with its journal. It outlives the runners that start and crash in it.
 #[async_trait(?Send)]
 pub trait ScenarioEnv<W>: Send + Sync {
-    /// Simulates a process start: builds a new runner on the same journal and environment, with
-    /// `options` unchanged. Does not start it.
+    /// Simulates a process start: builds a new runner on the same journal and environment, but does
+    /// not start it. The runner must get exactly these `options`, which inject the faults.
     async fn boot(&self, options: RunnerOptions) -> Result<BootedRunner<W>>;
 
     /// Submits the operation under test to the runner.
@@ -88,9 +88,9 @@ pub async fn run_all<S: FaultScenario>(scenario: &S) -> Result<Vec<FaultTestRepo
     ])
 }
 
-/// Fails each step, before it runs and, for an effect, also after it. Before the point of no
-/// return, the initial state must come back. From that point on, the operation must get stuck, and
-/// a retry must succeed.
+/// Tests a failure of each step: before it runs and, if it has external effects, also after it.
+/// Before the point of no return, the rollback must restore the initial state. From that point on,
+/// the operation must get stuck, and a retry must succeed.
 pub async fn fail_each_step<S: FaultScenario>(
     scenario: &S,
     reference: &Baseline,
@@ -118,7 +118,8 @@ pub async fn fail_each_step<S: FaultScenario>(
     Ok(reference.report("fail_each_step", points))
 }
 
-/// Runs every effect twice in a row, and then every undo. The final state must be the same.
+/// Tests idempotence: runs every `effect` step twice in a row, and then every undo. The final state
+/// must be the same as without repetitions.
 pub async fn run_twice<S: FaultScenario>(
     scenario: &S,
     reference: &Baseline,
@@ -153,9 +154,9 @@ pub async fn run_twice<S: FaultScenario>(
     Ok(reference.report("run_twice", points))
 }
 
-/// Crashes the runner at every point, both forward and in a rollback from the last step that can be
-/// undone. A new runner must reach the same final state. Child operations have scenarios of their
-/// own, so they are crashed only after commits.
+/// Tests crash recovery: crashes the runner at every fault point, both forward and in the longest
+/// rollback. A new runner must reach the same final state as without a crash. Child operations have
+/// scenarios of their own, so they are crashed only after commits.
 pub async fn crash_everywhere<S: FaultScenario>(
     scenario: &S,
     reference: &Baseline,
@@ -173,8 +174,8 @@ pub async fn crash_everywhere<S: FaultScenario>(
     Ok(reference.report("crash_everywhere", points))
 }
 
-/// Lets each effect, undo and commit succeed but reports it as failed. The final state must be the
-/// same.
+/// Tests lost replies: lets each `effect` step, undo and commit succeed, but reports it as failed.
+/// The final state must be the same as without the fault.
 pub async fn lose_each_reply<S: FaultScenario>(
     scenario: &S,
     reference: &Baseline,

@@ -10,8 +10,8 @@ use mainstay_model::{Result, Time};
 const BATCH: i64 = 500;
 
 impl<W: Send + Sync + 'static> OperationRunner<W> {
-    /// When the oldest active operation was submitted. It may still read whatever has ended since,
-    /// such as its children.
+    /// When the oldest active operation was submitted; `None` if none is active. Keep the
+    /// operations that ended since then, as it may still read them, for example its children.
     pub async fn active_since(&self) -> Result<Option<Time>> {
         let text = "SELECT created_at FROM operations WHERE finished_at IS NULL ORDER BY created_at LIMIT 1";
         let oldest = sqlx::query_scalar(text)
@@ -21,8 +21,8 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
         Ok(oldest.map(Time::from_micros))
     }
 
-    /// Deletes the operations that ended before `before`, except the `keep` newest. See
-    /// [`OperationRunner::active_since`].
+    /// Deletes from the journal the operations that ended before `before`, except the `keep`
+    /// newest. `before` should not be later than [`OperationRunner::active_since`].
     pub async fn delete_ended(&self, before: Time, keep: u32) -> Result<()> {
         let journal = &self.inner.journal;
         let text = "SELECT id FROM operations

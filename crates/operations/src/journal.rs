@@ -104,19 +104,23 @@ type Sql<T> = std::result::Result<T, sqlx::Error>;
 
 /// The result of a `save` that succeeded: who has cancelled the operation, if anybody.
 pub(crate) struct SavedRecord {
+    /// Who has requested the operation's cancellation, if anybody.
     pub cancelled_by: Option<String>,
 }
 
 /// An operation that this runner may adopt.
 pub(crate) struct RunnableOperation {
     pub id: OperationId,
+    /// Whether another operation started this one.
     pub is_child: bool,
+    /// Whether the operation's cancellation was requested.
     pub is_cancelled: bool,
 }
 
 /// An operation whose lease a heartbeat has extended.
 pub(crate) struct LeasedOperation {
     pub id: OperationId,
+    /// Whether the operation's cancellation was requested, possibly by another process.
     pub is_cancelled: bool,
 }
 

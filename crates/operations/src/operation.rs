@@ -49,8 +49,9 @@ pub struct Step {
     /// From this step on, clients may be paused or refused. [`Operation::check`] runs just before
     /// the first such step.
     pub disrupts: bool,
-    /// Marks a run of consecutive steps. From the start of the first to the end of the last, node
-    /// roles or data may differ from what the control plane has stored.
+    /// Whether the step belongs to the consecutive steps during which the nodes' real roles or data
+    /// may differ from what the control plane has stored, from the start of the first to the end of
+    /// the last.
     pub diverges: bool,
     /// What the step does, in words for users. Progress and `--dry-run` show it.
     pub title: &'static str,
@@ -308,7 +309,8 @@ pub struct UnfinishedOperation<'a> {
     pub kind: &'a str,
     /// The lock key of the operation's subject, if it has one.
     pub lock_key: Option<&'a str>,
-    /// Whether the operation has no parent, so that no operation works on the subject any more.
+    /// Whether the operation has no parent. If so, no parent goes on working on its cluster after
+    /// it.
     pub is_top_level: bool,
     /// Whether the operation was abandoned while node roles or data differed from what is stored.
     pub is_diverged: bool,
@@ -317,8 +319,9 @@ pub struct UnfinishedOperation<'a> {
 /// Hooks that run for operations of every kind, in addition to each operation's own `finished`.
 #[async_trait]
 pub trait OperationListener<W>: Send + Sync + 'static {
-    /// Runs after [`Operation::finished`] in the same transaction, except for an abandoned
-    /// operation. An error fails that transaction, so write only what must not be lost.
+    /// Called when an operation ends or gets stuck, but not when it is abandoned. Runs after
+    /// [`Operation::finished`] in the same transaction. An error fails that transaction, so write
+    /// only what must not be lost.
     async fn on_ended(&self, ended: &EndedOperation<'_>, app: &W, tx: &mut Tx) -> Result<()>;
 
     /// Runs after [`Operation::finished`] in the transaction that ends the operation, if it has
@@ -377,8 +380,8 @@ impl<W> StepContext<W> {
     pub fn set_details(&self, facts: impl Serialize) {
         self.handle.set_details(serde_json::to_value(facts).unwrap_or_default());
     }
-    /// Marks the step as stalled and returns the timeout error for it. The step is not retried, as
-    /// it would only wait again.
+    /// Marks the step as having stopped making progress, and returns a timeout error with this
+    /// message. The step is not retried, as it would only wait again.
     pub fn mark_stalled(&self, sentence: impl Into<String>) -> Error {
         self.handle.set_stalled();
         Error::timed_out(sentence)
@@ -399,8 +402,8 @@ impl<W> StepContext<W> {
     pub async fn cancelled(&self) {
         self.handle.cancelled().await
     }
-    /// Frees the operation's slot in `max_parallel` until the returned guard is dropped. Use it
-    /// during long waits.
+    /// Lets another operation start: until the returned guard is dropped, this one does not count
+    /// towards the runner's `max_parallel`. Use it during long waits.
     pub fn release_slot(&self) -> ReleasedSlot {
         self.handle.set_waiting(true);
         ReleasedSlot(self.handle.clone())
@@ -417,9 +420,9 @@ impl<W> StepContext<W> {
     ) -> Result<serde_json::Value> {
         self.handle.run_child(key, kind, state).await
     }
-    /// Takes the exclusive lock for an operation that was submitted without one, and holds it to
-    /// the end. Waits for the other operations on the subject. An error if the holder is stuck and
-    /// cannot be abandoned automatically.
+    /// Takes the exclusive lock on the operation's cluster or other subject, if it was submitted
+    /// without one, and holds it to the end. Waits for the other operations on that subject. An
+    /// error if the lock's holder is stuck and cannot be abandoned automatically.
     pub async fn lock_exclusive(&self) -> Result<()> {
         self.handle.lock_exclusive().await
     }

@@ -35,8 +35,11 @@ pub(crate) struct RunProgress {
 /// A snapshot of the progress.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct StepProgress {
+    /// The name of the step that runs or is being undone.
     pub step: String,
+    /// The progress of the whole operation, from 0 to 99.
     pub percent: u8,
+    /// The latest progress message, for users.
     pub sentence: String,
 }
 
@@ -76,6 +79,7 @@ impl Default for RunProgress {
 }
 
 impl RunProgress {
+    /// Resets the progress for a new step. `done` of the operation's `total` steps are complete.
     pub fn begin(&self, step: &str, done: usize, total: usize, sentence: &str) {
         let mut inner = self.inner.lock();
         *inner = Inner {
@@ -104,10 +108,12 @@ impl RunProgress {
         inner.last_heartbeat = Instant::now();
     }
 
+    /// Replaces the running step's machine-readable details.
     pub fn set_details(&self, facts: Value) {
         self.inner.lock().facts = facts;
     }
 
+    /// The running step's machine-readable details; null if it has set none.
     pub fn details(&self) -> Value {
         self.inner.lock().facts.clone()
     }
@@ -125,6 +131,7 @@ impl RunProgress {
         self.stalled.store(false, Ordering::Relaxed);
     }
 
+    /// Records that this attempt has ended for lack of progress, so that it is not retried.
     pub fn set_stalled(&self) {
         self.stalled.store(true, Ordering::Relaxed);
     }
@@ -144,6 +151,7 @@ impl RunProgress {
         self.inner.lock().last_heartbeat.elapsed()
     }
 
+    /// The current step, percentage and message.
     pub fn snapshot(&self) -> StepProgress {
         self.inner.lock().snapshot()
     }
@@ -158,6 +166,7 @@ impl RunProgress {
     pub fn set_child_failed(&self) {
         self.child_failed.store(true, Ordering::Relaxed);
     }
+    /// Whether this attempt failed because a child operation failed or was cancelled.
     pub fn child_failed(&self) -> bool {
         self.child_failed.load(Ordering::Relaxed)
     }
@@ -166,6 +175,7 @@ impl RunProgress {
     pub fn set_child_stuck(&self) {
         self.child_stuck.store(true, Ordering::Relaxed);
     }
+    /// Whether this attempt failed because a child operation is stuck.
     pub fn child_stuck(&self) -> bool {
         self.child_stuck.load(Ordering::Relaxed)
     }

@@ -27,16 +27,23 @@ impl RollbackCause {
     }
 }
 
+/// One operation's row in the journal.
 #[derive(Debug, Clone)]
 pub(crate) struct OperationRecord {
     pub id: OperationId,
+    /// The operation's kind, such as `back_up`.
     pub kind: String,
+    /// The `Operation::VERSION` of the operation's kind when it was submitted.
     pub version: i64,
+    /// The ID of the project that the operation belongs to, if any.
     pub project: Option<String>,
+    /// The name of the cluster or group that the operation works on, if any.
     pub cluster: Option<String>,
     /// The lock key of the operation's subject: usually the cluster's ID.
     pub cluster_key: Option<String>,
+    /// The lock that the operation holds on `cluster_key` while it is active.
     pub lock: LockMode,
+    /// The operation that started this one as its child, if any.
     pub parent: Option<OperationId>,
     /// The key that identifies a child among those of its parent.
     pub child_key: Option<String>,
@@ -49,10 +56,13 @@ pub(crate) struct OperationRecord {
     pub cancelled_by: Option<String>,
     /// The operation's `State` as JSON.
     pub state: Value,
+    /// All steps in their order, each with its status.
     pub steps: Vec<StepView>,
+    /// The progress of the whole operation as last saved. It is 100 only after success.
     pub percent: u8,
     /// The latest progress message.
     pub sentence: String,
+    /// The user or token that requested the operation, or Mainstay itself.
     pub requested_by: String,
     pub created_at: Time,
     pub finished_at: Option<Time>,
@@ -60,6 +70,7 @@ pub(crate) struct OperationRecord {
     pub error: Option<Error>,
     /// The error that made the operation stuck.
     pub stuck_error: Option<Error>,
+    /// The result of an operation that has succeeded, else null.
     pub output: Value,
     /// The fencing token of the current run. A write with another one is refused.
     pub generation: i64,
@@ -75,6 +86,7 @@ impl OperationRecord {
         let done = self.steps_done();
         (done * 100 / self.steps.len().max(1)) as u8
     }
+    /// The number of steps that are done or skipped.
     pub fn steps_done(&self) -> usize {
         self.steps
             .iter()

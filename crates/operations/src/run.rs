@@ -21,13 +21,18 @@ use mainstay_model::{Error, OperationId, Time};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
+/// One runner's work on one operation, until that ends, is stuck or is released.
 pub(crate) struct OperationRun<W> {
     pub runner: OperationRunner<W>,
     /// The operation's code from the registry.
     pub entry: Arc<dyn DynOperation<W>>,
+    /// The shared services that the steps get as `cx.app`.
     pub app: Arc<W>,
+    /// The operation's row in the journal, as last committed.
     pub record: OperationRecord,
+    /// The operation's live progress, in memory.
     pub progress: Arc<RunProgress>,
+    /// Fires when the operation's cancellation is requested.
     pub cancel: CancellationToken,
     /// Whether all children have ended, so that none interferes with the rollback.
     pub children_ended: bool,
@@ -61,7 +66,9 @@ pub(crate) enum TxWork<'a> {
 /// The step that a journal write belongs to, and whether it is being undone.
 #[derive(Clone, Copy)]
 pub(crate) struct StepRef {
+    /// The step's name, or a `FaultPoint` constant for a write that belongs to no step.
     pub step: &'static str,
+    /// Whether the step is being undone.
     pub undo: bool,
 }
 
@@ -96,6 +103,7 @@ impl<W: Send + Sync + 'static> OperationRun<W> {
         Ok(())
     }
 
+    /// All steps that this kind of operation declares, in their order.
     pub fn steps(&self) -> &'static [Step] {
         self.entry.steps()
     }
@@ -111,10 +119,13 @@ impl<W: Send + Sync + 'static> OperationRun<W> {
         self.cancel.is_cancelled() || self.record.cancelled_by.is_some()
     }
 
+    /// Returns the fault that a test injects at this moment of the step. Never returns after an
+    /// injected crash.
     pub async fn inject_fault(&self, spot: StepRef, when: FaultTiming) -> FaultAction {
         self.runner.inject_fault(self.fault_point(spot, when)).await
     }
 
+    /// Describes this moment of the step for the fault injector.
     pub fn fault_point(&self, spot: StepRef, when: FaultTiming) -> FaultPoint {
         FaultPoint {
             operation: self.record.id.clone(),

@@ -112,6 +112,7 @@ impl From<Error> for RunStop {
 }
 
 impl RunStop {
+    /// Maps an error of the journal's database to `Fatal` if its disk failed, else to `Journal`.
     pub fn from_sql_error(e: sqlx::Error) -> RunStop {
         match classify_error(&e) {
             DbErrorClass::Fatal => RunStop::Fatal(fatal(e)),
@@ -136,11 +137,13 @@ pub(crate) enum CommitError {
 
 /// A run in this process.
 pub(crate) struct LocalRun {
+    /// The operation's live progress, in memory.
     pub progress: Arc<RunProgress>,
     /// Asks the operation to roll back.
     pub cancel: CancellationToken,
     /// Drops the run at once.
     pub stop: CancellationToken,
+    /// Whether another operation started this one. Children do not count towards `max_parallel`.
     pub is_child: bool,
     /// Whether the operation is waiting, and so does not count towards `max_parallel`.
     pub is_waiting: bool,
@@ -151,10 +154,13 @@ pub(crate) struct LocalRun {
 /// An operation whose journal could not be written, and when to try again.
 #[derive(Clone, Copy)]
 pub(crate) struct RunBackoff {
+    /// How many runs of the operation in a row have stopped with a journal error.
     pub failures: u32,
+    /// The operation is not run again before this time.
     pub until: Instant,
 }
 
+/// The state that all clones of an `OperationRunner` share.
 pub(crate) struct RunnerInner<W> {
     pub journal: Journal,
     pub registry: OperationRegistry<W>,
@@ -162,18 +168,25 @@ pub(crate) struct RunnerInner<W> {
     pub options: RunnerOptions,
     /// This runner's unique ID, stored as the owner of its operations.
     pub runner_id: String,
+    /// The shared services that steps get. Weak, because they own the runner.
     pub app: RwLock<Weak<W>>,
+    /// Broadcasts the ID of each operation whose status or progress has changed.
     pub changes: broadcast::Sender<OperationId>,
     /// Wakes the loop that looks for operations to run.
     pub wakeup: Notify,
+    /// The operations that this runner is running now.
     pub local: Mutex<HashMap<OperationId, LocalRun>>,
+    /// The operations that wait for another run after a journal error.
     pub paused: Mutex<HashMap<OperationId, RunBackoff>>,
     /// Cancelled after a fatal error or an injected crash.
     pub dead: CancellationToken,
+    /// The first fatal error, which has stopped the runner.
     pub fatal: Mutex<Option<Error>>,
+    /// Cancelled when the runner begins to shut down.
     pub stopping: CancellationToken,
     /// Cancelled once the operations of an earlier runner were adopted.
     pub recovered: CancellationToken,
+    /// Tracks the dispatch loop and the runs, so that `stopped` can wait for them.
     pub tasks: TaskTracker,
 }
 

@@ -232,8 +232,9 @@ impl<W: Send + Sync + 'static> OperationRun<W> {
         }
     }
 
-    /// Runs `work` and saves the edited record in one transaction. With `yields`, nothing is
-    /// written if a cancel came first.
+    /// Runs `work` and saves the edited record in one transaction. If `yields` is set and the
+    /// operation was cancelled before its point of no return, writes nothing and returns
+    /// `Cancelled`.
     pub async fn write(
         &mut self,
         spot: StepRef,

@@ -5,6 +5,7 @@ use crate::{
     next_action::may_have_changes, operation::Step, record::OperationRecord, view::StepStatus,
 };
 
+/// The changes that an operation may have made so far.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StepEffects {
     /// Steps that may have had an effect that was not undone.
@@ -18,6 +19,8 @@ pub(crate) struct StepEffects {
 }
 
 impl StepEffects {
+    /// Computes the possible changes from the step statuses in `record` and the declared steps in
+    /// `plan`.
     pub fn new(record: &OperationRecord, plan: &[Step]) -> StepEffects {
         let steps = || plan.iter().zip(&record.steps);
         let is_passed = |status| {

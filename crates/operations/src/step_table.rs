@@ -15,8 +15,8 @@ pub trait StepEnum: Copy + Send + Sync + 'static {
     fn name(self) -> &'static str;
 }
 
-/// The enum of all steps of an operation, with the subsets that the methods of
-/// [`Operation`](crate::Operation) get.
+/// The enum of all steps of an operation. Its associated types are the subsets that `effect`, `db`,
+/// `undo` and `undo_db` of [`Operation`](crate::Operation) receive.
 pub trait StepTable: StepEnum {
     /// All steps in their order.
     const ALL: &'static [Step];

@@ -140,6 +140,7 @@ pub struct OperationFilter {
     pub cluster_key: Option<String>,
     /// Only operations of this kind, such as `back_up`. `None` matches all.
     pub kind: Option<String>,
+    /// Only operations with this status. `None` matches all.
     pub status: Option<ExecutionStatus>,
     /// Whether only operations that have not ended match, including stuck ones.
     pub active_only: bool,
@@ -148,6 +149,7 @@ pub struct OperationFilter {
 /// One page of a list, newest first. `next` is the cursor of the following one.
 #[derive(Debug, Clone)]
 pub struct OperationPage<T> {
+    /// The operations on this page, newest first.
     pub items: Vec<T>,
     /// The cursor of the next page. `None` on the last page.
     pub next: Option<String>,

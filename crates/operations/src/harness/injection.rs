@@ -53,8 +53,8 @@ fn record_occurrence(way: &mut Vec<PointOccurrence>, p: &FaultPoint) -> PointOcc
     way[way.len() - 1].clone()
 }
 
-/// Injects `verdict` at every point that `counts` selects, forward and in the longest rollback.
-/// Returns how many points were tried.
+/// Injects the fault `verdict` at every fault point that the filter `counts` accepts, in a normal
+/// run and in the longest rollback. Returns how many points were tried.
 pub async fn inject_at_each<S: FaultScenario>(
     scenario: &S,
     reference: &Baseline,
