@@ -65,8 +65,8 @@ pub struct ControlOptions {
     pub promote_max_lag_bytes: u64,
     /// How long a planned promotion waits for the replica to receive all of the primary's writes.
     pub catch_up_ms: u64,
-    /// How long nodes may take to run again after they were started. Other waits for nodes are
-    /// fractions or multiples of it.
+    /// The base timeout for started nodes to come up. Each wait for nodes uses a fraction or a
+    /// multiple of it.
     pub node_start_timeout: Duration,
     /// How long the data that a restore replaced is kept, so that the restore can be undone.
     pub replaced_data_days: i64,
@@ -79,7 +79,8 @@ pub struct ControlOptions {
     pub backup_lag_seconds: f64,
     /// How long a backup may pause for a lagging replica. After that, it reads from the primary.
     pub backup_pause_seconds: u64,
-    /// How far apart in time the clusters of a backup group may start their backups.
+    /// How long the clusters of a backup group, which are backed up at one point in time, wait for
+    /// the last of them to start its backup.
     pub group_barrier_ms: u64,
     /// How late a scheduled backup may start. After a longer downtime it is skipped.
     pub schedule_catch_up_seconds: i64,
@@ -94,8 +95,8 @@ pub struct ControlOptions {
     /// The delay before the first retry of a backup's copy that could not be written to its
     /// storage.
     pub copy_retry_seconds: i64,
-    /// The lease of primaries, if not the default. Read only when etcd is first set up; later it is
-    /// changed with `coordination set`.
+    /// How long clients reach a primary after it last renewed its lease in etcd; `None` is the
+    /// default. Read only when etcd is first set up; later it is changed with `coordination set`.
     pub lease_ms: Option<u64>,
     /// How long a machine may take to appear at its provider or to disappear there, and a host to
     /// answer. A boot may take twice as long.
@@ -111,7 +112,8 @@ pub struct ControlOptions {
     /// A directory below the agent's data directory, for copies of Mainstay's own database on their
     /// way to a storage. Without it, Mainstay does not back itself up.
     pub self_backup_dir: Option<std::path::PathBuf>,
-    /// Mainstay backs itself up after this many seconds without a change.
+    /// After a change, Mainstay backs up its own database once that has been unchanged for this
+    /// long. It waits at most 10 minutes for such a pause.
     pub self_backup_delay_seconds: f64,
     /// The addresses of the control plane itself, to which notifications must not be sent.
     pub own_addresses: Vec<SocketAddr>,
@@ -127,11 +129,11 @@ pub struct ControlOptions {
     /// The file with the operator's size plans for new clusters. Without it, there are only the
     /// default plans.
     pub plans_file: Option<std::path::PathBuf>,
-    /// Project owners may add storages on this host only below these directories. Empty: only below
-    /// that of `local`.
+    /// The directories on this host below which project owners may add backup storages. If empty,
+    /// only the directory of the built-in storage `local`.
     pub storage_roots: Vec<std::path::PathBuf>,
-    /// The secret that standbys need to take over: access to the store, the CA and the flags.
-    /// Without it, there can be no standby.
+    /// The secret that a standby host needs to take over the control plane: the login to Mainstay's
+    /// database, the CA and the server's flags. Without it, there can be no standby.
     pub standby_secret: Option<Secret>,
     /// The members of the user's own etcd, and the login there. Without it, Mainstay runs etcd on
     /// three hosts.
@@ -219,9 +221,11 @@ pub struct App {
     /// A cache of the machine types that each provider region offers, with the time when they were
     /// fetched.
     pub(crate) machine_plans: SharedMap<RegionKey, (Time, Vec<MachinePlan>)>,
-    /// Clusters whose backups changed. Retention checks them next.
+    /// The clusters whose backups changed, so that the retention task checks them for expired
+    /// backups next.
     pub retention_due: dirty::DirtyClusters,
-    /// Broadcasts a cluster when a probe finds a change in it, or when one of its alerts changes.
+    /// Broadcasts a cluster's ID and project when a health probe finds a change in its nodes, or
+    /// when one of its alerts changes.
     pub probe_changes: tokio::sync::broadcast::Sender<(ClusterId, ProjectId)>,
     /// The WAL uploads in progress, by cluster and storage.
     pub wal_uploads: wal_uploads::WalUploads,
@@ -237,7 +241,8 @@ pub struct App {
     /// The builds that the first host knew after that list was last sent. Unlike `description`, it
     /// includes non-engines such as Java.
     pub(crate) known_builds: Mutex<Vec<EngineBuild>>,
-    /// The state of failover between hosts: which node is each cluster's primary.
+    /// The in-memory state of automatic failover between hosts: each cluster's primary according to
+    /// etcd, and the configuration that each host has confirmed.
     pub failover: failover_state::FailoverState,
     /// Whether this control plane is the active one of its installation.
     pub leadership: Arc<leadership::Leadership>,
@@ -263,7 +268,8 @@ pub struct App {
     /// The certificate that each node has confirmed since Mainstay started, or why it did not take
     /// one.
     pub(crate) node_certificates: SharedMap<NodeId, Result<NodeCertificate, String>>,
-    /// The replication slots of each cluster whose primary answered at the last check.
+    /// The replication slots for change data capture of each cluster whose primary answered at the
+    /// last check.
     pub slots: SharedMap<ClusterId, Vec<ReplicationSlot>>,
     /// When each stuck operation was last resumed automatically. Two tasks do that.
     pub(crate) resumed_at: SharedMap<OperationId, Time>,
@@ -301,8 +307,8 @@ pub struct TaskSignals {
     pub restore_test_ended: Notify,
     /// Wakes the task for backup alerts, for example after an operation has ended.
     pub backup_alerts_due: Notify,
-    /// Signals that the first (control-plane) host got its first address, so its port can be
-    /// opened.
+    /// Signals that the first (control-plane) host now has an IP address, so that it can start
+    /// listening for other hosts.
     pub host_address_set: Notify,
 }
 
@@ -310,9 +316,9 @@ type RegionKey = (ProviderId, String);
 
 /// The last update of a provider's firewall in one region.
 pub(crate) struct FirewallUpdate {
-    /// The rules that were sent to the provider.
+    /// The firewall rules that were sent to the cloud provider.
     pub rules: Vec<FirewallRule>,
-    /// When the update was made.
+    /// When the firewall rules were sent to the cloud provider.
     pub at: Time,
     /// The firewall's ID at the provider, or the error of the update.
     pub result: Result<String>,
@@ -337,8 +343,8 @@ pub struct Actor {
     pub client_ip: Option<IpAddr>,
     /// The user and the session behind the request. `None` for a token.
     pub signed_in: Option<Box<SignedInUser>>,
-    /// The limits of a token that may only manage masked copies of one cluster. `None` for any
-    /// other caller.
+    /// The limits of a token that may only manage masked copies of one cluster: copies whose
+    /// sensitive data a script has replaced. `None` for any other caller.
     pub copy_scope: Option<Box<mainstay_model::cluster_copy::CopyScope>>,
 }
 
@@ -429,8 +435,8 @@ impl App {
         self.clock.now()
     }
 
-    /// The description of the first (control-plane) host's agent, including its engines. Cached
-    /// until `invalidate_description`.
+    /// Returns the version, resources and engines that the agent of the first (control-plane) host
+    /// reports. Cached until `invalidate_description`.
     pub async fn first_host_description(&self) -> Result<AgentDescription> {
         if let Some(d) = self.description.lock().clone() {
             return Ok(d);

@@ -48,7 +48,7 @@ pub trait HostNetwork: Send + Sync {
 /// A host that has joined, with its agent's client and its last known state.
 #[derive(Clone)]
 pub struct HostEntry {
-    /// The host's stored row.
+    /// The host's record in Mainstay's database, such as its name and address.
     pub host: Host,
     pub(crate) agent: AgentClient,
     /// The host's state at the last health checks.
@@ -64,18 +64,19 @@ pub struct HostObservation {
     pub reachable_since: Option<Time>,
     /// The error of the last health check, if the host did not answer.
     pub health_error: Option<String>,
-    /// The error of the last update of the host's tunnels. Its nodes may be unable to reach those
-    /// of other hosts.
+    /// The error of the last update of the tunnels that connect this host's nodes to those of other
+    /// hosts. While it is set, they may be unable to reach each other.
     pub tunnel_error: Option<String>,
     /// The problem with one of the host's endpoints, if any.
     pub endpoint_error: Option<String>,
     /// Whether the host was last configured as a standby of the control plane. `None` if nothing
     /// was sent to it yet.
     pub standby: Option<bool>,
-    /// The last instruction sent to the host about monitoring the first host. `Some(None)` is not
-    /// to monitor it.
+    /// The configuration last sent to this host for alerting when the first (control-plane) host is
+    /// unreachable. `None` if none was sent yet; `Some(None)` turned the alerting off.
     pub watch: Option<Option<FirstHostWatch>>,
-    /// Whether the host's certificate is known to include the names of the shared address.
+    /// Whether the host's certificate is known to cover the DNS name and floating IP that all hosts
+    /// share for their endpoints.
     pub has_shared_names: bool,
     /// The host's CPUs, memory and disk space, as it last reported them.
     pub resources: Option<HostResources>,
@@ -278,7 +279,7 @@ impl AgentRouter {
         })
     }
 
-    /// Sends an RPC request on behalf of an operation to its node's host, or else to the first
+    /// Sends an operation's RPC request to the host of the node that it names, or else to the first
     /// host, and waits for the reply. `generation` is the fencing token.
     pub async fn perform<V: Verb>(
         &self,
@@ -328,8 +329,8 @@ impl AgentRouter {
 }
 
 impl HostAgent<'_> {
-    /// Sends an RPC request to this host on behalf of an operation, and waits for the reply. A dry
-    /// run ends here unless the request is read-only.
+    /// Sends an operation's RPC request to this host, and waits for the reply. During a dry run, a
+    /// request that is not read-only is not sent, and ends the dry run.
     pub async fn perform<V: Verb>(
         self,
         operation: &str,

@@ -21,7 +21,8 @@ pub struct PendingLogin {
     pub client: String,
     /// The address from which the CLI started the login.
     pub client_ip: IpAddr,
-    /// The network of `client_ip`, for the limit on pending logins from one network.
+    /// The key for the limit on pending logins from one network: `client_ip` itself for IPv4, its
+    /// /64 prefix for IPv6.
     pub network: IpAddr,
     pub created_at: Time,
     /// `None` until a user has approved or denied the login.

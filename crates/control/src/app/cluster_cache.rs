@@ -46,8 +46,8 @@ impl ClusterCache {
         self.all().filter(|topology| topology.cluster.desired_state != DesiredState::Deleted)
     }
 
-    /// The clusters that should run and are not being created or restored. They may be down all the
-    /// same.
+    /// The clusters whose desired state is running, and that are not being created or restored.
+    /// Their actual health is not considered.
     pub fn expected_running(&self) -> impl Iterator<Item = &Arc<Topology>> {
         self.all().filter(|topology| {
             topology.cluster.desired_state == DesiredState::Running

@@ -21,33 +21,36 @@ use std::{
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StoredFailover {
-    /// The etcd configuration. Its `hosts` has only the etcd members, as all hosts have rows of
-    /// their own.
+    /// The etcd configuration. Its `hosts` lists only the etcd members; the other hosts are added
+    /// from Mainstay's database when it is sent.
     pub coordination: CoordinationConfig,
     /// Whether a rebuild of etcd is requested or in progress.
     pub is_rebuilding: bool,
-    /// The lease of primaries to use after the next rebuild of etcd, if a user has chosen one.
+    /// The duration of a primary's lease in etcd, if a user has chosen a new one. It takes effect
+    /// when etcd is next rebuilt.
     pub next_lease_ms: Option<u64>,
-    /// The public keys of removed hosts, each with the expiry of its last certificate.
+    /// The public keys of removed hosts, whose certificates etcd must refuse. Each has the time by
+    /// which its last certificate has expired.
     pub removed: BTreeMap<String, Time>,
-    /// Nodes whose host was removed. They count as nodes of the first host until they get data
-    /// again.
+    /// Nodes whose host was removed. They are recorded as nodes of the first (control-plane) host,
+    /// and get a new host before they get data again.
     #[serde(rename = "homeless")]
     pub hostless_nodes: BTreeSet<NodeId>,
-    /// The primaries at the last rebuild of etcd.
+    /// The nodes that were primaries when etcd was last rebuilt. A host that learns of the rebuild
+    /// fences its other primaries.
     pub primaries: Vec<NodeId>,
-    /// Clusters whose leader record in etcd may be active (not paused), so that the agents may be
-    /// deciding their roles.
+    /// Clusters whose automatic failover may be enabled in etcd, so that the agents, not the
+    /// control plane, may be choosing the primary.
     #[serde(rename = "led")]
     pub agent_managed: BTreeSet<ClusterId>,
-    /// Clusters that had a failover during an operation, each with the ID of that operation, which
-    /// does not know of it.
+    /// Clusters that failed over during an operation, each with that operation's ID. The operation
+    /// still assumes the old primary, so it may not pause automatic failover.
     #[serde(rename = "overtaken")]
     pub failed_over_during: Vec<(ClusterId, String)>,
     /// Clusters that need a backup, because their new primary has none yet.
     pub to_back_up: BTreeSet<ClusterId>,
     /// The clusters in `to_back_up` whose new primary came from a planned promotion, not from a
-    /// failover.
+    /// failover. The description of their backup says so.
     pub handed_over: BTreeSet<ClusterId>,
     /// Former primaries that are to become replicas, each with the time of the next attempt.
     #[serde(rename = "to_bring_back")]
@@ -55,8 +58,8 @@ pub struct StoredFailover {
     /// The old data of rebuilt nodes that is still kept.
     #[serde(rename = "asides")]
     pub replaced_data: Vec<ReplacedNodeData>,
-    /// Nodes that an abandoned promotion fenced before it promoted any node. The next start of
-    /// their cluster unfences them.
+    /// Nodes that a promotion fenced (barred from starting) and left so, as it was abandoned before
+    /// it promoted any node. The next start of their cluster unfences them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     #[serde(rename = "to_release")]
     pub to_unfence: BTreeSet<NodeId>,
@@ -67,14 +70,16 @@ pub struct StoredFailover {
 /// The data that a node had before it was rebuilt.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReplacedNodeData {
+    /// The ID of the rebuilt node's cluster.
     pub cluster: ClusterId,
+    /// The ID of the rebuilt node that keeps the old data.
     pub node: NodeId,
     /// The name of the directory in which the node keeps the old data.
     pub label: String,
     /// When the old data was replaced.
     pub since: Time,
-    /// The alert's text if the data may have writes that exist nowhere else, and whose loss was not
-    /// reported to a user.
+    /// The text of an alert that the old data may have writes that exist nowhere else. `None` if it
+    /// has none, or if their loss was already reported to a user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub risk: Option<String>,
 }
@@ -130,24 +135,29 @@ impl LeaderRecords {
 /// skips them until an input changes.
 #[derive(Default)]
 pub(crate) struct SyncedClusters {
-    /// The rows of all hosts when the clusters were found up to date.
+    /// All hosts as they were stored when the clusters' failover configuration was found up to
+    /// date.
     pub hosts: Vec<Host>,
-    /// The hosts that have the configuration of all these clusters.
+    /// The hosts that have the current failover configuration of every cluster in `clusters`.
     pub synced_hosts: Vec<HostId>,
+    /// The clusters whose failover configuration is up to date on the hosts, each with its state at
+    /// that check.
     pub clusters: HashMap<ClusterId, SyncedCluster>,
-    /// Counts the task's rounds, so that hosts are polled in turn.
+    /// The number of runs of the task `leaders`, by which it polls the hosts in turn.
     pub round: usize,
 }
 
 /// The state of a cluster when it was found up to date.
 #[derive(Clone)]
 pub(crate) struct SyncedCluster {
+    /// The cluster with its nodes, as the cluster cache had it.
     pub topology: Arc<Topology>,
-    /// The cluster's leader record, if it had one.
+    /// The cluster's leader record in etcd, which names its primary, if it had one.
     pub record: Option<LeaderRecord>,
-    /// The generation of the route, and whether it pauses clients.
+    /// The version number of the cluster's gateway route, and whether that route pauses clients.
     pub route: Option<(i64, bool)>,
-    /// Replicas that get no reads.
+    /// The nodes that get no client connections, because they are out of date or their host is
+    /// shutting down.
     pub outdated: Vec<NodeId>,
     /// Nodes whose host is shutting down.
     pub leaving: BTreeSet<NodeId>,
@@ -168,14 +178,17 @@ impl PartialEq for SyncedCluster {
 pub(crate) struct LastSent {
     /// The etcd configuration that the host has confirmed, if any.
     pub coordination: Option<CoordinationConfig>,
-    /// The member list of each cluster. All hosts share the same value.
+    /// The nodes that take part in each cluster's failover, as the host has confirmed them. The
+    /// entries of all hosts share one `Arc`.
     pub members: HashMap<ClusterId, Arc<ClusterMembers>>,
-    /// The route of each cluster as on the first host, with the address of the host that got it.
+    /// Each cluster's gateway route that the host has confirmed, in the form that the first host
+    /// uses, with the receiving host's address at that time.
     pub routes: HashMap<ClusterId, (Arc<ClusterRoute>, Option<IpAddr>)>,
 }
 
 impl FailoverState {
-    /// The newest known leader record of the cluster, with its etcd revision.
+    /// The newest known value of the cluster's leader record in etcd, which names its primary, with
+    /// its etcd revision.
     pub fn leader_record(&self, cluster: &ClusterId) -> Option<VersionedRecord> {
         self.records.lock().newest.get(cluster).cloned()
     }

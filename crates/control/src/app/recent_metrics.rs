@@ -24,9 +24,9 @@ const MAX_NODES_PER_STEP: usize = 2_500;
 const TREND_SECONDS: f64 = 1800.0;
 const MAX_FORECAST_DAYS: f64 = 3650.0;
 
-/// Names of the series, in the order of a sample's values. Averages are stored in this order, so
-/// new ones go to the end. Percents are of the whole machine: of all its processors, its memory,
-/// the file system that the data lie on.
+/// The names of the node metrics, in the order of a sample's values. Averages are stored in this
+/// order, so add new metrics at the end. CPU, memory and disk percentages refer to the whole
+/// machine's CPUs and memory, and to the file system of the node's data.
 pub const SERIES: [&str; 17] = [
     "cpu_percent",
     "memory_percent",
@@ -65,7 +65,8 @@ pub struct NodeSample {
 }
 
 impl NodeSample {
-    /// Builds a sample from the agent's measurement and the node's latest probe.
+    /// Builds a sample from the agent's resource measurement (`found`) and the node's latest health
+    /// probe (`seen`).
     pub fn new(at: Time, found: &NodeMeasurement, seen: &NodeObservation) -> Self {
         let usage = &found.usage;
         let host = &found.host;
@@ -168,8 +169,8 @@ impl RecentMetrics {
         self.nodes.lock()
     }
 
-    /// Whether to measure at this step, given the number of nodes. If so, it records `now` as the
-    /// time of the last measurement.
+    /// Whether to measure the nodes in this sampling interval; with very many nodes, intervals are
+    /// skipped. If so, records `now` as the time of the last measurement.
     pub fn try_begin_step(&self, nodes: usize, now: Time) -> bool {
         let skipped = skipped(nodes);
         let now = now.micros().div_euclid(1_000_000);
@@ -205,7 +206,8 @@ impl RecentMetrics {
         }
     }
 
-    /// Records that the averages up to this time, in seconds since 1970, are stored.
+    /// Records that the metrics' averages up to `until`, in seconds since 1970, were written to
+    /// Mainstay's database.
     pub fn mark_stored(&self, until: i64) {
         self.stored_until.store(until, Ordering::Relaxed);
     }
@@ -380,6 +382,7 @@ pub(crate) fn stored_series(
 /// The chart data of one node.
 #[derive(Debug, Clone)]
 pub struct NodeChart {
+    /// The ID of the node whose metrics these are.
     pub node: NodeId,
     /// The node's name.
     pub name: String,

@@ -13,7 +13,8 @@ pub(crate) struct HostShutdowns(pub(crate) Mutex<HashMap<Option<HostId>, Announc
 pub(crate) struct AnnouncedShutdown {
     /// When the host announced its shutdown.
     pub since: Time,
-    /// A host that still answers after this time has not gone down.
+    /// The deadline of the announced shutdown: if the host still answers after it, the shutdown
+    /// counts as called off.
     pub until: Time,
 }
 

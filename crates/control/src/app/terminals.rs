@@ -19,8 +19,8 @@ pub const MAX_TERMINALS: usize = 100;
 #[derive(Default)]
 pub struct OpenTerminals {
     all: Arc<Mutex<TerminalMap>>,
-    /// Tracks the tasks that serve the terminals' connections, so that a server that stops can tell
-    /// the clients why.
+    /// Tracks the tasks that serve the terminals' connections, so that a stopping server can wait
+    /// until they have told their clients why they close.
     pub connections: TaskTracker,
 }
 
