@@ -19,14 +19,15 @@ use mainstay_control::{
         restores::{self, RestoreRequest},
     },
     services::backups::new_backup::NewBackup,
+    tasks::clusters::keep_running,
 };
 use mainstay_model::{
-    OperationId, Result,
+    Error, OperationId, Result,
     backup::Backup,
     cluster::{Cluster, ClusterMode},
 };
 use mainstay_testkit::fake_engine::voters::VOTES;
-use mainstay_world::{Saved, World, cluster, project, test_actor, topology, wish};
+use mainstay_world::{Saved, World, cluster, ended, project, test_actor, topology, wish};
 use operator::Operator;
 use std::{sync::Arc, time::Duration};
 
@@ -96,6 +97,50 @@ async fn all_seeds(shape: Shape) {
         );
     }
     assert!(failed.is_empty(), "{} seeds failed\n{}", failed.len(), failed.join("\n"));
+}
+
+#[tokio::test]
+async fn a_replica_that_missed_an_abandoned_rotation_gets_the_password_when_it_returns() {
+    let (world, saved, _) = prepare(replicated("memo", 1)).await.unwrap();
+    world.put_back(&saved).await.unwrap();
+    let desk = world.desk().await.unwrap();
+    let app = &desk.app;
+    let settle = async || {
+        for task in ["hosts", "observe"] {
+            desk.run_task(task).await.unwrap();
+        }
+        keep_running::once(app).await.unwrap();
+        let shop = cluster(app, "shop").await.unwrap();
+        if let Some(start) = app.runner.lock_holder(shop.id.as_str()).await.unwrap() {
+            desk.done(&start.id).await.unwrap();
+        }
+    };
+    settle().await;
+    // The step fails and so does its undo, which leaves the new password stored.
+    world.outside.faults.fail(
+        "engine.accounts",
+        20,
+        Error::failed("broken".into(), "it is broken"),
+    );
+    let shop = cluster(app, "shop").await.unwrap();
+    let rotation = clusters::rotate(app, &test_actor(), &shop).await.unwrap();
+    ended(&app.runner, &rotation).await.unwrap();
+    world.outside.faults.clear();
+    app.runner.abandon(&rotation, "test").await.unwrap();
+
+    let topology = topology(app, "shop").await.unwrap();
+    let replica = topology.replicas().next().unwrap();
+    let user = &topology.accounts.user;
+    let engine = world.outside.engine("memo");
+    let password_works = || engine.log_in(&replica.id, &user.user, user.password.reveal()).unwrap();
+    world.hosts.silence(replica.host.as_ref().unwrap());
+    settle().await;
+    assert!(!password_works());
+
+    world.hosts.reconnect_all();
+    settle().await;
+    assert!(password_works());
+    desk.close().await;
 }
 
 /// A cluster with one node on each of several hosts, and a backup.

@@ -31,6 +31,10 @@ impl AccountManager for FakeEngine {
                 db.accounts = accounts_of(node);
             }
         })?;
+        // Galera and etcd replicate a change of the accounts like any other write.
+        for member in self.members_with(&server.id) {
+            self.change(&member, |db| db.accounts = accounts_of(node))?;
+        }
         self.runtime.remember(&server.id, REFUSES, None);
         self.faults.after("engine.accounts")
     }

@@ -17,7 +17,10 @@ use mainstay_drivers::{
     runtime::InstanceId,
 };
 use mainstay_model::{Error, ErrorCode, node::WalPosition};
-use std::{collections::BTreeSet, path::Path};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
 
 /// The group a process looks for, among its arguments.
 pub const GROUP: &str = "--group";
@@ -103,6 +106,17 @@ impl ClusterBootstrap for FakeEngine {
 impl FakeEngine {
     pub(super) fn belongs(&self, id: &InstanceId) -> bool {
         self.runtime.processes().get(id).is_some_and(|p| works(p) && p.memory.contains_key(MEMBER))
+    }
+
+    /// The data directories of the members of this node's group. Empty unless it is one of them.
+    pub(super) fn members_with(&self, id: &InstanceId) -> Vec<PathBuf> {
+        let processes = self.runtime.processes();
+        let group = processes.get(id).filter(|_| self.belongs(id)).and_then(|p| p.argument(GROUP));
+        processes
+            .iter()
+            .filter(|(id, p)| group.is_some() && p.argument(GROUP) == group && self.belongs(id))
+            .filter_map(|(_, p)| p.argument("--data").map(PathBuf::from))
+            .collect()
     }
 
     /// Lets in whoever runs beside a node that belongs to the group, and gives all the rows of the
