@@ -127,7 +127,11 @@ async fn log_in(node: &Node, user: &str, password: &Secret) -> Result<()> {
     let login = login_at(node, user, password).socket(socket(node)).set_names(false);
     let failed = |e: sqlx::Error| reading(&node.plan.name, "logging in as a database user", &e);
     match login.connect().await {
-        Ok(connection) => connection.close().await.map_err(failed),
+        Ok(connection) => {
+            // The server may hang up before TLS is shut down, which changes nothing in its cache.
+            let _ = connection.close().await;
+            Ok(())
+        }
         // The server caches a password before it checks the user's limits, and it refuses a wrong
         // one until the account changes.
         Err(e) if server_error(&e).is_some_and(|(code, _)| code != TOO_MANY_CONNECTIONS) => Ok(()),
