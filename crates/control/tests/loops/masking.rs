@@ -19,7 +19,7 @@ use mainstay_operations::{
     ExecutionStatus, FaultAction, FaultPoint, FaultTiming, Operation, RunnerOptions, Step,
 };
 use mainstay_testkit::fake_engine::read_log;
-use mainstay_world::{World, cluster, hasty, project, somebody};
+use mainstay_world::{World, cluster, hasty, project, test_actor};
 use std::{
     sync::{
         Arc,
@@ -53,7 +53,7 @@ fn new_copy(name: &str, script: &str) -> NewCopy {
 }
 
 async fn create(app: &App, new: &NewCopy) -> Result<OperationId> {
-    Ok(test_copies::create(app, &somebody(), &cluster(app, "shop").await?, new).await?.1)
+    Ok(test_copies::create(app, &test_actor(), &cluster(app, "shop").await?, new).await?.1)
 }
 
 async fn restore(app: &App, backup: &Backup, delta: bool) -> Result<OperationId> {
@@ -66,7 +66,7 @@ async fn restore(app: &App, backup: &Backup, delta: bool) -> Result<OperationId>
     };
     let project = project(app).await?.id;
     let hash = restores::plan(app, &project, &request).await?.hash;
-    Ok(restores::run(app, &somebody(), &project, &request, &hash).await?.1)
+    Ok(restores::run(app, &test_actor(), &project, &request, &hash).await?.1)
 }
 
 /// Whether a node other than the source's could start on the original row without the script's.
@@ -136,7 +136,7 @@ async fn never_leaks(way: Way, latest: bool, steps: &[Step]) {
                 Way::Delta => restore(&desk.app, &backup, true).await,
                 Way::Refresh => {
                     let staging = cluster(&desk.app, "staging").await.unwrap();
-                    test_copies::refresh(&desk.app, &somebody(), &staging).await
+                    test_copies::refresh(&desk.app, &test_actor(), &staging).await
                 }
             };
             let id = id.unwrap();

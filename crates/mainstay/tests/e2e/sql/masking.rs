@@ -19,15 +19,22 @@ const MARKER: &str = "zq7marker";
 /// only in parts.
 const SEARCH_POSTGRES: &str = "
 GRANT pg_read_all_data TO CURRENT_USER;
-CREATE FUNCTION pg_temp.content(relation regclass) RETURNS text LANGUAGE plpgsql AS $$
-DECLARE content text;
+DO $$
+DECLARE relation regclass; content text; hits text := ''; marker text := 'zq7' || 'marker';
 BEGIN
-    EXECUTE format('SELECT string_agg(ROW(t.*)::text, '' '') FROM %s t', relation) INTO content;
-    RETURN content;
-EXCEPTION WHEN OTHERS THEN RETURN NULL;
+    FOR relation IN SELECT oid FROM pg_class WHERE relkind IN ('r', 'v', 'm', 't') LOOP
+        BEGIN
+            EXECUTE format('SELECT string_agg(ROW(t.*)::text, '' '') FROM %s t', relation)
+               INTO content;
+        EXCEPTION WHEN OTHERS THEN content := NULL;
+        END;
+        IF content ~ (marker || '|' || encode(marker::bytea, 'hex')) THEN
+            hits := hits || ' ' || relation;
+        END IF;
+    END LOOP;
+    PERFORM set_config('search.hits', hits, false);
 END $$;
-SELECT oid::regclass FROM pg_class WHERE relkind IN ('r', 'v', 'm', 't')
-   AND pg_temp.content(oid) ~ ('zq7' || 'marker|' || encode(('zq7' || 'marker')::bytea, 'hex'))";
+SELECT current_setting('search.hits')";
 
 /// Returns a query for each table and view, except those about the running server.
 const QUERIES_MYSQL: &str = "
