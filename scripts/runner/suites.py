@@ -58,8 +58,7 @@ def compile_rust(selection: list[str]) -> list[tuple[str, str, Path]]:
         raise RunError("the tests do not compile; the errors are above. To repeat: scripts/test.sh --no-run")
     programs = []
     for message in map(json.loads, build.stdout.splitlines()):
-        # A macro's own test program starts only under Cargo, so it is linted here and its tests are in `tests`.
-        if message.get("executable") and message["profile"]["test"] and message["target"]["kind"] != ["proc-macro"]:
+        if message.get("executable") and message["profile"]["test"]:
             package, target = Path(message["manifest_path"]).parent, message["target"]
             programs.append((f"{package.name}/{target['name'] if target['kind'] == ['test'] else 'unit'}", message["executable"], package))
     return sorted(programs)

@@ -5,8 +5,7 @@ use std::{collections::BTreeMap, path::Path};
 /// Everything a crate may name, including what the arrows lead to in more than one step.
 fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
     BTreeMap::from([
-        ("async-trait", &[] as &[_]),
-        ("checksums", &[]),
+        ("checksums", &[] as &[_]),
         ("model", &[]),
         ("drivers", &["model"]),
         ("engines/support", &["drivers", "model"]),

@@ -68,7 +68,8 @@ pub fn normalize_size(text: &str) -> Option<String> {
         .map(|bytes| if is_normalized(text, &SIZES) { text.into() } else { format_size(bytes) })
 }
 
-/// Normalizes a duration for storing, as `normalize_size` does for a size.
+/// Normalizes a duration for storing. The text is unchanged if it is a whole number, alone or with
+/// a canonical unit such as `ms`. `None` if it is no duration.
 pub fn normalize_duration(text: &str) -> Option<String> {
     parse_duration(text).map(|milliseconds| {
         if is_normalized(text, &DURATIONS) { text.into() } else { format_duration(milliseconds) }

@@ -152,7 +152,7 @@ impl Disk {
 
 macro_rules! passes_on {
     ($($name:ident: $input:ident -> $output:ident,)*) => {
-        #[original_async_trait::async_trait]
+        #[async_trait::async_trait]
         impl S3 for Disk {
             async fn list_objects_v2(&self, r: S3Request<dto::ListObjectsV2Input>) -> S3Result<S3Response<dto::ListObjectsV2Output>> {
                 Ok(S3Response::new(self.list(&r.input)))

@@ -199,7 +199,7 @@ pub struct FirstHostWatch {
     /// The other host that watches the first (control-plane) host, if any, and whether that host
     /// has priority in sending the alert. The two ask each other, to avoid a duplicate alert.
     pub partner: Option<(HostId, bool)>,
-    /// The notification channels that get the alert.
+    /// The notification channels that get the alert that the control plane's host is unreachable.
     pub channels: Vec<WatchChannel>,
 }
 

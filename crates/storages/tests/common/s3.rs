@@ -169,7 +169,7 @@ struct Disk(FileSystem);
 
 macro_rules! passes_on {
     ($($name:ident: $input:ident -> $output:ident,)*) => {
-        #[original_async_trait::async_trait]
+        #[async_trait::async_trait]
         impl S3 for Disk {
             async fn list_objects_v2(&self, mut r: S3Request<dto::ListObjectsV2Input>) -> S3Result<S3Response<dto::ListObjectsV2Output>> {
                 r.input.delimiter = r.input.delimiter.filter(|d| !d.is_empty());
