@@ -20,18 +20,13 @@ pub struct BuildSearch {
 #[serde(rename_all = "snake_case")]
 pub enum SearchOutcome {
     /// A newer build exists. `changes` names each new package with its version.
-    Found {
-        build: Box<Build>,
-        changes: Vec<String>,
-    },
+    Found { build: Box<Build>, changes: Vec<String> },
     /// The channel has no newer packages that fit the build.
     Current,
     /// Mainstay has no recipe for the build, as for an uploaded archive.
     NotFromChannel,
     /// The search failed, for the reason in `why`.
-    Failed {
-        why: String,
-    },
+    Failed { why: String },
 }
 
 impl BuildSearch {
