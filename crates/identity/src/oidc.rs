@@ -21,7 +21,7 @@ use openidconnect::{
         CoreGenderClaim, CoreJweContentEncryptionAlgorithm, CoreJwsSigningAlgorithm,
         CoreProviderMetadata, CoreRequestTokenError, CoreSubjectIdentifierType, CoreTokenResponse,
     },
-    http::{Request, StatusCode},
+    http::Request,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -282,7 +282,7 @@ impl IdentityProvider {
             .body(Vec::new())
             .map_err(|_| unexpected_reply("its access token is not valid"))?;
         let response = self.http.send(request).await?;
-        if response.status() == StatusCode::UNAUTHORIZED {
+        if response.status().as_u16() == 401 {
             return Ok(None);
         }
         if !response.status().is_success() {
