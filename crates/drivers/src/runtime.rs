@@ -161,6 +161,9 @@ pub struct InstanceStatus {
     /// Whether the instance runs in a network namespace without connectivity.
     #[serde(default)]
     pub is_offline: bool,
+    /// Whether the instance was started with the file access rules of a sandbox.
+    #[serde(default)]
+    pub is_sandboxed: bool,
     /// The last unexpected exit.
     #[serde(default)]
     pub crash: Option<Crash>,

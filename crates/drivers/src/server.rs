@@ -28,6 +28,12 @@ pub trait ManagedServer: Send + Sync {
     /// survives restarts.
     fn service(&self, node: &Node) -> ServiceSpec;
 
+    /// Raise this when a release changes [`ManagedServer::service`] so that running servers need a
+    /// restart. `mainstay doctor` then names the nodes that started with a lower revision.
+    fn service_revision(&self) -> u32 {
+        0
+    }
+
     /// Initializes `paths.data` as a new, empty primary with the plan's admin account. Runs before
     /// the first start. After an interrupted call it starts over; a complete directory is left
     /// alone.

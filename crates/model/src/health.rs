@@ -30,6 +30,10 @@ pub struct HealthFindings {
     /// Empty also if that is not known.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replaced_files: Vec<String>,
+    /// Whether an earlier version of Mainstay started the server, so that it lacks something that
+    /// only a restart of its cluster brings. False also if that is not known.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_start_outdated: bool,
 }
 
 /// The result of the check that runs in the background, less often than a probe.

@@ -453,6 +453,10 @@ impl SettingsManager for FakeEngine {
 
 #[async_trait]
 impl mainstay_drivers::engine::ManagedServer for FakeEngine {
+    fn service_revision(&self) -> u32 {
+        1
+    }
+
     fn service(&self, node: &Node) -> ServiceSpec {
         let mut args = vec!["--data".into(), node.paths.data.to_string_lossy().into_owned()];
         match node.exposure {

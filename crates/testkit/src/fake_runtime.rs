@@ -235,6 +235,7 @@ impl FakeRuntime {
                 restarted: p.restarted,
                 crashes: p.crashes,
                 is_offline: p.runs() && p.spec.offline,
+                is_sandboxed: p.spec.sandbox.is_some(),
                 crash: p.crash.clone(),
             },
             None => InstanceStatus {
@@ -245,6 +246,7 @@ impl FakeRuntime {
                 restarted: 0,
                 crashes: 0,
                 is_offline: false,
+                is_sandboxed: false,
                 crash: None,
             },
         }

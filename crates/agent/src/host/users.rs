@@ -9,7 +9,7 @@ use crate::{
     host::owner::{Owner, is_root},
 };
 use mainstay_drivers::{
-    engine::{Isolation, NodePlan},
+    engine::{Isolation, Node, NodePlan},
     progress::Progress,
     runtime::{Sandbox, ToolCommand},
 };
@@ -63,6 +63,14 @@ impl Agent {
                 .iter()
                 .any(|node| shared.owns(&self.volumes.root_path(node))),
         }
+    }
+
+    /// Whether the node runs as the user of its package, although it may get its own.
+    pub(crate) fn awaits_own_user(&self, node: &Node) -> bool {
+        let Some(user) = &node.installed.user else { return false };
+        is_root()
+            && self.parts.engine_user.is_none()
+            && *user != self.user_name(&node.plan.cluster, Runs::Nodes)
     }
 
     /// The user that runs the node, and what else keeps it apart. `shared` is the user of its

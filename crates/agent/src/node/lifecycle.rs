@@ -482,6 +482,7 @@ impl Agent {
             held_asides: Default::default(),
             stop: None,
             history: None,
+            service_revision: None,
         })
     }
 

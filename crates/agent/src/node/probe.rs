@@ -13,7 +13,7 @@ use crate::{
 };
 use mainstay_drivers::{
     engine::{Engine, Node, NodePlan},
-    runtime::InstanceState,
+    runtime::{InstanceState, InstanceStatus},
 };
 use mainstay_model::{
     Error, ErrorCode, NodeId, Result,
@@ -120,6 +120,8 @@ impl Agent {
                     self.health.add_to(&mut seen, engine, &node, instance.pid);
                     seen.health.replaced_files =
                         self.health.replaced_files(&node, instance.pid).await;
+                    seen.health.is_start_outdated |=
+                        self.is_start_outdated(engine.as_ref(), &node, &record, &instance);
                 }
                 NodeObservation { refused: record.refused, ..seen }
             }
@@ -135,6 +137,22 @@ impl Agent {
             is_unverified,
             ..seen
         })
+    }
+
+    /// Whether the running node lacks something that this version gives a node when it starts.
+    fn is_start_outdated(
+        &self,
+        engine: &dyn Engine,
+        node: &Node,
+        record: &Record,
+        instance: &InstanceStatus,
+    ) -> bool {
+        let revision = engine.capabilities().server.map_or(0, |server| server.service_revision());
+        let is_outdated = match record.service_revision {
+            Some(started_with) => started_with < revision,
+            None => revision > 0 || (node.isolation.sandbox.is_some() && !instance.is_sandboxed),
+        };
+        is_outdated || self.awaits_own_user(node)
     }
 
     /// Why the node, which has no process, must not start with what is left of its data. `None`

@@ -76,6 +76,9 @@ pub(crate) struct Record {
     /// The history of its positions when it last ran as the primary. `None` if that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<String>,
+    /// The engine's `service_revision` at the last start. Versions before 0.3.0 did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service_revision: Option<u32>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]

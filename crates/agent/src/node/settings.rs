@@ -45,6 +45,9 @@ impl Agent {
         if self.runs(&node.plan.id).await? {
             return self.launch(engine, node, act, start, false).await;
         }
+        // This is recorded first, because a start that is interrupted may leave the server running.
+        let revision = engine.server()?.service_revision();
+        self.registry.change(&node.plan.id, |r| r.service_revision = Some(revision)).await?;
         Box::pin(self.set_rules_and_limits(&node.plan)).await;
         let wanted = node.plan.tuning();
         let before = record.runs_with.filter(|before| *before != wanted);

@@ -85,3 +85,26 @@ async fn where_the_settings_of_before_do_not_help_the_first_reason_is_told() {
     assert!(e.message.contains("no database"), "{e:?}");
     assert_eq!(look(&host, &plan).await.refused, None);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_an_earlier_version_started_is_outdated_until_it_restarts() {
+    let mut host = Host::new().await;
+    let plan = host.world.plan("memo", &host.cluster, 1);
+    host.does(BootstrapNode { plan: plan.clone() }).await.unwrap();
+    assert!(!look(&host, &plan).await.health.is_start_outdated);
+
+    host.kill().await;
+    let file = host.world.data_dir().join(format!("agent/nodes/{}.json", plan.id));
+    let text = std::fs::read_to_string(&file).unwrap();
+    let mut record: serde_json::Value = serde_json::from_str(&text).unwrap();
+    record.as_object_mut().unwrap().remove("service_revision").unwrap();
+    std::fs::write(&file, record.to_string()).unwrap();
+    host.open().await.unwrap();
+    assert!(look(&host, &plan).await.health.is_start_outdated);
+    host.does(StartNode { plan: plan.clone() }).await.unwrap();
+    assert!(look(&host, &plan).await.health.is_start_outdated, "the same process still runs");
+
+    host.does(StopNode { node: plan.id.clone() }).await.unwrap();
+    host.does(StartNode { plan: plan.clone() }).await.unwrap();
+    assert!(!look(&host, &plan).await.health.is_start_outdated);
+}

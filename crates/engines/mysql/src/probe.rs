@@ -5,7 +5,7 @@ use crate::{
     dialect::{Vendor, dialect},
     health, mysql,
     observe::{observe, waiting},
-    role,
+    role, start_limits,
 };
 use mainstay_drivers::engine::{Exposure, Node, PROBE_TIMEOUT};
 use mainstay_engine_support::{by_process, is_backlog_full};
@@ -68,6 +68,7 @@ async fn seen_with_limits(
 ) -> sqlx::Result<NodeObservation> {
     let mut observed = seen(node, session, now).await?;
     observed.health.limits.extend(health::connections(node, session).await?);
+    observed.health.is_start_outdated = start_limits::lacks_relay_limit(node, session).await?;
     Ok(observed)
 }
 

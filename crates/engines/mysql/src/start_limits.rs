@@ -2,11 +2,16 @@
 //! in its configuration file.
 
 use crate::{
+    connect::{Session, by_name},
     dialect::{Vendor, dialect},
     parameters::Line,
 };
-use mainstay_drivers::{disk_limits::round_down_to_step, engine::Node};
+use mainstay_drivers::{
+    disk_limits::round_down_to_step,
+    engine::{Exposure, Node},
+};
 
+const RELAY_LIMIT: &str = "relay_log_space_limit";
 const LEAST_RELAY_BYTES: u64 = 64 << 20;
 const MOST_RELAY_FILE_BYTES: u64 = 256 << 20;
 
@@ -23,6 +28,17 @@ pub(super) fn lines(node: &Node) -> Vec<Line> {
     )
 }
 
+/// Version 0.1.0 of Mainstay started servers without a limit for their relay logs.
+pub(super) async fn lacks_relay_limit(node: &Node, session: &mut Session) -> sqlx::Result<bool> {
+    const LIMIT: &str = "SELECT @@global.relay_log_space_limit AS relay_bytes";
+    if node.exposure != Exposure::Served || node.plan.peers.is_some() {
+        return Ok(false);
+    }
+    let row = session.try_rows(LIMIT).await?.first().map(by_name).unwrap_or_default();
+    let is_unlimited = row.get("relay_bytes").is_some_and(|bytes| bytes == "0");
+    Ok(is_unlimited && lines(node).iter().any(|(name, _)| *name == RELAY_LIMIT))
+}
+
 fn lines_for(disk_bytes: u64, vendor: Vendor, is_multi_primary: bool) -> Vec<Line> {
     let mut lines = vec![];
     if disk_bytes == 0 {
@@ -30,7 +46,7 @@ fn lines_for(disk_bytes: u64, vendor: Vendor, is_multi_primary: bool) -> Vec<Lin
     }
     if !is_multi_primary {
         let relay_bytes = round_down_to_step(disk_bytes / 10).max(LEAST_RELAY_BYTES);
-        lines.push(("relay_log_space_limit", relay_bytes.to_string()));
+        lines.push((RELAY_LIMIT, relay_bytes.to_string()));
         lines
             .push(("max_relay_log_size", (relay_bytes / 4).min(MOST_RELAY_FILE_BYTES).to_string()));
     }

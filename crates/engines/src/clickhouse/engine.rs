@@ -105,6 +105,11 @@ impl ManagedServer for ClickHouse {
         config::service(node)
     }
 
+    /// Revision 1 has the native port and the rules for dictionaries.
+    fn service_revision(&self) -> u32 {
+        1
+    }
+
     /// The server makes its files itself.
     async fn bootstrap(&self, node: &Node) -> Result<()> {
         node.put_dir(&node.paths.data).await?;

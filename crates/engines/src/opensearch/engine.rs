@@ -134,6 +134,11 @@ impl ManagedServer for OpenSearch {
         config::service(node)
     }
 
+    /// Revision 1 allows a migration's relay, and changes of the settings of all indices.
+    fn service_revision(&self) -> u32 {
+        1
+    }
+
     /// The server makes its files itself.
     async fn bootstrap(&self, node: &Node) -> Result<()> {
         if MemberPhase::read(node).await.is_ok() {

@@ -142,6 +142,7 @@ impl Runtime for TestRuntime {
             restarted: 0,
             crashes: 0,
             is_offline: false,
+            is_sandboxed: false,
             crash: None,
         })
     }

@@ -114,6 +114,7 @@ impl Slot {
             restarted: known.record.as_ref().map_or(0, |r| r.restarted),
             crashes: known.record.as_ref().map_or(0, |r| r.crashes),
             is_offline: main.is_some_and(|m| procs::is_offline(m.pid)),
+            is_sandboxed: known.record.as_ref().is_some_and(|r| r.spec.sandbox.is_some()),
             crash: known.record.as_ref().and_then(|r| r.crash.clone()),
         }
     }

@@ -181,6 +181,11 @@ impl ManagedServer for Dragonfly {
         config::service(node)
     }
 
+    /// Revision 1 takes its threads and its memory from the cluster's plan.
+    fn service_revision(&self) -> u32 {
+        1
+    }
+
     async fn bootstrap(&self, node: &Node) -> Result<()> {
         if files::is_file(node.paths.data.join(config::ROLE)) {
             Ok(())
