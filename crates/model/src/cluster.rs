@@ -475,9 +475,15 @@ pub struct CopyConfig {
     /// `None` if the copy's data is verified.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<CopyVerification>,
+    /// The [`CopyConfig::MASKING_REVISION`] with which the copy last got its source's data.
+    #[serde(default)]
+    pub masking_revision: u32,
 }
 
 impl CopyConfig {
+    /// It is raised when a release removes original values that earlier ones left in masked copies.
+    pub const MASKING_REVISION: u32 = 1;
+
     /// Whether the copy can be deleted without a final backup: by its expiry, or by the copy-only
     /// API token that created it.
     pub fn is_disposable(&self) -> bool {

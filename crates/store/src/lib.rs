@@ -62,6 +62,7 @@ pub mod wal;
 pub use error::{commit, error};
 pub use open::{Store, StoreKind};
 pub use page::{Page, Paging};
+pub use schema::is_from_first_release;
 pub use seal::Sealer;
 pub use sqlite::url as sqlite_url;
 pub use transfer::transfer;

@@ -105,6 +105,15 @@ async fn record(conn: &mut AnyConnection, m: &Migration) -> Result<()> {
         .map_err(error)
 }
 
+/// Whether version 0.1.0 of Mainstay created this store. A later version applies the migration 12
+/// together with the first one.
+pub async fn is_from_first_release(conn: &mut AnyConnection) -> Result<bool> {
+    const SAME_RUN_MICROS: i64 = 60_000_000;
+    let sql = "SELECT max(applied_at) - min(applied_at) FROM store_schema WHERE version <= 12";
+    let span: i64 = sqlx::query_scalar(sql).fetch_one(conn).await.map_err(error)?;
+    Ok(span > SAME_RUN_MICROS)
+}
+
 /// 0 for an empty store.
 async fn version(conn: &mut AnyConnection, kind: StoreKind) -> Result<i64> {
     let exists = match kind {
@@ -192,6 +201,21 @@ mod tests {
         let e = Store::open(&url, Sealer::from_key([1; 32])).await.expect_err("newer");
         assert_eq!(e.code, "schema_too_new");
         assert_eq!(std::fs::read(&file).unwrap(), before);
+    }
+
+    #[tokio::test]
+    async fn a_store_knows_that_the_first_release_created_it() {
+        for (applied_earlier, expected) in [(0, false), (11, true), (13, false)] {
+            let dir = tempfile::tempdir().unwrap();
+            let url = sqlite::url(&dir.path().join("store.db")).unwrap();
+            drop(Store::open(&url, Sealer::from_key([1; 32])).await.unwrap());
+            let pool = open::writer(&url, StoreKind::Sqlite).await.unwrap();
+            let mut conn = pool.acquire().await.unwrap();
+            let backdate = "UPDATE store_schema SET applied_at = 0 WHERE version <= $1";
+            let query = sqlx::query(backdate).bind(i64::from(applied_earlier));
+            query.execute(&mut *conn).await.unwrap();
+            assert_eq!(is_from_first_release(&mut conn).await, Ok(expected), "{applied_earlier}");
+        }
     }
 
     #[tokio::test]

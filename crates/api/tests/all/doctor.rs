@@ -1,7 +1,8 @@
 //! `GET /doctor`: who sees which finding, and who may accept it.
 
 use crate::support::{Served, serve, serve_world};
-use mainstay_model::role::Role;
+use mainstay_model::{cluster::Cluster, role::Role};
+use mainstay_store as store;
 use serde_json::{Value, json};
 
 async fn report(s: &Served, token: &str, query: &str) -> Value {
@@ -158,4 +159,62 @@ async fn only_a_channel_that_gets_alerts_counts() {
             "{event}"
         );
     }
+}
+
+/// Makes the stored cluster look as an earlier version has left it.
+async fn change_row(s: &Served, name: &str, change: impl FnOnce(&mut Cluster)) {
+    let mut tx = s.app.store.begin_write().await.unwrap();
+    let mut cluster = store::clusters::by_name(&mut tx, &s.project.id, name).await.unwrap();
+    change(&mut cluster);
+    store::clusters::update(&mut tx, &cluster).await.unwrap();
+    store::commit(tx).await.unwrap();
+}
+
+async fn open(s: &Served, code: &str) -> Vec<String> {
+    names(&report(s, &s.admin, "").await, code, "open")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_an_earlier_version_masked_is_a_finding_until_its_refresh() {
+    let s = serve_world().await;
+    s.does("POST", "/clusters", json!({ "name": "shop", "engine": "ledger" })).await;
+    s.does("POST", "/clusters/shop/backups", json!({})).await;
+    s.does("POST", "/clusters/shop/copy", json!({ "name": "staging", "script": "salted-mask" }))
+        .await;
+    assert!(open(&s, "masked_copy_outdated").await.is_empty());
+
+    change_row(&s, "staging", |c| c.setup.copy.as_mut().unwrap().masking_revision = 0).await;
+    assert_eq!(open(&s, "masked_copy_outdated").await, ["staging"]);
+    s.does("POST", "/clusters/staging/refresh", Value::Null).await;
+    assert!(open(&s, "masked_copy_outdated").await.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_settings_of_the_first_release_are_a_finding_until_they_are_replaced() {
+    let s = serve_world().await;
+    s.does("POST", "/clusters", json!({ "name": "shop", "engine": "memo" })).await;
+    assert!(open(&s, "settings_outdated").await.is_empty());
+    assert!(open(&s, "restart_after_upgrade").await.is_empty());
+
+    change_row(&s, "shop", |c| c.setup.server_defaults = false).await;
+    assert_eq!(open(&s, "settings_outdated").await, ["shop"]);
+    s.does("PATCH", "/clusters/shop/settings", json!({ "recommended": true })).await;
+    assert!(open(&s, "settings_outdated").await.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_two_clusters_with_one_pooled_port_the_newer_has_the_finding() {
+    let s = serve_world().await;
+    for name in ["shop", "restored", "other"] {
+        s.does("POST", "/clusters", json!({ "name": name, "engine": "memo" })).await;
+    }
+    for (name, port) in [("shop", 6432), ("restored", 6432), ("other", 6433)] {
+        let at = json!({ "host": "127.0.0.1", "port": port });
+        let route = json!({ "listen": at, "pooler": at, "back": at });
+        let pooling = json!({ "mode": "session", "size": 20, "route": route });
+        change_row(&s, name, |c| c.setup.pooling = serde_json::from_value(pooling).unwrap()).await;
+    }
+    assert_eq!(open(&s, "pooled_port_shared").await, ["restored"]);
+    change_row(&s, "restored", |c| c.setup.pooling = None).await;
+    assert!(open(&s, "pooled_port_shared").await.is_empty());
 }

@@ -7,6 +7,7 @@ pub mod facts;
 mod installation;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
 use checks::{CHECKS, Check, Test};
 use facts::{DoctorFacts, Gap};

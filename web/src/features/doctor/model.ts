@@ -40,6 +40,14 @@ const PLACES: Record<Finding['code'], Place> = {
   gateway_outdated: HOSTS,
   clock_not_synchronized: HOSTS,
   not_a_service: HOSTS,
+  host_outdated: HOSTS,
+  restart_after_upgrade: { label: 'View cluster', to: '{cluster}' },
+  masked_copy_outdated: { label: 'View copy', to: '{cluster}' },
+  settings_outdated: { label: 'View settings', to: '{cluster}/settings' },
+  pooled_port_shared: { label: 'View settings', to: '{cluster}/settings' },
+  notification_channel_invalid: { label: 'View channels', to: '{project}/alerts' },
+  earlier_control_plane_backups: { label: 'View recovery kit', to: '/p/default/recovery' },
+  manual_steps_after_upgrade: HOSTS,
 };
 
 /** With the address for this object. */

@@ -79,6 +79,9 @@ pub struct State {
     /// Whether a copy of another cluster gets newer data. What it replaces is not kept.
     #[serde(default)]
     pub refresh: bool,
+    /// That of the version which began the restore, as a later one may only finish it.
+    #[serde(default)]
+    pub masking_revision: u32,
     /// The other nodes that keep their previous data.
     #[serde(default)]
     pub voters: Vec<NodeId>,
@@ -233,7 +236,10 @@ impl Operation for RestoreInPlace {
                 )
                 .await
             }
-            Db::Finish => finish(cx, tx, s).await,
+            Db::Finish => {
+                record_masking(tx, s).await?;
+                finish(cx, tx, s).await
+            }
         }
     }
 
@@ -546,6 +552,14 @@ async fn voters(
         .map(|n| n.id.clone())
         .filter(|id| vote && !except.contains(id))
         .collect())
+}
+
+/// After a refresh, the copy has none of the data that an earlier version masked.
+async fn record_masking(tx: &mut Tx, s: &State) -> Result<()> {
+    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+    let Some(copy) = cluster.setup.copy.as_mut().filter(|_| s.refresh) else { return Ok(()) };
+    copy.masking_revision = s.masking_revision;
+    store::clusters::update(tx, &cluster).await
 }
 
 async fn finish(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {

@@ -241,6 +241,7 @@ pub async fn plan(
         expires_at: new.lifetime_seconds.map(|seconds| app.now().plus_seconds(seconds)),
         token: new.token.clone(),
         verification: None,
+        masking_revision: CopyConfig::MASKING_REVISION,
     };
     let request =
         RestoreRequest { new: Some(new.name.clone()), is_copy: true, ..RestoreRequest::default() };

@@ -3,6 +3,7 @@
 mod clusters;
 mod installation;
 mod projects;
+mod upgrade;
 
 use crate::{
     Actor, App,
@@ -64,7 +65,7 @@ async fn with_facts<T>(
         ..DoctorFacts::default()
     };
     if by.administrator {
-        facts.hosts = installation::hosts(app).await?;
+        facts.hosts = installation::hosts(app, &description).await?;
         facts.installation = Some(installation::gather(app).await?);
     }
     Ok(judge(&facts))

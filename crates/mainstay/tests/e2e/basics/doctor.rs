@@ -9,13 +9,13 @@ fn findings(m: &Mainstay) -> Vec<Value> {
     report.json()["findings"].as_array().unwrap().clone()
 }
 
-fn open(m: &Mainstay, code: &str) -> Option<Value> {
+pub fn open(m: &Mainstay, code: &str) -> Option<Value> {
     findings(m).into_iter().find(|finding| finding["code"] == code && finding["state"] == "open")
 }
 
 /// Runs the printed command in a shell, in a new directory, with a value for the placeholder
 /// `URL_SETTING`.
-fn run_remedy(m: &Mainstay, code: &str) {
+pub fn run_remedy(m: &Mainstay, code: &str) {
     let finding = open(m, code).unwrap_or_else(|| panic!("{code} is not open"));
     let command = finding["objects"][0]["command"].as_str().unwrap();
     let printed = said(m.command(&["doctor"]).output().unwrap());

@@ -1,5 +1,5 @@
 //! The main workflow, TLS and `mainstay doctor`. All of these tests run in `make test`.
 
-mod doctor;
+pub mod doctor;
 mod main_job;
 mod tls;

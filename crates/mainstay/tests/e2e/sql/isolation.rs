@@ -1,6 +1,9 @@
 //! An engine that an attacker controls stays inside its cluster.
 
-use crate::support::{Mainstay, binary, said};
+use crate::{
+    basics::doctor,
+    support::{Mainstay, binary, said},
+};
 use mainstay_testkit::{skipped, until};
 use std::{
     os::unix::{
@@ -157,8 +160,11 @@ fn a_cluster_of_the_shared_user_changes_over_when_it_is_restarted() {
     m.cli(&["node", "add", "shop"]);
     m.cli(&["node", "restart", "shop", "shop-2", "--yes"]);
     assert_eq!(users(), ["postgres", "postgres"]);
+    let is_due = || doctor::open(&m, "restart_after_upgrade").is_some();
+    until("doctor asks for a restart", is_due);
 
     m.cli(&["cluster", "restart", "shop", "--yes"]);
+    until("the finding is gone", || !is_due());
     assert!(users()[0].starts_with("mainstay-"), "{:?}", users());
     assert!(users()[0] == users()[1], "{:?}", users());
     m.psql("shop", "insert into t values (2)");

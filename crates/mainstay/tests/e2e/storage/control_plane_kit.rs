@@ -1,6 +1,7 @@
 //! Only administrators reach Mainstay's own backups.
 
 use crate::{
+    basics::doctor,
     storage::recover::{Kept, copied},
     support::{Mainstay, Said, binary, files, lose, said, unpacked_dir},
 };
@@ -189,4 +190,23 @@ fn an_earlier_key_recovers_only_what_its_release_stored() {
         m.up();
         assert_eq!(m.say(&["project", "show", "later"]).code != 0, is_earlier);
     }
+}
+
+#[test]
+#[ignore = "soak"]
+fn an_earlier_backup_is_a_finding_until_it_is_deleted() {
+    const CODE: &str = "earlier_control_plane_backups";
+    let Some(dir) = unpacked_dir("third-release") else { return };
+    let mut m =
+        Mainstay::start_through(&[], dir.join("usr/lib/mainstay/mainstay").to_str().unwrap(), &[]);
+    with_storage(&m);
+    copied(&m);
+    m.kill();
+    m.program = binary().into();
+    m.up();
+    // The first remedy saves the kit, and the second one deletes the backups.
+    doctor::run_remedy(&m, CODE);
+    copied(&m);
+    doctor::run_remedy(&m, CODE);
+    assert_eq!(doctor::open(&m, CODE), None);
 }

@@ -3,7 +3,7 @@
 use crate::monitoring::doctor::{
     clusters,
     facts::{ClusterFacts, Gap, HostFacts, InstallationFacts, ProjectFacts},
-    installation,
+    installation, upgrade,
 };
 
 #[derive(Debug)]
@@ -79,6 +79,36 @@ pub const CHECKS: &[Check] = &[
         test: Test::Project(installation::no_notification_channel),
     },
     Check {
+        code: "notification_channel_invalid",
+        title: "A notification channel has an address that is refused",
+        remedy: "Give the channel a new URL, or remove the channel.",
+        test: Test::Project(upgrade::notification_channel_invalid),
+    },
+    Check {
+        code: "masked_copy_outdated",
+        title: "A masked copy may show original values",
+        remedy: "Refresh the copy, which replaces its data, or delete it. Disable the replication user if one is named.",
+        test: Test::Cluster(upgrade::masked_copy_outdated),
+    },
+    Check {
+        code: "earlier_control_plane_backups",
+        title: "Mainstay's earlier backups open without the control-plane kit",
+        remedy: "Save the control-plane kit, and then delete the backups that earlier versions made of Mainstay.",
+        test: Test::Installation(upgrade::earlier_control_plane_backups),
+    },
+    Check {
+        code: "manual_steps_after_upgrade",
+        title: "Passwords or SSH keys from version 0.1.0 are still valid",
+        remedy: "Change the passwords and delete the keys, and then accept this finding.",
+        test: Test::Installation(upgrade::manual_steps_after_upgrade),
+    },
+    Check {
+        code: "pooled_port_shared",
+        title: "The pooled port is that of another cluster",
+        remedy: "Turn pooling off. You can turn it on again afterwards, with a port of its own.",
+        test: Test::Cluster(upgrade::pooled_port_shared),
+    },
+    Check {
         code: "tls_not_required",
         title: "Plain text is accepted from the network",
         remedy: "Switch the clients to TLS, then require it.",
@@ -133,6 +163,18 @@ pub const CHECKS: &[Check] = &[
         test: Test::Cluster(clusters::updates_pending),
     },
     Check {
+        code: "restart_after_upgrade",
+        title: "A restart is due after an upgrade of Mainstay",
+        remedy: "Restart the cluster at a quiet time, so that its nodes get the isolation, limits and features of this version.",
+        test: Test::Cluster(upgrade::restart_after_upgrade),
+    },
+    Check {
+        code: "settings_outdated",
+        title: "The settings are not sized for the host",
+        remedy: "Review the recommended settings, and apply them. They replace your own values of the same parameters.",
+        test: Test::Cluster(upgrade::settings_outdated),
+    },
+    Check {
         code: "no_maintenance_window",
         title: "No maintenance window with automatic updates",
         remedy: "Choose a weekly window, and turn on automatic updates.",
@@ -149,6 +191,12 @@ pub const CHECKS: &[Check] = &[
         title: "The limits of the plan are not enforced",
         remedy: "Run Mainstay as root on a host with cgroup v2.",
         test: Test::Cluster(clusters::limits_not_enforced),
+    },
+    Check {
+        code: "host_outdated",
+        title: "The host runs another version of Mainstay",
+        remedy: "Install the same version on all hosts. Their databases keep running.",
+        test: Test::Host(upgrade::host_outdated),
     },
     Check {
         code: "gateway_outdated",

@@ -18,7 +18,7 @@ fn needs_backups(f: &ClusterFacts) -> bool {
 
 /// A copy that expires is not checked for availability. The checks of security apply to it, as it
 /// may hold real data.
-fn is_temporary(f: &ClusterFacts) -> bool {
+pub(super) fn is_temporary(f: &ClusterFacts) -> bool {
     f.cluster.expires_at().is_some()
 }
 
@@ -27,7 +27,7 @@ fn is_managed(f: &ClusterFacts) -> bool {
     !f.cluster.setup.attached
 }
 
-fn is_running(f: &ClusterFacts) -> bool {
+pub(super) fn is_running(f: &ClusterFacts) -> bool {
     is_managed(f) && f.cluster.desired_state == DesiredState::Running
 }
 
@@ -236,7 +236,7 @@ pub fn old_password_overdue(f: &ClusterFacts) -> Option<Gap> {
 }
 
 /// The name of a database user can have any character, and people paste commands into a shell.
-fn shell_word(text: &str) -> String {
+pub(super) fn shell_word(text: &str) -> String {
     let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "_.+-".contains(c));
     if is_plain { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

@@ -2,6 +2,7 @@
 
 use crate::{backups::offsite::Assessment, clusters::updates::AwaitingUpdates};
 use mainstay_model::{Time, cluster::Cluster, gateway::GatewayState, project};
+use std::cmp::Ordering;
 
 /// What the caller may see.
 #[derive(Debug, Default)]
@@ -36,6 +37,27 @@ pub struct ClusterFacts<'a> {
     /// The setting with the URL at which users reach the engine, if the engine has one.
     pub public_url_setting: Option<&'a str>,
     pub updates: AwaitingUpdates,
+    pub upgrade: UpgradeFacts,
+}
+
+/// What earlier versions of Mainstay have left in a cluster.
+#[derive(Debug, Clone, Default)]
+pub struct UpgradeFacts {
+    /// The names of the nodes that need a restart, because an earlier version started them.
+    pub outdated_nodes: Vec<String>,
+    /// Whether an older cluster has the same pooled endpoint.
+    pub shares_pooled_port: bool,
+    /// Whether it is a copy of a cluster that was deleted.
+    pub is_source_deleted: bool,
+    /// An enabled replication user of a masked copy, unless the engine allows it there.
+    pub replication_user: Option<ReplicationUser>,
+}
+
+#[derive(Debug, Clone)]
+pub struct ReplicationUser {
+    pub name: String,
+    /// False if the engine could not be asked whether a masked copy may have the user.
+    pub is_refused: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -73,6 +95,8 @@ pub struct ProjectFacts {
     pub has_off_site_storage: bool,
     /// Whether an enabled channel gets alerts.
     pub has_notifier: bool,
+    /// The name of an enabled channel whose address this version refuses, and the reason.
+    pub invalid_notifier: Option<(String, String)>,
     pub kit: KitFacts,
 }
 
@@ -95,6 +119,9 @@ pub struct HostFacts {
     pub is_clock_synchronized: Option<bool>,
     pub is_service: Option<bool>,
     pub gateway: Option<GatewayState>,
+    /// The host's version of Mainstay, and how it compares with that of the first host.
+    pub version: Option<(String, Ordering)>,
+    pub has_ssh_login: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -106,6 +133,10 @@ pub struct InstallationFacts {
     pub password_only: Vec<String>,
     /// Why the identity provider could not be reached at the last attempt.
     pub sso_failure: Option<String>,
+    /// Whether storages may have backups of Mainstay that the keys of a project open.
+    pub has_earlier_backups: bool,
+    /// Whether version 0.1.0 created the installation.
+    pub is_from_first_release: bool,
 }
 
 /// What a check has found on one object.

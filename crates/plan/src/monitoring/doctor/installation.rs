@@ -6,7 +6,7 @@ use mainstay_model::text::pluralize;
 /// How many names a detail lists.
 const NAMES_SHOWN: usize = 5;
 
-fn some_of(names: &[&str]) -> String {
+pub(super) fn some_of(names: &[&str]) -> String {
     if names.len() <= NAMES_SHOWN {
         return names.join(", ");
     }

@@ -5,7 +5,7 @@ use crate::monitoring::doctor::{
     examine,
     facts::{
         ClusterFacts, DoctorFacts, HostFacts, HostLoss, InstallationFacts, KitFacts,
-        NodeCertificate, ProjectFacts, ScheduleFacts,
+        NodeCertificate, ProjectFacts, ReplicationUser, ScheduleFacts,
     },
 };
 use mainstay_model::{
@@ -15,7 +15,7 @@ use mainstay_model::{
     timing::RecurringWindow,
 };
 use serde_json::json;
-use std::collections::HashSet;
+use std::{cmp::Ordering, collections::HashSet};
 
 const NOW: Time = Time::from_micros(1_795_000_000_000_000);
 
@@ -30,7 +30,7 @@ fn cluster(name: &str) -> Cluster {
         "id": ClusterId::new(), "project": ProjectId::new(), "name": name, "engine": "ledger", "version": "1", "mode": "single",
         "wanted": "running", "protected": false, "auto_failover": true, "settings": {}, "allow_list": [],
         "read_write": { "host": "127.64.0.2", "port": 7000 }, "next_node": 2, "generation": 1, "created_at": NOW,
-        "setup": { "maintenance_window": window },
+        "setup": { "maintenance_window": window, "server_defaults": true },
     });
     serde_json::from_value(cluster).unwrap()
 }
@@ -51,6 +51,7 @@ fn ready(cluster: &Cluster) -> ClusterFacts<'_> {
         overlaps: vec![("billing", NOW.plus_seconds(-5))],
         public_url_setting: None,
         updates: Default::default(),
+        upgrade: Default::default(),
     }
 }
 
@@ -97,6 +98,7 @@ fn make_copy(cluster: &mut Cluster) {
         expires_at: None,
         token: None,
         verification: None,
+        masking_revision: CopyConfig::MASKING_REVISION,
     });
 }
 
@@ -306,6 +308,79 @@ fn a_copy_that_expires_is_checked_only_for_security() {
     ]);
 }
 
+fn masked(cluster: &mut Cluster) {
+    make_copy(cluster);
+    cluster.setup.copy.as_mut().unwrap().script = Some("mask".into());
+}
+
+fn masked_earlier(cluster: &mut Cluster) {
+    masked(cluster);
+    cluster.setup.copy.as_mut().unwrap().masking_revision = 0;
+}
+
+fn replicating(is_refused: bool) -> ReplicationUser {
+    ReplicationUser { name: "cdc".into(), is_refused }
+}
+
+#[test]
+fn what_earlier_versions_have_left_in_a_cluster() {
+    check_clusters(&[
+        (
+            |_| {},
+            |f| f.upgrade.outdated_nodes.push("shop-1".into()),
+            "restart_after_upgrade: cluster restart shop",
+        ),
+        (
+            |c| c.desired_state = DesiredState::Stopped,
+            |f| f.upgrade.outdated_nodes.push("shop-1".into()),
+            "",
+        ),
+        (
+            |c| c.setup.server_defaults = false,
+            |_| {},
+            "settings_outdated: cluster settings shop --recommended --yes",
+        ),
+        (
+            |_| {},
+            |f| f.upgrade.shares_pooled_port = true,
+            "pooled_port_shared: cluster pooling shop off",
+        ),
+        (masked, |_| {}, ""),
+        (masked_earlier, |_| {}, "masked_copy_outdated: cluster refresh shop"),
+        (
+            masked_earlier,
+            |f| f.upgrade.is_source_deleted = true,
+            "masked_copy_outdated: cluster delete shop",
+        ),
+        (
+            |c| {
+                masked_earlier(c);
+                c.desired_state = DesiredState::Stopped;
+            },
+            |_| {},
+            "masked_copy_outdated: cluster start shop",
+        ),
+        (
+            |c| {
+                masked_earlier(c);
+                c.setup.copy.as_mut().unwrap().script = None;
+            },
+            |_| {},
+            "",
+        ),
+        (
+            masked,
+            |f| f.upgrade.replication_user = Some(replicating(true)),
+            "masked_copy_outdated: db-user disable shop cdc",
+        ),
+        (
+            masked,
+            |f| f.upgrade.replication_user = Some(replicating(false)),
+            "masked_copy_outdated?: db-user disable shop cdc",
+        ),
+    ]);
+}
+
 fn saved_kit() -> KitFacts {
     KitFacts { saved_at: Some(NOW), storages: vec![("local".into(), NOW.plus_days(-1))] }
 }
@@ -313,8 +388,12 @@ fn saved_kit() -> KitFacts {
 #[test]
 fn projects() {
     let kit = "recovery_kit_not_saved: project recovery-key lab --with-storages --file lab.kit";
-    let cases: [Case<ProjectFacts>; 5] = [
+    let cases: [Case<ProjectFacts>; 6] = [
         (|_| {}, ""),
+        (
+            |f| f.invalid_notifier = Some(("team".into(), "the URL is retired".into())),
+            "notification_channel_invalid: notifier set team --url-file FILE --project lab",
+        ),
         (|f| f.kit.saved_at = None, kit),
         (|f| f.kit.storages.push(("cloud".into(), NOW.plus_seconds(1))), kit),
         (
@@ -333,6 +412,7 @@ fn projects() {
             name: "lab".into(),
             has_off_site_storage: true,
             has_notifier: true,
+            invalid_notifier: None,
             kit: saved_kit(),
         };
         change(&mut facts);
@@ -346,8 +426,17 @@ fn projects() {
 #[test]
 fn hosts() {
     let gateway = "gateway_outdated: host replace-gateway db2";
-    let cases: [Case<HostFacts>; 7] = [
+    let cases: [Case<HostFacts>; 10] = [
         (|_| {}, ""),
+        (|f| f.version = Some(("0.2.0".into(), Ordering::Less)), "host_outdated: host upgrade db2"),
+        (
+            |f| {
+                f.version = Some(("0.2.0".into(), Ordering::Less));
+                f.has_ssh_login = false;
+            },
+            "host_outdated: sudo apt install ./PACKAGE.deb",
+        ),
+        (|f| f.version = Some(("9.0.0".into(), Ordering::Greater)), "host_outdated"),
         (
             |f| f.is_clock_synchronized = Some(false),
             "clock_not_synchronized: sudo timedatectl set-ntp true",
@@ -367,7 +456,7 @@ fn hosts() {
         ),
         (
             |f| *f = HostFacts::default(),
-            "gateway_outdated? | clock_not_synchronized? | not_a_service?",
+            "host_outdated? | gateway_outdated? | clock_not_synchronized? | not_a_service?",
         ),
     ];
     for (change, expected) in cases {
@@ -378,6 +467,8 @@ fn hosts() {
             is_clock_synchronized: Some(true),
             is_service: Some(true),
             gateway: Some(GatewayState::default()),
+            version: Some(("0.3.0".into(), Ordering::Equal)),
+            has_ssh_login: true,
         };
         change(&mut facts);
         assert_eq!(found(&DoctorFacts { hosts: vec![facts], ..DoctorFacts::default() }), expected);
@@ -386,8 +477,24 @@ fn hosts() {
 
 #[test]
 fn the_installation() {
-    let cases: [Case<InstallationFacts>; 5] = [
+    let cases: [Case<InstallationFacts>; 8] = [
         (|_| {}, ""),
+        (
+            |f| f.has_earlier_backups = true,
+            "earlier_control_plane_backups: backup control-plane --delete-earlier",
+        ),
+        (
+            |f| {
+                f.has_earlier_backups = true;
+                f.kit = Some(KitFacts::default());
+            },
+            "control_plane_kit_not_saved: backup control-plane --save-kit control-plane.kit | \
+             earlier_control_plane_backups: backup control-plane --save-kit control-plane.kit",
+        ),
+        (
+            |f| f.is_from_first_release = true,
+            "manual_steps_after_upgrade?: doctor accept manual_steps_after_upgrade --reason done",
+        ),
         (|f| f.kit = None, ""),
         (
             |f| f.kit = Some(KitFacts::default()),

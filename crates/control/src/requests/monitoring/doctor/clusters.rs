@@ -1,5 +1,5 @@
 //! Gathers the facts of clusters from the cluster cache, from memory and from a few queries for all
-//! of them. No node is asked.
+//! of them. Only a masked copy with a replication user has its primary asked.
 
 use crate::{
     App,
@@ -11,6 +11,7 @@ use crate::{
         },
         nodes::{leader::spans_hosts, survival},
     },
+    requests::monitoring::doctor::upgrade,
     services::{
         backups::offsite,
         clusters::updates,
@@ -51,6 +52,7 @@ pub(super) async fn gather<'a>(
         .filter(|cluster| projects.contains_key(&cluster.project));
     let visible: Vec<_> = visible.collect();
     let mut offsite = offsite::assess(app, &visible).await?;
+    let sharing = upgrade::sharing_pooled_ports(cache);
     let mut all = Vec::new();
     for topology in topologies {
         let cluster = &topology.cluster;
@@ -63,6 +65,7 @@ pub(super) async fn gather<'a>(
         let limits = app.limit_problems.get(&cluster.id);
         let has_plan =
             topology.nodes.iter().any(|node| cluster.setup.plan_for_node(&node.id).is_some());
+        let upgrade = upgrade::gather(app, cache, topology, sharing.contains(&cluster.id)).await;
         all.push(ClusterFacts {
             cluster,
             project: &project.name,
@@ -78,6 +81,7 @@ pub(super) async fn gather<'a>(
             overlaps: overlaps(topology),
             public_url_setting: engine.and_then(|engine| engine.public_url_setting.as_deref()),
             updates: updates::pending(app, description, cluster, &topology.nodes),
+            upgrade,
         });
     }
     Ok(all)

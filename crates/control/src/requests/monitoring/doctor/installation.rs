@@ -11,30 +11,31 @@ use crate::{
         people::sso,
     },
 };
-use futures::future::{join, join_all};
-use mainstay_model::{Result, cluster::SocketAddress, fleet::Host, host_name};
-use mainstay_rpc::verbs::ExamineHost;
+use futures::future::{join_all, join3};
+use mainstay_model::{Result, build, cluster::SocketAddress, fleet::Host, host_name};
+use mainstay_rpc::verbs::{AgentDescription, DescribeAgent, ExamineHost};
 use mainstay_store as store;
-use std::time::Duration;
+use std::{cmp::Ordering, time::Duration};
 use tokio::time::timeout;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 /// All hosts are asked at once.
-pub(super) async fn hosts(app: &App) -> Result<Vec<HostFacts>> {
+pub(super) async fn hosts(app: &App, first: &AgentDescription) -> Result<Vec<HostFacts>> {
     let hosts = services::hosts::all(app).await?;
     let mut asked = Vec::new();
     for host in &hosts {
-        asked.push(ask(app, host));
+        asked.push(ask(app, host, first));
     }
     Ok(join_all(asked).await)
 }
 
-async fn ask(app: &App, host: &Host) -> HostFacts {
+async fn ask(app: &App, host: &Host, first: &AgentDescription) -> HostFacts {
     let key = host.id_unless_first();
     let verb = ExamineHost {};
     let setup = timeout(ANSWER_WITHIN, app.agent.on(key.as_ref()).call(&verb));
-    let (setup, gateway) = join(setup, gateways::describe(app, host)).await;
+    let (setup, gateway, version) =
+        join3(setup, gateways::describe(app, host), version(app, host, first)).await;
     let setup = setup.ok().and_then(Result::ok);
     let has_answered = setup.is_some();
     let setup = setup.unwrap_or_default();
@@ -45,7 +46,21 @@ async fn ask(app: &App, host: &Host) -> HostFacts {
         is_clock_synchronized: setup.is_clock_synchronized,
         is_service: setup.is_service,
         gateway: gateway.ok(),
+        version,
+        has_ssh_login: host.ssh.is_some(),
     }
+}
+
+/// The protocol counts first, because several releases call themselves 0.1.0.
+async fn version(app: &App, host: &Host, first: &AgentDescription) -> Option<(String, Ordering)> {
+    let Some(id) = host.id_unless_first() else {
+        return Some((first.version.clone(), Ordering::Equal));
+    };
+    let verb = DescribeAgent {};
+    let own = timeout(ANSWER_WITHIN, app.agent.on(Some(&id)).call(&verb)).await.ok()?.ok()?;
+    let by_version = build::compare_versions(&own.version, &first.version);
+    let order = own.protocol.cmp(&first.protocol).then(by_version);
+    Some((own.version, order))
 }
 
 pub(super) async fn gather(app: &App) -> Result<InstallationFacts> {
@@ -53,11 +68,16 @@ pub(super) async fn gather(app: &App) -> Result<InstallationFacts> {
     let is_sso_required = settings.as_ref().is_some_and(|settings| settings.required);
     let password_only = if is_sso_required { vec![] } else { password_only(app).await? };
     let sso_failure = settings.and_then(|settings| app.sso_failures.get(&settings.issuer));
+    let earlier_repository =
+        store::kv::get(&mut *app.store.read().await?, self_backup::EARLIER_REPOSITORY).await?;
+    let is_from_first_release = store::is_from_first_release(&mut *app.store.read().await?).await?;
     Ok(InstallationFacts {
         kit: kit(app).await?,
         is_on_network: is_on_network(app),
         password_only,
         sso_failure,
+        has_earlier_backups: earlier_repository.is_some(),
+        is_from_first_release,
     })
 }
 

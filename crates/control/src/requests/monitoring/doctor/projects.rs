@@ -7,8 +7,10 @@ use crate::{
         monitoring::doctor::facts::{KitFacts, ProjectFacts},
         storages::location,
     },
+    requests::monitoring::notifiers::spec,
     services::restores::{kits, recovery_keys},
 };
+use mainstay_drivers::notifier::NotificationChannel;
 use mainstay_model::{
     ProjectId, Result, Time,
     notification::NotificationKind,
@@ -29,6 +31,7 @@ pub(super) async fn gather(
         cache.not_deleting().map(|topology| &topology.cluster.project).collect();
     let mut conn = app.store.read().await?;
     let mut all = HashMap::new();
+    let mut enabled = Vec::new();
     for project in projects {
         if !in_use.contains(&project.id) && project.name.as_str() != project::DEFAULT_NAME {
             continue;
@@ -45,9 +48,23 @@ pub(super) async fn gather(
             has_notifier: notifiers.iter().any(|notifier| {
                 notifier.enabled && notifier.events.includes_kind(NotificationKind::AlertRaised)
             }),
+            invalid_notifier: None,
             kit: kit(&mut conn, saved_at, &storages).await?,
         };
         all.insert(project.id, facts);
+        enabled.extend(notifiers.into_iter().filter(|notifier| notifier.enabled));
+    }
+    // Reading a channel's address takes a connection of its own.
+    drop(conn);
+    for notifier in enabled {
+        // A channel that was removed meanwhile has no address any more.
+        let Ok(spec) = spec(app, &notifier.id).await else { continue };
+        if matches!(spec.channel, NotificationChannel::Webhook(_))
+            && let Err(e) = app.notifiers.open(&spec, vec![])
+            && let Some(facts) = all.get_mut(&notifier.project)
+        {
+            facts.invalid_notifier = Some((notifier.name.to_string(), e.message));
+        }
     }
     Ok(all)
 }

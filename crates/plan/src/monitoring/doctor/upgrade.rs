@@ -1,0 +1,108 @@
+//! The checks for what is left to do after an upgrade of Mainstay.
+
+use crate::monitoring::doctor::{
+    clusters::{is_running, is_temporary, shell_word},
+    facts::{ClusterFacts, Gap, HostFacts, InstallationFacts, ProjectFacts},
+    installation::some_of,
+};
+use mainstay_model::cluster::CopyConfig;
+use std::cmp::Ordering;
+
+const BY_HAND: &str = "sudo apt install ./PACKAGE.deb";
+
+pub fn host_outdated(f: &HostFacts) -> Option<Gap> {
+    let Some((version, order)) = &f.version else {
+        return Some(Gap::unknown("the host does not answer"));
+    };
+    let older = format!("the host runs version {version}, which is older than the first host's");
+    Some(match order {
+        Ordering::Equal => return None,
+        Ordering::Greater => Gap::new(format!(
+            "the host runs version {version}, which is newer than the first host's; upgrade the first host"
+        )),
+        Ordering::Less if f.has_ssh_login => {
+            Gap::new(older).run(format!("mainstay host upgrade {}", f.name))
+        }
+        Ordering::Less => {
+            let how = "install the first host's package there, or run its install.sh";
+            Gap::new(format!("{older}; {how}")).run(BY_HAND)
+        }
+    })
+}
+
+pub fn restart_after_upgrade(f: &ClusterFacts) -> Option<Gap> {
+    let nodes: Vec<&str> = f.upgrade.outdated_nodes.iter().map(String::as_str).collect();
+    if nodes.is_empty() || !is_running(f) {
+        return None;
+    }
+    let detail = format!("an earlier version of Mainstay set up or started {}", some_of(&nodes));
+    Some(Gap::new(detail).run_in(f.project, &format!("cluster restart {}", f.cluster.name)))
+}
+
+pub fn masked_copy_outdated(f: &ClusterFacts) -> Option<Gap> {
+    let copy = f.cluster.setup.copy.as_ref().filter(|_| f.cluster.is_masked())?;
+    let name = &f.cluster.name;
+    if copy.masking_revision < CopyConfig::MASKING_REVISION {
+        let found = "an earlier version of Mainstay masked its data";
+        let (detail, verb) = if f.upgrade.is_source_deleted {
+            (format!("{found}, and its source is deleted"), "delete")
+        } else if is_running(f) {
+            (found.to_string(), "refresh")
+        } else {
+            (format!("{found}, and it must run for a refresh"), "start")
+        };
+        return Some(Gap::new(detail).run_in(f.project, &format!("cluster {verb} {name}")));
+    }
+    let user = f.upgrade.replication_user.as_ref()?;
+    let reads = "can read the original values in the copy's files";
+    let gap = if user.is_refused {
+        Gap::new(format!("the replication user {} {reads}", user.name))
+    } else {
+        Gap::unknown(format!("the primary did not say whether the user {} {reads}", user.name))
+    };
+    Some(gap.run_in(f.project, &format!("db-user disable {name} {}", shell_word(&user.name))))
+}
+
+pub fn pooled_port_shared(f: &ClusterFacts) -> Option<Gap> {
+    let detail = "an earlier version of Mainstay restored it with the pooled port of its source";
+    let command = format!("cluster pooling {} off", f.cluster.name);
+    f.upgrade.shares_pooled_port.then(|| Gap::new(detail).run_in(f.project, &command))
+}
+
+pub fn settings_outdated(f: &ClusterFacts) -> Option<Gap> {
+    if f.cluster.setup.server_defaults || !is_running(f) || is_temporary(f) {
+        return None;
+    }
+    let detail = "its settings are those of Mainstay 0.1.0, which did not size them for the host";
+    let command = format!("cluster settings {} --recommended --yes", f.cluster.name);
+    Some(Gap::new(detail).run_in(f.project, &command))
+}
+
+pub fn notification_channel_invalid(f: &ProjectFacts) -> Option<Gap> {
+    let (name, why) = f.invalid_notifier.as_ref()?;
+    let gap = Gap::new(format!("the channel {name} gets no messages: {why}"));
+    Some(gap.run_in(&f.name, &format!("notifier set {name} --url-file FILE")))
+}
+
+/// The deletion is refused until the key of the newer backups is saved.
+pub fn earlier_control_plane_backups(f: &InstallationFacts) -> Option<Gap> {
+    if !f.has_earlier_backups {
+        return None;
+    }
+    let kit = f.kit.as_ref()?;
+    let detail = "the owners of the project default can read the secrets of all projects in them";
+    Some(match kit.saved_at {
+        Some(_) => Gap::new(detail).run("mainstay backup control-plane --delete-earlier"),
+        None => Gap::new(format!("{detail}; save the control-plane kit first"))
+            .run("mainstay backup control-plane --save-kit control-plane.kit"),
+    })
+}
+
+/// Mainstay cannot see whether these steps were taken, so only an acceptance ends the finding.
+pub fn manual_steps_after_upgrade(f: &InstallationFacts) -> Option<Gap> {
+    let detail = "version 0.1.0 let database users read password verifiers, and left its SSH key on removed hosts; \
+                  change the passwords of the roles that you created with SQL, delete that key from those hosts, \
+                  and then accept this finding";
+    let command = "mainstay doctor accept manual_steps_after_upgrade --reason done";
+    f.is_from_first_release.then(|| Gap::unknown(detail).run(command))
+}
