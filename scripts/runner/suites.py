@@ -101,6 +101,7 @@ def scripts() -> Iterator[Test]:
     for file in sorted((ROOT / "scripts").glob("test_*.py")):
         yield Test(f"scripts/unit::{file.stem}", [sys.executable, "-m", "unittest", "-v", file.stem], outputs.unittest, file.parent)
     yield Test("package::all", ["make", "test-package"], outputs.script)
+    yield Test("package::upgrade", ["make", "test-package"], outputs.script, env={"PACKAGE_CASE": "upgrade"})
     example = ["cargo", "run", "--release", "--locked", "-p", "mainstay-api", "--example", "many_clusters"]
     yield Test("api/examples::many_clusters", example, outputs.script)
 

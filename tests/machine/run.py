@@ -33,8 +33,6 @@ from server import Server
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
-# The commit of `last-release` in scripts/fetch.sh.
-LAST_RELEASE = "f383125"
 
 
 @dataclass(frozen=True)
@@ -63,13 +61,13 @@ CASES = [
 ]
 
 
-def pack(source: Path, program: Path, package: Path) -> None:
+def pack(program: Path, package: Path) -> None:
     """Packs without symbols and without compression, both of which cost minutes under emulation."""
     say(f"packing {program}")
     with tempfile.TemporaryDirectory() as folder:
         subprocess.run(["strip", "-o", f"{folder}/mainstay", program], check=True)
         env = {**os.environ, "MAINSTAY_BINARY": f"{folder}/mainstay", "DIST": f"{folder}/dist", "DPKG_DEB_COMPRESSOR_TYPE": "none"}
-        subprocess.run([source / "scripts/package.sh"], env=env, check=True, stdout=subprocess.DEVNULL)
+        subprocess.run([ROOT / "scripts/package.sh"], env=env, check=True, stdout=subprocess.DEVNULL)
         shutil.move(next(Path(folder).glob("dist/*.deb")), package)
 
 
@@ -77,14 +75,11 @@ def gather(srv: Path, names: list[str]) -> None:
     """The files that the guest has in /srv."""
     srv.mkdir()
     shutil.copy(HERE / "writers.sh", srv)
-    pack(ROOT, ROOT / os.environ.get("MAINSTAY_BINARY", "target/release/mainstay"), srv / "new.deb")
+    pack(ROOT / os.environ.get("MAINSTAY_BINARY", "target/release/mainstay"), srv / "new.deb")
     if program := os.environ.get("MAINSTAY_LIMITS_TEST"):
         shutil.copy(program, srv / "limits")
     if "upgrade" in names:
-        with tempfile.TemporaryDirectory() as source:
-            archive = subprocess.check_output(["git", "archive", LAST_RELEASE, "packaging", "scripts", "docs", "LICENSE"], cwd=ROOT)
-            subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
-            pack(Path(source), ROOT / ".deps/last-release/usr/lib/mainstay/mainstay", srv / "old.deb")
+        subprocess.run([ROOT / "tests/package/last-release.sh", srv / "old.deb"], check=True)
 
 
 def attempt(case: Case, part: Callable[[Server], None], server: Server) -> bool:

@@ -426,6 +426,10 @@ test_hosts() {
 
 # shellcheck source=tests/package/reboots.sh
 . tests/package/reboots.sh
+# The case `upgrade` needs the last release, so it runs only if it is named: as an argument, or in PACKAGE_CASE.
+# shellcheck source=tests/package/upgrade.sh
+. tests/package/upgrade.sh
+[ -z "${PACKAGE_CASE:-}" ] || set -- "$PACKAGE_CASE"
 
 make_system
 version=$("${MAINSTAY_BINARY:-target/release/mainstay}" --version | cut -d ' ' -f 2)
