@@ -76,6 +76,11 @@ class Links(unittest.TestCase):
         pages = [page.relative_to(ROOT) for page in (ROOT / "docs").rglob("*.md") if page.parent.name != "decisions"]
         self.assertEqual([str(page) for page in pages if f"]({page}" not in readme], [])
 
+    def test_the_newest_release_fits_on_two_screens(self) -> None:
+        lines = (ROOT / "CHANGELOG.md").read_text().split("\n## ")[1].splitlines()
+        self.assertLessEqual(len(lines), 80)
+        self.assertEqual([line for line in lines if len(line) > 120], [])
+
     def test_broken_links_are_found(self) -> None:
         with tempfile.TemporaryDirectory() as folder:
             page = Path(folder, "a.md")
