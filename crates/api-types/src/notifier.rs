@@ -98,7 +98,7 @@ pub struct AddNotifier {
     pub ca: Option<String>,
     /// Events to send, such as `backup_failed`. `all` includes event types added in future
     /// versions. Default: `problems`, which is everything that needs attention, and the end of
-    /// alerts.
+    /// alerts and restores.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub events: Option<Vec<String>>,
 }

@@ -99,7 +99,8 @@ impl NotificationKind {
 #[serde(rename_all = "snake_case")]
 pub enum EventFilter {
     All,
-    /// Notifications that need attention, and those that an alert was cleared.
+    /// Notifications that need attention, and those that an alert was cleared or a restore has
+    /// ended.
     #[default]
     Problems,
     /// Only notifications of these kinds, and test notifications.
@@ -166,8 +167,11 @@ impl EventFilter {
 
     /// Whether a channel with this filter receives the notification.
     pub fn includes(&self, notice: &Notification) -> bool {
-        let is_routine = notice.needs_no_action
-            && !matches!(notice.kind, NotificationKind::AlertCleared | NotificationKind::Test);
+        let is_awaited = matches!(
+            notice.kind,
+            NotificationKind::AlertCleared | NotificationKind::RestoreDone | NotificationKind::Test
+        );
+        let is_routine = notice.needs_no_action && !is_awaited;
         self.includes_kind(notice.kind) && !(*self == EventFilter::Problems && is_routine)
     }
 

@@ -3,7 +3,11 @@
 use super::*;
 use mainstay_control::{
     requests::{
-        self, clusters::test_copies, monitoring::notifiers::NotifierChange, nodes, restores,
+        self,
+        clusters::{Deletion, test_copies},
+        monitoring::notifiers::NotifierChange,
+        nodes,
+        restores::{self, recycle_bin},
     },
     services::{self, backups::new_backup},
     tasks::monitoring::deliver,
@@ -127,13 +131,72 @@ async fn a_restore_is_told_once() {
 }
 
 #[tokio::test]
+async fn the_default_events_include_a_restore_that_succeeds() {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    let cluster = desk.deploy("shop", "ledger", 0).await.unwrap();
+    notifier(&desk.app, "default", "ok", &["problems"]).await;
+    notifier(&desk.app, "chosen", "ok", &["backup_failed"]).await;
+    let backup = Some(desk.back_up(&cluster).await.unwrap().id.to_string());
+    let project = project(&desk.app).await.unwrap().id;
+    let to = Some("shop".to_string());
+    let wish = restores::RestoreRequest { backup, confirm: to.clone(), to, ..Default::default() };
+    let planned = restores::plan(&desk.app, &project, &wish).await.unwrap();
+    let begun =
+        restores::run(&desk.app, &test_actor(), &project, &wish, &planned.hash).await.unwrap();
+    desk.done(&begun.1).await.unwrap();
+    assert_eq!(told(&world, &desk, "default").await, [NotificationKind::RestoreDone]);
+    assert_eq!(world.notifiers.sent("default")[0].title, "shop: the restore succeeded");
+    assert_eq!(told(&world, &desk, "chosen").await, []);
+    desk.close().await;
+}
+
+#[tokio::test]
+async fn the_default_events_include_a_restore_from_the_recycle_bin() {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    world.clients.stay_away(true);
+    let shop = desk.deploy("shop", "ledger", 0).await.unwrap();
+    let how = Deletion { confirm: Some("shop".into()), ..Deletion::default() };
+    let deletion = requests::clusters::delete(&desk.app, &test_actor(), &shop, how).await.unwrap();
+    desk.done(&deletion).await.unwrap();
+    notifier(&desk.app, "default", "ok", &["problems"]).await;
+    let deleted = recycle_bin::resolve(&desk.app, &shop.project, "shop").await.unwrap();
+    let (_, operation) =
+        recycle_bin::undelete(&desk.app, &test_actor(), &deleted, None).await.unwrap();
+    desk.done(&operation).await.unwrap();
+    assert_eq!(told(&world, &desk, "default").await, [NotificationKind::RestoreDone]);
+    desk.close().await;
+}
+
+#[tokio::test]
+async fn the_default_events_leave_out_staging_copies_that_succeed() {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    world.clients.stay_away(true);
+    let shop = desk.deploy("shop", "ledger", 0).await.unwrap();
+    desk.back_up(&shop).await.unwrap();
+    notifier(&desk.app, "default", "ok", &["problems"]).await;
+    notifier(&desk.app, "chosen", "ok", &["restore_done"]).await;
+    let new = test_copies::NewCopy { name: "staging".into(), ..Default::default() };
+    let (_, creation) = test_copies::create(&desk.app, &test_actor(), &shop, &new).await.unwrap();
+    desk.done(&creation).await.unwrap();
+    let copy = mainstay_world::cluster(&desk.app, "staging").await.unwrap();
+    let refresh = test_copies::refresh(&desk.app, &test_actor(), &copy).await.unwrap();
+    desk.done(&refresh).await.unwrap();
+    assert_eq!(told(&world, &desk, "chosen").await, [NotificationKind::RestoreDone; 2]);
+    assert_eq!(told(&world, &desk, "default").await, []);
+    desk.close().await;
+}
+
+#[tokio::test]
 async fn a_failed_copy_is_not_called_a_restore() {
     let world = World::new().await.unwrap();
     let desk = world.desk().await.unwrap();
     world.clients.stay_away(true);
     let shop = desk.deploy("shop", "ledger", 0).await.unwrap();
     desk.back_up(&shop).await.unwrap();
-    notifier(&desk.app, "ops", "ok", &["restore_done"]).await;
+    notifier(&desk.app, "ops", "ok", &["problems"]).await;
     let new = test_copies::NewCopy {
         name: "staging".into(),
         script: Some("?".into()),

@@ -16,7 +16,7 @@ pub enum NotifierVerb {
     /// Add a notification channel: e-mail, webhook, Slack, Discord, Teams or ntfy
     #[command(after_help = "\
 Events:
-  problems          everything that needs attention, and the end of alerts (default)
+  problems          everything that needs attention, and the end of alerts and restores (default)
   all               all events, including future types
   backup_succeeded, backup_failed, backup_overdue
   backup_partial    a copy of the backup is missing

@@ -11,14 +11,14 @@ use crate::{
         },
         restores::{
             extract, fresh_backup, recover_cluster, restore_delta, restore_in_place, restore_new,
-            undo_restore,
+            undelete_cluster, undo_restore,
         },
     },
     plan::{self, monitoring::notices::Draft},
     services,
 };
 use mainstay_model::{
-    BackupId, Error, GroupBackupId, OptionalExtension, ProjectId, RestoreId, Result,
+    BackupId, ClusterId, Error, GroupBackupId, OptionalExtension, ProjectId, RestoreId, Result,
     notification::NotificationKind,
 };
 use mainstay_operations::{EndedOperation, Operation, OperationOutcome, Tx};
@@ -46,17 +46,21 @@ async fn notify(ended: &EndedOperation<'_>, app: &App, tx: &mut Tx) -> Result<()
     if store::notifiers::list(tx, &project).await?.is_empty() {
         return Ok(());
     }
-    match about(ended, tx).await?.map(|draft| with_emptied(draft, ended)) {
-        Some(draft) => {
-            services::monitoring::notices::post(
-                tx,
-                &services::monitoring::notices::notice(&project, draft, app.now()),
-                None,
-            )
-            .await
-        }
-        None => Ok(()),
+    let Some(draft) = about(ended, tx).await? else { return Ok(()) };
+    let is_restored = draft.good && draft.kind == NotificationKind::RestoreDone;
+    let notice =
+        services::monitoring::notices::notice(&project, with_emptied(draft, ended), app.now());
+    // Staging copies are created for each pull request and refreshed as often as every hour.
+    if is_restored && is_about_staging_copy(ended, tx).await? {
+        return services::monitoring::notices::post_routine(tx, &notice).await;
     }
+    services::monitoring::notices::post(tx, &notice, None).await
+}
+
+async fn is_about_staging_copy(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<bool> {
+    let Some(id) = ended.lock_key.and_then(ClusterId::parse) else { return Ok(false) };
+    let cluster = store::clusters::get(tx, &id).await.optional()?;
+    Ok(cluster.is_some_and(|cluster| cluster.setup.copy.is_some()))
 }
 
 /// Adds the sentence about tables that are empty now.
@@ -95,19 +99,7 @@ async fn about(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<Draft>>
         | restore_new::RestoreNew::KIND
         | fresh_backup::CopyLatest::KIND
         | fresh_backup::RefreshLatest::KIND
-        | undo_restore::UndoRestore::KIND => {
-            let restore =
-                store::restores::get(tx, &id_in(ended.state, "restore", ended, RestoreId::parse)?)
-                    .await?;
-            if kind == fresh_backup::CopyLatest::KIND || ended.state["is_copy"] == true {
-                return Ok(plan::monitoring::notices::cluster_copy(&restore, end));
-            }
-            plan::monitoring::notices::restore(
-                &restore,
-                kind == undo_restore::UndoRestore::KIND,
-                end,
-            )
-        }
+        | undo_restore::UndoRestore::KIND => about_restore(ended, tx).await?,
         // Other child operations send no notification of their own.
         _ if ended.parent.is_some() => None,
         recover_cluster::RecoverCluster::KIND => {
@@ -117,6 +109,10 @@ async fn about(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<Draft>>
                 false,
                 end,
             )
+        }
+        undelete_cluster::UndeleteCluster::KIND => {
+            let what = "restore from the recycle bin";
+            plan::monitoring::notices::verb(NotificationKind::RestoreDone, cluster, id, what, end)
         }
         back_up_group::BackUpGroup::KIND => {
             let whole = store::groups::backup(
@@ -195,6 +191,16 @@ async fn about(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<Draft>>
         ),
         _ => None,
     })
+}
+
+async fn about_restore(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
+    let id = id_in(ended.state, "restore", ended, RestoreId::parse)?;
+    let restore = store::restores::get(tx, &id).await?;
+    if ended.kind == fresh_backup::CopyLatest::KIND || ended.state["is_copy"] == true {
+        return Ok(plan::monitoring::notices::cluster_copy(&restore, ended.outcome));
+    }
+    let is_undo = ended.kind == undo_restore::UndoRestore::KIND;
+    Ok(plan::monitoring::notices::restore(&restore, is_undo, ended.outcome))
 }
 
 /// Reads an ID from the operation's state.

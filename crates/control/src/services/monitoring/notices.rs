@@ -2,10 +2,11 @@
 
 use crate::plan::monitoring::notices::Draft;
 use mainstay_model::{
-    NotificationId, NotifierId, ProjectId, Result, Time, notification::Notification,
+    NotificationId, NotifierId, ProjectId, Result, Time,
+    notification::{EventFilter, Notification},
 };
 use mainstay_operations::Tx;
-use mainstay_store as store;
+use mainstay_store::{self as store, notifiers::NotifierRow};
 
 pub(crate) fn notice(project: &ProjectId, draft: Draft, at: Time) -> Notification {
     Notification {
@@ -30,10 +31,22 @@ pub(crate) async fn post(
     notice: &Notification,
     except: Option<&NotifierId>,
 ) -> Result<()> {
-    let all = store::notifiers::list(tx, &notice.project).await?;
-    for notifier in
-        all.iter().filter(|n| n.enabled && n.events.includes(notice) && Some(&n.id) != except)
-    {
+    post_to(tx, notice, |notifier| Some(&notifier.id) != except).await
+}
+
+/// Queues good news that nobody waits for. Notifiers with the default events do not get it.
+pub(crate) async fn post_routine(tx: &mut Tx, notice: &Notification) -> Result<()> {
+    post_to(tx, notice, |notifier| notifier.events != EventFilter::Problems).await
+}
+
+async fn post_to(
+    tx: &mut Tx,
+    notice: &Notification,
+    is_receiver: impl Fn(&NotifierRow) -> bool,
+) -> Result<()> {
+    let mut receivers = store::notifiers::list(tx, &notice.project).await?;
+    receivers.retain(|n| n.enabled && n.events.includes(notice) && is_receiver(n));
+    for notifier in &receivers {
         store::outbox::add(tx, &notifier.id, notice).await?;
     }
     Ok(())
