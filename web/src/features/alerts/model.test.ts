@@ -35,7 +35,7 @@ it('finds what is wrong, and sends what its kind takes', () => {
 });
 
 it('says what is passed on', () => {
-  expect(eventsText(['problems'])).toBe('Problems only');
+  expect(eventsText(['problems'])).toBe('Problems and restores');
   expect(eventsText(['all'])).toContain('All events');
   expect(eventsText(['backup_failed', 'new_thing'])).toBe('Backup failed, New thing');
   expect(eventsText([])).toBe('No events');

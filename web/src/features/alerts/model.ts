@@ -92,7 +92,7 @@ export const HEARTBEAT = 'heartbeat';
 
 export function eventsText(chosen: readonly string[]): string {
   if (chosen.includes(HEARTBEAT)) return 'A heartbeat every minute';
-  if (chosen.includes(PROBLEMS)) return 'Problems only';
+  if (chosen.includes(PROBLEMS)) return 'Problems and restores';
   if (chosen.includes(ALL)) return 'All events, including future types';
   if (chosen.length === 0) return 'No events';
   return chosen.map((e) => events.find((known) => known.value === e)?.label ?? alertKind(e)).join(', ');

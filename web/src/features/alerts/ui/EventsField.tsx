@@ -10,7 +10,7 @@ export function EventsField({ value, webhook, onChange }: { value: string[]; web
     <Stack gap="sm">
       <Radio.Group label="Events to send" value={set} onChange={(next) => onChange(next === SOME ? ['backup_failed', 'backup_overdue', 'drill_failed', 'alert_raised'] : [next])}>
         <Stack gap="xs" mt={4}>
-          <Radio value={PROBLEMS} label="Problems only" description="Failures and alerts, and a message when an alert is resolved." />
+          <Radio value={PROBLEMS} label="Problems and restores" description="Failures and alerts, and a message when an alert is resolved or a restore ends." />
           <Radio value={ALL} label="All events, including future types" description="Also every successful backup." />
           {webhook || set === HEARTBEAT ? <Radio value={HEARTBEAT} label="Only a heartbeat" description="A request every minute, for a monitoring service that warns when the requests stop." /> : null}
           <Radio value={SOME} label="Selected events" />
