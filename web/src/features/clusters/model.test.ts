@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { Cluster, Node } from '~/api/schema';
-import { byTrouble, filtered, needsAttention, newerVersions, nodesSentence, pitrStart, recoverabilityOf, titlesOf } from './model';
+import { backupBlocked, byTrouble, filtered, needsAttention, newerVersions, nodesSentence, pitrStart, recoverabilityOf, titlesOf } from './model';
 
 const node = (status: Node['status']) => ({ name: `n-${status}`, status, observed_at: '2026-11-20T13:18:00Z' }) as Node;
 const cluster = (name: string, more: Partial<Cluster> = {}): Cluster =>
@@ -61,4 +61,11 @@ it('does not ask for a restore test of an attached cluster', () => {
   const recoverability = { to: '2026-11-20T13:00:00Z', copies: 1, copies_verified: 1, sentence: '' } as Cluster['recoverability'];
   const tones = [false, true].map((attached) => recoverabilityOf(cluster('a', { attached, recoverability }), Date.parse('2026-11-20T14:00:00Z')).tone);
   expect(tones).toEqual(['warn', 'idle']);
+});
+
+it('backs up a stopped cluster only if its engine can', () => {
+  const stopped = cluster('a', { status: 'stopped' });
+  expect(backupBlocked(cluster('a'), undefined)).toBeUndefined();
+  expect(backupBlocked(stopped, { capabilities: [] })).toBe('a is not running.');
+  expect(backupBlocked(stopped, { capabilities: ['stopped_backups'] })).toBeUndefined();
 });

@@ -98,6 +98,12 @@ export function protection(c: Cluster): string | undefined {
   return c.protected ? `${c.name} is protected. Turn off termination protection first.` : undefined;
 }
 
+/** Why it cannot be backed up now, where it cannot. Some engines are also backed up while they are stopped. */
+export function backupBlocked(c: Cluster, engine: Pick<EngineEntry, 'capabilities'> | undefined): string | undefined {
+  const readsStopped = c.status === 'stopped' && engine?.capabilities.includes('stopped_backups');
+  return c.attached || readsStopped || c.status === 'running' || c.status === 'degraded' ? undefined : `${c.name} is not running.`;
+}
+
 /** Whether its data may be lost. Only the hosts know for sure, and the server asks them. */
 export const mayStartEmpty = (c: Cluster): boolean => !c.attached && ['failed', 'unreachable', 'stopped'].includes(c.status);
 

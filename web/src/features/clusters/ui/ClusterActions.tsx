@@ -7,7 +7,7 @@ import { useMay } from '~/shared/lib/role';
 import { Item } from '~/shared/ui/DataTable';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { canShard } from '../catalogue';
-import { protection, shardsAction } from '../model';
+import { backupBlocked, protection, shardsAction } from '../model';
 import type { Dialog } from './dialogContext';
 import { useCanAddNodes, useEngine } from './useEngine';
 
@@ -18,18 +18,19 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
   const operator = useMay('operator');
   const owner = useMay('owner');
   const engine = useEngine(project, c);
-  const capabilities = engine?.capabilities;
-  const migrates = capabilities?.includes('migration');
+  const migrates = engine?.capabilities.includes('migration');
   const noImport = isSharded(c) ? 'Import into a cluster without shards, then convert that cluster.' : undefined;
-  const readsStopped = c.status === 'stopped' && capabilities?.includes('stopped_backups');
   const canAdd = useCanAddNodes(project, c);
   const serving = c.status === 'running' || c.status === 'degraded';
   const notRunning = serving ? undefined : `${c.name} is not running.`;
-  const noBackup = readsStopped || c.attached ? undefined : notRunning;
-  // The only item for an attached cluster deletes it.
-  const hasMenu = c.attached ? owner : admin;
-  // A phone has no room for buttons beside the name, so they move into the menu, if there is one.
-  const isFolded = useMediaQuery('(max-width: 767px)', false, { getInitialValueInEffect: false }) && hasMenu;
+  const noBackup = backupBlocked(c, engine);
+  // A phone has no room for buttons beside the name, so those that the role may use move into the menu.
+  const isFolded = useMediaQuery('(max-width: 767px)', false, { getInitialValueInEffect: false });
+  // Without those, the only item for an attached cluster deletes it.
+  const hasOwnItems = c.attached ? owner : admin;
+  const hasMenu = isFolded ? operator : hasOwnItems;
+  const start = { label: 'Start', icon: <IconPlayerPlay {...icon} />, onClick: () => open({ what: 'start' }) };
+  const restart = { label: 'Restart…', icon: <IconReload {...icon} />, onClick: () => open({ what: 'restart' }) };
   return (
     <>
       {c.status === 'stopped' && !c.attached && !isFolded ? (
@@ -47,7 +48,7 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
           Add node
         </ActButton>
       ) : null}
-      {operator && !admin && !c.attached && c.status !== 'stopped' ? (
+      {operator && !admin && !c.attached && c.status !== 'stopped' && !isFolded ? (
         <ActButton needs="operator" variant="default" onClick={() => open({ what: 'restart' })}>
           Restart…
         </ActButton>
@@ -61,10 +62,12 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
           </Menu.Target>
           <Menu.Dropdown>
             {isFolded ? <Item item={{ label: 'Back up now…', icon: <IconDatabaseExport {...icon} />, blocked: noBackup, onClick: () => open({ what: 'backup' }) }} /> : null}
-            {isFolded && canAdd ? <Item item={{ label: 'Add node…', icon: <IconPlus {...icon} />, blocked: notRunning, onClick: () => open({ what: 'add' }) }} /> : null}
-            {c.attached ? null : (
+            {isFolded && canAdd && admin ? <Item item={{ label: 'Add node…', icon: <IconPlus {...icon} />, blocked: notRunning, onClick: () => open({ what: 'add' }) }} /> : null}
+            {c.attached ? null : !admin ? (
+              <Item item={c.status === 'stopped' ? start : restart} />
+            ) : (
               <>
-                <Item item={{ label: 'Restart…', icon: <IconReload {...icon} />, onClick: () => open({ what: 'restart' }) }} />
+                <Item item={restart} />
                 <Item item={{ label: 'Resize…', icon: <IconResize {...icon} />, blocked: notRunning, onClick: () => open({ what: 'resize' }) }} />
                 {canShard(engine) ? <Item item={{ label: `${shardsAction(c)}…`, icon: <IconLayoutGrid {...icon} />, blocked: notRunning, onClick: () => open({ what: 'shards' }) }} /> : null}
                 <Item item={{ label: 'Upgrade…', icon: <IconArrowUp {...icon} />, blocked: notRunning, onClick: () => open({ what: c.pending_upgrade?.can_finalize === false ? 'continue-upgrade' : 'upgrade' }) }} />
@@ -94,7 +97,7 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
                   }}
                 />
                 {c.status === 'stopped' ? (
-                  <Item item={{ label: 'Start', icon: <IconPlayerPlay {...icon} />, divided: true, onClick: () => open({ what: 'start' }) }} />
+                  <Item item={{ ...start, divided: true }} />
                 ) : (
                   <Item item={{ label: 'Stop…', icon: <IconPlayerStop {...icon} />, divided: true, blocked: protection(c), onClick: () => open({ what: 'stop' }) }} />
                 )}
