@@ -31,6 +31,8 @@ it.each([
   ['turn it off with `cluster protect shop off`', 'Turn it off with “Termination protection” in the Overview tab.'],
   ['run `mainstay host set b --ssh USER@ADDRESS`', 'Use “SSH login” for b.'],
   ['run `mainstay cluster start sync`', 'Use “Start”.'],
+  ['replace its data with `mainstay cluster refresh staging`', 'Replace its data with “Refresh copy”.'],
+  ['run `mainstay backup copy bk_1 --storage far`', 'Use “Copy to storage” for far.'],
   ['the table `constructor` is missing', 'The table “constructor” is missing.'],
 ])('names the button for a command that has one: %s', (text, expected) => {
   expect(asSentence(text)).toBe(expected);

@@ -21,6 +21,8 @@ interface Props {
   remedies: readonly Remedy[];
 }
 
+const keyOf = (r: Remedy) => `${r.action} ${r.target} ${r.action === 'restore' && Boolean(r.until)}`;
+
 /** The server's next steps for an unhealthy cluster, with the least loss first. */
 export function Remedies({ project, cluster, remedies }: Props) {
   const perform = usePerformRemedy(project, cluster);
@@ -31,6 +33,9 @@ export function Remedies({ project, cluster, remedies }: Props) {
     perform.reset();
     setAsked(remedy);
   };
+  const error = asked ? undefined : perform.error;
+  // On a phone the end of the list is out of view, so an error stands at the remedy that was pressed.
+  const refused = remedies.find((r) => perform.variables && keyOf(r) === keyOf(perform.variables.remedy));
   const action = (r: Remedy) => {
     const button = buttonOf(r);
     if (r.action === 'remove_host') {
@@ -43,7 +48,7 @@ export function Remedies({ project, cluster, remedies }: Props) {
     if (!button) return null;
     const asks = needsConfirmation(r);
     return (
-      <RoleGate needs={button.needs}>
+      <RoleGate needs={button.needs} otherwise={<Text size="sm" c="dimmed">Requires the {button.needs} role</Text>}>
         <ActButton size="compact-sm" variant="default" loading={perform.isPending} onClick={() => (asks ? ask(r) : run(r))}>
           {asks ? `${button.label}…` : button.label}
         </ActButton>
@@ -57,7 +62,7 @@ export function Remedies({ project, cluster, remedies }: Props) {
           <Text fw={600}>Next steps</Text>
           <ol className={classes.remedies}>
             {remedies.map((r) => (
-              <li key={`${r.action} ${r.target} ${r.action === 'restore' && Boolean(r.until)}`}>
+              <li key={keyOf(r)}>
                 <Stack gap={4}>
                   <Group justify="space-between" gap="xs">
                     <Text fw={500}>
@@ -68,12 +73,13 @@ export function Remedies({ project, cluster, remedies }: Props) {
                   <Text size="sm">
                     <Message text={r.reason} /> <Loss remedy={r} />
                   </Text>
-                  {r.command ? <CopyField command value={r.command} what="command" /> : null}
+                  {r.command && !action(r) ? <CopyField command value={r.command} what="command" /> : null}
+                  {r === refused ? <ActError error={error} /> : null}
                 </Stack>
               </li>
             ))}
           </ol>
-          {asked ? null : <ActError error={perform.error} />}
+          {refused ? null : <ActError error={error} />}
         </Card>
       ) : null}
       {asked ? (
