@@ -51,8 +51,8 @@ it('tells commands that can be copied from parts of commands', () => {
   expect(marked.map((piece) => `${piece.kind}: ${piece.text}`)).toEqual(['command: mainstay disk list', 'command: XA ROLLBACK 1', 'code: --yes']);
 });
 
-it('keeps the name etcd in lower case', () => {
-  expect(asSentence('etcd runs on three hosts')).toBe('etcd runs on three hosts.');
+it.each(['etcd runs on three hosts.', 'etcdctl ignores the user.', 'rabbitmqctl failed.', 'psql exited.', 'mysqldump wrote nothing.', 'restic reads it.', 'pg_dump failed.', 'Backup failed.', 'Dump files are read.'])('gives no capital to a program: %s', (text) => {
+  expect(asSentence(text.toLowerCase())).toBe(text);
 });
 
 it.each([

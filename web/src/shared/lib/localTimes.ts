@@ -12,10 +12,14 @@ export function localTimes(text: string, now = serverNow(), clock: Clock = {}): 
 export const markedText = (text: string, now = serverNow(), clock: Clock = {}): string => localTimes(withoutIds(withButtonNames(text)), now, clock);
 
 /** A first word that stands right before its verb is a name, as in "shop is stopped", unless it is one of the common subjects. */
-const SUBJECT = /^(etcd|\w+ (is|has|was|does|did|will|would|can|cannot|could|must|runs|needs|uses|gets|keeps|stays|starts|loses|belongs|stopped|crashed|still|already))\b/;
+const SUBJECT = /^\w+ (is|has|was|does|did|will|would|can|cannot|could|must|runs|needs|uses|gets|keeps|stays|starts|loses|belongs|stopped|crashed|still|already)\b/;
 const COMMON_SUBJECT = /^(an?|the|it|this|that|there|they|you|what|none|nothing|nobody|backups|clients|connections|data|exporting|failover|keys|installed|messages|operation|replicas|replication|repositories|retention|settings|shards|space|versioning|writes) /;
 
-const takesCapital = (text: string) => /^[a-z]+ /.test(text) && (!SUBJECT.test(text) || COMMON_SUBJECT.test(text));
+
+/** The names of programs are typed as they stand. One with a digit, a hyphen or an underscore gets no capital anyway. */
+const PROGRAM = /^([a-z]+(ctl|utl|sql|dump|backup)|etcd|mysqld|mysqlbinlog|mariadbd?|initdb|restic|borg|sshd?|sudo|systemd) /;
+
+const takesCapital = (text: string) => /^[a-z]+ /.test(text) && !PROGRAM.test(text) && (!SUBJECT.test(text) || COMMON_SUBJECT.test(text));
 
 /** The server writes parts of sentences; here each stands by itself: with a capital, a full stop, and times of the reader's. Names keep their letters. */
 export function markedSentence(text: string, now = serverNow(), clock: Clock = {}): string {
