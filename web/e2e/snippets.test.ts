@@ -59,7 +59,7 @@ const withKnex = (url: string) => `import knex from 'knex';\nconsole.log((await 
 const json = <T>(...args: string[]) => JSON.parse(world.cli(...args, '--output', 'json')) as T;
 
 async function snippet(page: Page, label: string): Promise<string> {
-  await page.getByRole('radiogroup', { name: 'Connection method' }).getByText(label, { exact: true }).click();
+  await page.getByRole('group', { name: 'Connection method' }).getByText(label, { exact: true }).click();
   return page.getByLabel(`${label} snippet`, { exact: true }).evaluate((field) => (field instanceof HTMLInputElement ? field.value : (field.textContent ?? '')));
 }
 

@@ -1,5 +1,5 @@
 import { useCallback, useState } from 'react';
-import { Button, Checkbox, Group, SegmentedControl, Stack, Text } from '@mantine/core';
+import { Button, Checkbox, Group, Stack, Text } from '@mantine/core';
 import type { Cluster, Credentials } from '~/api/schema';
 import { isSharded } from '~/shared/lib/nodes';
 import { CopyField } from '~/shared/ui/CopyField';
@@ -8,6 +8,7 @@ import { PageLink } from '~/shared/ui/PageLink';
 import { RoleGate } from '~/shared/ui/RoleGate';
 import { Secret } from '~/shared/ui/Secret';
 import { Sentence } from '~/shared/ui/Sentence';
+import { ViewTabs } from '~/shared/ui/Tabs';
 import { loadCredentials } from '../queries';
 import { isLocal, reachOf } from '../reach';
 import { guessed, HIDDEN, snippets, type Kind } from '../snippets';
@@ -108,9 +109,7 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
             </div>
           ) : null}
         </div>
-        <div style={{ overflowX: 'auto' }}>
-          <SegmentedControl size="xs" aria-label="Connection method" data={all.map((s) => ({ value: s.kind, label: s.label }))} value={kind} onChange={(v) => setKind(v as Kind)} />
-        </div>
+        <ViewTabs<Kind> label="Connection method" views={all.map((s) => [s.kind, s.label] as const)} value={snippet?.kind ?? kind} onChange={setKind} />
         {snippet ? <CopyField value={snippet.text} what={`${snippet.label} snippet`} multiline={snippet.text.includes('\n')} /> : null}
         <Group gap="md" justify="space-between">
           <Checkbox label={needsTls ? 'Verified TLS (required by this cluster)' : 'Verified TLS'} checked={tls} disabled={needsTls} onChange={(event) => setWantsTls(event.currentTarget.checked)} />

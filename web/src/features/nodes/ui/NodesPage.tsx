@@ -1,5 +1,5 @@
 import type { ReactNode } from 'react';
-import { Button, Group, Stack, Text } from '@mantine/core';
+import { Group, Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { Link, useNavigate, useParams, useSearch } from '@tanstack/react-router';
 import type { Cluster, Host, Node } from '~/api/schema';
@@ -16,6 +16,7 @@ import { DataTable, type Column, type MenuItem } from '~/shared/ui/DataTable';
 import { Lag } from '~/shared/ui/Lag';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
+import { ViewTabs } from '~/shared/ui/Tabs';
 import { Time } from '~/shared/ui/Time';
 import { clean, sortOf, sortText } from '~/search';
 import { Message } from '~/shared/ui/Message';
@@ -25,6 +26,11 @@ import { TakeoverCard } from './TakeoverCard';
 import { TakeoverTimeline } from './TakeoverTimeline';
 import { Topology } from './Topology';
 import classes from './NodesPage.module.css';
+
+const VIEWS = [
+  [undefined, 'Table'],
+  ['topology', 'Topology'],
+] as const;
 
 /** Who is who, and how far behind? */
 export function NodesPage() {
@@ -53,14 +59,7 @@ export function NodesPage() {
   return (
     <Stack gap="md">
       <Group justify="space-between" gap="sm">
-        <Button.Group>
-          <Button variant="default" size="xs" aria-pressed={!search.view} onClick={() => change({ view: undefined })} bg={search.view ? undefined : 'var(--ms-selected)'}>
-            Table
-          </Button>
-          <Button variant="default" size="xs" aria-pressed={search.view === 'topology'} onClick={() => change({ view: 'topology' })} bg={search.view ? 'var(--ms-selected)' : undefined}>
-            Topology
-          </Button>
-        </Button.Group>
+        <ViewTabs label="Views" views={VIEWS} value={search.view} onChange={(view) => change({ view })} />
         <Group gap="sm">
           <ActButton needs="admin" variant="default" blocked={!['running', 'degraded'].includes(cluster.status) && `${cluster.name} is not running.`} onClick={() => open({ what: 'resize' })}>
             Resize…

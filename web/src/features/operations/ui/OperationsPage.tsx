@@ -18,6 +18,7 @@ import { Loaded } from '~/shared/ui/Loaded';
 import { active, currentStep, progress } from '~/shared/ui/OperationBar';
 import { PageHead } from '~/shared/ui/PageHead';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
+import { ViewTabs } from '~/shared/ui/Tabs';
 import { Time, Unknown } from '~/shared/ui/Time';
 import { clean } from '~/search';
 import { filteredOperations, merged, partOf, title, type Part } from '../model';
@@ -65,6 +66,7 @@ export function OperationsPage() {
       <Loaded<unknown> query={running.data ? listed : running} things="the operations">
         {() => (
           <Stack gap="sm">
+            <Parts all={all} search={search} change={change} />
             <Filters all={all} search={search} change={change} />
             {rows.length === 0 ? (
               <EmptyState
@@ -122,23 +124,25 @@ export function OperationsPage() {
   );
 }
 
-function Filters({ all, search, change }: { all: readonly Operation[]; search: OperationsSearch; change: (part: Partial<OperationsSearch>) => void }) {
+interface FiltersProps {
+  all: readonly Operation[];
+  search: OperationsSearch;
+  change: (part: Partial<OperationsSearch>) => void;
+}
+
+function Parts({ all, search, change }: FiltersProps) {
+  const views = parts.map(({ part, label }) => {
+    const number = part === 'running' || part === 'decision' ? all.filter((o) => partOf(o) === part).length : 0;
+    return [part, number > 0 ? `${label} ${number}` : label] as const;
+  });
+  return <ViewTabs<Part> label="Views" views={views} value={search.show ?? 'running'} onChange={(part) => change({ show: part === 'running' ? undefined : part })} />;
+}
+
+function Filters({ all, search, change }: FiltersProps) {
   const unique = (of: (o: Operation) => string | null | undefined) => [...new Set(all.map(of).filter((v) => v !== null && v !== undefined))].toSorted();
   const options = (values: string[], label: (v: string) => string = (v) => v) => values.map((value) => ({ value, label: label(value) }));
   return (
     <Group gap="sm">
-      <Button.Group>
-        {parts.map(({ part, label }) => {
-          const on = (search.show ?? 'running') === part;
-          const number = part === 'running' || part === 'decision' ? all.filter((o) => partOf(o) === part).length : 0;
-          return (
-            <Button key={part} variant="default" size="xs" aria-pressed={on} bg={on ? 'var(--ms-selected)' : undefined} onClick={() => change({ show: part === 'running' ? undefined : part })}>
-              {label}
-              {number > 0 ? ` ${number}` : ''}
-            </Button>
-          );
-        })}
-      </Button.Group>
       <FilterMenu label="Kind" value={search.kind} options={options(unique((o) => o.kind), kindTitle)} onChange={(kind) => change({ kind })} />
       <FilterMenu label="Cluster" value={search.cluster} options={options(unique((o) => o.cluster))} onChange={(cluster) => change({ cluster })} />
       <FilterMenu label="Started by" value={search.who} options={options(unique((o) => o.requested_by), actorName)} onChange={(who) => change({ who })} />

@@ -1,9 +1,10 @@
-import { Button, Stack, Text } from '@mantine/core';
+import { Stack, Text } from '@mantine/core';
 import { useNavigate, useSearch } from '@tanstack/react-router';
 import { EngineTab, type TabProps } from '~/features/clusters/ui/EngineTab';
 import { isSharded } from '~/shared/lib/nodes';
 import { useMay } from '~/shared/lib/role';
 import { EmptyState } from '~/shared/ui/EmptyState';
+import { ViewTabs } from '~/shared/ui/Tabs';
 import { clean } from '~/search';
 import type { ActivitySearch } from '../search';
 import { Largest } from './Largest';
@@ -28,13 +29,7 @@ function Views({ project, cluster, has }: TabProps) {
   ] as const;
   return (
     <Stack gap="md">
-      <Button.Group>
-        {views.map(([view, label]) => (
-          <Button key={label} variant="default" size="xs" aria-pressed={search.view === view} bg={search.view === view ? 'var(--ms-selected)' : undefined} onClick={() => change({ view })}>
-            {label}
-          </Button>
-        ))}
-      </Button.Group>
+      <ViewTabs label="Views" views={views} value={search.view} onChange={(view) => change({ view })} />
       {seesQueries ? null : <Text c="dimmed">{hasKeys ? 'Commands and key names' : 'Query texts'} can contain secrets, so they are hidden from viewers.</Text>}
       {search.view === 'queries' ? (
         <TopQueries project={project} cluster={cluster.name} period={search} onChange={change} />
