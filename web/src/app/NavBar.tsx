@@ -1,17 +1,22 @@
 import { Link } from '@tanstack/react-router';
-import { nouns, type Noun } from './nav';
+import { groups, type Noun } from './nav';
 import classes from './NavBar.module.css';
 
 export function NavBar({ project }: { project: string }) {
-  return (
-    <ul className={classes.list}>
-      {nouns.map((noun) => (
-        <li key={noun.path}>
-          <Entry noun={noun} project={project} />
-        </li>
-      ))}
-    </ul>
-  );
+  return groups.map(({ title, nouns }) => (
+    <div key={title}>
+      <div className={classes.title} aria-hidden>
+        {title}
+      </div>
+      <ul className={classes.list} aria-label={title}>
+        {nouns.map((noun) => (
+          <li key={noun.path}>
+            <Entry noun={noun} project={project} />
+          </li>
+        ))}
+      </ul>
+    </div>
+  ));
 }
 
 function Entry({ noun, project }: { noun: Noun; project: string }) {

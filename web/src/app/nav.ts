@@ -12,24 +12,35 @@ export interface Noun {
   Mark?: ComponentType<{ project: string }>;
 }
 
-/** The pages of a project, in the order of the navigation. One that has no API yet is not in it. */
-export const nouns: readonly Noun[] = [
+/** The pages of a project, as the navigation groups them. */
+export const groups: readonly { title: string; nouns: readonly Noun[] }[] = [
   {
-    path: 'clusters',
-    label: 'Clusters',
-    icon: IconDatabase,
-    key: 'c',
-    Mark: ClustersMark,
+    title: 'Daily work',
+    nouns: [
+      { path: 'clusters', label: 'Clusters', icon: IconDatabase, key: 'c', Mark: ClustersMark },
+      { path: 'alerts', label: 'Alerts', icon: IconBell, Mark: AlertsMark },
+      { path: 'operations', label: 'Operations', icon: IconActivity, key: 'o', Mark: OperationsMark },
+      { path: 'hosts', label: 'Hosts', icon: IconCpu },
+    ],
   },
-  { path: 'backups', label: 'Backups', icon: IconDatabaseExport, key: 'b' },
-  { path: 'groups', label: 'Groups', icon: IconStack2 },
-  { path: 'storages', label: 'Backup storage', icon: IconServer2, key: 's', Mark: StoragesMark },
-  { path: 'hosts', label: 'Hosts', icon: IconCpu },
-  { path: 'operations', label: 'Operations', icon: IconActivity, key: 'o', Mark: OperationsMark },
-  { path: 'alerts', label: 'Alerts', icon: IconBell, Mark: AlertsMark },
-  { path: 'bin', label: 'Recycle bin', icon: IconTrash },
-  { path: 'audit', label: 'Audit', icon: IconFileText, key: 'a' },
-  { path: 'members', label: 'Members', icon: IconUsers },
-  { path: 'tokens', label: 'Tokens', icon: IconKey },
-  { path: 'recovery', label: 'Recovery kit', icon: IconLifebuoy, Mark: RecoveryMark },
+  {
+    title: 'Data protection',
+    nouns: [
+      { path: 'backups', label: 'Backups', icon: IconDatabaseExport, key: 'b' },
+      { path: 'groups', label: 'Groups', icon: IconStack2 },
+      { path: 'storages', label: 'Backup storage', icon: IconServer2, key: 's', Mark: StoragesMark },
+      { path: 'bin', label: 'Recycle bin', icon: IconTrash },
+      { path: 'recovery', label: 'Recovery kit', icon: IconLifebuoy, Mark: RecoveryMark },
+    ],
+  },
+  {
+    title: 'Administration',
+    nouns: [
+      { path: 'members', label: 'Members', icon: IconUsers },
+      { path: 'tokens', label: 'Tokens', icon: IconKey },
+      { path: 'audit', label: 'Audit', icon: IconFileText, key: 'a' },
+    ],
+  },
 ];
+
+export const nouns: readonly Noun[] = groups.flatMap((group) => group.nouns);
