@@ -91,5 +91,13 @@ it('shows why a storage was not added in view, at its field', async () => {
   await expect.poll(isInView).toBe(true);
   expect(await error.textContent()).not.toContain('storage set');
   await page.screenshot({ path: 'e2e/out/storage-add-error.png' });
+
+  await page.setViewportSize({ width: 390, height: 844 });
+  await ask.dialog.getByRole('group', { name: 'Storage type' }).evaluate((start) => start.scrollIntoView({ block: 'end' }));
+  const repeated = ask.dialog.locator('[data-repeated]');
+  expect(await repeated.getAttribute('data-repeated')).toMatch(/^Secret key: .*SignatureDoesNotMatch/);
+  await ask.button('Go to error').click();
+  await expect.poll(isInView).toBe(true);
+  await repeated.waitFor({ state: 'detached' });
   await world.close(page);
 });

@@ -2,7 +2,8 @@ import { useEffect, useRef, useState, type ReactNode } from 'react';
 import { Button, Group, TextInput } from '@mantine/core';
 import { count } from '~/shared/lib/bytes';
 import { ActError } from './ErrorCard';
-import { revealErrors } from './revealErrors';
+import { errorText, hiddenError, revealErrors, showError } from './revealErrors';
+import { Sentence } from './Sentence';
 import classes from './DialogFooter.module.css';
 
 interface Props {
@@ -13,15 +14,20 @@ interface Props {
   children: ReactNode;
 }
 
-/** The end of a dialog, which stays in sight however long the dialog is. It points to the warnings that it covers, and scrolls to errors. */
+/** The end of a dialog, which stays in sight however long the dialog is. It points to the warnings that it covers, and repeats an error that is out of view. */
 export function DialogFooter({ confirmation, error, children }: Props) {
   const footer = useRef<HTMLDivElement>(null);
   const [covered, setCovered] = useState(0);
-  useEffect(() => {
-    return watchWarnings(footer.current, setCovered);
-  }, []);
+  const [repeated, setRepeated] = useState<string>();
   useEffect(() => {
     return revealErrors(footer.current);
+  }, []);
+  useEffect(() => {
+    return watchDialog(footer.current, () => {
+      const hidden = hiddenError(footer.current);
+      setRepeated(hidden ? errorText(hidden) : undefined);
+      setCovered(coveredWarnings(footer.current).length);
+    });
   }, []);
   const showWarnings = () => coveredWarnings(footer.current)[0]?.scrollIntoView({ block: 'center' });
   return (
@@ -34,6 +40,10 @@ export function DialogFooter({ confirmation, error, children }: Props) {
       {error ? (
         <div className={classes.error}>
           <ActError error={error} />
+        </div>
+      ) : repeated ? (
+        <div className={classes.error}>
+          <RepeatedError text={repeated} onShow={() => showError(hiddenError(footer.current))} />
         </div>
       ) : null}
       <Group justify="flex-end" align="flex-end" gap="sm">
@@ -61,28 +71,44 @@ export function DialogFooter({ confirmation, error, children }: Props) {
   );
 }
 
+/** The style sheet draws the text, so that screen readers and the browser's search meet the error only once. */
+function RepeatedError({ text, onShow }: { text: string; onShow: () => void }) {
+  const show = (
+    <Button variant="default" size="compact-sm" onClick={onShow}>
+      Go to error
+    </Button>
+  );
+  return (
+    <Sentence tone="bad" banner action={show}>
+      <span className={classes.repeated} data-repeated={text} aria-hidden />
+    </Sentence>
+  );
+}
+
 const BODY = '.mantine-Modal-body';
-const WARNINGS = 'div[data-tone="warn"], div[data-tone="bad"], .mantine-InputWrapper-error';
+const WARNINGS = 'div[data-tone="warn"], div[data-tone="bad"]';
 
 function coveredWarnings(footer: HTMLElement | null): Element[] {
   if (!footer) return [];
   const fold = footer.getBoundingClientRect().top;
   const warnings = footer.closest(BODY)?.querySelectorAll(WARNINGS) ?? [];
-  return [...warnings].filter((warning) => !footer.contains(warning) && warning.getBoundingClientRect().bottom > fold);
+  return [...warnings].filter((warning) => !footer.contains(warning) && !warning.closest('[role="alert"]') && warning.getBoundingClientRect().bottom > fold);
 }
 
-/** Reports the number of covered warnings whenever the dialog scrolls or changes, until the returned function is called. */
-function watchWarnings(footer: HTMLElement | null, report: (covered: number) => void): (() => void) | undefined {
+/** Calls `measure` whenever the dialog scrolls or changes, until the returned function is called. */
+function watchDialog(footer: HTMLElement | null, measure: () => void): (() => void) | undefined {
   const body = footer?.closest(BODY);
   const dialog = body?.closest('.mantine-Modal-content');
   if (!body || !dialog) return undefined;
-  const measure = () => report(coveredWarnings(footer).length);
-  const observer = new ResizeObserver(measure);
-  observer.observe(body);
-  observer.observe(dialog);
+  const sizes = new ResizeObserver(measure);
+  sizes.observe(body);
+  sizes.observe(dialog);
+  const contents = new MutationObserver(measure);
+  contents.observe(body, { childList: true, characterData: true, subtree: true });
   dialog.addEventListener('scroll', measure);
   return () => {
-    observer.disconnect();
+    sizes.disconnect();
+    contents.disconnect();
     dialog.removeEventListener('scroll', measure);
   };
 }

@@ -1,22 +1,52 @@
+const DIALOG = '.mantine-Modal-content';
 const ERRORS = '.mantine-InputWrapper-error, [role="alert"]';
+const FIELD = '.mantine-InputWrapper-root';
+/** A long error counts as in view if this much of its beginning is. */
+const READABLE_PX = 60;
+
+const errorsAbove = (footer: HTMLElement): Element[] => [...(footer.closest(DIALOG)?.querySelectorAll(ERRORS) ?? [])].filter((error) => !footer.contains(error) && error.textContent);
+
+function isInView(element: Element, footer: HTMLElement, height = Number.POSITIVE_INFINITY): boolean {
+  if (element.closest('details:not([open])')) return false;
+  const top = footer.closest(DIALOG)?.querySelector('.mantine-Modal-header')?.getBoundingClientRect().bottom ?? 0;
+  const box = element.getBoundingClientRect();
+  return box.top >= top - 1 && Math.min(box.bottom, box.top + height) <= footer.getBoundingClientRect().top + 1;
+}
+
+/** The first error of a dialog, if none of its errors can be seen. */
+export function hiddenError(footer: HTMLElement | null): Element | undefined {
+  if (!footer) return undefined;
+  const errors = errorsAbove(footer);
+  return errors.some((error) => isInView(error, footer, READABLE_PX)) ? undefined : errors[0];
+}
+
+/** The words of an error, after the label of its field. */
+export function errorText(error: Element): string {
+  const label = error.closest(FIELD)?.querySelector('.mantine-InputWrapper-label')?.textContent?.replace(/\s*\*$/, '');
+  const words = error.cloneNode(true) as Element;
+  for (const part of words.querySelectorAll('.ms-visually-hidden, details, button')) part.remove();
+  return label ? `${label}: ${words.textContent}` : (words.textContent ?? '');
+}
+
+export function showError(error: Element | undefined) {
+  error?.closest('details')?.setAttribute('open', '');
+  error?.scrollIntoView({ block: 'center' });
+}
 
 /**
  * Scrolls a dialog to its first error after it was submitted, until the returned function is called. Typing ends this, so that the
  * field in use stays in view.
  */
 export function revealErrors(footer: HTMLElement | null): (() => void) | undefined {
-  const dialog = footer?.closest('.mantine-Modal-content');
+  const dialog = footer?.closest(DIALOG);
   if (!footer || !dialog) return undefined;
   let isSubmitted = false;
   let revealed: Element | undefined;
   const reveal = () => {
-    const error = [...dialog.querySelectorAll(ERRORS)].find((one) => !footer.contains(one) && one.textContent);
+    const [error] = errorsAbove(footer);
     if (!isSubmitted || !error || error === revealed) return;
     revealed = error;
-    const field = error.closest('.mantine-InputWrapper-root') ?? error;
-    const top = (dialog.querySelector('.mantine-Modal-header') ?? dialog).getBoundingClientRect();
-    const box = field.getBoundingClientRect();
-    if (box.top < top.bottom || box.bottom > footer.getBoundingClientRect().top) field.scrollIntoView({ block: 'center' });
+    if (!isInView(error.closest(FIELD) ?? error, footer)) showError(error);
   };
   const submitted = () => {
     isSubmitted = true;

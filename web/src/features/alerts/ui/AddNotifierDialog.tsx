@@ -23,7 +23,8 @@ export function AddNotifierDialog({ project, onClose }: { project: string; onClo
   const drawn = add.isSuccess && usesGenerated ? generated : undefined;
   const problem = isProblem(add.error) ? add.error : undefined;
   const wrong = tried ? notifierFaults(draft) : {};
-  const named = problem?.field && problem.field in draft ? (problem.field as keyof NotifierDraft) : undefined;
+  // The type and the events have no place for an error, so the footer shows theirs.
+  const named = problem?.field && problem.field in draft && !['kind', 'events'].includes(problem.field) ? (problem.field as keyof NotifierDraft) : undefined;
   const faultOf = (name: keyof NotifierDraft) => wrong[name] ?? (named === name ? problem?.detail : undefined);
   const change = (part: Partial<NotifierDraft>) => {
     setDraft((before) => ({ ...before, ...part }));

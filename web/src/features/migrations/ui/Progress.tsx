@@ -5,7 +5,6 @@ import { operationQuery, OperationSteps } from '~/features/operations';
 import { duration } from '~/shared/lib/time';
 import { CopyField } from '~/shared/ui/CopyField';
 import { DialogFooter } from '~/shared/ui/DialogFooter';
-import { ActError } from '~/shared/ui/ErrorCard';
 import { Loaded } from '~/shared/ui/Loaded';
 import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -36,7 +35,6 @@ export function Progress({ project, cluster, id, onClose }: { project: string; c
                 <Message text={operation.sentence} /> When you cut over, the source becomes read-only and stays read-only, and {cluster} accepts connections about a second later.
               </Sentence>
             ) : null}
-            <ActError error={cutOver.error} />
             {operation.status === 'succeeded' && arrived ? <Sentence tone="good">{arrived}</Sentence> : null}
             {notes.map((note) => (
               <Sentence key={note} tone="warn">
@@ -52,7 +50,7 @@ export function Progress({ project, cluster, id, onClose }: { project: string; c
                 <CopyField value={allow} what="the statement" multiline wraps />
               </>
             ) : null}
-            <DialogFooter>
+            <DialogFooter error={cutOver.error}>
               <Button variant="default" onClick={onClose}>
                 Close
               </Button>

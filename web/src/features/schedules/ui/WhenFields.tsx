@@ -35,7 +35,7 @@ export function WhenFields({ draft, change, faults }: Props) {
             </UnstyledButton>
           ))}
         </div>
-        {faults.days ? <p className={classes.fault}>{faults.days}</p> : null}
+        {faults.days ? <p role="alert" className={classes.fault}>{faults.days}</p> : null}
       </div>
       <div role="group" aria-label="Hours">
         <div className={classes.legend}>
@@ -51,7 +51,7 @@ export function WhenFields({ draft, change, faults }: Props) {
             </UnstyledButton>
           ))}
         </div>
-        {faults.hours ? <p className={classes.fault}>{faults.hours}</p> : null}
+        {faults.hours ? <p role="alert" className={classes.fault}>{faults.hours}</p> : null}
       </div>
       <TextInput label="Other times" placeholder="03:30, 15:45" value={between} onChange={(e) => type(e.currentTarget.value)} autoComplete="off" spellCheck={false} />
     </>
