@@ -7,7 +7,7 @@ import { meQuery } from './features/auth';
 import { clusterQuery, clustersQuery } from './features/clusters';
 import { ClusterFrame } from './routes/ClusterFrame';
 import { Clusters } from './routes/Clusters';
-import { Missing, PageError } from './routes/Missing';
+import { Missing, MissingOutsideShell, PageError } from './routes/Missing';
 import { preference } from './shared/lib/preferences';
 import { Waiting } from './shared/ui/Skeletons';
 import { auditSearch } from './features/audit/search';
@@ -25,7 +25,7 @@ import * as search from './search';
  */
 const root = createRootRouteWithContext<{ queryClient: QueryClient }>()({
   component: Outlet,
-  notFoundComponent: Missing,
+  notFoundComponent: MissingOutsideShell,
   errorComponent: PageError,
 });
 

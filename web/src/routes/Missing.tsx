@@ -1,5 +1,5 @@
-import { Button, Stack, Text, Title } from '@mantine/core';
-import { Link, useRouter } from '@tanstack/react-router';
+import { Button, Group, Stack, Text, Title } from '@mantine/core';
+import { Link, useLocation, useRouter } from '@tanstack/react-router';
 import { isProblem, Unreachable } from '~/api/problem';
 import { useTitle } from '~/shared/lib/title';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -7,14 +7,29 @@ import { Sentence } from '~/shared/ui/Sentence';
 /** No page has this address. */
 export function Missing() {
   useTitle('Not found');
+  const { pathname } = useLocation();
   return (
-    <Stack p="lg" align="flex-start" component="main">
+    <Stack p="lg" align="flex-start">
       <Title>Page not found</Title>
-      <Text>The link may be outdated or incomplete.</Text>
-      <Button variant="default" renderRoot={(props) => <Link to="/" {...props} />}>
-        All clusters
-      </Button>
+      <Text>
+        The dashboard has no page at <code>{pathname}</code>. The link may be outdated or incomplete.
+      </Text>
+      <Group gap="sm">
+        <Button renderRoot={(props) => <Link to="/" {...props} />}>All clusters</Button>
+        <Button variant="default" component="a" href="/docs">
+          Open the manual
+        </Button>
+      </Group>
     </Stack>
+  );
+}
+
+/** Outside the shell, nothing else is the main part of the page. */
+export function MissingOutsideShell() {
+  return (
+    <main>
+      <Missing />
+    </main>
   );
 }
 
