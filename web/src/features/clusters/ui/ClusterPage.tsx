@@ -1,4 +1,4 @@
-import { Stack } from '@mantine/core';
+import { Group, Stack } from '@mantine/core';
 import { IconLock } from '@tabler/icons-react';
 import { useQuery, useQueryClient } from '@tanstack/react-query';
 import { Outlet, useChildMatches, useNavigate, useParams, useSearch } from '@tanstack/react-router';
@@ -7,12 +7,15 @@ import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
 import { useCommands, type Command } from '~/app/palette';
 import { deletedClustersQuery } from '~/features/bin';
+import { recentOperationsQuery } from '~/features/operations';
+import { failureText } from '~/shared/lib/failure';
 import { useKeys } from '~/shared/lib/hotkeys';
 import { isSharded, resyncBlocked } from '~/shared/lib/nodes';
 import { useMay } from '~/shared/lib/role';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import { ErrorCard } from '~/shared/ui/ErrorCard';
 import { PageHead } from '~/shared/ui/PageHead';
+import { Sentence } from '~/shared/ui/Sentence';
 import { CardsSkeleton, Waiting } from '~/shared/ui/Skeletons';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { LinkButton } from '~/shared/ui/LinkButton';
@@ -38,20 +41,18 @@ export function ClusterPage() {
   const query = useQuery(clusterQuery(project, name));
   const { dialog, open, close } = useDialogs();
   const moved = useAddress(project, name, query.data);
-  if (query.isPending || moved) {
+  // A cluster whose creation fails is removed, while the cache still has it as being created. Another may have its name by now.
+  const isGone = isProblem(query.error, 404);
+  const isAskedAgain = isGone && query.isFetching && !query.isFetchedAfterMount;
+  if (query.isPending || moved || isAskedAgain) {
     return (
       <Waiting>
         <CardsSkeleton />
       </Waiting>
     );
   }
-  if (!query.data) {
-    return isProblem(query.error, 404) ? (
-      <NotThere project={project} name={name} />
-    ) : (
-      <ErrorCard error={query.error} things={`the cluster ${name}`} project={project} retry={() => void query.refetch()} />
-    );
-  }
+  if (isGone) return <NotThere project={project} name={name} />;
+  if (!query.data) return <ErrorCard error={query.error} things={`the cluster ${name}`} project={project} retry={() => void query.refetch()} />;
   const cluster = query.data;
   return (
     <DialogContext value={open}>
@@ -128,6 +129,23 @@ function NotThere({ project, name }: { project: string; name: string }) {
   const { data } = useQuery(deletedClustersQuery(project));
   const deleted = data?.items.filter((c) => c.status === 'deleted' && c.name === name).toSorted((a, b) => (b.deleted_at ?? '').localeCompare(a.deleted_at ?? ''))[0];
   useAddress(project, name, deleted);
+  const last = useQuery(recentOperationsQuery(project)).data?.items.find((o) => o.cluster === name);
+  if (data && !deleted && last?.status === 'failed') {
+    return (
+      <>
+        <PageHead title={`${name} was not created`} />
+        <Sentence tone="bad" banner>
+          {failureText(last)}
+        </Sentence>
+        <Group gap="sm" mt="md">
+          <LinkButton to={`/p/${project}/operations`} search={{ show: 'all', op: last.id }}>
+            View operation
+          </LinkButton>
+          <LinkButton to={`/p/${project}/clusters`}>All clusters</LinkButton>
+        </Group>
+      </>
+    );
+  }
   return (
     <>
       <PageHead title="Not found" />
