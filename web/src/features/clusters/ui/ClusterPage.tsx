@@ -2,7 +2,7 @@ import { Group, Stack } from '@mantine/core';
 import { IconLock } from '@tabler/icons-react';
 import { useQuery, useQueryClient } from '@tanstack/react-query';
 import { Outlet, useChildMatches, useNavigate, useParams, useSearch } from '@tanstack/react-router';
-import { lazy, Suspense, useCallback, useEffect, useState } from 'react';
+import { useCallback, useEffect, useState } from 'react';
 import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
 import { useCommands, type Command } from '~/app/palette';
@@ -28,12 +28,9 @@ import { Banners } from './Banners';
 import { ClusterActions } from './ClusterActions';
 import { ClusterTabs, useTabs } from './ClusterTabs';
 import { DialogContext, type Dialog } from './dialogContext';
-import { ClusterDialogs } from './lazyDialogs';
+import { ClusterDialogs, ClusterRestore } from './lazyDialogs';
 import { useCanAddNodes, useEngine, useEngineTitle } from './useEngine';
 import classes from './ClusterPage.module.css';
-
-const RestoreDialog = lazy(async () => ({ default: (await import('~/features/restores')).RestoreDialog }));
-const AttachedRestore = lazy(async () => ({ default: (await import('~/features/restores')).AttachedRestore }));
 
 /** What stands around every tab of a cluster: its name, its state, what is being done to it. */
 export function ClusterPage() {
@@ -96,15 +93,7 @@ function Restoring({ project, cluster }: { project: string; cluster: Cluster }) 
   if (!restore) return null;
   const change = (asked: RestoreSearch) => void navigate({ to: '.', search: (before: object) => clean({ ...before, ...asked }), replace: true } as never);
   const close = () => change({ restore: undefined, at: undefined, to: undefined });
-  return (
-    <Suspense>
-      {cluster.attached ? (
-        <AttachedRestore project={project} cluster={cluster} backup={restore} onClose={close} />
-      ) : (
-        <RestoreDialog project={project} cluster={cluster} asked={{ restore, at, to }} onChange={change} onClose={close} />
-      )}
-    </Suspense>
-  );
+  return <ClusterRestore project={project} cluster={cluster} asked={{ restore, at, to }} onChange={change} onClose={close} />;
 }
 
 /**

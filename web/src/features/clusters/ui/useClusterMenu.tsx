@@ -1,6 +1,6 @@
 import { useState, type ReactNode } from 'react';
 import { notifications } from '@mantine/notifications';
-import { IconCopy, IconDatabaseExport, IconExternalLink, IconPlayerPlay, IconPlayerStop, IconTrash } from '@tabler/icons-react';
+import { IconCalendarRepeat, IconCopy, IconDatabaseExport, IconExternalLink, IconHistory, IconPlayerPlay, IconPlayerStop, IconTrash } from '@tabler/icons-react';
 import { useQuery, useQueryClient } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
 import { api, ask, newKey } from '~/api/client';
@@ -11,13 +11,14 @@ import { asSentence } from '~/shared/lib/localTimes';
 import { useMay } from '~/shared/lib/role';
 import type { MenuItem } from '~/shared/ui/DataTable';
 import { useOffline } from '~/shared/ui/RoleGate';
-import { protection } from '../model';
+import type { RestoreSearch } from '~/search';
+import { backupBlocked, protection } from '../model';
 import { enginesQuery } from '../queries';
-import { ClusterDialogs } from './lazyDialogs';
+import { ClusterDialogs, ClusterRestore, ClusterSchedules } from './lazyDialogs';
 
 const icon = { size: 16, stroke: 1.75, 'aria-hidden': true };
 
-type Open = { what: 'backup' | 'delete' | 'start' | 'stop'; cluster: Cluster };
+type Open = { what: 'backup' | 'delete' | 'restore' | 'schedules' | 'start' | 'stop'; cluster: Cluster };
 
 /** What can be done with a cluster from a list. */
 export function useClusterMenu(project: string): { menu: (c: Cluster) => MenuItem[]; dialogs: ReactNode; backUpAll: (all: readonly Cluster[]) => void } {
@@ -47,14 +48,21 @@ export function useClusterMenu(project: string): { menu: (c: Cluster) => MenuIte
     );
   };
   const menu = (c: Cluster): MenuItem[] => {
-    const running = c.status === 'running' || c.status === 'degraded';
+    const engine = engines?.items.find((e) => e.name === c.engine);
     const items: (MenuItem | false)[] = [
       { label: 'Open', icon: <IconExternalLink {...icon} />, onClick: () => void navigate({ to: '/p/$project/clusters/$cluster', params: { project, cluster: c.name } }) },
       operator && {
         label: 'Back up now',
         icon: <IconDatabaseExport {...icon} />,
-        blocked: offline ?? (running || c.attached ? undefined : `${c.name} is not running.`),
+        blocked: offline ?? backupBlocked(c, engine),
         onClick: () => (hasNote(c) ? setOpen({ what: 'backup', cluster: c }) : void backUp(c)),
+      },
+      admin && { label: 'Schedule backups…', icon: <IconCalendarRepeat {...icon} />, onClick: () => setOpen({ what: 'schedules', cluster: c }) },
+      operator && {
+        label: 'Restore…',
+        icon: <IconHistory {...icon} />,
+        blocked: c.recoverability.to ? undefined : `${c.name} has no good backup.`,
+        onClick: () => setOpen({ what: 'restore', cluster: c }),
       },
       !c.attached && { label: 'Copy read-write URL', icon: <IconCopy {...icon} />, onClick: () => void copy(c.endpoints.read_write.url) },
       operator && !c.attached && c.status === 'stopped' && { label: 'Start', icon: <IconPlayerPlay {...icon} />, divided: true, onClick: () => setOpen({ what: 'start', cluster: c }) },
@@ -65,6 +73,13 @@ export function useClusterMenu(project: string): { menu: (c: Cluster) => MenuIte
     ];
     return items.filter((i) => i !== false);
   };
-  const dialogs = open ? <ClusterDialogs project={project} cluster={open.cluster} dialog={{ what: open.what }} onClose={() => setOpen(undefined)} /> : null;
+  const dialogs = open ? <RowDialog project={project} {...open} onClose={() => setOpen(undefined)} /> : null;
   return { menu, dialogs, backUpAll: (all) => void Promise.all(all.map(backUp)) };
+}
+
+function RowDialog({ project, cluster, what, onClose }: Open & { project: string; onClose: () => void }) {
+  const [asked, setAsked] = useState<RestoreSearch>({ restore: 'newest' });
+  if (what === 'restore') return <ClusterRestore project={project} cluster={cluster} asked={asked} onChange={setAsked} onClose={onClose} />;
+  if (what === 'schedules') return <ClusterSchedules project={project} cluster={cluster.name} onClose={onClose} />;
+  return <ClusterDialogs project={project} cluster={cluster} dialog={{ what }} onClose={onClose} />;
 }
