@@ -18,8 +18,10 @@ it('shows how to install what is missing, finds a service by keyboard, and keeps
   const service = (name: string) => page.getByRole('radio', { name, exact: true });
   await service('PostgreSQL').waitFor();
   expect(await page.getByRole('radio').first().getAttribute('aria-label')).toBe('PostgreSQL');
-  const next = await page.getByRole('button', { name: 'Continue' }).boundingBox();
-  expect((next?.y ?? Infinity) + (next?.height ?? 0), 'Continue is in view').toBeLessThanOrEqual(900);
+  for (const part of [page.getByRole('button', { name: 'Continue' }), page.getByRole('combobox', { name: 'Version of PostgreSQL' })]) {
+    const box = await part.boundingBox();
+    expect((box?.y ?? Infinity) + (box?.height ?? 0), `${String(part)} is in view`).toBeLessThanOrEqual(900);
+  }
   expect(await page.getByText('How to install MariaDB').isVisible()).toBe(false);
   await page.getByText('to be installed first').click();
   await page.getByText('How to install MariaDB').click();

@@ -1,8 +1,8 @@
-import { Button, Group, Stack } from '@mantine/core';
+import { Button, Group, Select, Stack } from '@mantine/core';
 import type { EngineEntry, SizePlan } from '~/api/schema';
 import { Sentence } from '~/shared/ui/Sentence';
 import type { CreateSearch } from '~/search';
-import { canChoose, found } from '../catalogue';
+import { advisoriesOf, canChoose, found, isAttached, versionsOf, versionText } from '../catalogue';
 import type { Choice } from '../create';
 import { titlesOf } from '../model';
 import { Catalogue } from './Catalogue';
@@ -18,17 +18,39 @@ interface Props {
 }
 
 export function CreateService({ engines, plans, search, choice, change }: Props) {
-  const isHidden = choice && !found(engines, search).some((e) => e.name === choice.engine.name);
+  const isHidden = !found(engines, search).some((e) => e.name === choice?.engine.name);
   return (
     <Stack gap="lg">
       {choice ? null : <Sentence tone="idle">{engines.some(canChoose) ? 'Choose a service.' : 'No service is installed on this machine yet. Run the install command of the service that you want.'}</Sentence>}
       <Catalogue engines={engines} plans={plans} search={search} choice={choice} change={change} />
-      {choice ? (
-        <Group justify="flex-end" gap="sm" className={classes.buttons}>
-          <span className={classes.dim}>{titlesOf([choice.engine])(choice.engine.name, isHidden ? undefined : choice.version)} is selected.</span>
-          <Button onClick={() => change({ step: 2, engine: choice.engine.name }, false)}>Continue</Button>
+      {choice ? <Selection choice={choice} change={change} isHidden={isHidden} /> : null}
+    </Stack>
+  );
+}
+
+/** The version and its known problems stay in view beside the button, however long the catalogue is. */
+function Selection({ choice: { engine: e, version }, change, isHidden }: Part & { isHidden: boolean }) {
+  const versions = isAttached(e) ? [] : versionsOf(e);
+  const advisories = advisoriesOf(e, version);
+  return (
+    <Stack gap="sm" className={classes.selection}>
+      {advisories.length > 0 ? <Sentence tone="warn">Known problems of this build: {advisories.join('; ')}.</Sentence> : null}
+      <Group justify="flex-end" gap="sm">
+        <span className={classes.dim}>{titlesOf([e])(e.name, isHidden ? undefined : version)} is selected.</span>
+        <Group gap="sm" wrap="nowrap">
+          {versions.length > 1 ? (
+            <Select
+              aria-label={`Version of ${e.title}`}
+              w={250}
+              data={versions.map((value) => ({ value, label: versionText(e, value) }))}
+              value={version}
+              allowDeselect={false}
+              onChange={(next) => change({ engine: e.name, version: next ?? undefined })}
+            />
+          ) : null}
+          <Button onClick={() => change({ step: 2, engine: e.name }, false)}>Continue</Button>
         </Group>
-      ) : null}
+      </Group>
     </Stack>
   );
 }

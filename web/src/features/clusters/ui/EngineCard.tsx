@@ -1,11 +1,11 @@
-import { Checkbox, Group, Radio, Select, Stack, Text } from '@mantine/core';
+import { Checkbox, Group, Radio, Stack } from '@mantine/core';
 import { IconFlask } from '@tabler/icons-react';
 import type { EngineEntry, SizePlan } from '~/api/schema';
 import { engineBytes } from '~/shared/lib/bytes';
 import { CopyField } from '~/shared/ui/CopyField';
 import { Message } from '~/shared/ui/Message';
 import { Badge } from '~/shared/ui/StatusBadge';
-import { advisoriesOf, isAttached, modesText, postgisBuild, versionsOf, versionText } from '../catalogue';
+import { isAttached, modesText, postgisBuild, versionText } from '../catalogue';
 import { planText } from '../create';
 import type { Part } from './createParts';
 import classes from './CreateWizard.module.css';
@@ -61,23 +61,10 @@ export function EngineOptions({ plans, choice, change }: Part & { plans: readonl
 }
 
 function Version({ choice: { engine: e, version, postgis }, change }: Part) {
-  const versions = versionsOf(e);
   const build = postgisBuild(e, version);
-  const advisories = advisoriesOf(e, version);
   return (
     <Group gap="md">
-      {versions.length > 1 ? (
-        <Select
-          aria-label={`Version of ${e.title}`}
-          w={260}
-          data={versions.map((value) => ({ value, label: versionText(e, value) }))}
-          value={version}
-          allowDeselect={false}
-          onChange={(next) => change({ engine: e.name, version: next ?? undefined })}
-        />
-      ) : (
-        <span className={classes.dim}>Version: {versionText(e, version)}</span>
-      )}
+      <span className={classes.dim}>Version: {versionText(e, version)}</span>
       {build ? (
         <Checkbox
           label="With PostGIS"
@@ -87,11 +74,6 @@ function Version({ choice: { engine: e, version, postgis }, change }: Part) {
         />
       ) : null}
       {e.builds?.length ? <UpdateEngines engine={e.name} /> : null}
-      {advisories.length > 0 ? (
-        <Text size="sm" c="dimmed" w="100%">
-          Known problems of this build: {advisories.join('; ')}.
-        </Text>
-      ) : null}
     </Group>
   );
 }
