@@ -176,3 +176,16 @@ it('is not for those who may less', async () => {
   expect(await page.getByRole('button', { name: 'Open console' }).count()).toBe(0);
   await world.close(page);
 });
+
+it('keeps the last line whole at any height', async () => {
+  const page = await world.newPage();
+  const terminal = new Terminal(page);
+  await terminal.open('kept');
+  const overhang = () =>
+    terminal.screen.evaluate((screen) => (screen.querySelector('.xterm-screen')?.getBoundingClientRect().bottom ?? Infinity) - screen.getBoundingClientRect().bottom);
+  for (const height of [900, 894, 888]) {
+    await page.setViewportSize({ width: 1440, height });
+    await expect.poll(overhang).toBeLessThanOrEqual(-8);
+  }
+  await world.close(page);
+});
