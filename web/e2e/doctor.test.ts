@@ -33,7 +33,7 @@ it('groups the findings, leads to their remedies, and accepts one on purpose', a
   const kit = finding('Recovery kit not saved, or out of date');
   await kit.getByRole('link', { name: 'Export kit' }).click();
   const exporting = new Asking(page, 'Export the recovery key');
-  await exporting.dialog.getByRole('checkbox').check();
+  expect(await exporting.dialog.getByRole('checkbox').isChecked()).toBe(true);
   await exporting.button('Export').click();
   await page.getByRole('button', { name: 'I have saved it' }).click();
   await show();

@@ -11,7 +11,8 @@ import { KeyShown, save } from './KeyShown';
 
 /** The key alone, or with all that reaches the storages. */
 export function ExportDialog({ project, onClose }: { project: string; onClose: () => void }) {
-  const [whole, setWhole] = useState(false);
+  // The key alone does not find the backups after the loss of this machine.
+  const [whole, setWhole] = useState(true);
   const key = useExportKey(project);
   const kit = useExportKit(project);
   const act = whole ? kit : key;
