@@ -1,8 +1,8 @@
 import type { Page } from 'playwright-core';
 import { beforeAll, expect, it } from 'vitest';
-import { Clusters } from './pages/clusters';
+import { Asking, Clusters } from './pages/clusters';
 import { Mouse } from './pages/mouse';
-import { ownWorld, quiet } from './world';
+import { expectComplaints, ownWorld, quiet } from './world';
 
 const world = ownWorld();
 
@@ -56,6 +56,35 @@ it('finds "Back up" by "backup"', async () => {
   await page.getByRole('button', { name: /^Restart shop-1/ }).waitFor({ state: 'detached' });
   await page.getByRole('button', { name: /^Back up shop now/ }).waitFor();
   await page.keyboard.press('Escape');
+});
+
+it('groups the sidebar', async () => {
+  const links = page.getByRole('navigation', { name: 'Main' }).getByRole('list', { name: 'Daily work' }).getByRole('link');
+  expect((await links.allInnerTexts()).map((text) => /^[A-Za-z]+/.exec(text)?.[0])).toEqual(['Clusters', 'Alerts', 'Operations', 'Hosts']);
+});
+
+it('says that an address has no page, and leads on', async () => {
+  const lost = await world.newPage();
+  expectComplaints(lost, /status of 404/);
+  await lost.goto('/p/default/nowhere');
+  await lost.getByText('The dashboard has no page at /p/default/nowhere.').waitFor();
+  expect(await lost.getByRole('main').count()).toBe(1);
+  await lost.getByRole('link', { name: 'All clusters' }).click();
+  await lost.getByRole('heading', { level: 1, name: 'Clusters' }).waitFor();
+  await world.close(lost);
+});
+
+it('says on the page of a copy that its creation failed', async () => {
+  const copying = await world.newPage();
+  expectComplaints(copying, /status of 40[49] .*shop-staging/);
+  await new Clusters(copying).open('shop');
+  await new Mouse(copying).menu('More actions for shop', 'Create staging copy…');
+  const ask = new Asking(copying, 'Create a staging copy of shop');
+  await ask.dialog.getByLabel('Masking script').fill('DELETE FROM no_such_table;');
+  await ask.confirm('Create copy');
+  await copying.getByRole('heading', { level: 1, name: 'shop-staging was not created' }).waitFor({ timeout: 180_000 });
+  await copying.getByRole('link', { name: 'View operation' }).waitFor();
+  await world.close(copying);
 });
 
 it('keeps the header short on a phone', async () => {

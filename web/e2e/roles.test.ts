@@ -22,17 +22,6 @@ const ACTIONS = [
   { cluster: 'stopped', label: /^Start/, method: 'POST', path: '/start' },
 ];
 
-async function joinAs(role: string): Promise<Page> {
-  const { url } = JSON.parse(world.cli('member', 'invite', `${role}@example.org`, '--role', role, '--output', 'json')) as { url: string };
-  const page = await world.newPage({ fresh: true });
-  await page.goto(url);
-  await page.getByRole('textbox', { name: 'Name', exact: true }).fill(role);
-  await page.getByLabel('Password', { exact: true }).fill('a staple of horses');
-  await page.getByRole('button', { name: 'Join' }).click();
-  await page.getByRole('row', { name: /running/ }).first().waitFor();
-  return page;
-}
-
 /** The names of the buttons and menu items that can be used on a cluster's overview. */
 async function offered(page: Page, cluster: string): Promise<string[]> {
   await new Clusters(page).open(cluster);
@@ -47,7 +36,7 @@ async function offered(page: Page, cluster: string): Promise<string[]> {
 }
 
 it.each(['viewer', 'operator', 'admin', 'owner'])('offers the role %s what the server allows it', async (role) => {
-  const page = await joinAs(role);
+  const page = await world.joinAs(role);
   const cookie = (await page.context().cookies()).map(({ name, value }) => `${name}=${value}`).join('; ');
   const headers = { cookie, 'content-type': 'application/json', 'x-mainstay-csrf': '1' };
   const labels: Record<string, string[]> = { running: await offered(page, 'running'), stopped: await offered(page, 'stopped') };

@@ -113,6 +113,13 @@ export class Server implements Address {
     process.kill(pid, 'SIGKILL');
   }
 
+  /** A PostgreSQL node hangs, with its sessions. */
+  freeze(node: string) {
+    const pid = readFileSync(join(this.dir, 'nodes', node, 'data', 'postmaster.pid'), 'utf8').split('\n')[0] ?? '';
+    process.kill(Number(pid), 'SIGSTOP');
+    for (const child of execFileSync('pgrep', ['-P', pid], { encoding: 'utf8' }).trim().split('\n')) process.kill(Number(child), 'SIGSTOP');
+  }
+
   async stop() {
     try {
       execFileSync(...this.command('down', '--engines', '--data-dir', this.dir), { timeout: 200_000, stdio: ['ignore', 'ignore', 'pipe'] });

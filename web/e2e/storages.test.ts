@@ -92,7 +92,7 @@ it('shows why a storage was not added in view, at its field', async () => {
   expect(await error.textContent()).not.toContain('storage set');
   await page.screenshot({ path: 'e2e/out/storage-add-error.png' });
 
-  await page.setViewportSize({ width: 390, height: 844 });
+  await page.setViewportSize({ width: 390, height: 600 });
   await ask.dialog.getByRole('group', { name: 'Storage type' }).evaluate((start) => start.scrollIntoView({ block: 'end' }));
   const repeated = ask.dialog.locator('[data-repeated]');
   expect(await repeated.getAttribute('data-repeated')).toMatch(/^Secret key: .*SignatureDoesNotMatch/);

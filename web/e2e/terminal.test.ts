@@ -36,6 +36,12 @@ it('talks to the engine: rows, errors, a transaction, a statement that is cancel
   await terminal.sees('syntax error');
   await terminal.sees('line 1: selct 1;');
   await page.screenshot({ path: join(SHOTS, 'terminal-1440-light.png') });
+  // The last row ends above the padding, whatever part of a row is left over.
+  const overhang = () => terminal.screen.evaluate((screen) => (screen.querySelector('.xterm-screen')?.getBoundingClientRect().bottom ?? Infinity) - screen.getBoundingClientRect().bottom);
+  for (const height of [888, 894, 900]) {
+    await page.setViewportSize({ width: 1440, height });
+    await expect.poll(overhang, { timeout: 10_000 }).toBeLessThanOrEqual(-8);
+  }
   await terminal.type('begin;');
   await terminal.sees('kept=*>');
   await page.getByText('A transaction is open.').waitFor();
@@ -174,18 +180,5 @@ it('is not for those who may less', async () => {
   await page.goto('/p/default/clusters/kept/terminal');
   await page.getByText('The terminal requires the admin role. Your role is operator.').waitFor();
   expect(await page.getByRole('button', { name: 'Open console' }).count()).toBe(0);
-  await world.close(page);
-});
-
-it('keeps the last line whole at any height', async () => {
-  const page = await world.newPage();
-  const terminal = new Terminal(page);
-  await terminal.open('kept');
-  const overhang = () =>
-    terminal.screen.evaluate((screen) => (screen.querySelector('.xterm-screen')?.getBoundingClientRect().bottom ?? Infinity) - screen.getBoundingClientRect().bottom);
-  for (const height of [900, 894, 888]) {
-    await page.setViewportSize({ width: 1440, height });
-    await expect.poll(overhang).toBeLessThanOrEqual(-8);
-  }
   await world.close(page);
 });

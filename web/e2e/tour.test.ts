@@ -6,6 +6,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { Asking } from './pages/clusters';
 import { fill, inspect, leave, menu, see, visit, type Stop } from './tour/guide';
 import { brokenTokens, CRASH, endingSession, OFFLINE, SESSION_END, withoutEvents } from './tour/interruptions';
+import { ADMINISTRATOR_DIALOGS, ON_CALL_DIALOGS, ON_CALL_PAGES, outage, withPrefix } from './tour/on-call';
 import { OTHER_DIALOGS, OTHER_PAGES, otherStates } from './tour/other-states';
 import { SIGN_IN_PAGES } from './tour/sign-in';
 import { staged, STAGED_DIALOGS } from './tour/staged';
@@ -14,7 +15,8 @@ import { expectComplaints, seededWorld } from './world';
 
 const world = seededWorld();
 const receiver = createServer((_, response) => response.end());
-let context: BrowserContext;
+type Person = 'administrator' | 'operator';
+let contexts: Record<Person, BrowserContext>;
 let hook = '';
 
 beforeAll(async () => {
@@ -38,12 +40,14 @@ beforeAll(async () => {
     'cluster delete old --yes',
   ];
   for (const command of commands) world.cli(...command.split(' '));
-  context = await world.newContext();
+  const operator = await world.joinAs('operator');
+  contexts = { administrator: await world.newContext(), operator: operator.context() };
+  await operator.close();
 });
 afterAll(() => void receiver.close());
 
-async function newTab(prepare?: (page: Page) => Promise<void>): Promise<Page> {
-  const page = await world.newTab(context);
+async function newTab(prepare?: (page: Page) => Promise<void>, person: Person = 'administrator'): Promise<Page> {
+  const page = await world.newTab(contexts[person]);
   // A dialog that shows why its plan is refused is worth a picture too.
   expectComplaints(page, /status of 4\d\d/);
   await prepare?.(page);
@@ -54,7 +58,7 @@ async function newTab(prepare?: (page: Page) => Promise<void>): Promise<Page> {
 }
 
 /** Each stop is a test. They share a tab, which is replaced after a miss. */
-function tour(kind: 'page' | 'dialog' | 'staged', stops: Stop[], prepare?: (page: Page) => Promise<void>) {
+function tour(kind: 'page' | 'dialog' | 'staged', stops: Stop[], prepare?: (page: Page) => Promise<void>, person?: Person) {
   describe(kind, () => {
     let page: Page | undefined;
     const close = async () => {
@@ -65,7 +69,7 @@ function tour(kind: 'page' | 'dialog' | 'staged', stops: Stop[], prepare?: (page
     afterAll(close);
     for (const stop of stops) {
       it(stop[0], async () => {
-        page ??= await newTab(prepare);
+        page ??= await newTab(prepare, person);
         const missed = await visit(page, stop).then(() => [], (error: Error) => [error.message]);
         const faults = await inspect(page, `${kind}-${stop[0]}`, kind !== 'page');
         if (missed.length > 0 || !(await leave(page))) await close();
@@ -82,6 +86,11 @@ tour('dialog', [...CLUSTER_DIALOGS, channelSecret, ...PROJECT_DIALOGS]);
 tour('staged', STAGED_DIALOGS, staged);
 tour('staged', OTHER_DIALOGS, otherStates);
 tour('page', [...SIGN_IN_PAGES, ...OTHER_PAGES], otherStates);
+for (const person of ['operator', 'administrator'] as const) {
+  tour('page', withPrefix(person, ON_CALL_PAGES), outage, person);
+  tour('staged', withPrefix(person, ON_CALL_DIALOGS), outage, person);
+}
+tour('staged', withPrefix('administrator', ADMINISTRATOR_DIALOGS), outage);
 tour('page', [OFFLINE], withoutEvents);
 tour('page', [SESSION_END], endingSession);
 

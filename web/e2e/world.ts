@@ -70,6 +70,18 @@ export class World {
     return this.newTab(await this.newContext(options), options.fresh);
   }
 
+  /** Invites a new member with this role in the default project, who joins in a browser of their own. */
+  async joinAs(role: string, options: PageOptions = {}): Promise<Page> {
+    const { url } = JSON.parse(this.cli('member', 'invite', `${role}@example.org`, '--role', role, '--output', 'json')) as { url: string };
+    const page = await this.newPage({ ...options, fresh: true });
+    await page.goto(url);
+    await page.getByRole('textbox', { name: 'Name', exact: true }).fill(role);
+    await page.getByLabel('Password', { exact: true }).fill('a staple of horses');
+    await page.getByRole('button', { name: 'Join' }).click();
+    await page.getByRole('heading', { level: 1, name: 'Clusters' }).waitFor();
+    return page;
+  }
+
   /** Tabs of one context share what they loaded, as in anybody's browser: the second one is there much sooner. */
   newContext({ width = 1440, dark = false, fresh = false, timeZone }: PageOptions = {}): Promise<BrowserContext> {
     return this.browser.newContext({

@@ -59,12 +59,17 @@ export async function inspect(page: Page, name: string, isDialog: boolean): Prom
   const faults: string[] = [];
   for (const size of [WIDE, PHONE]) {
     await page.setViewportSize(size);
-    await quiet(page);
-    await page.screenshot({ path: join(SHOTS, 'tour', `${name}-${size.width}.png`) });
-    const found = await page.evaluate(faultsOf, isDialog ? LAYER : 'html');
+    const found = await picture(page, join('tour', `${name}-${size.width}`), isDialog);
     faults.push(...found.map((fault) => `${size.width} px: ${fault}`));
   }
   return faults;
+}
+
+/** Takes one picture at the present width, and returns what is wrong in it. */
+export async function picture(page: Page, name: string, isDialog: boolean): Promise<string[]> {
+  await quiet(page);
+  await page.screenshot({ path: join(SHOTS, `${name}.png`) });
+  return page.evaluate(faultsOf, isDialog ? LAYER : 'html');
 }
 
 /** This function runs in the browser. */
@@ -72,6 +77,7 @@ function faultsOf(selector: string): string[] {
   const root = [...document.querySelectorAll<HTMLElement>(selector)].at(-1);
   if (!root) return ['no dialog is open'];
   const faults = root.scrollWidth > root.clientWidth ? ['it scrolls sideways'] : [];
+  if ((root.querySelector('h1')?.offsetHeight ?? 0) > 100) faults.push('the title is squeezed');
   const typed = [...root.querySelectorAll('label')].find((label) => label.innerText.endsWith('to confirm'));
   const confirmation = root.matches('.mantine-Modal-content') ? [typed, typed?.control, [...root.querySelectorAll('[type="submit"]')].at(-1)] : [];
   for (const element of confirmation) {

@@ -1,5 +1,5 @@
 import type { Alert, Cluster, ClusterTls, Host, MigrationPlan, Operation, SecondFactorPolicy } from '../../src/api/schema';
-import { fill, menu, PHONE, see, type Step, type Stop } from './guide';
+import { fill, menu, see, type Step, type Stop } from './guide';
 import { earlier, now, respond, stage, withItem, type Changes } from './responses';
 
 // These made-up states contradict those in staged.ts. A tab caches responses, so they need their own.
@@ -76,5 +76,4 @@ export const OTHER_PAGES: Stop[] = [
   ['overview-of-shards', 'clusters/sessions', see('Change shards…')],
   ['user-menu', 'bin', /^You: /],
   ['connection', 'bin', /^Connection: /, see('Reconnect now')],
-  ['navigation', 'bin', (page) => page.setViewportSize(PHONE), (page) => page.getByRole('button', { name: 'Menu', exact: true }).click()],
 ];
