@@ -117,7 +117,7 @@ export class Server implements Address {
   freeze(node: string) {
     const pid = readFileSync(join(this.dir, 'nodes', node, 'data', 'postmaster.pid'), 'utf8').split('\n')[0] ?? '';
     process.kill(Number(pid), 'SIGSTOP');
-    for (const child of execFileSync('pgrep', ['-P', pid], { encoding: 'utf8' }).trim().split('\n')) process.kill(Number(child), 'SIGSTOP');
+    for (const child of readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').match(/\d+/g) ?? []) process.kill(Number(child), 'SIGSTOP');
   }
 
   async stop() {
