@@ -66,7 +66,7 @@ Access, which also covers tables and schemas that are created later:
   owner         also create, alter and drop tables, topics, queues or indices; with --database in PostgreSQL, only its own tables
   replication   read all data and follow its changes (change data capture); the first one needs a restart of PostgreSQL
 
-In PostgreSQL, every user can read the system catalogues, which have the hashes of passwords. To hand a table to an
+In the SQL engines, a replication user can also read the hashes of passwords. To hand a table in PostgreSQL to an
 owner with --database, run ALTER TABLE … OWNER TO as the cluster's user.
 
 Examples:

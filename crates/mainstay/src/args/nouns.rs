@@ -346,8 +346,8 @@ pub enum ProjectVerb {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A recovery key decrypts all backups of the project, with `mainstay recover` or restic. Keep the key file away from the
-Mainstay server: if the server is lost, backups cannot be restored without a key. The key of the project \"default\"
-also decrypts the backups of Mainstay itself.
+Mainstay server: if the server is lost, backups cannot be restored without a key. The backups of Mainstay itself need
+the control-plane kit; see `mainstay backup control-plane --help`.
 
 With --with-storages, the file is a recovery kit: it also contains the address and the password of each storage,
 so that `mainstay recover --key KIT` needs nothing else. Protect the kit as carefully as the databases.

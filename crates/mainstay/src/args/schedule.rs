@@ -21,8 +21,8 @@ pub enum Verb {
     /// Create or change a backup schedule of a cluster or a group
     #[command(after_help = "\
 In an existing schedule, only the options that you give are changed. By default, a new schedule runs every day at
-03:00 in the time zone of the server, and keeps backups for 7 days in the storage \"local\". Existing backups are
-not changed.
+03:00 in the time zone of the server, and keeps backups for 7 days in the cluster's storages. A group uses the
+storages that all members share, or \"local\" if they share none. Existing backups are not changed.
 
 The schedule of a group backs up all members at the same point in time. The schedules of the members still run.
 

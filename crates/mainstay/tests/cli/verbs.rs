@@ -265,6 +265,18 @@ fn every_verb_has_help_with_an_example() {
 }
 
 #[test]
+fn help_says_who_can_read_data_and_where_it_is_stored() {
+    for (line, fact) in [
+        ("project recovery-key --help", "Mainstay itself need the control-plane kit"),
+        ("schedule set --help", "in the cluster's storages"),
+        ("db-user create --help", "a replication user can also read the hashes"),
+    ] {
+        let help = run(&words(line)).out.replace('\n', " ");
+        assert!(help.contains(fact), "{line}: {help}");
+    }
+}
+
+#[test]
 fn the_list_of_verbs_is_whole() {
     let commands = |help: &str| -> Vec<String> {
         let section = help
