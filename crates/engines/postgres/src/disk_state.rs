@@ -43,7 +43,7 @@ pub(super) async fn read(node: &Node) -> Result<NodeDiskState> {
     // `pg_waldump` would wait for a segment that is not there.
     let limit = wal.end_of_segments();
     let end = if limit > wal.start {
-        readable(node, &wal.dir, wal.timeline, wal.start, limit).await?
+        readable(node, &wal.dir, wal.timeline, wal.segment_bytes, wal.start, limit).await?
     } else {
         wal.start
     };

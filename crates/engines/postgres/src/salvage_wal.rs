@@ -9,7 +9,7 @@ use crate::{
     Postgres,
     connect::{admin, sql},
     probe::ServerStatus,
-    tools::{LONG, Tool, lsn, parse_lsn, position},
+    tools::{LONG, Tool, lsn, parse_lsn, position, waldump_range},
     wal_names::begin_of,
 };
 use mainstay_drivers::{
@@ -17,7 +17,7 @@ use mainstay_drivers::{
     engine::{FailoverControl, Node, SalvagedWal},
     files::{self, unblocked},
 };
-use mainstay_engine_support::{arg, give_to, last_words, remove_dir, sibling};
+use mainstay_engine_support::{give_to, last_words, remove_dir, sibling};
 use mainstay_model::{Error, ErrorCode};
 use std::{
     io::{self, Read},
@@ -56,7 +56,9 @@ pub(super) async fn take(node: &Node, lost: &Path) -> Result<Option<SalvagedWal>
         .map_err(Error::internal)??;
     let Some((segments, written)) = found else { return Ok(None) };
     let end = match segments.last() {
-        Some(last) => readable(node, &dir, timeline, replayed, last.end).await?,
+        Some(last) => {
+            readable(node, &dir, timeline, last.end - last.begin, replayed, last.end).await?
+        }
         None => replayed,
     };
     if end > held {
@@ -151,17 +153,16 @@ pub(super) async fn readable(
     node: &Node,
     dir: &Path,
     timeline: u32,
+    segment_bytes: u64,
     from: u64,
     to: u64,
 ) -> Result<u64> {
-    let args =
-        ["--stats", "-p", &arg(dir), "-t", &timeline.to_string(), "-s", &lsn(from), "-e", &lsn(to)]
-            .map(String::from);
+    let mut args = vec!["--stats".to_string()];
+    args.extend(waldump_range(dir, timeline, segment_bytes, from..to));
     // It ends with an error where the log ends, and without numbers where nothing follows.
-    let out =
-        Tool { name: "pg_waldump", args: args.into(), env: vec![], stdin: vec![], timeout: LONG }
-            .run(node)
-            .await?;
+    let out = Tool { name: "pg_waldump", args, env: vec![], stdin: vec![], timeout: LONG }
+        .run(node)
+        .await?;
     let end = end_in(&String::from_utf8_lossy(&out.stdout));
     if end.is_none() {
         tracing::info!(

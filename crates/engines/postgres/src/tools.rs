@@ -1,6 +1,6 @@
 //! PostgreSQL's own programs, run next to the data, and what `pg_controldata` says.
 
-use crate::session_options;
+use crate::{session_options, wal_names::segment_name};
 use mainstay_drivers::{
     Result,
     engine::Node,
@@ -8,7 +8,7 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::{arg, environment, host_files, last_words};
 use mainstay_model::{Error, ErrorCode, node::WalPosition};
-use std::time::Duration;
+use std::{ops::Range, path::Path, time::Duration};
 
 /// How long a tool may do nothing that waits for another server, which may write down all of a
 /// large cache first. What moves is waited for, however long all of it takes.
@@ -73,6 +73,27 @@ impl Tool<'_> {
             ),
         ))
     }
+}
+
+/// The last arguments of `pg_waldump`, which select a `range` of the WAL in `dir`. The range must
+/// not be empty.
+///
+/// Without the name of a segment, the tool takes the segment size from the first file that the
+/// directory lists. It fails if that is one which the server has filled with zeros for later use.
+pub(super) fn waldump_range(
+    dir: &Path,
+    timeline: u32,
+    segment_bytes: u64,
+    range: Range<u64>,
+) -> Vec<String> {
+    let segment = |at: u64| segment_name(timeline, at / segment_bytes, segment_bytes);
+    vec![
+        format!("--path={}", arg(dir)),
+        format!("--start={}", lsn(range.start)),
+        format!("--end={}", lsn(range.end)),
+        segment(range.start),
+        segment(range.end - 1),
+    ]
 }
 
 /// A data directory's control file as text, whether its server runs or not.
@@ -158,6 +179,20 @@ mod tests {
             assert_eq!(lsn(bytes), text);
         }
         assert_eq!(parse_lsn("6000028"), None);
+    }
+
+    #[test]
+    fn a_range_of_the_wal_names_no_segment_after_its_end() {
+        assert_eq!(
+            waldump_range(Path::new("/wal"), 2, 16 << 20, 0x100_0028..0x300_0000),
+            [
+                "--path=/wal",
+                "--start=0/1000028",
+                "--end=0/3000000",
+                "000000020000000000000001",
+                "000000020000000000000002"
+            ]
+        );
     }
 
     #[test]

@@ -44,6 +44,11 @@ async fn a_replica_is_given_all_that_was_acknowledged() {
     let bed = Bed::new().await;
     let (old, new) = lost(&bed).await;
     std::fs::remove_dir_all(old.paths.data.join("global")).unwrap();
+    // Segments that are prepared for later use. There are many, so that one is listed first.
+    for number in 0x40..0x80 {
+        let unused = old.paths.data.join(format!("pg_wal/0000000100000000{number:08X}"));
+        std::fs::File::create(unused).unwrap().set_len(16 << 20).unwrap();
+    }
     for _ in 0..2 {
         let taken = bed
             .engine

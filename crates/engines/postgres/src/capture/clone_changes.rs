@@ -7,14 +7,12 @@ use super::{
     BackupStart, PIECE,
     changed_blocks::{ChangedBlocks, LsnRange, Relation, Shape},
     directory_identity, pages,
-    trailer::segment_name,
 };
 use crate::{
     connect::Session,
-    tools::{LONG, Tool, lsn},
+    tools::{LONG, Tool, waldump_range},
 };
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_engine_support::arg;
 use mainstay_model::backup::BackupMetadata;
 use std::{ops::RangeInclusive, path::Path};
 
@@ -61,17 +59,9 @@ fn comparable_start(source: &Node, begun: &BackupStart, reference: &BackupMetada
 
 /// The lines of `pg_waldump` for the files that were created or truncated during the clone.
 async fn storage_records(source: &Node, begun: &BackupStart, stop: u64) -> Result<String> {
-    let segment =
-        |at: u64| segment_name(begun.timeline, at / begun.segment_size, begun.segment_size);
-    let args = vec![
-        "--rmgr=Storage".into(),
-        format!("--path={}", arg(&source.paths.data.join("pg_wal"))),
-        format!("--start={}", lsn(begun.start)),
-        format!("--end={}", lsn(stop)),
-        // Without a name, the tool takes the segment size from any file, which may be unused yet.
-        segment(begun.start),
-        segment(stop - 1),
-    ];
+    let dir = source.paths.data.join("pg_wal");
+    let mut args = vec!["--rmgr=Storage".to_string()];
+    args.extend(waldump_range(&dir, begun.timeline, begun.segment_size, begun.start..stop));
     let tool = Tool { name: "pg_waldump", args, env: vec![], stdin: vec![], timeout: LONG };
     let out = tool.succeed(source).await?;
     Ok(String::from_utf8_lossy(&out.stdout).into_owned())

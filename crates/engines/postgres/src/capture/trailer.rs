@@ -16,6 +16,7 @@ use crate::{
     probe::ServerStatus,
     survey::DatabaseSurvey,
     tools::{lsn, parse_lsn},
+    wal_names::segment_name,
 };
 use mainstay_drivers::{
     Result,
@@ -256,12 +257,6 @@ fn log(pg_wal: &Path, begun: &BackupStart, stop: u64) -> Result<BTreeMap<PathBuf
     Ok(items)
 }
 
-/// Timeline, then the number in two parts, 8 hexadecimal digits each.
-pub(super) fn segment_name(timeline: u32, number: u64, size: u64) -> String {
-    let per_id = 0x1_0000_0000 / size;
-    format!("{timeline:08X}{:08X}{:08X}", number / per_id, number % per_id)
-}
-
 /// The server rewrites this file in place: read it until two looks agree.
 async fn read_settled(file: &Path) -> Result<Vec<u8>> {
     let mut last = unblocked::read(file).await?;
@@ -293,20 +288,5 @@ pub(super) async fn still_held(session: &Session, slot: &str) -> Result<()> {
             ErrorCode::LogMissing,
             "the server deleted WAL that this backup needs; raise max_slot_wal_keep_size",
         )),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn segments_are_named_as_the_server_names_them() {
-        let size = 16 << 20;
-        assert_eq!(segment_name(1, 0x200_0028 / size, size), "000000010000000000000002");
-        assert_eq!(
-            segment_name(0x1f, parse_lsn("16/B374D848").unwrap() / size, size),
-            "0000001F00000016000000B3"
-        );
     }
 }

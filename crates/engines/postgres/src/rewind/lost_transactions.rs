@@ -1,9 +1,9 @@
 //! The transactions that only the former primary has committed, according to its WAL.
 
 use super::source::Fork;
-use crate::tools::{LONG, Tool, lsn, parse_lsn};
+use crate::tools::{LONG, Tool, parse_lsn, waldump_range};
 use mainstay_drivers::{Result, engine::Node, files, runtime::ToolStreams};
-use mainstay_engine_support::{arg, last_words};
+use mainstay_engine_support::last_words;
 use mainstay_model::{Error, ErrorCode};
 use std::{
     collections::BTreeSet,
@@ -77,13 +77,9 @@ where
     let path = old.paths.run.join("rewind.records");
     let mut listing = files::create(&path)?;
     files::remove_file(&path)?;
-    let dir = arg(&old.paths.data.join("pg_wal"));
-    let timeline = fork.timeline.to_string();
-    let mut args: Vec<String> =
-        ["-p", &dir, "-t", &timeline, "-s", &lsn(range.start), "-e", &lsn(range.end)]
-            .map(String::from)
-            .into();
-    args.extend(manager.map(|name| format!("--rmgr={name}")));
+    let dir = old.paths.data.join("pg_wal");
+    let mut args = Vec::from_iter(manager.map(|name| format!("--rmgr={name}")));
+    args.extend(waldump_range(&dir, fork.timeline, fork.segment_bytes, range));
     let tool = Tool { name: "pg_waldump", args, env: vec![], stdin: vec![], timeout: LONG };
     let out =
         tool.run_on(old, ToolStreams { input: None, output: Some(listing.try_clone()?) }).await?;
