@@ -103,7 +103,7 @@ pub struct MigrationComparison {
 
 /// Imports an external database (the source), or a dump of one, into a cluster (the target).
 #[async_trait]
-pub trait Migrator: Send + Sync {
+pub trait Migrator: AllowSourceWrites + Send + Sync {
     /// Checks source and target, and changes nothing. An obstacle is a failed check, not an error.
     /// Without a source, as for a dump, only the target is checked.
     async fn check(
@@ -113,27 +113,9 @@ pub trait Migrator: Send + Sync {
     ) -> Result<MigrationPreflight>;
 
     /// Makes the source read-only, also after a restart, and ends its clients' sessions. Returns a
-    /// marker for [`Self::compare`]. An engine that cannot do that only returns the marker, and
-    /// says so in the `source_effect` of its profile.
+    /// marker for [`Self::compare`]. An engine that cannot do that only returns the marker,
+    /// implements [`SourceStaysWritable`], and says so in the `source_effect` of its profile.
     async fn stop_writes(&self, node: &Node, source: &SourceDatabase) -> Result<String>;
-
-    /// Makes the source writable again after [`Self::stop_writes`]. `before` is
-    /// [`MigrationPreflight::source_state`].
-    async fn allow_writes(
-        &self,
-        node: &Node,
-        source: &SourceDatabase,
-        before: Option<&str>,
-    ) -> Result<()>;
-
-    /// Returns the command with which a user does `allow_writes` by hand at the source. It is empty
-    /// if the source is not made read-only.
-    fn allow_writes_command(
-        &self,
-        node: &Node,
-        source: &SourceDatabase,
-        before: Option<&str>,
-    ) -> String;
 
     /// Copies the source's data to the target, replacing the leftovers of an earlier call. Returns
     /// one sentence for each thing that was left out.
@@ -184,6 +166,44 @@ pub trait Migrator: Send + Sync {
     /// The engine's support for migrating while the source takes writes; `None` if it has none.
     fn live(&self) -> Option<&dyn LiveMigration> {
         None
+    }
+}
+
+/// The inverse of [`Migrator::stop_writes`]. It has no default methods, because an engine that
+/// forgot one would leave its source read-only.
+#[async_trait]
+pub trait AllowSourceWrites {
+    /// Makes the source writable again after [`Migrator::stop_writes`]. `before` is
+    /// [`MigrationPreflight::source_state`].
+    async fn allow_writes(
+        &self,
+        node: &Node,
+        source: &SourceDatabase,
+        before: Option<&str>,
+    ) -> Result<()>;
+
+    /// Returns the command with which a user does `allow_writes` by hand at the source. It is empty
+    /// if the source is not made read-only.
+    fn allow_writes_command(
+        &self,
+        node: &Node,
+        source: &SourceDatabase,
+        before: Option<&str>,
+    ) -> String;
+}
+
+/// An engine whose [`Migrator::stop_writes`] changes nothing at the source, so that there is
+/// nothing to undo.
+pub trait SourceStaysWritable: Sync {}
+
+#[async_trait]
+impl<T: SourceStaysWritable> AllowSourceWrites for T {
+    async fn allow_writes(&self, _: &Node, _: &SourceDatabase, _: Option<&str>) -> Result<()> {
+        Ok(())
+    }
+
+    fn allow_writes_command(&self, _: &Node, _: &SourceDatabase, _: Option<&str>) -> String {
+        String::new()
     }
 }
 

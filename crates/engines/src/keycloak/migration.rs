@@ -15,7 +15,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{MigratedData, MigrationPreflight, Migrator, SourceDatabase},
+    migration::{AllowSourceWrites, MigratedData, MigrationPreflight, Migrator, SourceDatabase},
     progress::Progress,
 };
 use mainstay_engine_support::migrating::only;
@@ -68,24 +68,6 @@ impl Migrator for Keycloak {
         POSTGRES.stop_writes(&database(node), source).await
     }
 
-    async fn allow_writes(
-        &self,
-        node: &Node,
-        source: &SourceDatabase,
-        before: Option<&str>,
-    ) -> Result<()> {
-        POSTGRES.allow_writes(&database(node), source, before).await
-    }
-
-    fn allow_writes_command(
-        &self,
-        node: &Node,
-        source: &SourceDatabase,
-        before: Option<&str>,
-    ) -> String {
-        POSTGRES.allow_writes_command(&database(node), source, before)
-    }
-
     async fn copy(
         &self,
         node: &Node,
@@ -135,6 +117,27 @@ impl Migrator for Keycloak {
         quickly: bool,
     ) -> Result<MigratedData> {
         finish(node, POSTGRES.compare(&database(node), source, mark, quickly)).await
+    }
+}
+
+#[async_trait]
+impl AllowSourceWrites for Keycloak {
+    async fn allow_writes(
+        &self,
+        node: &Node,
+        source: &SourceDatabase,
+        before: Option<&str>,
+    ) -> Result<()> {
+        POSTGRES.allow_writes(&database(node), source, before).await
+    }
+
+    fn allow_writes_command(
+        &self,
+        node: &Node,
+        source: &SourceDatabase,
+        before: Option<&str>,
+    ) -> String {
+        POSTGRES.allow_writes_command(&database(node), source, before)
     }
 }
 

@@ -8,7 +8,8 @@ use mainstay_drivers::{
     Result,
     engine::Node,
     migration::{
-        LiveMigration, LiveVerification, MigratedData, MigrationPreflight, Migrator, SourceDatabase,
+        AllowSourceWrites, LiveMigration, LiveVerification, MigratedData, MigrationPreflight,
+        Migrator, SourceDatabase,
     },
     progress::Progress,
 };
@@ -58,15 +59,6 @@ impl Migrator for FakeEngine {
         std::fs::write(place(source).join(READ_ONLY), "")?;
         self.faults.after("engine.stop_source")?;
         Ok(log_length(place(source)).to_string())
-    }
-
-    async fn allow_writes(&self, _: &Node, source: &SourceDatabase, _: Option<&str>) -> Result<()> {
-        self.faults.before("engine.allow_source").await?;
-        let marker = place(source).join(READ_ONLY);
-        if marker.exists() {
-            std::fs::remove_file(marker)?;
-        }
-        self.faults.after("engine.allow_source")
     }
 
     async fn copy(
@@ -141,12 +133,24 @@ impl Migrator for FakeEngine {
         self.count_target(node).await
     }
 
-    fn allow_writes_command(&self, _: &Node, _: &SourceDatabase, _: Option<&str>) -> String {
-        "remove the marker".into()
-    }
-
     fn live(&self) -> Option<&dyn LiveMigration> {
         Some(self)
+    }
+}
+
+#[async_trait]
+impl AllowSourceWrites for FakeEngine {
+    async fn allow_writes(&self, _: &Node, source: &SourceDatabase, _: Option<&str>) -> Result<()> {
+        self.faults.before("engine.allow_source").await?;
+        let marker = place(source).join(READ_ONLY);
+        if marker.exists() {
+            std::fs::remove_file(marker)?;
+        }
+        self.faults.after("engine.allow_source")
+    }
+
+    fn allow_writes_command(&self, _: &Node, _: &SourceDatabase, _: Option<&str>) -> String {
+        "remove the marker".into()
     }
 }
 

@@ -15,7 +15,10 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{LiveMigration, MigratedData, MigrationPreflight, Migrator, SourceDatabase},
+    migration::{
+        AllowSourceWrites, LiveMigration, MigratedData, MigrationPreflight, Migrator,
+        SourceDatabase,
+    },
     progress::Progress,
 };
 use mainstay_engine_support::migrating::source_changed;
@@ -40,34 +43,6 @@ impl Migrator for MariaDb {
         }
         from.run("stopping writes", &read_only(node, source, true)).await?;
         mark(node, source, &mut from).await
-    }
-
-    async fn allow_writes(
-        &self,
-        node: &Node,
-        source: &SourceDatabase,
-        before: Option<&str>,
-    ) -> Result<()> {
-        if before == Some(WAS_READ_ONLY) {
-            return Ok(());
-        }
-        let statement = read_only(node, source, false);
-        let allowed =
-            async { login::session(node, source).await?.run("allowing writes", &statement).await };
-        allowed.await.map_err(|e| {
-            e.context(format!(
-                "the source is still read-only; to allow writes there, run: {statement}"
-            ))
-        })
-    }
-
-    fn allow_writes_command(
-        &self,
-        node: &Node,
-        source: &SourceDatabase,
-        _before: Option<&str>,
-    ) -> String {
-        read_only(node, source, false) + ";"
     }
 
     async fn copy(
@@ -137,6 +112,37 @@ impl Migrator for MariaDb {
 
     fn live(&self) -> Option<&dyn LiveMigration> {
         Some(self)
+    }
+}
+
+#[async_trait]
+impl AllowSourceWrites for MariaDb {
+    async fn allow_writes(
+        &self,
+        node: &Node,
+        source: &SourceDatabase,
+        before: Option<&str>,
+    ) -> Result<()> {
+        if before == Some(WAS_READ_ONLY) {
+            return Ok(());
+        }
+        let statement = read_only(node, source, false);
+        let allowed =
+            async { login::session(node, source).await?.run("allowing writes", &statement).await };
+        allowed.await.map_err(|e| {
+            e.context(format!(
+                "the source is still read-only; to allow writes there, run: {statement}"
+            ))
+        })
+    }
+
+    fn allow_writes_command(
+        &self,
+        node: &Node,
+        source: &SourceDatabase,
+        _before: Option<&str>,
+    ) -> String {
+        read_only(node, source, false) + ";"
     }
 }
 

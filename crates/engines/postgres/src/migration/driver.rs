@@ -21,7 +21,8 @@ use mainstay_drivers::{
     Result,
     engine::Node,
     migration::{
-        LiveMigration, LiveVerification, MigratedData, MigrationPreflight, Migrator, SourceDatabase,
+        AllowSourceWrites, LiveMigration, LiveVerification, MigratedData, MigrationPreflight,
+        Migrator, SourceDatabase,
     },
     progress::Progress,
 };
@@ -50,35 +51,6 @@ impl Migrator for Postgres {
         );
         let answer = ask(node, login::source(node, source).await?, SOURCE, &statements).await?;
         Ok(answer.lines().last().unwrap_or_default().to_string())
-    }
-
-    async fn allow_writes(
-        &self,
-        node: &Node,
-        source: &SourceDatabase,
-        before: Option<&str>,
-    ) -> Result<()> {
-        let by_hand = self.allow_writes_command(node, source, before);
-        let before = OriginalSource::read(before);
-        let allowed = allow_writes(node, source, before.read_only.as_deref()).await;
-        allowed.map_err(|e| {
-            e.context(format!(
-                "the source may still be read-only; to allow writes there, run: {by_hand}"
-            ))
-        })
-    }
-
-    /// For a session that may itself be read-only.
-    fn allow_writes_command(
-        &self,
-        _node: &Node,
-        source: &SourceDatabase,
-        before: Option<&str>,
-    ) -> String {
-        format!(
-            "BEGIN READ WRITE; {}; COMMIT;",
-            writable(source, OriginalSource::read(before).read_only.as_deref())
-        )
     }
 
     async fn copy(
@@ -131,6 +103,38 @@ impl Migrator for Postgres {
         let arrived = compared?;
         settings::keep(node).await?;
         Ok(arrived)
+    }
+}
+
+#[async_trait]
+impl AllowSourceWrites for Postgres {
+    async fn allow_writes(
+        &self,
+        node: &Node,
+        source: &SourceDatabase,
+        before: Option<&str>,
+    ) -> Result<()> {
+        let by_hand = self.allow_writes_command(node, source, before);
+        let before = OriginalSource::read(before);
+        let allowed = allow_writes(node, source, before.read_only.as_deref()).await;
+        allowed.map_err(|e| {
+            e.context(format!(
+                "the source may still be read-only; to allow writes there, run: {by_hand}"
+            ))
+        })
+    }
+
+    /// For a session that may itself be read-only.
+    fn allow_writes_command(
+        &self,
+        _node: &Node,
+        source: &SourceDatabase,
+        before: Option<&str>,
+    ) -> String {
+        format!(
+            "BEGIN READ WRITE; {}; COMMIT;",
+            writable(source, OriginalSource::read(before).read_only.as_deref())
+        )
     }
 }
 

@@ -18,7 +18,8 @@ use mainstay_drivers::{
     Result,
     engine::Node,
     migration::{
-        LiveMigration, LiveVerification, MigratedData, MigrationPreflight, Migrator, SourceDatabase,
+        AllowSourceWrites, LiveMigration, LiveVerification, MigratedData, MigrationPreflight,
+        Migrator, SourceDatabase,
     },
     progress::Progress,
 };
@@ -76,40 +77,6 @@ impl Migrator for RedisFamily {
 
     async fn stop_writes(&self, node: &Node, source: &SourceDatabase) -> Result<String> {
         WriteStopMark::stop_writes(node, &mut login::session(source).await?).await?.text()
-    }
-
-    async fn allow_writes(
-        &self,
-        node: &Node,
-        source: &SourceDatabase,
-        before: Option<&str>,
-    ) -> Result<()> {
-        let by_hand = self.allow_writes_command(node, source, before);
-        let allowed = async {
-            let mut from = login::session(source).await?;
-            if before == Some(PAUSED) {
-                to_dragonfly::unpause(&mut from).await
-            } else {
-                demand(&mut from, before.unwrap_or("0")).await
-            }
-        };
-        allowed.await.map_err(|e| {
-            e.context(format!(
-                "the source is still read-only; to allow writes there, run: {by_hand}"
-            ))
-        })
-    }
-
-    fn allow_writes_command(
-        &self,
-        _node: &Node,
-        _source: &SourceDatabase,
-        before: Option<&str>,
-    ) -> String {
-        if before == Some(PAUSED) {
-            return UNPAUSE.into();
-        }
-        format!("CONFIG SET {DEMANDED} {}", before.unwrap_or("0"))
     }
 
     async fn copy(
@@ -184,6 +151,43 @@ impl Migrator for RedisFamily {
 
     fn live(&self) -> Option<&dyn LiveMigration> {
         Some(self)
+    }
+}
+
+#[async_trait]
+impl AllowSourceWrites for RedisFamily {
+    async fn allow_writes(
+        &self,
+        node: &Node,
+        source: &SourceDatabase,
+        before: Option<&str>,
+    ) -> Result<()> {
+        let by_hand = self.allow_writes_command(node, source, before);
+        let allowed = async {
+            let mut from = login::session(source).await?;
+            if before == Some(PAUSED) {
+                to_dragonfly::unpause(&mut from).await
+            } else {
+                demand(&mut from, before.unwrap_or("0")).await
+            }
+        };
+        allowed.await.map_err(|e| {
+            e.context(format!(
+                "the source is still read-only; to allow writes there, run: {by_hand}"
+            ))
+        })
+    }
+
+    fn allow_writes_command(
+        &self,
+        _node: &Node,
+        _source: &SourceDatabase,
+        before: Option<&str>,
+    ) -> String {
+        if before == Some(PAUSED) {
+            return UNPAUSE.into();
+        }
+        format!("CONFIG SET {DEMANDED} {}", before.unwrap_or("0"))
     }
 }
 

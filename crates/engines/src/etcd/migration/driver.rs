@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{MigratedData, MigrationPreflight, Migrator, SourceDatabase},
+    migration::{MigratedData, MigrationPreflight, Migrator, SourceDatabase, SourceStaysWritable},
     progress::Progress,
 };
 use mainstay_engine_support::{
@@ -24,6 +24,8 @@ const REVISIONS: &str = "the keys get new and usually lower revisions, without t
                          watch from an old revision misses changes without an error";
 const RESTART: &str = "restart all clients when they switch, or raise the revision before that by \
                        restoring the backup that the migration makes";
+
+impl SourceStaysWritable for Etcd {}
 
 #[async_trait]
 impl Migrator for Etcd {
@@ -51,14 +53,6 @@ impl Migrator for Etcd {
     async fn stop_writes(&self, _node: &Node, source: &SourceDatabase) -> Result<String> {
         let (_, revision) = Store::log_in(source).await?.count().await?;
         Ok(revision.to_string())
-    }
-
-    async fn allow_writes(&self, _: &Node, _: &SourceDatabase, _: Option<&str>) -> Result<()> {
-        Ok(())
-    }
-
-    fn allow_writes_command(&self, _: &Node, _: &SourceDatabase, _: Option<&str>) -> String {
-        String::new()
     }
 
     async fn copy(

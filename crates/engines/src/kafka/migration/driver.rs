@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{MigratedData, MigrationPreflight, Migrator, SourceDatabase},
+    migration::{MigratedData, MigrationPreflight, Migrator, SourceDatabase, SourceStaysWritable},
     progress::Progress,
 };
 use mainstay_engine_support::migrating::cancellable;
@@ -59,6 +59,8 @@ async fn compare_target(source: &TopicInventory, target: &TargetBrokers) -> Resu
     Err(Error::unavailable(ErrorCode::EngineBusy, sentence))
 }
 
+impl SourceStaysWritable for Kafka {}
+
 #[async_trait]
 impl Migrator for Kafka {
     async fn check(
@@ -71,14 +73,6 @@ impl Migrator for Kafka {
 
     async fn stop_writes(&self, node: &Node, source: &SourceDatabase) -> Result<String> {
         Ok(source_inventory(node, source).await?.mark())
-    }
-
-    async fn allow_writes(&self, _: &Node, _: &SourceDatabase, _: Option<&str>) -> Result<()> {
-        Ok(())
-    }
-
-    fn allow_writes_command(&self, _: &Node, _: &SourceDatabase, _: Option<&str>) -> String {
-        String::new()
     }
 
     async fn copy(

@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{MigratedData, MigrationPreflight, Migrator, SourceDatabase},
+    migration::{MigratedData, MigrationPreflight, Migrator, SourceDatabase, SourceStaysWritable},
     progress::Progress,
 };
 use mainstay_engine_support::migrating::cancellable;
@@ -23,6 +23,8 @@ use std::{collections::BTreeMap, path::Path};
 fn no_dumps() -> Error {
     Error::invalid("file", NO_DUMPS).with_hint(USE_SOURCE)
 }
+
+impl SourceStaysWritable for OpenSearch {}
 
 #[async_trait]
 impl Migrator for OpenSearch {
@@ -37,14 +39,6 @@ impl Migrator for OpenSearch {
     async fn stop_writes(&self, _node: &Node, source: &SourceDatabase) -> Result<String> {
         let inventory = Inventory::read(&source_api(source)?, &Options::read(source)?).await?;
         serde_json::to_string(&inventory.mark()).map_err(Error::internal)
-    }
-
-    async fn allow_writes(&self, _: &Node, _: &SourceDatabase, _: Option<&str>) -> Result<()> {
-        Ok(())
-    }
-
-    fn allow_writes_command(&self, _: &Node, _: &SourceDatabase, _: Option<&str>) -> String {
-        String::new()
     }
 
     async fn copy(

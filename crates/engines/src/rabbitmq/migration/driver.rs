@@ -17,7 +17,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{MigratedData, MigrationPreflight, Migrator, SourceDatabase},
+    migration::{MigratedData, MigrationPreflight, Migrator, SourceDatabase, SourceStaysWritable},
     progress::Progress,
 };
 use mainstay_engine_support::migrating::{unpacked, unreadable};
@@ -28,6 +28,8 @@ use tokio::time::sleep;
 
 /// The management API refuses a larger import.
 const LARGEST_DUMP: u64 = 20_000_000;
+
+impl SourceStaysWritable for RabbitMq {}
 
 #[async_trait]
 impl Migrator for RabbitMq {
@@ -44,14 +46,6 @@ impl Migrator for RabbitMq {
         sleep(REPORT_TIME).await;
         let all = Source::new(node, source)?.queues().await?;
         Ok(Value::Array(queues::filled(&all)?).to_string())
-    }
-
-    async fn allow_writes(&self, _: &Node, _: &SourceDatabase, _: Option<&str>) -> Result<()> {
-        Ok(())
-    }
-
-    fn allow_writes_command(&self, _: &Node, _: &SourceDatabase, _: Option<&str>) -> String {
-        String::new()
     }
 
     /// The broker would go on with an import that was dropped, so a cancellation waits for it.
