@@ -5,6 +5,7 @@ pub mod attach;
 pub mod configure;
 pub mod create_cluster;
 pub mod delete;
+mod endpoint_setting;
 pub mod migrate;
 pub mod move_endpoint;
 pub mod reindex;

@@ -3,12 +3,12 @@
 
 use crate::{
     App,
-    services::clusters::{routes, topology},
+    ops::clusters::endpoint_setting::{apply, record},
 };
 use mainstay_model::{AllowEntry, ClusterId, Result, output};
 use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
-use mainstay_store as store;
 use serde::{Deserialize, Serialize};
+use std::mem::replace;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
@@ -39,7 +39,7 @@ impl Operation for SetAllowList {
         cx: &StepContext<App>,
         s: &mut State,
     ) -> Result<()> {
-        apply(cx, s, s.allow_list.clone()).await
+        apply(cx, &s.cluster, |c| c.allow_list.clone_from(&s.allow_list)).await.map(drop)
     }
 
     async fn db(
@@ -49,7 +49,8 @@ impl Operation for SetAllowList {
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
-        s.before = record(tx, s, s.allow_list.clone()).await?;
+        let list = s.allow_list.clone();
+        s.before = record(tx, &s.cluster, |c| replace(&mut c.allow_list, list)).await?;
         Ok(())
     }
 
@@ -59,7 +60,7 @@ impl Operation for SetAllowList {
         cx: &StepContext<App>,
         s: &mut State,
     ) -> Result<()> {
-        apply(cx, s, s.before.clone()).await
+        apply(cx, &s.cluster, |c| c.allow_list.clone_from(&s.before)).await.map(drop)
     }
 
     async fn undo_db(
@@ -69,23 +70,10 @@ impl Operation for SetAllowList {
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
-        record(tx, s, s.before.clone()).await.map(drop)
+        record(tx, &s.cluster, |c| c.allow_list.clone_from(&s.before)).await
     }
 
     fn output(&self, s: &State) -> impl Serialize {
         output::ClusterOutput { cluster: s.cluster.clone() }
     }
-}
-
-async fn record(tx: &mut Tx, s: &State, list: Vec<AllowEntry>) -> Result<Vec<AllowEntry>> {
-    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    let before = std::mem::replace(&mut cluster.allow_list, list);
-    store::clusters::update(tx, &cluster).await?;
-    Ok(before)
-}
-
-async fn apply(cx: &StepContext<App>, s: &State, list: Vec<AllowEntry>) -> Result<()> {
-    let mut topology = topology::load(&cx.app, &s.cluster).await?;
-    topology.cluster.allow_list = list;
-    routes::route_as_desired(cx, &topology).await
 }

@@ -2,11 +2,11 @@
 
 use crate::{
     App,
-    ops::clusters::addresses,
-    services::{
-        clusters::{gateways, routes, topology},
-        hosts::tunnels,
+    ops::clusters::{
+        addresses,
+        endpoint_setting::{apply, record},
     },
+    services::{clusters::gateways, hosts::tunnels},
 };
 use mainstay_model::{ClusterId, Result, output};
 use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
@@ -43,12 +43,12 @@ impl Operation for SetExtraEndpoint {
             (Effect::FindPort, _) => choose_port(cx, s).await,
             (Effect::Apply, Some(port)) => {
                 // The route comes first, because it sets the firewall rules for the tunnels' ports.
-                apply(cx, &s.cluster, s.after).await?;
+                apply(cx, &s.cluster, |c| c.setup.extra_port = Some(port)).await?;
                 gateways::confirm_listening(&cx.app, &s.cluster, port).await?;
                 tunnels::connect(&cx.app, &s.cluster).await
             }
             (Effect::Apply, None) => {
-                apply(cx, &s.cluster, None).await?;
+                apply(cx, &s.cluster, |c| c.setup.extra_port = None).await?;
                 if cx.app.agent.is_single_host() {
                     return Ok(());
                 }
@@ -65,7 +65,7 @@ impl Operation for SetExtraEndpoint {
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
-        record(tx, &s.cluster, s.after).await
+        record(tx, &s.cluster, |c| c.setup.extra_port = s.after).await
     }
 
     async fn undo(
@@ -74,7 +74,7 @@ impl Operation for SetExtraEndpoint {
         cx: &StepContext<App>,
         s: &mut State,
     ) -> Result<()> {
-        apply(cx, &s.cluster, s.before).await
+        apply(cx, &s.cluster, |c| c.setup.extra_port = s.before).await.map(drop)
     }
 
     async fn undo_db(
@@ -84,7 +84,7 @@ impl Operation for SetExtraEndpoint {
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
-        record(tx, &s.cluster, s.before).await
+        record(tx, &s.cluster, |c| c.setup.extra_port = s.before).await
     }
 
     fn output(&self, s: &State) -> impl Serialize {
@@ -103,16 +103,4 @@ async fn choose_port(cx: &StepContext<App>, s: &mut State) -> Result<()> {
         }
     };
     Ok(())
-}
-
-async fn record(tx: &mut Tx, cluster: &ClusterId, port: Option<u16>) -> Result<()> {
-    let mut cluster = store::clusters::get(tx, cluster).await?;
-    cluster.setup.extra_port = port;
-    store::clusters::update(tx, &cluster).await
-}
-
-async fn apply(cx: &StepContext<App>, cluster: &ClusterId, port: Option<u16>) -> Result<()> {
-    let mut topology = topology::load(&cx.app, cluster).await?;
-    topology.cluster.setup.extra_port = port;
-    routes::route_as_desired(cx, &topology).await
 }

@@ -2,11 +2,11 @@
 
 use crate::{
     App,
-    ops::clusters::addresses,
-    services::clusters::{
-        pooling, routes,
-        topology::{self, Topology},
+    ops::clusters::{
+        addresses,
+        endpoint_setting::{apply, record},
     },
+    services::clusters::pooling,
 };
 use mainstay_model::{
     ClusterId, Result, output,
@@ -44,7 +44,12 @@ impl Operation for SetPooling {
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::FindPorts => choose(cx, s).await,
-            Effect::Apply => pooling::keep(&cx.app, &lead(cx, &s.cluster, &s.after).await?).await,
+            Effect::Apply => {
+                // An agent ends the pooler of a route that has none.
+                let topology =
+                    apply(cx, &s.cluster, |c| c.setup.pooling.clone_from(&s.after)).await?;
+                pooling::keep(&cx.app, &topology).await
+            }
         }
     }
 
@@ -55,7 +60,7 @@ impl Operation for SetPooling {
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
-        record(tx, &s.cluster, &s.after).await
+        record(tx, &s.cluster, |c| c.setup.pooling.clone_from(&s.after)).await
     }
 
     /// The task `pooling` brings the poolers in line.
@@ -65,7 +70,7 @@ impl Operation for SetPooling {
         cx: &StepContext<App>,
         s: &mut State,
     ) -> Result<()> {
-        lead(cx, &s.cluster, &s.before).await.map(drop)
+        apply(cx, &s.cluster, |c| c.setup.pooling.clone_from(&s.before)).await.map(drop)
     }
 
     async fn undo_db(
@@ -75,7 +80,7 @@ impl Operation for SetPooling {
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
-        record(tx, &s.cluster, &s.before).await
+        record(tx, &s.cluster, |c| c.setup.pooling.clone_from(&s.before)).await
     }
 
     fn output(&self, s: &State) -> impl Serialize {
@@ -94,21 +99,4 @@ async fn choose(cx: &StepContext<App>, s: &mut State) -> Result<()> {
         }
     };
     Ok(())
-}
-
-async fn record(tx: &mut Tx, cluster: &ClusterId, pooling: &Option<Pooling>) -> Result<()> {
-    let mut cluster = store::clusters::get(tx, cluster).await?;
-    cluster.setup.pooling.clone_from(pooling);
-    store::clusters::update(tx, &cluster).await
-}
-
-/// An agent ends the pooler of a route that has none.
-async fn lead(
-    cx: &StepContext<App>,
-    cluster: &ClusterId,
-    pooling: &Option<Pooling>,
-) -> Result<Topology> {
-    let mut topology = topology::load(&cx.app, cluster).await?;
-    topology.cluster.setup.pooling.clone_from(pooling);
-    routes::route_as_desired(cx, &topology).await.map(|()| topology)
 }
