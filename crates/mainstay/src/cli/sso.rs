@@ -20,8 +20,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::Set(options) => {
-            change(s, routes::set_sso(&read_options(options)?), "save the identity provider")
-                .await?
+            let body = read_options(options)?;
+            check_first_provider(s, &body).await?;
+            change(s, routes::set_sso(&body), "save the identity provider").await?
         }
         Verb::Show => s.show(&s.get(routes::show_sso()).await?)?,
         Verb::Map { group, role, administrator } => {
@@ -70,6 +71,21 @@ fn read_options(options: ProviderOptions) -> Outcome<SetSso> {
         groups_claim: options.groups_claim,
         ca: input::optional(options.ca_file)?,
     })
+}
+
+/// The first provider needs three options, and the server's error names only one field.
+async fn check_first_provider(s: &Session, body: &SetSso) -> Outcome<()> {
+    let needed = [
+        ("--issuer", body.issuer.is_some()),
+        ("--client-id", body.client_id.is_some()),
+        ("--client-secret-file", body.client_secret.is_some()),
+    ];
+    let missing: Vec<&str> =
+        needed.into_iter().filter(|(_, is_given)| !is_given).map(|(flag, _)| flag).collect();
+    if missing.is_empty() || s.get(routes::show_sso()).await?.provider.is_some() {
+        return Ok(());
+    }
+    Err(Failure::usage(format!("single sign-on is not set up yet; add {}", missing.join(", "))))
 }
 
 fn mapping(s: &Session, group: String, administrator: bool) -> MapGroup {

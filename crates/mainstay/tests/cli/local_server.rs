@@ -272,3 +272,16 @@ fn messages_name_the_project() {
         "no clusters"
     );
 }
+
+#[test]
+fn the_first_sso_set_names_all_missing_options() {
+    let up = Up::start();
+    for (given, missing) in [
+        ("--name=Staff", "add --issuer, --client-id, --client-secret-file\n"),
+        ("--client-id=mainstay", "add --issuer, --client-secret-file\n"),
+    ] {
+        let s = up.ask(&["sso", "set", given]);
+        assert_eq!(s.code, 2, "{given}: {}", s.err);
+        assert!(s.err.contains(missing), "{given}: {}", s.err);
+    }
+}
