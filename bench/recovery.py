@@ -239,7 +239,8 @@ class Bench:
         self.check(sql, hot)
 
     def statuses(self) -> set[str]:
-        return {node["status"] for node in self.m.cli("cluster", "show", CLUSTER)["nodes"]}
+        nodes = self.m.cli("cluster", "show", CLUSTER)["nodes"]
+        return {"verifying" if node.get("verifying") else node["status"] for node in nodes}
 
     def rewind_ours(self) -> None:
         self.check_replica(change(self.sql))

@@ -3,7 +3,7 @@
 pub use mainstay_model::node_limit::{LimitEffect, LimitName, NodeLimit};
 use mainstay_model::{
     Time,
-    node::{NodeRole, NodeStatus, PositionUnit},
+    node::{NodeRole, PositionUnit},
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -25,6 +25,25 @@ pub struct RemoveNode {
     pub allow_data_loss: bool,
 }
 
+// Released command lines cannot read a response with another value, so none may be added.
+/// Status of a node: `creating`; `seeding` (data is being copied or verified, or the server is
+/// starting); `running`; `lagging` (a replica that is behind or disconnected); `ahead` (a replica
+/// with writes that its primary lacks); `stopped`; `fenced` (a former primary that must be rebuilt
+/// with a resync); `failed`; `unknown`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum NodeStatus {
+    Creating,
+    Seeding,
+    Running,
+    Lagging,
+    Ahead,
+    Stopped,
+    Fenced,
+    Failed,
+    Unknown,
+}
+
 /// A node of a cluster: one database server.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct Node {
@@ -42,6 +61,10 @@ pub struct Node {
     pub receives_clients: bool,
     /// Current status of the node, such as `running`.
     pub status: NodeStatus,
+    /// `true` while the node runs and its data is being verified after a rewind; otherwise absent.
+    /// Its `status` is then `seeding`, but a replica replicates, and a primary serves clients.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub verifying: bool,
     /// Why the node has this status. `null` if the status needs no explanation.
     pub status_reason: Option<String>,
     /// Name of the machine that the node runs on.

@@ -19,11 +19,8 @@ pub enum NodeRole {
     Replica,
 }
 
-/// Status of a node: `creating`; `seeding` (data is being copied, or the server is starting);
-/// `running`; `verifying` (it runs, and its data is being verified after a rewind); `lagging` (a
-/// replica that is behind or disconnected); `ahead` (a replica with writes that its primary lacks);
-/// `stopped`; `fenced` (a former primary that must be rebuilt with a resync); `failed`; `unknown`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
+/// The status of a node. The API has an enum of its own, which keeps the released values.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeStatus {
     Creating,

@@ -22,7 +22,7 @@ use mainstay_model::{
     cluster::{CopyConfig, PreviousVersion, SocketAddress},
     cluster_copy::VerificationState,
     fleet::Host,
-    node::NodeRole,
+    node::{NodeRole, NodeStatus},
     shard::Shard,
 };
 
@@ -346,7 +346,8 @@ pub fn node(v: NodeView, hosts: &[Host]) -> dto::Node {
         role: v.role,
         shard: v.shard,
         receives_clients: v.receives_clients,
-        status: v.status,
+        status: node_status(v.status),
+        verifying: v.status == NodeStatus::Verifying,
         status_reason: v.status_reason,
         address: v.node.address.host,
         port: v.node.address.port,
@@ -359,6 +360,21 @@ pub fn node(v: NodeView, hosts: &[Host]) -> dto::Node {
         limits: v.limits,
         created_at: v.node.created_at,
         observed_at: v.observed.at,
+    }
+}
+
+/// Unverified data is not `running`, so that a client that knows only this field waits for it.
+fn node_status(status: NodeStatus) -> dto::NodeStatus {
+    match status {
+        NodeStatus::Creating => dto::NodeStatus::Creating,
+        NodeStatus::Seeding | NodeStatus::Verifying => dto::NodeStatus::Seeding,
+        NodeStatus::Running => dto::NodeStatus::Running,
+        NodeStatus::Lagging => dto::NodeStatus::Lagging,
+        NodeStatus::Ahead => dto::NodeStatus::Ahead,
+        NodeStatus::Stopped => dto::NodeStatus::Stopped,
+        NodeStatus::Fenced => dto::NodeStatus::Fenced,
+        NodeStatus::Failed => dto::NodeStatus::Failed,
+        NodeStatus::Unknown => dto::NodeStatus::Unknown,
     }
 }
 

@@ -2,7 +2,8 @@
 //! delete.
 
 use crate::support::{Served, serve_world};
-use mainstay_model::{NodeId, role::Role};
+use mainstay_model::{NodeId, node::UnverifiedData, role::Role};
+use mainstay_store as store;
 use serde_json::{Value, json};
 
 async fn deploy(s: &Served) -> Value {
@@ -59,6 +60,27 @@ async fn from_deploy_to_delete() {
     restores(&s, &node, backup["id"].as_str().unwrap()).await;
     hand_over(&s).await;
     deletes(&s).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_being_verified_has_a_status_that_released_clients_know() {
+    const RELEASED: &str = include_str!("../../../../tests/released/f383125.openapi.json");
+    let s = serve_world().await;
+    let id = primary(&deploy(&s).await);
+    let path = "/clusters/shop/nodes/shop-1";
+    assert_eq!(s.get(path).await["verifying"], Value::Null);
+
+    let mut tx = s.app.store.begin_write().await.unwrap();
+    let mut node = store::nodes::get(&mut tx, &id).await.unwrap();
+    node.unverified = Some(Box::new(UnverifiedData::new(s.app.now())));
+    store::nodes::update(&mut tx, &node).await.unwrap();
+    store::commit(tx).await.unwrap();
+    let shown = s.get(path).await;
+    assert_eq!(json!([shown["status"], shown["verifying"]]), json!(["seeding", true]), "{shown}");
+
+    let statuses = |api: Value| api["components"]["schemas"]["NodeStatus"]["enum"].clone();
+    let released = statuses(serde_json::from_str(RELEASED).unwrap());
+    assert_eq!(statuses(s.get("/openapi.json").await), released);
 }
 
 async fn looks(s: &Served, cluster: &Value) {

@@ -160,7 +160,8 @@ fn role(n: &Node) -> String {
 
 fn status(n: &Node) -> String {
     let reason = n.status_reason.as_ref().map(|r| format!(": {r}")).unwrap_or_default();
-    format!("{}{reason}", word(&n.status))
+    let status = if n.verifying { "verifying".into() } else { word(&n.status) };
+    format!("{status}{reason}")
 }
 
 impl Row for Node {

@@ -14,7 +14,7 @@ use crate::{
 };
 use data::{Data, Fingerprint};
 use mainstay_api_types::{
-    Backup, CreateBackup, CreateCluster, Credentials, DeleteCluster, Engine, Operation,
+    Backup, CreateBackup, CreateCluster, Credentials, DeleteCluster, Engine, NodeStatus, Operation,
     RestoreRequest, output::RestoredInPlace, request::Request, routes,
 };
 use mainstay_model::Error;
@@ -259,8 +259,7 @@ fn compare(faults: &mut Vec<String>, what: &str, before: &Fingerprint, after: Fi
 
 async fn all_nodes_run(s: &Session, cluster: &str, faults: &mut Vec<String>) -> Outcome<()> {
     let seen = s.get(routes::show_cluster(cluster)).await?;
-    let unwell =
-        seen.nodes.iter().filter(|n| n.status != mainstay_model::node::NodeStatus::Running);
+    let unwell = seen.nodes.iter().filter(|n| n.status != NodeStatus::Running);
     faults.extend(unwell.map(|n| format!("{} is not running after the restore", n.name)));
     Ok(())
 }

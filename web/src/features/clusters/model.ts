@@ -1,6 +1,6 @@
 import type { Backup, Cluster, EngineEntry, Mode } from '~/api/schema';
 import { asSentence } from '~/shared/lib/localTimes';
-import { isSharded } from '~/shared/lib/nodes';
+import { isSharded, nodeStatus } from '~/shared/lib/nodes';
 import { recoverability, type Said } from '~/shared/lib/recoverability';
 import { lookOf, trouble, type Tone } from '~/shared/lib/statuses';
 import type { Clock } from '~/shared/lib/time';
@@ -83,7 +83,7 @@ export function filtered(all: readonly Cluster[], search: ClustersSearch, engine
 export function nodesSentence(c: Cluster): string {
   if (c.nodes.length === 0) return 'No nodes yet';
   const counts = new Map<string, number>();
-  for (const n of c.nodes) counts.set(n.status, (counts.get(n.status) ?? 0) + 1);
+  for (const status of c.nodes.map(nodeStatus)) counts.set(status, (counts.get(status) ?? 0) + 1);
   return [...counts].map(([status, n], i) => `${n}${i === 0 ? (n === 1 ? ' node' : ' nodes') : ''} ${lookOf('node', status).word.toLowerCase()}`).join(', ');
 }
 

@@ -1,6 +1,6 @@
 import type { Cluster, Node } from '~/api/schema';
 import { sizeText } from '~/features/clusters/create';
-import { isMultiPrimary, roleText } from '~/shared/lib/nodes';
+import { isMultiPrimary, nodeStatus, roleText } from '~/shared/lib/nodes';
 import { lookOf } from '~/shared/lib/statuses';
 
 /** Why a node cannot be taken away, or nothing; the server has the last word. */
@@ -17,13 +17,13 @@ export function promoteBlocked(c: Cluster, n: Node): string | undefined {
   if (isMultiPrimary(c)) return 'All nodes already accept writes.';
   if (n.role === 'primary') return `This node is already the primary${n.shard ? ` of shard ${n.shard}` : ''}.`;
   // A replica that has lost its primary is lagging or ahead: the server says what promoting it would cost.
-  return ['running', 'verifying', 'lagging', 'ahead'].includes(n.status) ? undefined : `The node’s status is “${lookOf('node', n.status).word.toLowerCase()}”.`;
+  return ['running', 'verifying', 'lagging', 'ahead'].includes(nodeStatus(n)) ? undefined : `The node’s status is “${lookOf('node', n.status).word.toLowerCase()}”.`;
 }
 
 /** What the resync dialog says about a node, so that one that needs a resync stands out. */
 export function resyncNote(c: Cluster, n: Node): string {
   if (n.status === 'fenced') return 'Fenced: this former primary serves no clients until it is resynced.';
-  return `${roleText(c, n)}, ${lookOf('node', n.status).word.toLowerCase()}`;
+  return `${roleText(c, n)}, ${lookOf('node', nodeStatus(n)).word.toLowerCase()}`;
 }
 
 export const planName = (n: Node): string => (n.size ? `${n.size.title}: ${sizeText(n.size)}` : 'Whole machine');
@@ -34,6 +34,6 @@ export type Edge = 'streaming' | 'catching_up' | 'no_news';
 export function edge(n: Node): Edge {
   // One of several primaries has no lag.
   const lag = n.role === 'primary' ? 0 : n.lag_bytes;
-  if (n.status === 'unknown' || lag === null || lag === undefined) return n.status === 'seeding' || n.status === 'creating' ? 'catching_up' : 'no_news';
-  return n.status === 'running' || n.status === 'verifying' ? 'streaming' : 'catching_up';
+  if (n.status === 'unknown' || lag === null || lag === undefined) return nodeStatus(n) === 'seeding' || n.status === 'creating' ? 'catching_up' : 'no_news';
+  return n.status === 'running' || n.verifying ? 'streaming' : 'catching_up';
 }

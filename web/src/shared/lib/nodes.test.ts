@@ -18,3 +18,8 @@ it('does not show a node as good that refuses clients', () => {
   expect(nodeLook({ status: 'running', limits: [{ ...limit, used: 15 }, { ...limit, effect: 'evicts' }] }).tone).toBe('good');
   expect(nodeLook({ status: 'stopped', limits: [limit] }).word).toBe('Stopped');
 });
+
+it('tells a node that is being verified from one that gets a copy', () => {
+  expect(nodeLook({ status: 'seeding', verifying: true, limits: [] }).word).toBe('Verifying');
+  expect(nodeLook({ status: 'seeding', limits: [] }).word).toBe('Seeding');
+});

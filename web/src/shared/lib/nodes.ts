@@ -4,11 +4,14 @@ import { lookOf, type Look } from './statuses';
 
 const REFUSALS: Partial<Record<string, string>> = { refuses_connections: 'Refuses connections', refuses_writes: 'Refuses writes', refuses_inserts: 'Refuses inserts' };
 
+/** The API calls a node that is being verified `seeding`, because older clients know no other word. */
+export const nodeStatus = (n: Pick<Node, 'status' | 'verifying'>): Node['status'] | 'verifying' => (n.verifying ? 'verifying' : n.status);
+
 /** A node that runs but has reached a limit is not shown as good. */
-export function nodeLook(n: Pick<Node, 'status' | 'limits'>): Look {
+export function nodeLook(n: Pick<Node, 'status' | 'verifying' | 'limits'>): Look {
   const reached = n.status === 'running' ? (n.limits ?? []).filter((l) => l.used >= l.max) : [];
   const word = reached.map((l) => REFUSALS[l.effect]).find(Boolean);
-  return word ? { word, tone: 'bad', icon: IconAlertTriangle } : lookOf('node', n.status);
+  return word ? { word, tone: 'bad', icon: IconAlertTriangle } : lookOf('node', nodeStatus(n));
 }
 
 /** Whether all nodes accept writes. The endpoint leads to one of them. */

@@ -159,7 +159,7 @@ fn file_of(m: &Mainstay, relation: &str) -> PathBuf {
 
 pub fn wait_for_verification(m: &Mainstay) {
     until("no node is being verified", || {
-        saw(m.nodes("shop")).iter().all(|node| node["status"] != "verifying")
+        saw(m.nodes("shop")).iter().all(|node| node["verifying"] != true)
     });
 }
 
@@ -190,13 +190,15 @@ fn postgres_is_rewound_and_verified_afterwards() {
     damage(&table.with_file_name("PG_VERSION"), 0, b"99");
     damage(&table.with_file_name("pg_filenode.map"), 40, b"damage");
     assert_eq!(resync(&m, "rewind")["kept_in"], Value::Null);
-    assert_eq!(m.nodes("shop")[0]["status"], "verifying");
+    assert_eq!(m.nodes("shop")[0]["verifying"], true);
+    let listed = said(m.command(&["node", "list", "shop"]).output().unwrap());
+    assert!(listed.out.contains("verifying: "), "{listed:?}");
     let refused = m.say(&["node", "promote", "shop", "shop-1", "--yes"]);
     assert!(refused.err.contains("still being verified"), "{refused:?}");
     // The node writes these changes to its files while the primary has them only in memory.
     m.psql("shop", "update hot set t = 'newer' where n < 200");
     m.cli(&["node", "restart", "shop", "shop-1", "--yes"]);
-    assert_eq!(m.nodes("shop")[0]["status"], "verifying");
+    assert_eq!(m.nodes("shop")[0]["verifying"], true);
 
     m.kill();
     m.flags.pop();

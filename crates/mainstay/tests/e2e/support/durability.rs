@@ -83,7 +83,7 @@ pub fn is_ready(m: &Mainstay, cluster: &str, candidates: usize) {
     });
     // A rewound node can take over, but a user cannot promote it yet.
     until(&format!("the nodes of {cluster} are verified"), || {
-        m.nodes(cluster).iter().all(|node| node["status"] != "verifying")
+        m.nodes(cluster).iter().all(|node| node["verifying"] != true)
     });
 }
 

@@ -1,6 +1,7 @@
 import { useQueries } from '@tanstack/react-query';
 import type { Curves, Node } from '~/api/schema';
 import { useHosts } from '~/features/hosts';
+import { nodeStatus } from '~/shared/lib/nodes';
 import { withCpus } from '../capacity';
 import { toFull } from '../model';
 import { nodeMetricsQuery, useCurves } from '../queries';
@@ -10,7 +11,7 @@ const NO_CURVES: Curves = { step_seconds: 5, times: [], nodes: [] };
 const DISK_INTERVAL = 60_000;
 
 /** In other states, a node may have no data directory, or its host may not answer. */
-const isMeasurable = (node: Node) => ['running', 'verifying', 'lagging', 'stopped'].includes(node.status);
+const isMeasurable = (node: Node) => ['running', 'verifying', 'lagging', 'stopped'].includes(nodeStatus(node));
 
 /** What each node uses, and how much room the fullest of their hosts has left. */
 export function useUsage(project: string, cluster: string, nodes: readonly Node[]) {
