@@ -3,15 +3,16 @@ CARGO ?= cargo
 ENGINE_DIRS := $(CURDIR)/.deps/valkey
 export MAINSTAY_ENGINE_DIRS ?= $(ENGINE_DIRS)
 
-.PHONY: build package demo test test-full soak test-package test-machine check rules check-web bench clean web terraform-provider
+.PHONY: build package demo test test-full soak test-package test-machine check rules check-web bench clean web manual site terraform-provider
+.DELETE_ON_ERROR:
 
 build:
 	@scripts/setup.sh build
 	@$(MAKE) --no-print-directory web
 	$(CARGO) build --release --locked -p mainstay
 
-# MAINSTAY_BINARY names a program that is built already. The dashboard's licence texts are needed then too.
-PACKAGE_INPUTS := $(if $(MAINSTAY_BINARY),web/node_modules/.package-lock.json,build)
+# MAINSTAY_BINARY names a program that is built already. The manual and the dashboard's licence texts are needed then too.
+PACKAGE_INPUTS := $(if $(MAINSTAY_BINARY),manual,build)
 
 package: $(PACKAGE_INPUTS)
 	scripts/package.sh
@@ -46,8 +47,23 @@ test-package: $(PACKAGE_INPUTS)
 test-machine: $(PACKAGE_INPUTS)
 	tests/machine/run.py $(CASES)
 
-# The dashboard's files, made anew where something it is made of changed.
-web: web/dist/index.html
+# The files of the dashboard and of the manual, made anew where something they are made of changed.
+web: web/dist/index.html manual
+
+manual: web/manual/dist/index.html
+
+# A folder of docs changes when a page is deleted. linked.d names the other files that pages link to.
+web/manual/dist/index.html: $(shell find docs web/public web/manual/layouts) $(wildcard *.md $(addprefix web/manual/*.,js css njk)) \
+    web/src/app/theme/tokens.ts web/node_modules/.package-lock.json
+	@rm -rf web/manual/dist/*
+	MANUAL_DEPFILE=manual/linked.d npm --prefix web run --silent manual
+
+-include web/manual/linked.d
+
+# The manual as a static site in target/site. BASE is its path on the web server.
+site: web/node_modules/.package-lock.json
+	@rm -rf target/site
+	npm --prefix web run --silent manual -- --output=../target/site --pathprefix='$(or $(BASE),/)'
 
 web/dist/index.html: $(shell find web/src web/public web/scripts -type f -not -path web/src/api/schema.ts) web/index.html web/vite.config.ts \
     openapi.json web/node_modules/.package-lock.json web/gen/node_modules/.package-lock.json

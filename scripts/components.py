@@ -70,7 +70,7 @@ def crates() -> Iterator[Component]:
 
 
 def npm_packages(web: Path) -> Iterator[Component]:
-    """These are all of the dashboard's run-time dependencies, including those that the bundler finds no use for."""
+    """These are all run-time dependencies of the dashboard and the manual, including those that the bundler finds no use for."""
     for path, locked in json.loads((web / "package-lock.json").read_bytes())["packages"].items():
         if not path or locked.get("dev") or locked.get("devOptional"):
             continue
