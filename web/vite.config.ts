@@ -4,7 +4,7 @@ import { fileURLToPath } from 'node:url';
 import { defineConfig } from 'vitest/config';
 
 /**
- * The development server passes `/api` on to a running `mainstay up`. With MAINSTAY_TOKEN_FILE it signs
+ * The development server passes `/api` and `/docs` on to a running `mainstay up`. With MAINSTAY_TOKEN_FILE it signs
  * each request with that token, so that the page can be worked on without signing in.
  */
 const server = process.env.MAINSTAY_SERVER ?? 'http://127.0.0.1:8420';
@@ -13,6 +13,7 @@ const headers = file ? { authorization: `Bearer ${readFileSync(file, 'utf8').tri
 const passed = { target: server, changeOrigin: true, ws: true, headers };
 // The server refuses changes from another origin, and the page's origin is this server's.
 const proxy = {
+  '/docs': passed,
   '/api': {
     ...passed,
     configure: (p: { on(event: 'proxyReq', run: (request: { removeHeader(name: string): void }) => void): void }) =>

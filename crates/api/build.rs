@@ -1,5 +1,5 @@
-//! Finds the dashboard, which `make web` builds beforehand. `cargo install --git` does not run
-//! `make`, so a release build without the dashboard builds it here, in a copy of the sources, if
+//! Finds the dashboard and the manual, which `make web` builds beforehand. `cargo install --git`
+//! does not run `make`, so a release build without them builds them here, in a copy of `web`, if
 //! npm is installed. Otherwise the binary serves a notice instead.
 #![allow(
     clippy::disallowed_methods,
@@ -15,15 +15,31 @@ use std::{
 /// What is made of the sources, and what tests leave.
 const LEFT_OUT: [&str; 3] = ["node_modules", "dist", "out"];
 
+const DASHBOARD: &str = "dist";
+const MANUAL: &str = "manual/dist";
+
 fn main() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let dist = root.join("web/dist");
-    let is_there = dist.join("index.html").exists();
-    let changed = if is_there { dist.display().to_string() } else { "build.rs".into() };
-    println!("cargo::rerun-if-changed={changed}");
+    let mut web = root.join("web");
+    let is_built = |folder: &str| root.join("web").join(folder).join("index.html").exists();
     let is_release = std::env::var("PROFILE").is_ok_and(|profile| profile == "release");
-    let built = if is_there || !is_release { dist } else { build(&root).unwrap_or(dist) };
-    println!("cargo::rustc-env=MAINSTAY_DASHBOARD={}", from_here(&built));
+    let watched = if !is_release {
+        // A debug build reads the files at run time, but only if their folder exists now. It does
+        // not watch the manual, so that an edit of a page compiles nothing.
+        let _ = fs::create_dir_all(web.join(MANUAL));
+        Vec::from_iter(is_built(DASHBOARD).then(|| web.join(DASHBOARD)))
+    } else if is_built(DASHBOARD) && is_built(MANUAL) {
+        vec![web.join(DASHBOARD), web.join(MANUAL)]
+    } else {
+        web = build(&root).unwrap_or(web);
+        vec![root.join("docs"), root.join("web/src")]
+    };
+    println!("cargo::rerun-if-changed=build.rs");
+    for path in watched {
+        println!("cargo::rerun-if-changed={}", path.display());
+    }
+    println!("cargo::rustc-env=MAINSTAY_DASHBOARD={}", from_here(&web.join(DASHBOARD)));
+    println!("cargo::rustc-env=MAINSTAY_MANUAL={}", from_here(&web.join(MANUAL)));
 }
 
 /// Compressed files are found only by a path that begins in this crate.
@@ -43,7 +59,7 @@ fn build(root: &Path) -> Option<PathBuf> {
     let made = made(root, &copy);
     if let Err(why) = &made {
         println!(
-            "cargo::warning=this binary has no dashboard: {why}; install Node 20.19 or later and npm, then install it again"
+            "cargo::warning=this binary may lack the dashboard and the manual: {why}; install Node 20.19 or later and npm, then install it again"
         );
     }
     made.ok()
@@ -53,11 +69,20 @@ fn made(root: &Path, copy: &Path) -> io::Result<PathBuf> {
     let web = copy.join("web");
     copied(&root.join("web"), &web)?;
     fs::copy(root.join("openapi.json"), copy.join("openapi.json"))?;
-    for args in [&["ci"][..], &["--prefix", "gen", "ci"], &["run", "gen"], &["run", "build"]] {
+    // Pages that were deleted since an earlier build must not stay.
+    let _ = fs::remove_dir_all(web.join(MANUAL));
+    for args in [
+        &["ci"][..],
+        &["--prefix", "gen", "ci"],
+        &["run", "gen"],
+        &["run", "build"],
+        &["run", "manual"],
+    ] {
         let mut npm = Command::new("npm");
         let out = npm
             .args(args)
             .current_dir(&web)
+            .env("MANUAL_SOURCES", root)
             .stdin(Stdio::null())
             .output()
             .map_err(|e| io::Error::other(format!("npm: {e}")))?;
@@ -68,7 +93,7 @@ fn made(root: &Path, copy: &Path) -> io::Result<PathBuf> {
             return Err(io::Error::other(format!("npm {} failed: {said}", args.join(" "))));
         }
     }
-    Ok(web.join("dist"))
+    Ok(web)
 }
 
 fn copied(from: &Path, to: &Path) -> io::Result<()> {

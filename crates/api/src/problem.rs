@@ -55,7 +55,7 @@ fn of_kind(kind: ErrorKind) -> StatusCode {
 }
 
 /// The final response: errors of handlers and of the framework become a problem document with the
-/// request ID.
+/// request ID. A page for a browser explains its own status.
 pub fn told(mut response: Response, request_id: &str) -> Response {
     if let Some(ErrorExtension(error)) = response.extensions_mut().remove::<ErrorExtension>() {
         let remedies = response
@@ -69,7 +69,9 @@ pub fn told(mut response: Response, request_id: &str) -> Response {
         return problem;
     }
     let status = response.status();
-    if !status.is_client_error() && !status.is_server_error() {
+    let kind = response.headers().get(header::CONTENT_TYPE);
+    let is_page = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/html"));
+    if is_page || !(status.is_client_error() || status.is_server_error()) {
         return response;
     }
     answer(&refused_by_framework(status), vec![], request_id)

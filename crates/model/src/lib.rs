@@ -36,6 +36,7 @@ pub mod kernel;
 pub mod leader;
 pub mod locale;
 pub mod maintenance;
+pub mod manual;
 pub mod metrics;
 pub mod migration;
 pub mod name;

@@ -15,6 +15,7 @@ mod latest_backup;
 mod maintenance_window;
 mod node_logs;
 mod notices;
+mod pages;
 mod people;
 mod plans;
 mod requests;
