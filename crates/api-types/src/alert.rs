@@ -41,6 +41,10 @@ pub struct Alert {
     /// them for its first 20 clusters.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remedies: Vec<crate::Remedy>,
+    /// Path on this server of the manual's section about this kind of alert, such as
+    /// `/docs/run/alerts#node_down`. Older servers leave it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub manual_path: Option<String>,
 }
 
 /// A limit at which an alert is raised.

@@ -43,6 +43,10 @@ pub struct Finding {
     pub count: u64,
     /// The first 20 of these objects, by project and name.
     pub objects: Vec<FindingObject>,
+    /// Path on this server of the manual's section about this finding, such as
+    /// `/docs/run/doctor#no_schedule`. Older servers leave it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub manual_path: Option<String>,
 }
 
 /// A cluster, project or host with a finding, or the installation itself.

@@ -25,6 +25,16 @@ pub trait Show: Serialize {
     fn people(&self) -> String;
 }
 
+/// A value with paths into the manual. People get them as links to the server that was asked, and
+/// scripts get the value unchanged.
+#[derive(Serialize)]
+#[serde(transparent)]
+pub struct WithLinks<'a, T> {
+    pub value: T,
+    #[serde(skip)]
+    pub server: &'a str,
+}
+
 /// One line of a list.
 pub trait Row: Serialize {
     /// What an empty list says.

@@ -212,6 +212,9 @@ pub struct Notification {
     /// The URL of the related dashboard page. Set when the notification is sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<String>,
+    /// The URL of the manual's section about a raised alert. Set when the notification is sent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub manual_link: Option<String>,
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use reqwest::Url;
 use serde_json::{Value, json};
 
 const OPEN: &str = "Open in Mainstay";
+const READ: &str = "Read the manual";
 
 /// `topic` is for ntfy.
 pub(crate) fn payload(chat: ChatService, notice: &Notification, topic: &str) -> Value {
@@ -18,6 +19,13 @@ pub(crate) fn payload(chat: ChatService, notice: &Notification, topic: &str) -> 
         ChatService::Teams => teams(notice, text),
         ChatService::Ntfy => ntfy(notice, text, topic),
     }
+}
+
+/// The label and the URL of each link.
+fn links(notice: &Notification) -> impl Iterator<Item = (&'static str, &str)> {
+    [(OPEN, &notice.link), (READ, &notice.manual_link)]
+        .into_iter()
+        .filter_map(|(label, url)| Some((label, url.as_deref()?)))
 }
 
 /// At most `most` bytes, and so as many characters, after each character was replaced by `escape`.
@@ -44,8 +52,8 @@ fn slack(notice: &Notification, text: &str) -> Value {
         json!({ "type": "header", "text": plain(&notice.title, 150) }),
         json!({ "type": "section", "text": plain(text, 3000) }),
     ];
-    let link = |link: &String| json!({ "type": "context", "elements": [{ "type": "mrkdwn", "text": format!("<{}|{OPEN}>", fit(link, 2900, escape)) }] });
-    blocks.extend(notice.link.as_ref().map(link));
+    let link = |(label, url): (&str, &str)| json!({ "type": "context", "elements": [{ "type": "mrkdwn", "text": format!("<{}|{label}>", fit(url, 2900, escape)) }] });
+    blocks.extend(links(notice).map(link));
     json!({ "text": fit(&notice.title, 150, escape), "mrkdwn": false, "blocks": blocks })
 }
 
@@ -60,6 +68,9 @@ fn discord(notice: &Notification, text: &str) -> Value {
     // Discord refuses the whole message if the host of its link has no dot.
     if let Some(link) = notice.link.as_ref().filter(|link| has_dotted_host(link)) {
         embed["url"] = link.as_str().into();
+    }
+    if let Some(link) = notice.manual_link.as_ref().filter(|link| has_dotted_host(link)) {
+        embed["fields"] = json!([{ "name": "Help", "value": format!("[{READ}]({link})") }]);
     }
     json!({ "embeds": [embed], "allowed_mentions": { "parse": [] } })
 }
@@ -84,7 +95,7 @@ fn teams(notice: &Notification, text: &str) -> Value {
             block(json!({ "type": "TextRun", "text": title, "weight": "bolder", "size": "medium", "color": color })),
             block(json!({ "type": "TextRun", "text": fit(text, 4000, String::from) })),
         ],
-        "actions": Vec::from_iter(notice.link.as_ref().map(|link| json!({ "type": "Action.OpenUrl", "title": OPEN, "url": link }))),
+        "actions": Vec::from_iter(links(notice).map(|(label, url)| json!({ "type": "Action.OpenUrl", "title": label, "url": url }))),
     });
     json!({ "type": "message", "attachments": [{ "contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": null, "content": card }] })
 }
@@ -97,6 +108,9 @@ fn ntfy(notice: &Notification, text: &str, topic: &str) -> Value {
     if let Some(link) = &notice.link {
         body["click"] = link.as_str().into();
     }
+    if let Some(link) = &notice.manual_link {
+        body["actions"] = json!([{ "action": "view", "label": READ, "url": link }]);
+    }
     body
 }
 
@@ -106,6 +120,7 @@ mod tests {
     use mainstay_model::{NotificationId, ProjectId, notification::NotificationKind};
 
     const LINK: &str = "https://db.example.com/p/default/alerts";
+    const MANUAL: &str = "https://db.example.com/docs/run/alerts#node_down";
 
     fn notice(text: &str) -> Notification {
         Notification {
@@ -120,6 +135,7 @@ mod tests {
             title: text.into(),
             text: text.into(),
             link: Some(LINK.into()),
+            manual_link: Some(MANUAL.into()),
         }
     }
 
@@ -191,6 +207,7 @@ mod tests {
             assert!(text.len() <= most, "{chat:?} {field}");
             assert!(text.contains('…'), "{chat:?} {field}");
             assert!(body.to_string().contains(LINK), "{chat:?} {field}");
+            assert!(body.to_string().contains(MANUAL), "{chat:?} {field}");
         }
     }
 }

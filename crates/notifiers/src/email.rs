@@ -275,8 +275,13 @@ impl EmailNotifier {
             .replace("\r\n", "\n")
             .replace('\n', "\r\n");
         let link = notice.link.as_ref().map(|link| format!("{link}\r\n")).unwrap_or_default();
+        let manual = notice
+            .manual_link
+            .as_ref()
+            .map(|link| format!("Manual: {link}\r\n"))
+            .unwrap_or_default();
         let body = format!(
-            "{text}\r\n\r\n{link}{about}{}: {}\r\nTime: {}\r\n",
+            "{text}\r\n\r\n{link}{manual}{about}{}: {}\r\nTime: {}\r\n",
             capital(&notice.object_kind),
             notice.object,
             notice.at.format_utc()
@@ -531,6 +536,7 @@ mod tests {
     fn a_title_stays_in_its_header() {
         let notice = Notification {
             link: None,
+            manual_link: Some("http://db1/docs/run/alerts#node_down".into()),
             id: NotificationId::new(),
             project: ProjectId::new(),
             kind: NotificationKind::BackupFailed,
@@ -559,5 +565,6 @@ mod tests {
         assert!(head.contains(&format!("Message-ID: <{}@mainstay>", notice.id)), "{head}");
         assert!(body.contains("down since 2026-12-23 16:50:22 UTC"), "{body}");
         assert!(body.contains("second"), "{body}");
+        assert!(body.contains("Manual: http://db1/docs/run/alerts#node_down"), "{body}");
     }
 }

@@ -54,6 +54,8 @@ struct Body<'a> {
     text: &'a str,
     /// The page of the dashboard that shows it.
     link: Option<&'a str>,
+    /// The section of the manual about a raised alert.
+    manual_link: Option<&'a str>,
 }
 
 /// The value of [`SIGNATURE`] for a body sent at a time.
@@ -253,8 +255,8 @@ impl Notifier for WebhookNotifier {
         // Chat services have undocumented rules for links, and refuse the whole message for a link
         // that breaks one.
         if response.status().as_u16() == 400 && self.chat.is_some() && notice.link.is_some() {
-            response =
-                self.post(&client, &Notification { link: None, ..notice.clone() }, now).await?;
+            let plain = Notification { link: None, manual_link: None, ..notice.clone() };
+            response = self.post(&client, &plain, now).await?;
         }
         // The body of the response is ignored: it could reveal internal services to the user who
         // entered the address.
@@ -282,6 +284,7 @@ fn signed(
         title: &notice.title,
         text: &reformat_times(&notice.text, Time::format_utc),
         link: notice.link.as_deref(),
+        manual_link: notice.manual_link.as_deref(),
     })
     .map_err(Error::internal)?;
     Ok(request

@@ -254,6 +254,7 @@ impl World {
             clock: self.clock.lock().clone(),
             options: ControlOptions {
                 catch_up_ms: 2_000,
+                dashboard_url: Some("http://127.0.0.1:8420".into()),
                 group_barrier_ms: 1_000,
                 machine_timeout: Duration::from_millis(500),
                 default_storage: self.outside.scratch().join("storage"),

@@ -12,7 +12,7 @@ use mainstay_control::{
     plan::monitoring::doctor::{self as planner, DoctorFinding, Object},
     requests::monitoring::doctor::{self, Target},
 };
-use mainstay_model::Result;
+use mainstay_model::{Result, manual};
 
 pub(crate) async fn show(
     State(s): State<ApiState>,
@@ -69,6 +69,7 @@ fn finding(found: DoctorFinding) -> dto::Finding {
         object_kind: found.check.test.object_kind().into(),
         count: found.count as u64,
         objects: found.objects.into_iter().map(object).collect(),
+        manual_path: Some(manual::finding_path(found.check.code)),
     }
 }
 

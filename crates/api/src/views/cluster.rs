@@ -293,6 +293,7 @@ pub fn alert(a: mainstay_model::alert::Alert) -> dto::Alert {
         acknowledged_by: a.acknowledged_by,
         cleared_at: a.cleared_at,
         remedies: vec![],
+        manual_path: Some(mainstay_model::manual::alert_path(c.kind)),
     }
 }
 

@@ -175,6 +175,7 @@ async fn an_alert_is_seen_acknowledged_and_cleared() {
         "{seen}"
     );
     assert_eq!(s.get(&format!("/alerts/{id}")).await, seen);
+    assert_eq!(seen["manual_path"], "/docs/run/alerts#storage_unwell");
     let states = |list: &Value| {
         list["items"]
             .as_array()

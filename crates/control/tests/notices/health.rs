@@ -80,6 +80,11 @@ async fn a_dead_node_is_told_of_once_and_so_is_its_return() {
     );
     let mail = &world.notifiers.sent("ops")[0];
     assert!(mail.title == "shop-2: node down", "{mail:?}");
+    assert_eq!(
+        mail.manual_link.as_deref(),
+        Some("http://127.0.0.1:8420/docs/run/alerts#node_down")
+    );
+    assert_eq!(world.notifiers.sent("ops")[1].manual_link, None);
     assert!(
         mail.text.contains("exit code 1; for details, run `mainstay node logs shop shop-2`"),
         "{mail:?}"

@@ -3,7 +3,7 @@
 use crate::{
     args::notifier::{self, AlertVerb, State},
     exit::{Exit, Outcome},
-    output::{Row, Show, card, local, or_dash, word},
+    output::{Row, Show, WithLinks, card, local, or_dash, word},
     session::Session,
 };
 use mainstay_api_types::{Alert, PatchThresholds, Threshold, routes};
@@ -11,11 +11,15 @@ use mainstay_api_types::{Alert, PatchThresholds, Threshold, routes};
 pub(crate) async fn run(s: &Session, verb: AlertVerb) -> Outcome {
     match verb {
         AlertVerb::List { of, state } => list(s, of.name().as_deref(), state).await?,
-        AlertVerb::Show(a) => s.show(&s.get(routes::show_alert(&a.alert)).await?)?,
+        AlertVerb::Show(a) => show(s, s.get(routes::show_alert(&a.alert)).await?)?,
         AlertVerb::Acknowledge(a) => acknowledge(s, &a.alert).await?,
         AlertVerb::Thresholds(a) => thresholds(s, a).await?,
     }
     Ok(Exit::Done)
+}
+
+fn show(s: &Session, alert: Alert) -> Outcome<()> {
+    s.show(&WithLinks { value: alert, server: s.client.server() })
 }
 
 async fn list(s: &Session, cluster: Option<&str>, state: State) -> Outcome<()> {
@@ -32,7 +36,7 @@ async fn list(s: &Session, cluster: Option<&str>, state: State) -> Outcome<()> {
 async fn acknowledge(s: &Session, id: &str) -> Outcome<()> {
     let ask = routes::acknowledge_alert(id);
     if let Some(alert) = s.at_once(ask, &format!("acknowledge alert {id}")).await? {
-        s.show(&alert)?;
+        show(s, alert)?;
     }
     Ok(())
 }
@@ -81,18 +85,43 @@ impl Row for Alert {
     }
 }
 
-impl Show for Alert {
+impl Show for WithLinks<'_, Alert> {
     fn people(&self) -> String {
-        card(&[
-            ("id", self.id.clone()),
-            ("kind", word(&self.kind)),
-            ("object", format!("{} {}", self.object_kind, self.object_name)),
-            ("message", self.sentence.clone()),
-            ("state", self.state.clone()),
-            ("raised", local(self.raised_at)),
-            ("acknowledged", or_dash(self.acknowledged_at, local)),
-            ("acknowledged by", self.acknowledged_by.clone().unwrap_or_else(|| "-".into())),
-            ("resolved", or_dash(self.cleared_at, local)),
-        ])
+        let alert = &self.value;
+        let mut fields = vec![
+            ("id", alert.id.clone()),
+            ("kind", word(&alert.kind)),
+            ("object", format!("{} {}", alert.object_kind, alert.object_name)),
+            ("message", alert.sentence.clone()),
+            ("state", alert.state.clone()),
+            ("raised", local(alert.raised_at)),
+            ("acknowledged", or_dash(alert.acknowledged_at, local)),
+            ("acknowledged by", alert.acknowledged_by.clone().unwrap_or_else(|| "-".into())),
+            ("resolved", or_dash(alert.cleared_at, local)),
+        ];
+        let link = alert.manual_path.as_ref().map(|path| format!("{}{path}", self.server));
+        fields.extend(link.map(|link| ("manual", link)));
+        card(&fields)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn people_get_a_link_to_the_manual_if_the_server_has_one() {
+        let alert: Alert = serde_json::from_value(json!({
+            "id": "al_1", "kind": "node_down", "state": "open", "object_kind": "node",
+            "object": "nd_1", "object_name": "shop-1", "sentence": "shop-1 is down",
+            "raised_at": "2026-01-02T03:04:05Z",
+        }))
+        .unwrap();
+        let mut shown = WithLinks { value: alert, server: "http://db1:8420" };
+        assert!(!shown.people().contains("manual"));
+        shown.value.manual_path = Some("/docs/run/alerts#node_down".into());
+        assert!(shown.people().ends_with(" http://db1:8420/docs/run/alerts#node_down"));
+        assert_eq!(json!(shown), json!(shown.value));
     }
 }

@@ -3,7 +3,7 @@
 use crate::{
     args::doctor::{self, Verb},
     exit::{Exit, Outcome},
-    output::{Show, cell, clean, grid, local, note, word},
+    output::{Show, WithLinks, cell, clean, grid, local, note, word},
     session::Session,
 };
 use mainstay_api_types::{
@@ -44,7 +44,7 @@ pub(crate) async fn run(s: &Session, verb: Option<Verb>) -> Outcome {
 async fn report(s: &Session) -> Outcome {
     let report = s.get(routes::run_doctor()).await?;
     let exit = if report.ready { Exit::Done } else { Exit::Findings };
-    match s.show(&report) {
+    match s.show(&WithLinks { value: report, server: s.client.server() }) {
         // A reader that has gone, such as `head`, does not make the installation ready.
         Err(failure) if failure.exit != Exit::Done => Err(failure),
         _ => Ok(exit),
@@ -58,14 +58,15 @@ fn in_words(finding: &doctor::Finding) -> String {
     }
 }
 
-impl Show for DoctorReport {
+impl Show for WithLinks<'_, DoctorReport> {
     fn people(&self) -> String {
+        let findings = &self.value.findings;
         let mut parts = Vec::new();
-        if !self.findings.is_empty() {
-            parts.push(grid(&["code", "state", "about", "finding"], self.findings.iter().map(row)));
+        if !findings.is_empty() {
+            parts.push(grid(&["code", "state", "about", "finding"], findings.iter().map(row)));
         }
-        parts.extend(self.findings.iter().map(details));
-        parts.push(summary(self));
+        parts.extend(findings.iter().map(|finding| details(finding, self.server)));
+        parts.push(summary(&self.value));
         parts.join("\n\n")
     }
 }
@@ -97,7 +98,7 @@ fn label(finding: &Finding, object: &FindingObject) -> String {
     }
 }
 
-fn details(finding: &Finding) -> String {
+fn details(finding: &Finding, server: &str) -> String {
     let heading = match finding.state {
         FindingState::Open => finding.remedy.as_str(),
         FindingState::Unknown => "This check could not be made.",
@@ -121,6 +122,9 @@ fn details(finding: &Finding) -> String {
     let more = finding.count.saturating_sub(finding.objects.len() as u64);
     if more > 0 {
         lines.push(format!("  and {more} more"));
+    }
+    if let Some(path) = &finding.manual_path {
+        lines.push(cell(&format!("  manual: {server}{path}")));
     }
     lines.join("\n")
 }

@@ -26,6 +26,7 @@ const NOW: Time = Time::from_micros(1_795_000_000_123_456);
 fn notice() -> Notification {
     Notification {
         link: None,
+        manual_link: None,
         id: NotificationId::new(),
         project: ProjectId::new(),
         kind: NotificationKind::BackupFailed,
@@ -79,7 +80,7 @@ fn no_secret_in(e: &Error) {
 async fn a_webhook_is_signed_over_its_time_and_body() {
     let receiver = Receiver::answering("200 OK").await;
     let hook = webhook(receiver.url("/token-in-path"));
-    let notice = notice();
+    let notice = Notification { manual_link: Some("http://db1/docs/".into()), ..notice() };
     assert_eq!(hook.send(&notice, NOW).await.unwrap().response, "200 OK");
     assert_eq!(hook.send(&notice, NOW.plus_seconds(60)).await.unwrap().response, "200 OK");
     let got = receiver.got();
@@ -98,6 +99,7 @@ async fn a_webhook_is_signed_over_its_time_and_body() {
     }
     let body: serde_json::Value = serde_json::from_slice(&got[0].body).unwrap();
     assert_eq!(body["text"], notice.text);
+    assert_eq!(body["manual_link"], "http://db1/docs/");
     assert_eq!(
         (&body["cluster"], &body["event"], &body["delivery"]),
         (&"shop".into(), &"backup_failed".into(), &notice.id.as_str().into())
@@ -139,7 +141,11 @@ async fn a_chat_message_that_is_refused_is_sent_again_without_its_link() {
     let chat = OpenNotifiers
         .open(&NotifierSpec { name: "team".into(), channel, secret: None }, vec![])
         .unwrap();
-    let linked = Notification { link: Some("https://db_1.example.com/p".into()), ..notice() };
+    let linked = Notification {
+        link: Some("https://db_1.example.com/p".into()),
+        manual_link: Some("https://db_1.example.com/docs/".into()),
+        ..notice()
+    };
     assert_eq!(chat.send(&linked, NOW).await.unwrap_err().kind, ErrorKind::Failed);
     let has_link: Vec<bool> = receiver
         .got()

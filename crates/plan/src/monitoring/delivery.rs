@@ -50,6 +50,7 @@ mod tests {
     fn notice() -> Notification {
         Notification {
             link: None,
+            manual_link: None,
             id: NotificationId::new(),
             project: ProjectId::new(),
             kind: NotificationKind::Test,

@@ -67,6 +67,7 @@ async fn stored_notifier(store: &Store, name: &str) -> notifiers::NotifierRow {
 fn notice(project: &ProjectId) -> Notification {
     Notification {
         link: None,
+        manual_link: None,
         id: NotificationId::new(),
         project: project.clone(),
         kind: NotificationKind::BackupFailed,

@@ -7,8 +7,10 @@ use crate::{
 };
 use mainstay_drivers::notifier::{NotificationChannel, Notifier, NotifierSpec};
 use mainstay_model::{
-    Error, ErrorCode, ErrorKind, Name, NotifierId, ProjectId, Result, Secret,
+    AlertId, Error, ErrorCode, ErrorKind, Name, NotifierId, OptionalExtension, ProjectId, Result,
+    Secret,
     alert::{AlertCondition, AlertKind},
+    manual,
     notification::{EventFilter, Notification, NotificationKind},
 };
 use mainstay_operations::Tx;
@@ -120,7 +122,16 @@ pub(crate) async fn open(app: &App, id: &NotifierId) -> Result<Arc<dyn Notifier>
     app.notifiers.open(&spec(app, id).await?, own_addresses(app).await?)
 }
 
-/// With a link to the page that shows what it is about.
+/// The manual's section about the alert that a notification reports. A resolved alert needs none.
+async fn manual_path(app: &App, notice: &Notification) -> Result<Option<String>> {
+    let Some(id) = AlertId::parse(&notice.object).filter(|_| !notice.needs_no_action) else {
+        return Ok(None);
+    };
+    let alert = store::alerts::get(&mut *app.store.read().await?, &id).await.optional()?;
+    Ok(alert.map(|alert| manual::alert_path(alert.condition.kind)))
+}
+
+/// With links to the page that shows what it is about, and to the manual.
 pub(crate) async fn send(app: &App, id: &NotifierId, notice: &Notification) -> Result<String> {
     let project = store::projects::get(&mut *app.store.read().await?, &notice.project).await?.name;
     let page = match (&notice.cluster, notice.object_kind.as_str()) {
@@ -129,13 +140,12 @@ pub(crate) async fn send(app: &App, id: &NotifierId, notice: &Notification) -> R
         (None, "group") => "groups".into(),
         (None, _) => "alerts".into(),
     };
-    let link = app
-        .options
-        .dashboard_url
-        .as_ref()
-        .map(|base| format!("{}/p/{project}/{page}", base.trim_end_matches('/')));
-    let sent =
-        open(app, id).await?.send(&Notification { link, ..notice.clone() }, app.now()).await?;
+    let base = app.options.dashboard_url.as_deref().map(|base| base.trim_end_matches('/'));
+    let link = base.map(|base| format!("{base}/p/{project}/{page}"));
+    let section = manual_path(app, notice).await?;
+    let manual_link = base.zip(section).map(|(base, path)| format!("{base}{path}"));
+    let linked = Notification { link, manual_link, ..notice.clone() };
+    let sent = open(app, id).await?.send(&linked, app.now()).await?;
     // The message is delivered. An error would send it again.
     if let Err(e) = report_refusals(app, id, &sent.refusals).await {
         tracing::warn!(

@@ -11,6 +11,7 @@ use mainstay_store::{self as store, notifiers::NotifierRow};
 pub(crate) fn notice(project: &ProjectId, draft: Draft, at: Time) -> Notification {
     Notification {
         link: None,
+        manual_link: None,
         id: NotificationId::new(),
         project: project.clone(),
         kind: draft.kind,

@@ -20,6 +20,9 @@ pub fn run_remedy(m: &Mainstay, code: &str) {
     let command = finding["objects"][0]["command"].as_str().unwrap();
     let printed = said(m.command(&["doctor"]).output().unwrap());
     assert!(printed.out.lines().any(|line| line.trim() == command), "{command}: {printed:?}");
+    let section = format!("/docs/run/doctor#{code}");
+    let is_link = |line: &str| line.starts_with("  manual: http") && line.ends_with(&section);
+    assert!(printed.out.lines().any(is_link), "{section}: {printed:?}");
     let mainstay = m.command(&[]);
     let line = command.replacen("mainstay", "\"$0\"", 1).replace("URL", "http://127.0.0.1:9/hook");
     let dir = tempfile::tempdir().unwrap();
