@@ -18,6 +18,7 @@ it('groups the findings, leads to their remedies, and accepts one on purpose', a
   const sessions = oneHost.getByRole('listitem', { name: 'sessions' });
   await sessions.waitFor();
   expect(await oneHost.getByRole('listitem').count()).toBe(2);
+  expect(await oneHost.getByRole('link', { name: 'Help' }).getAttribute('href')).toBe('/docs/run/doctor#no_host_failover');
   expect(await card.innerText()).not.toMatch(/`|\bmainstay [a-z]| --[a-z]/);
 
   await sessions.getByRole('button', { name: 'Accept…' }).click();

@@ -8,6 +8,7 @@ import { clustersQuery } from '~/features/clusters';
 import { lookOf } from '~/shared/lib/statuses';
 import { prefer, usePreference } from '~/shared/lib/preferences';
 import { useMay } from '~/shared/lib/role';
+import { MANUAL, usePageHelp } from './manual';
 import { matches } from './matches';
 import { nouns } from './nav';
 import { paletteStore, usePageCommands } from './palette';
@@ -31,6 +32,7 @@ export function CommandPalette({ project, onKeys }: { project: string; onKeys: (
   const { data: me } = useQuery(meQuery);
   const signOut = useSignOut();
   const mayCreate = useMay('admin');
+  const help = usePageHelp();
   const clusters = data?.items ?? [];
   const cluster = (name: string, tab = '') => void navigate({ to: `/p/$project/clusters/$cluster${tab}` as '/p/$project/clusters/$cluster', params: { project, cluster: name } });
   const go: SpotlightActionData[] = nouns.map((noun) => {
@@ -66,6 +68,8 @@ export function CommandPalette({ project, onKeys }: { project: string; onKeys: (
         { id: 'dark', label: 'Theme: dark', onClick: () => setColorScheme('dark') },
         { id: 'system', label: 'Theme: system', onClick: () => setColorScheme('auto') },
         { id: 'density', label: compact ? 'Density: comfortable rows' : 'Density: compact rows', onClick: () => prefer({ compact: !compact }) },
+        { id: 'help', label: 'Help for this page', keywords: 'docs documentation manual', onClick: () => window.open(help) },
+        { id: 'manual', label: 'Open the manual', keywords: 'help docs documentation', onClick: () => window.open(MANUAL) },
         { id: 'keys', label: 'Keyboard shortcuts', onClick: onKeys },
         { id: 'profile', label: 'Go to profile', onClick: () => void navigate({ to: '/me' }) },
         ...(me?.kind === 'user' ? [{ id: 'out', label: 'Sign out', onClick: () => signOut.mutate(() => navigate({ to: '/sign-in' })) }] : []),

@@ -1,7 +1,7 @@
 import { useEffect, useMemo, useState } from 'react';
-import { AppShell, Burger, Button, Group } from '@mantine/core';
+import { ActionIcon, AppShell, Burger, Button, Group } from '@mantine/core';
 import { useDisclosure, useMediaQuery } from '@mantine/hooks';
-import { IconSearch } from '@tabler/icons-react';
+import { IconHelp, IconSearch } from '@tabler/icons-react';
 import { useQuery, useQueryClient } from '@tanstack/react-query';
 import { Outlet, useLocation, useParams } from '@tanstack/react-router';
 import { follow } from '~/api/events';
@@ -14,6 +14,7 @@ import { CommandPalette } from './CommandPalette';
 import { openPalette } from './palette';
 import { KeysHelp } from './KeysHelp';
 import { LiveIndicator } from './LiveIndicator';
+import { usePageHelp } from './manual';
 import { NavBar } from './NavBar';
 import { OfflineBar } from './OfflineBar';
 import { OperationsTray } from './OperationsTray';
@@ -64,6 +65,7 @@ export function Shell() {
             </Button>
             <LiveIndicator />
             <OperationsTray project={project} />
+            {wide ? <HelpButton /> : null}
             <UserMenu onKeys={() => setHelp(true)} />
           </Group>
         </AppShell.Header>
@@ -83,6 +85,15 @@ export function Shell() {
       <KeysHelp opened={help} onClose={() => setHelp(false)} onOpen={() => setHelp(true)} project={project} />
       <SignInAgain />
     </StandingContext>
+  );
+}
+
+/** A narrow header has no room for it. The user menu has the same link. */
+function HelpButton() {
+  return (
+    <ActionIcon component="a" href={usePageHelp()} target="_blank" variant="subtle" color="gray" size={36} aria-label="Help for this page" title="Help for this page">
+      <IconHelp size={20} stroke={1.75} />
+    </ActionIcon>
   );
 }
 

@@ -1,9 +1,10 @@
 import { ActionIcon, Menu, Text, useMantineColorScheme } from '@mantine/core';
-import { IconKeyboard, IconLayoutRows, IconLogin2, IconLogout, IconUser, IconUserCircle, IconUsers } from '@tabler/icons-react';
+import { IconBook, IconHelp, IconKeyboard, IconLayoutRows, IconLogin2, IconLogout, IconUser, IconUserCircle, IconUsers } from '@tabler/icons-react';
 import { useQuery } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
 import { meQuery, useSignOut } from '~/features/auth';
 import { prefer, usePreference } from '~/shared/lib/preferences';
+import { MANUAL, usePageHelp } from './manual';
 
 const icon = { size: 16, stroke: 1.75 };
 
@@ -13,6 +14,7 @@ export function UserMenu({ onKeys }: { onKeys: () => void }) {
   const compact = usePreference('compact');
   const signOut = useSignOut();
   const navigate = useNavigate();
+  const help = usePageHelp();
   const out = () => signOut.mutate(() => navigate({ to: '/sign-in' }));
   return (
     <Menu>
@@ -39,6 +41,13 @@ export function UserMenu({ onKeys }: { onKeys: () => void }) {
         ) : null}
         <Menu.Item leftSection={<IconLogin2 {...icon} />} onClick={() => void navigate({ to: '/sso' })}>
           Single sign-on
+        </Menu.Item>
+        <Menu.Divider />
+        <Menu.Item component="a" href={help} target="_blank" leftSection={<IconHelp {...icon} />}>
+          Help for this page
+        </Menu.Item>
+        <Menu.Item component="a" href={MANUAL} target="_blank" leftSection={<IconBook {...icon} />}>
+          Manual
         </Menu.Item>
         <Menu.Divider />
         <Menu.Label>Theme</Menu.Label>

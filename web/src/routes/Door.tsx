@@ -1,5 +1,7 @@
 import type { ReactNode } from 'react';
 import { Card } from '@mantine/core';
+import { usePageHelp } from '~/app/manual';
+import { ManualLink } from '~/shared/ui/ManualLink';
 import classes from './Door.module.css';
 
 /** What is seen before anybody is known. */
@@ -14,6 +16,7 @@ export function Door({ title, children }: { title: string; children: ReactNode }
         <h1 className={classes.title}>{title}</h1>
         {children}
       </Card>
+      <ManualLink path={usePageHelp()} />
     </main>
   );
 }

@@ -29,6 +29,11 @@ it('offers what fits the node and the cluster', () => {
   expect(buttons({ attached: true, alerts: [alert('node_down', 'n1'), alert('run_missed')] })).toEqual(['', 'Back up now']);
 });
 
+it('links each alert to its section of the manual', () => {
+  const alerts = ['node_down', 'cpu_high'].map((kind) => ({ ...alert(kind), manual_path: `#${kind}` }));
+  expect(problemsOf(cluster({ alerts }), false).map((p) => p.manualPath)).toEqual(['#node_down', '#cpu_high']);
+});
+
 it('asks for remedies only if something is wrong', () => {
   const asks = (part: object, isStuck = false) => mayNeedRepair(cluster(part), isStuck);
   expect([asks({}), asks({ status: 'updating' }), asks({ alerts: [alert('cpu_high')] }), asks({ status: 'deleted' }, true)]).toEqual([false, false, false, false]);

@@ -11,6 +11,7 @@ export interface Problem {
   tone: Tone;
   text: string;
   buttons: ProblemButton[];
+  manualPath?: string | null;
 }
 
 const act = (label: string, dialog: Dialog, needs: Role = 'admin'): ProblemButton => ({ label, dialog, needs });
@@ -102,6 +103,7 @@ export function problemsOf(c: Cluster, isWorkedOn: boolean): Problem[] {
     const named = buttons.includes(RELEASE) ? text.replace('`mainstay disk release`', '“Release reserve”') : text;
     return { key, tone: shade, text: buttons.length > 0 ? withoutCommands(named) : text, buttons };
   };
+  const ofAlert = (a: Alert, shade: Tone): Problem => ({ ...problem(a.id, shade, a.sentence, buttonsOf(a, c)), manualPath: a.manual_path });
   const alerts = (c.alerts ?? []).filter((a) => a.state !== 'cleared');
   const outages = OUTAGES.flatMap((kind) => alerts.filter((a) => a.kind === kind));
   const why = ['deleted', 'stopped'].includes(c.status) || (tone === 'busy' && isWorkedOn) ? undefined : c.status_reason;
@@ -109,9 +111,9 @@ export function problemsOf(c: Cluster, isWorkedOn: boolean): Problem[] {
   const reason = why && !alerts.some((a) => ENGINE_WARNINGS.includes(a.kind) && a.sentence.endsWith(why)) ? why : undefined;
   const reasonTone = c.status === 'running' ? 'warn' : tone;
   return [
-    ...outages.map((a) => problem(a.id, tone === 'bad' ? 'bad' : 'warn', a.sentence, buttonsOf(a, c))),
+    ...outages.map((a) => ofAlert(a, tone === 'bad' ? 'bad' : 'warn')),
     ...(reason ? [problem('status', reasonTone, reason, tone === 'busy' || c.status === 'running' ? [] : [NODES])] : []),
-    ...alerts.filter((a) => !outages.includes(a)).map((a) => problem(a.id, 'warn', a.sentence, buttonsOf(a, c))),
+    ...alerts.filter((a) => !outages.includes(a)).map((a) => ofAlert(a, 'warn')),
   ];
 }
 

@@ -11,6 +11,7 @@ import { useTitle } from '~/shared/lib/title';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { ListView } from '~/shared/ui/ListView';
 import { Loaded } from '~/shared/ui/Loaded';
+import { ManualLink } from '~/shared/ui/ManualLink';
 import { Message } from '~/shared/ui/Message';
 import { PageHead } from '~/shared/ui/PageHead';
 import { ActButton } from '~/shared/ui/RoleGate';
@@ -160,7 +161,7 @@ function Row({ project, alert: a }: { project: string; alert: Alert }) {
         <Badge look={alertLook(a)} />
       </span>
       <div className={classes.text}>
-        <Message text={a.sentence} />
+        <Message text={a.sentence} /> <ManualLink path={a.manual_path} />
         <span className={classes.detail}>
           {alertKind(a.kind)} · <About project={project} alert={a} /> · since <Time at={a.raised_at} />
           {a.cleared_at ? (

@@ -6,6 +6,7 @@ import { UndeleteDialog } from '~/features/bin';
 import { clusterOperationsQuery, clusterRemediesQuery, doneText, ObjectBar, onlyWaitsForOperation, Remedies, type Banner } from '~/features/operations';
 import { ErrorCard } from '~/shared/ui/ErrorCard';
 import { LinkButton } from '~/shared/ui/LinkButton';
+import { ManualLink } from '~/shared/ui/ManualLink';
 import { Message } from '~/shared/ui/Message';
 import { active } from '~/shared/ui/OperationBar';
 import { ActButton } from '~/shared/ui/RoleGate';
@@ -33,7 +34,7 @@ export function Banners({ project, cluster: c }: Props) {
     urgent: p.tone === 'bad' || p.tone === 'unknown',
     render: (more) => (
       <Sentence tone={p.tone} banner action={p.buttons.length > 0 || more ? <Group gap="xs">{p.buttons.map(button)}{more}</Group> : undefined}>
-        <Message text={p.text} />
+        <Message text={p.text} /> <ManualLink path={p.manualPath} />
       </Sentence>
     ),
   });

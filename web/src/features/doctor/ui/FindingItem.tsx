@@ -6,6 +6,7 @@ import { useMay, useStanding } from '~/shared/lib/role';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { LinkButton } from '~/shared/ui/LinkButton';
+import { ManualLink } from '~/shared/ui/ManualLink';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
@@ -26,7 +27,7 @@ export function FindingItem({ project, finding: f }: Props) {
   return (
     <li aria-label={title}>
       <Sentence tone={TONES[f.state]}>
-        <strong>{title}.</strong> {f.state === 'open' ? f.remedy : null}
+        <strong>{title}.</strong> {f.state === 'open' ? f.remedy : null} <ManualLink path={f.manual_path} />
       </Sentence>
       <ul className={classes.objects}>
         {f.objects.map((o) => (
