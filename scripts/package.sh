@@ -13,6 +13,7 @@ die() { say "$*" >&2; exit 1; }
 
 binary=$(realpath "${MAINSTAY_BINARY:-target/release/mainstay}")
 [ -x "$binary" ] || die "there is no program at $binary; run: make package"
+[ -f web/manual/dist/index.html ] || die "the manual is not rendered; run: make manual"
 command -v dpkg-deb >/dev/null || die "dpkg-deb is missing: packages are made on Debian, Ubuntu or another system that has it"
 version=${MAINSTAY_VERSION:-$("$binary" --version | cut -d ' ' -f 2)}
 architecture=$(dpkg --print-architecture)
@@ -64,6 +65,13 @@ put_components() {
   for file in mainstay.cdx.json THIRD-PARTY-LICENSES.txt; do put 644 "$work/$file" "$1/$file"; done
 }
 
+# The manual as files, for when Mainstay does not run. Only a server has a use for the page of unknown addresses.
+put_manual() {
+  put 644 packaging/README.txt "$1/README.txt"
+  cp -r --no-preserve=mode web/manual/dist "$1/manual"
+  rm "$1/manual/404.html"
+}
+
 # A script with the lines that several of them share.
 script() {
   sed -e '/^#STARTED#$/{' -e 'r packaging/started.sh' -e 'd' -e '}' "$1" | sed '/^ *# shellcheck/d' >"$work/script"
@@ -87,7 +95,7 @@ debian_package() {
   put 644 packaging/needrestart.conf "$root/etc/needrestart/conf.d/mainstay.conf"
   put 644 LICENSE "$root/usr/share/doc/mainstay/copyright"
   put_components "$root/usr/share/doc/mainstay"
-  put 644 docs/run/running-as-a-service.md "$root/usr/share/doc/mainstay/running-as-a-service.md"
+  put_manual "$root/usr/share/doc/mainstay"
   put_monitoring "$root/usr/share/mainstay/monitoring"
   put_generated "$root/usr/share" zsh/vendor-completions
   install -d -m 711 "$root/var/lib/mainstay"
@@ -117,7 +125,7 @@ archive() {
   put 644 packaging/mainstay.default "$root/mainstay.default"
   put 644 LICENSE "$root/LICENSE"
   put_components "$root"
-  put 644 docs/run/running-as-a-service.md "$root/running-as-a-service.md"
+  put_manual "$root"
   put_monitoring "$root/monitoring"
   put_generated "$root/share" zsh/site-functions
   (cd "$root" && find . -type f ! -name SHA256SUMS -print0 | sort -z | xargs -0 sha256sum >"$work/sums" && mv "$work/sums" SHA256SUMS)

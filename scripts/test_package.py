@@ -1,7 +1,8 @@
-"""The packages have checksums, a list of components and their licence texts. A small script stands in for the program."""
+"""The packages have the manual, checksums, a list of components and their licence texts. A small script stands in for the program."""
 
 import json
 import os
+import re
 import subprocess
 import tempfile
 import unittest
@@ -9,13 +10,13 @@ from pathlib import Path
 
 import components
 from components import ROOT, Component
+from test_rendered_manual import dead_links
 
 
 class Packages(unittest.TestCase):
     @classmethod
     def setUpClass(cls) -> None:
-        if not (ROOT / "web/node_modules").exists():
-            subprocess.run(["make", "--silent", "web/node_modules/.package-lock.json"], cwd=ROOT, check=True)
+        subprocess.run(["make", "--silent", "manual"], cwd=ROOT, check=True)
         cls.work = Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
         cls.dist = cls.work / "dist"
         program = cls.work / "program"
@@ -46,11 +47,19 @@ class Packages(unittest.TestCase):
         for file in (documents / "mainstay.cdx.json", next(self.dist.glob("*.cdx.json"))):
             self.assertTrue(file.read_text() == self.listing, file)
 
+    def test_the_manual_has_no_dead_link(self) -> None:
+        for folder in (self.work / "deb/usr/share/doc/mainstay", self.archive):
+            named = re.findall(r"manual/\S+\.html", (folder / "README.txt").read_text())
+            self.assertIn("manual/index.html", named)
+            self.assertEqual([name for name in named if not (folder / name).is_file()], [])
+            self.assertEqual(dead_links(folder / "manual"), [])
+
     def test_only_what_ships_is_listed(self) -> None:
         document = json.loads(self.listing)
         self.assertEqual(document["metadata"]["component"]["version"], "9.8.7")
         listed = {component["purl"].removeprefix("pkg:").split("@")[0] for component in document["components"]}
         self.assertEqual({"cargo/tokio", "cargo/zstd-sys", "npm/scheduler", "npm/%40mantine/core", "generic/rust-std"} - listed, set())
+        self.assertEqual({"npm/minisearch", "npm/%4011ty/eleventy"} & listed, {"npm/minisearch"})
         self.assertEqual({"cargo/proptest", "cargo/cc", "cargo/windows-sys", "cargo/mainstay-model", "npm/vitest"} & listed, set())
 
     def test_every_component_has_a_text(self) -> None:

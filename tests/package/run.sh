@@ -128,6 +128,24 @@ engine() { in_ pgrep -o -x postgres; }
 service() { in_ systemctl show -P MainPID mainstay; }
 packages() { in_ apt-get -qq "$@" 2>&1; }
 
+# The whole response of the container's Mainstay to a browser that is not signed in. The container has no HTTP client.
+browse() {
+  in_ timeout 20 bash -c 'exec 3<>/dev/tcp/127.0.0.1/8420 && printf "GET %s HTTP/1.0\r\nHost: localhost\r\nAccept: text/html\r\n\r\n" "$0" >&3 && tr -d "\0" <&3' "$1"
+}
+
+# scripts/test_package.py follows the links between the packed files, and the program must serve each of them.
+check_manual() {
+  local file files missing=''
+  says "/docs leads to the manual" "location: /docs/" browse /docs
+  says "the manual has a search" "Search the manual" browse /docs/
+  says "which knows the page on recovery" '"url":"backups/disaster-recovery.html"' browse /docs/sections.js
+  says "an alert has its section" 'id="node_down"' browse /docs/run/alerts
+  says "an unknown page says so" "The manual has no page" browse /docs/nothing
+  files=$(in_ find /usr/share/doc/mainstay/manual -type f -printf '%P\n') || fail "the package has no manual"
+  for file in $files; do [[ $(browse "/docs/$file") == HTTP/1.?" 200 "* ]] || missing+=" $file"; done
+  is "every file of the manual is served" "$missing" ""
+}
+
 # One PostgreSQL cluster with 1000 rows.
 make_cluster() {
   in_ mainstay cluster create shop --engine postgres >/dev/null 2>&1 || fail "no cluster: $(in_ mainstay cluster create shop --engine postgres 2>&1)"
@@ -161,6 +179,7 @@ test_package() {
   says "apt install ends with the dashboard's address" "Mainstay runs. Its dashboard: http://127.0.0.1:8420" install_package 1
   says "the first link is to be had" "/welcome#token=" in_ mainstay user first-link
   is "PostgreSQL's package made no cluster of its own" "$(in_ pg_lsclusters -h)" ""
+  check_manual
   make_cluster
   says "the engine runs as a user of its own" mainstay- in_ ps -o user:64= -p "$(engine)"
 
