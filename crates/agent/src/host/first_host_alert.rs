@@ -219,6 +219,7 @@ fn notice(
         title,
         text,
         link: None,
+        manual_link: None,
     }
 }
 
