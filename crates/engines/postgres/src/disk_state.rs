@@ -4,7 +4,7 @@
 use crate::{
     salvage_wal::readable,
     tools::{control_file, parse_lsn, position},
-    wal_names::HISTORY,
+    wal_names::{HISTORY, segment_name},
 };
 use mainstay_drivers::{
     Result,
@@ -100,12 +100,7 @@ impl Wal {
     }
 
     fn bytes<const N: usize>(&self, at: u64) -> Option<[u8; N]> {
-        let name = format!(
-            "{:08X}{:08X}{:08X}",
-            self.timeline,
-            at >> 32,
-            (at & 0xffff_ffff) / self.segment_bytes
-        );
+        let name = segment_name(self.timeline, at / self.segment_bytes, self.segment_bytes);
         let mut bytes = [0; N];
         files::open(self.dir.join(name))
             .ok()?

@@ -8,7 +8,7 @@ use crate::{
     connect::{Session, admin, peer, sql},
     replicate::ensure_slot,
     tools::parse_lsn,
-    wal_names::{HISTORY, begin_of},
+    wal_names::{HISTORY, begin_of, segment_name},
 };
 use mainstay_drivers::{
     Result,
@@ -62,12 +62,7 @@ pub(super) struct Fork {
 impl Fork {
     /// The name of the file of that timeline which has the position.
     pub fn segment(&self, position: u64) -> String {
-        format!(
-            "{:08X}{:08X}{:08X}",
-            self.timeline,
-            position >> 32,
-            (position & 0xffff_ffff) / self.segment_bytes
-        )
+        segment_name(self.timeline, position / self.segment_bytes, self.segment_bytes)
     }
 }
 
