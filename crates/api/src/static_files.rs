@@ -78,7 +78,7 @@ fn is_text(kind: &str) -> bool {
     kind.starts_with("text/") || kind.contains("json") || kind.contains("svg")
 }
 
-/// Compresses each file once: there are a few hundred, and they do not change while the process runs.
+/// Compresses each file once: there are a few hundred, and they stay the same while Mainstay runs.
 fn zipped_of(tag: &str, data: &[u8]) -> Arc<Vec<u8>> {
     static ZIPPED: LazyLock<Mutex<HashMap<String, Arc<Vec<u8>>>>> = LazyLock::new(Mutex::default);
     let mut known = ZIPPED.lock();

@@ -79,7 +79,8 @@ pub struct State {
     /// Whether a copy of another cluster gets newer data. What it replaces is not kept.
     #[serde(default)]
     pub refresh: bool,
-    /// That of the version which began the restore, as a later one may only finish it.
+    /// The masking revision of the version that began the restore. A later version may only finish
+    /// what that one has masked.
     #[serde(default)]
     pub masking_revision: u32,
     /// The other nodes that keep their previous data.

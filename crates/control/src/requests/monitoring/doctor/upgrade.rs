@@ -26,8 +26,10 @@ pub(super) async fn gather(
     shares_pooled_port: bool,
 ) -> UpgradeFacts {
     let replication_user = replication_user(app, topology).await;
-    let outdated =
-        topology.nodes.iter().filter(|node| app.observed(&node.id).health.is_start_outdated);
+    let outdated = topology
+        .nodes
+        .iter()
+        .filter(|node| app.with_observed(&node.id, |seen| seen.health.is_start_outdated));
     let copy = topology.cluster.setup.copy.as_ref();
     UpgradeFacts {
         outdated_nodes: outdated.map(|node| node.name.clone()).collect(),
