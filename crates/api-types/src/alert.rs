@@ -1,6 +1,6 @@
 //! Alerts.
 
-use mainstay_model::{Time, alert::AlertKind};
+use mainstay_model::{Time, alert::AlertKind, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -11,7 +11,8 @@ pub struct Alert {
     /// ID of the alert.
     pub id: String,
     /// What is wrong, such as `backup_overdue` or `disk_full`.
-    pub kind: AlertKind,
+    #[schema(value_type = AlertKind)]
+    pub kind: OpenEnum<AlertKind>,
     /// `open` while the problem exists, `cleared` after the problem is resolved.
     pub state: String,
     /// Type of the affected object: `cluster`, `node`, `operation`, `disk`, `machine`, `host`,

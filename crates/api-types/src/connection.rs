@@ -1,9 +1,9 @@
 //! Required TLS, and the log of connections.
 
-use mainstay_model::Time;
 pub use mainstay_model::connection::{
     ConnectionOutcome, EndpointKind, PlainTextClient, SessionClient,
 };
+use mainstay_model::{Time, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -52,7 +52,8 @@ pub struct ConnectionEntry {
     /// IP address of the client.
     pub address: String,
     /// The endpoint that the client connected to.
-    pub endpoint: EndpointKind,
+    #[schema(value_type = EndpointKind)]
+    pub endpoint: OpenEnum<EndpointKind>,
     /// Name of the host of that endpoint.
     pub host: String,
     /// Whether the client began with TLS. `null` if it was refused before that was known.

@@ -413,7 +413,8 @@ async fn main() {
         mainstay_api::Options::default(),
         stop.clone(),
     ));
-    let served = Served { url: at, token, http: reqwest::Client::new() };
+    let http = reqwest::Client::builder().user_agent("catalogue").build().unwrap();
+    let served = Served { url: at, token, http };
     let cursor = near_the_end(&app, &scale).await;
     lists(&served, &cursor).await;
     standing_tasks(&app).await;

@@ -6,7 +6,7 @@ use crate::{
     audit::{self, AuditOutcome, AuditedRequest},
     auth::{self, Caller, Visitor},
     body::{self, Query},
-    dashboard, docs, dry_run, endpoint, exposition, idempotency, problem,
+    dashboard, docs, dry_run, earlier_cli, endpoint, exposition, idempotency, problem,
     rate::counted,
     redaction, revocation, routes,
     shared::{ApiState, BASE},
@@ -160,7 +160,12 @@ async fn guard(
             Ok(endpoint) => endpoint,
             Err(e) => return carried(e),
         };
-        guarded(&g.shared, endpoint, request, next).await
+        let needs_substitutes = earlier_cli::needs_substitutes(endpoint, request.headers());
+        let response = guarded(&g.shared, endpoint, request, next).await;
+        if !needs_substitutes {
+            return response;
+        }
+        earlier_cli::with_substitutes(response).await.unwrap_or_else(carried)
     };
     tokio::spawn(work)
         .await

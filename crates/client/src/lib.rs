@@ -27,6 +27,9 @@ use std::{pin::Pin, sync::Arc, time::Duration};
 /// Where the API lies below the server's address.
 pub const BASE: &str = "/api/v1";
 
+/// Without it, the server would answer as it does for the command line of 0.2.0.
+const USER_AGENT: &str = concat!("Mainstay/", env!("CARGO_PKG_VERSION"));
+
 /// A sentence that goes with an answer which is not an error.
 const WARNING: &str = "x-mainstay-warning";
 
@@ -70,6 +73,7 @@ impl Client {
             ));
         }
         let mut http = reqwest::Client::builder()
+            .user_agent(USER_AGENT)
             .connect_timeout(CONNECT_WITHIN)
             .read_timeout(SILENCE)
             .no_proxy();

@@ -1,6 +1,6 @@
 //! Connections of clients to the endpoints of a cluster, as the gateways see them.
 
-use crate::{Time, cluster::SocketAddress};
+use crate::{Time, cluster::SocketAddress, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 use utoipa::ToSchema;
@@ -42,7 +42,8 @@ pub struct SessionClient {
     /// Whether the client uses TLS. `null` for a session of the connection pooler.
     pub tls: Option<bool>,
     /// The endpoint that the client connected to.
-    pub endpoint: EndpointKind,
+    #[schema(value_type = EndpointKind)]
+    pub endpoint: OpenEnum<EndpointKind>,
     /// Name of the host of that endpoint.
     pub host: String,
 }

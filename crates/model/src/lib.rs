@@ -44,6 +44,7 @@ pub mod node;
 pub mod node_limit;
 pub mod notification;
 pub mod objects;
+pub mod open_enum;
 pub mod output;
 pub mod pooling;
 pub mod project;

@@ -63,10 +63,10 @@ async fn shown(s: &ApiState, c: &Caller, cluster: &Cluster) -> Answer {
     let hosts = on_cluster::host(s).await;
     let remedies = crate::remedies::of_view(&s.app, &c.actor, &view).await;
     let mut shown = dto::Cluster { remedies, ..views::cluster(view, &hosts) };
-    for alert in
-        shown.alerts.iter_mut().filter(|alert| crate::remedies::is_about_health(alert.kind))
-    {
-        alert.remedies.clone_from(&shown.remedies);
+    for alert in &mut shown.alerts {
+        if alert.kind.known().is_some_and(crate::remedies::is_about_health) {
+            alert.remedies.clone_from(&shown.remedies);
+        }
     }
     Ok(with_etag(&on_cluster::tag(cluster), Json(redaction::redact_cluster(&c.actor, shown))))
 }

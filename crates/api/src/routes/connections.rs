@@ -27,6 +27,7 @@ use mainstay_control::{
 use mainstay_model::{
     Error,
     connection::{LoggedConnections, PlainTextClient},
+    open_enum::OpenEnum,
     text::pluralize,
 };
 use std::net::IpAddr;
@@ -142,7 +143,7 @@ fn entry((host, logged): (String, LoggedConnections)) -> dto::ConnectionEntry {
         last_at,
         count,
         address,
-        endpoint: attempt.endpoint,
+        endpoint: OpenEnum::Known(attempt.endpoint),
         host,
         tls: attempt.tls,
         outcome: attempt.outcome,

@@ -23,6 +23,7 @@ use mainstay_model::{
     cluster_copy::VerificationState,
     fleet::Host,
     node::{NodeRole, NodeStatus},
+    open_enum::OpenEnum,
     shard::Shard,
 };
 
@@ -281,7 +282,7 @@ pub fn alert(a: mainstay_model::alert::Alert) -> dto::Alert {
     let c = a.condition;
     dto::Alert {
         id: a.id.to_string(),
-        kind: c.kind,
+        kind: OpenEnum::Known(c.kind),
         state: if a.cleared_at.is_some() { "cleared".into() } else { "open".into() },
         object_kind: c.object_kind,
         object: c.object,

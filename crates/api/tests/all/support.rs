@@ -35,7 +35,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Without the system's certificates, which take longer to read than a request.
 pub fn http() -> reqwest::Client {
-    reqwest::Client::builder().tls_certs_only([]).build().unwrap()
+    reqwest::Client::builder().tls_certs_only([]).user_agent("tests").build().unwrap()
 }
 
 /// Knows one engine, has no nodes, and refuses every effect: what is tested here comes before it.

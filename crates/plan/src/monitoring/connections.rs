@@ -3,6 +3,7 @@
 use mainstay_model::{
     Time,
     connection::{ConnectionOutcome, ConnectionReport, NodeLink, PlainTextClient, SessionClient},
+    open_enum::OpenEnum,
 };
 use std::{
     collections::{BTreeMap, HashMap},
@@ -33,7 +34,7 @@ pub fn session_clients(reports: &[HostConnections]) -> HashMap<(String, String),
             let client = SessionClient {
                 address: open.client,
                 tls: open.tls,
-                endpoint: open.endpoint,
+                endpoint: OpenEnum::Known(open.endpoint),
                 host: host.clone(),
             };
             clients.insert((open.node.to_string(), peer.to_string()), client);
