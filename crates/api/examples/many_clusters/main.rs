@@ -213,7 +213,7 @@ async fn ask(
     clusters: usize,
     seconds: u64,
 ) -> BTreeMap<&'static str, Vec<f64>> {
-    let http = reqwest::Client::new();
+    let http = reqwest::Client::builder().user_agent("many_clusters").build().unwrap();
     let mut tick = tokio::time::interval(Duration::from_millis(50));
     let mut asked = vec![];
     for (n, path) in ASKED.into_iter().cycle().take(20 * seconds as usize).enumerate() {
