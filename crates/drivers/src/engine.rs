@@ -27,7 +27,7 @@ use crate::{
     upgrade::{MinorUpgrades, Upgrades},
     users::{DatabaseManager, SlotManager, UserManager},
     wal_archive::WalArchiver,
-    workload::WorkloadInspector,
+    workload::{QueryAnalyzer, WorkloadInspector},
 };
 pub use crate::{
     backups::{Backups, ColdBackups, ReplicaSeeding, RestoreHooks},
@@ -138,6 +138,8 @@ pub struct Capabilities<'a> {
     pub slots: Option<&'a dyn SlotManager>,
     /// Reports a running server's sessions, query statistics and sizes.
     pub workload: Option<&'a dyn WorkloadInspector>,
+    /// Plans queries, and advises on indexes.
+    pub query_plans: Option<&'a dyn QueryAnalyzer>,
     /// Lists topics, queues or indices with their figures.
     pub objects: Option<&'a dyn ObjectLister>,
     /// Runs the health checks that cost too much for each probe.

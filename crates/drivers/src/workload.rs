@@ -1,8 +1,12 @@
-//! Activity and statistics of a running server. No method waits for a lock that a client holds.
+//! Activity and statistics of a running server. Only planning waits for a lock that a client holds,
+//! and not for long.
 
 use crate::{Result, node::Node};
 use async_trait::async_trait;
-use mainstay_model::workload::{DbSession, LargestItems, QueryStats};
+use mainstay_model::{
+    query_analysis::{ExplainRequest, IndexAdvice, QueryPlan},
+    workload::{DbSession, LargestItems, QueryStats},
+};
 
 pub use mainstay_model::workload::ActivityCounters;
 
@@ -22,6 +26,21 @@ pub trait WorkloadInspector: Send + Sync {
     async fn counters(&self, node: &Node) -> Result<ActivityCounters>;
     /// The size of all databases, without the server's logs.
     async fn data_bytes(&self, node: &Node) -> Result<u64>;
+}
+
+/// Finds out why queries are slow.
+#[async_trait]
+pub trait QueryAnalyzer: Send + Sync {
+    /// Reads the text of a query that [`WorkloadInspector::statement_stats`] has cut. `None` if the
+    /// server has no more of it.
+    async fn full_text(&self, _node: &Node, _id: &str) -> Result<Option<String>> {
+        Ok(None)
+    }
+    /// Plans a statement as the cluster's user, without running it and without changing data.
+    async fn explain(&self, node: &Node, request: &ExplainRequest) -> Result<QueryPlan>;
+    /// Judges indexes and scanned tables by this node's counters alone. The texts of `queries` may
+    /// suggest an index for a scanned table.
+    async fn index_advice(&self, node: &Node, queries: &[QueryStats]) -> Result<IndexAdvice>;
 }
 
 /// A server's statistics for each statement.

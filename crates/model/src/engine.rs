@@ -71,11 +71,11 @@ pub struct EngineEntry {
     /// accepts `stop_nodes`), `accounts`,
     /// `point_in_time`, `terminal`, `extract`, `partial_restore` (one table or database is restored
     /// without the files of the others), `extensions`, `users`, `databases`, `slots`, `workload`
-    /// (sessions and top queries), `browse`, `log_filters`, `locale`, `scripts`, `migration`,
-    /// `shards`, `quorum` (people call its mode `multi-primary` "cluster"), `auto_upgrade` (patch
-    /// releases can be applied in a maintenance window), `attached` (its clusters run without
-    /// Mainstay, which only backs them up), and `topics`, `queues` or `indices` (what it lists as
-    /// the objects of a cluster).
+    /// (sessions and top queries), `query_plans` (plans of queries and advice on indexes),
+    /// `browse`, `log_filters`, `locale`, `scripts`, `migration`, `shards`, `quorum` (people call
+    /// its mode `multi-primary` "cluster"), `auto_upgrade` (patch releases can be applied in a
+    /// maintenance window), `attached` (its clusters run without Mainstay, which only backs them
+    /// up), and `topics`, `queues` or `indices` (what it lists as the objects of a cluster).
     pub capabilities: Vec<String>,
     /// How data is migrated into the engine's clusters. `null` without the capability `migration`.
     #[serde(default)]

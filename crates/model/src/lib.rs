@@ -49,6 +49,7 @@ pub mod output;
 pub mod pooling;
 pub mod project;
 pub mod provider;
+pub mod query_analysis;
 pub mod rehearsal;
 pub mod remedy;
 pub mod restore;

@@ -3,7 +3,7 @@
 
 use crate::{
     MariaDb,
-    connect::{self, Session, cells, ident, literal, reading, server_error},
+    connect::{self, Session, TIME_IS_UP, cells, ident, literal, reading, server_error},
     databases::{for_sizes, names},
     extract::rows::columns,
     names::USER,
@@ -21,9 +21,6 @@ use mainstay_model::{
 };
 
 const LIMITS: &str = "SET SESSION sql_mode = '', lock_wait_timeout = 5 /*M! , max_statement_time = 12 */ /*!80000 , max_execution_time = 12000 */";
-
-/// MariaDB and MySQL report their time limit with these numbers.
-const TIME_IS_UP: [u16; 2] = [1969, 3024];
 
 /// All databases, and the one that is meant.
 async fn databases(session: &mut Session, request: &PageRequest) -> Result<(Vec<String>, String)> {

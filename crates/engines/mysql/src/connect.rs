@@ -274,6 +274,8 @@ pub(super) const TOO_MANY_CONNECTIONS: u16 = 1040;
 const ACCESS_DENIED: u16 = 1045;
 const SHUTTING_DOWN: u16 = 1053;
 pub(super) const LOCK_WAIT_TIMEOUT: u16 = 1205;
+/// MariaDB and MySQL report their time limit with these numbers.
+pub(super) const TIME_IS_UP: [u16; 2] = [1969, 3024];
 
 /// What a failure means to a caller. Statements of ours hold no passwords, only what is computed
 /// from them.

@@ -108,6 +108,7 @@ impl Engine for MariaDb {
             users: Some(self),
             databases: Some(self),
             workload: Some(self),
+            query_plans: Some(self),
             health: Some(self),
             browse: Some(self),
             log_format: Some(self),

@@ -10,6 +10,7 @@
 //! database and a backup must be restorable to any cluster.
 
 mod accounts;
+mod analysis;
 mod assertion_queries;
 mod binlog;
 mod browse;

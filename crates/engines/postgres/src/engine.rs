@@ -148,6 +148,7 @@ impl Engine for Postgres {
             databases: Some(self),
             slots: Some(self),
             workload: Some(self),
+            query_plans: Some(self),
             health: Some(self),
             browse: Some(self),
             log_format: Some(self),

@@ -9,6 +9,7 @@
 mod access;
 mod accounts;
 mod amcheck;
+mod analysis;
 mod assertion_queries;
 mod bootstrap;
 mod browse;

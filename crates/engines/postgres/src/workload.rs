@@ -22,6 +22,9 @@ use tokio_postgres::Row;
 const CLIENTS: &str = "FROM pg_stat_activity
  WHERE backend_type IN ('client backend', 'walsender') AND usename NOT IN ('mainstay', 'mainstay_replication')";
 
+/// The ID of a row of `pg_stat_statements`. It is the same on a replica.
+pub(super) const QUERY_ID: &str = "concat_ws('-', queryid, dbid, userid)";
+
 /// Bytes of the table `c` with its indexes and long values. The size functions would wait behind an
 /// `ALTER TABLE`; the planner's figure may be old, and the first file has at most 1 GB.
 pub(super) const TABLE_BYTES: &str = "
@@ -108,7 +111,7 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
         };
         monitoring::ensure(&session, node).await?;
         let all = format!(
-            "SELECT concat_ws('-', queryid, dbid, userid), substr(textsend(query), 1, {MAX_QUERY_CHARS} * 4), textsend(datname::text),
+            "SELECT {QUERY_ID}, substr(textsend(query), 1, {MAX_QUERY_CHARS} * 4), textsend(datname::text),
                     textsend(rolname::text), calls, total_exec_time / 1000, rows
                FROM public.pg_stat_statements LEFT JOIN pg_database d ON d.oid = dbid LEFT JOIN pg_roles r ON r.oid = userid
               WHERE toplevel AND coalesce(rolname, '') NOT IN ('mainstay', 'mainstay_replication')"

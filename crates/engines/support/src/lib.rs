@@ -1,6 +1,7 @@
 //! Code shared by all engines.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests own their files"))]
 
+pub mod analysis;
 pub mod checksummed_source;
 mod directories;
 mod discovery;

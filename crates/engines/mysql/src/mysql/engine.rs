@@ -118,6 +118,7 @@ impl Engine for MySql {
             users: Some(&MariaDb),
             databases: Some(&MariaDb),
             workload: Some(&MariaDb),
+            query_plans: Some(&MariaDb),
             health: Some(&MariaDb),
             browse: Some(&MariaDb),
             log_format: Some(&MariaDb),

@@ -1,0 +1,106 @@
+//! Has the server plan a statement, as the cluster's user and in a read-only transaction. The
+//! planner evaluates constant subqueries and calls their functions, so both are needed even though
+//! `EXPLAIN` does not run the statement.
+
+use super::{
+    mariadb_plan, mysql_plan,
+    statement::{as_query, may_be_cut, placeholders, single, tokens},
+    target,
+};
+use crate::{
+    connect::{
+        self, LOCK_WAIT_TIMEOUT, Session, TIME_IS_UP, cells, ident, literal, reading, server_error,
+    },
+    dialect::{Vendor, dialect},
+};
+use mainstay_drivers::{Result, engine::Node};
+use mainstay_engine_support::analysis::{
+    failures::{self, PLANNING_TIMEOUT},
+    values::{fill, parameters},
+};
+use mainstay_model::{
+    Error,
+    query_analysis::{ExplainRequest, QueryPlan},
+};
+
+const DOING: &str = "planning the query";
+const READ_ONLY_TRANSACTION: u16 = 1792;
+
+pub(super) async fn query_plan(node: &Node, request: &ExplainRequest) -> Result<QueryPlan> {
+    let statement = single(&request.statement)?;
+    let (query, is_change) = as_query(&statement)?;
+    if request.is_cut() || (request.is_recorded && may_be_cut(&statement)) {
+        return Err(failures::cut());
+    }
+    let placeholders = placeholders(&query);
+    let mut plan = QueryPlan {
+        node: node.plan.name.clone(),
+        parameters: parameters(&query, &placeholders),
+        ..QueryPlan::default()
+    };
+    if request.values.is_empty() && !placeholders.is_empty() {
+        return Ok(QueryPlan { needs_values: true, ..plan });
+    }
+    let query = fill(&query, &placeholders, &request.values, literal)?;
+    if is_change {
+        plan.notes.push("this is the plan of the SELECT that finds the statement's rows".into());
+    }
+    if request.statement.contains("/*+") {
+        plan.notes.push("the query's optimizer hints were left out".into());
+    }
+    let mut session = open(node, request.database.as_deref()).await?;
+    // The server prepares only a single statement. What follows would take several.
+    ask(node, &mut session, &format!("PREPARE explained FROM {}", literal(&query))).await?;
+    let json = ask(node, &mut session, &format!("EXPLAIN FORMAT=JSON {query}")).await?;
+    let tree = match dialect(node).vendor {
+        Vendor::MariaDb => mariadb_plan::tree(&json, &query)?,
+        Vendor::MySql => mysql_plan::tree(&json)?,
+    };
+    for scan in tree.flatten_into(&mut plan) {
+        let database = scan.relation.schema.as_ref().or(request.database.as_ref());
+        let Some(database) = database else { continue };
+        let Some(target) = target::read(&mut session, database, &scan.relation.table).await? else {
+            continue;
+        };
+        let index = scan.index(&target, tokens);
+        if let Some(index) = index.filter(|index| !plan.suggested_indexes.contains(index)) {
+            plan.suggested_indexes.push(index);
+        }
+    }
+    Ok(plan)
+}
+
+/// A digest has a space after the name of a function, which needs `IGNORE_SPACE`. Version 2 of
+/// MySQL's format is a tree with costs, and is not the default in 8.4.
+async fn open(node: &Node, database: Option<&str>) -> Result<Session> {
+    let settings = format!(
+        "SET SESSION sql_mode = 'IGNORE_SPACE', lock_wait_timeout = 5, innodb_lock_wait_timeout = 5 \
+         /*M! , max_statement_time = {} */ \
+         /*!80000 , max_execution_time = {}, information_schema_stats_expiry = 0, explain_json_format_version = 2 */",
+        PLANNING_TIMEOUT.as_secs(),
+        PLANNING_TIMEOUT.as_millis()
+    );
+    let mut session = connect::user(node, &settings).await?;
+    if let Some(database) = database {
+        session.run(DOING, &format!("USE {}", ident(database))).await?;
+    }
+    session.run(DOING, "SET SESSION TRANSACTION READ ONLY").await?;
+    session.run(DOING, "START TRANSACTION READ ONLY").await?;
+    Ok(session)
+}
+
+/// The first value of the answer.
+async fn ask(node: &Node, session: &mut Session, statement: &str) -> Result<String> {
+    let rows = session.try_rows(statement).await.map_err(|e| failure(node, &e))?;
+    Ok(rows.first().and_then(|row| cells(row).into_iter().next()).flatten().unwrap_or_default())
+}
+
+fn failure(node: &Node, e: &sqlx::Error) -> Error {
+    match server_error(e) {
+        Some((LOCK_WAIT_TIMEOUT, _)) => failures::locked(),
+        Some((READ_ONLY_TRANSACTION, _)) => failures::would_write(),
+        Some((number, _)) if TIME_IS_UP.contains(&number) => failures::too_slow(),
+        Some((_, message)) => failures::refused(message),
+        None => reading(&node.plan.name, DOING, e),
+    }
+}

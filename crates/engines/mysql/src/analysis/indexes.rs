@@ -1,0 +1,198 @@
+//! Reads the indexes of all databases, and the performance schema's counters of their uses and of
+//! scans.
+
+use super::{statement::tokens, target};
+use crate::{
+    config::pair,
+    connect::{Rows, Session, ident},
+    databases::{OF_USERS, for_sizes},
+    dialect::{Vendor, dialect},
+};
+use mainstay_drivers::{Result, engine::Node};
+use mainstay_engine_support::analysis::indexes::{
+    IndexDefinition, LARGE_TABLE_ROWS, MAX_SCANNED_TABLES, MIN_SCANS, TableOfFinding,
+};
+use mainstay_model::{
+    query_analysis::{IndexAdvice, IndexFinding, StatisticsAge},
+    workload::QueryStats,
+};
+use std::collections::BTreeMap;
+
+const DOING: &str = "reading the indexes";
+
+/// Rows of texts by database and table, which were their first two values. NULL is an empty text.
+type RowsByTable = BTreeMap<(String, String), Vec<Vec<String>>>;
+
+fn by_table(rows: Rows) -> RowsByTable {
+    let mut tables = RowsByTable::new();
+    for row in rows {
+        let mut values = row.into_iter().map(Option::unwrap_or_default);
+        let table = (values.next().unwrap_or_default(), values.next().unwrap_or_default());
+        tables.entry(table).or_default().push(values.collect());
+    }
+    tables
+}
+
+struct IndexCatalogue {
+    /// The estimated rows, the bytes, and the seconds since the table was created or rebuilt.
+    tables: RowsByTable,
+    /// For each column of an index: the index, whether it is unique, its type, whether the planner
+    /// sees it, the column, and its options.
+    columns: RowsByTable,
+    /// The columns with which an index has to begin: those of a foreign key at either end, and one
+    /// with `AUTO_INCREMENT`.
+    needed: RowsByTable,
+    /// The index and its uses. Without an index, the rows that scans have read.
+    uses: RowsByTable,
+    /// The index and its bytes.
+    sizes: RowsByTable,
+}
+
+impl IndexCatalogue {
+    async fn read(node: &Node, session: &mut Session) -> Result<IndexCatalogue> {
+        let is_visible = match dialect(node).vendor {
+            Vendor::MariaDb => "`IGNORED` = 'NO'",
+            Vendor::MySql => "IS_VISIBLE = 'YES'",
+        };
+        let tables = format!(
+            "SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_ROWS, DATA_LENGTH, GREATEST(TIMESTAMPDIFF(SECOND, CREATE_TIME, NOW()), 0)
+               FROM information_schema.TABLES WHERE TABLE_SCHEMA {OF_USERS} AND TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')"
+        );
+        let columns = format!(
+            "SELECT TABLE_SCHEMA, TABLE_NAME, INDEX_NAME, NON_UNIQUE = 0, INDEX_TYPE, {is_visible}, COLUMN_NAME, SUB_PART, COLLATION
+               FROM information_schema.STATISTICS WHERE TABLE_SCHEMA {OF_USERS} ORDER BY SEQ_IN_INDEX"
+        );
+        let of_foreign_keys = format!(
+            "FROM information_schema.KEY_COLUMN_USAGE WHERE TABLE_SCHEMA {OF_USERS} AND REFERENCED_TABLE_NAME IS NOT NULL AND ORDINAL_POSITION = 1"
+        );
+        let mut needed = vec![];
+        for query in [
+            format!("SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME {of_foreign_keys}"),
+            format!(
+                "SELECT REFERENCED_TABLE_SCHEMA, REFERENCED_TABLE_NAME, REFERENCED_COLUMN_NAME {of_foreign_keys}"
+            ),
+            format!(
+                "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME FROM information_schema.COLUMNS
+                  WHERE TABLE_SCHEMA {OF_USERS} AND EXTRA LIKE '%auto_increment%'"
+            ),
+        ] {
+            needed.extend(session.rows(DOING, &query).await?);
+        }
+        let uses = format!(
+            "SELECT OBJECT_SCHEMA, OBJECT_NAME, INDEX_NAME, IF(INDEX_NAME IS NULL, COUNT_FETCH, COUNT_STAR)
+               FROM performance_schema.table_io_waits_summary_by_index_usage WHERE OBJECT_SCHEMA {OF_USERS}"
+        );
+        const SIZES: &str =
+            "SELECT database_name, table_name, index_name, stat_value * @@innodb_page_size
+                               FROM mysql.innodb_index_stats WHERE stat_name = 'size'";
+        Ok(IndexCatalogue {
+            tables: by_table(session.rows(DOING, &tables).await?),
+            columns: by_table(session.rows(DOING, &columns).await?),
+            needed: by_table(needed),
+            uses: by_table(session.rows(DOING, &uses).await?),
+            sizes: by_table(session.rows(DOING, SIZES).await?),
+        })
+    }
+
+    fn indexes(&self, table: &(String, String), is_counted: bool) -> Vec<IndexDefinition> {
+        let needed = Vec::from_iter(self.needed.get(table).into_iter().flatten().flatten());
+        let mut all = BTreeMap::<&String, IndexDefinition>::new();
+        for row in self.columns.get(table).into_iter().flatten() {
+            let [name, is_unique, kind, is_visible, column, options @ ..] = &row[..] else {
+                continue;
+            };
+            // A table that was not opened since the server's start has no counters.
+            let uses = match self.uses.contains_key(table) {
+                true => number(&self.uses, table, name),
+                false => Some(0),
+            };
+            let index = all.entry(name).or_insert_with(|| IndexDefinition {
+                name: name.clone(),
+                // `MATCH` fails without its full-text index, and the uses of that are not counted.
+                is_required: is_unique == "1" || kind != "BTREE",
+                kind: kind.clone(),
+                serves_constraint: needed
+                    .iter()
+                    .any(|other| other.to_lowercase() == column.to_lowercase()),
+                is_usable: is_visible == "1",
+                uses: uses.filter(|_| is_counted),
+                size_bytes: number(&self.sizes, table, name),
+                drop: format!(
+                    "ALTER TABLE {}.{} DROP INDEX {};",
+                    ident(&table.0),
+                    ident(&table.1),
+                    ident(name)
+                ),
+                ..IndexDefinition::default()
+            });
+            // An expression has no column, and is taken to differ from all others.
+            let part = if column.is_empty() { format!("({name})") } else { ident(column) };
+            index.key.push(format!("{part} {}", options.join(" ")));
+        }
+        all.into_values().collect()
+    }
+}
+
+/// The number in the table's row that begins with this name.
+fn number(rows: &RowsByTable, table: &(String, String), name: &str) -> Option<u64> {
+    let row = rows.get(table)?.iter().find(|row| row.first().is_some_and(|first| first == name))?;
+    row.get(1)?.parse().ok()
+}
+
+/// The server's uptime. `None` unless it has counted the uses of all indexes since its start.
+async fn counted_seconds(session: &mut Session) -> Result<Option<u64>> {
+    const IS_ON: &str = "SELECT COUNT(*) FROM performance_schema.setup_instruments
+                          WHERE NAME = 'wait/io/table/sql/handler' AND ENABLED = 'YES'";
+    const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Uptime', 'Performance_schema_table_instances_lost',
+        'Performance_schema_table_handles_lost', 'Performance_schema_index_stat_lost')";
+    if session.one(DOING, IS_ON).await? != "1" {
+        return Ok(None);
+    }
+    let rows = session.rows(DOING, STATUS).await?;
+    let mut status: BTreeMap<String, String> = rows.into_iter().filter_map(pair).collect();
+    let uptime = status.remove("Uptime").and_then(|seconds| seconds.parse::<u64>().ok());
+    Ok(uptime.filter(|_| status.values().all(|lost| lost == "0")))
+}
+
+pub(super) async fn advice(node: &Node, queries: &[QueryStats]) -> Result<IndexAdvice> {
+    let mut session = for_sizes(node).await?;
+    let uptime = counted_seconds(&mut session).await?;
+    let mut advice = IndexAdvice {
+        statistics: vec![StatisticsAge { node: node.plan.name.clone(), counted_seconds: uptime }],
+        uses_are_known: uptime.is_some(),
+        ..IndexAdvice::default()
+    };
+    if uptime.is_none() {
+        advice.warnings.push(format!(
+            "{} does not count all uses and scans; that needs the setting performance_schema=on, and room in it for all tables",
+            node.plan.name
+        ));
+    }
+    let catalogue = IndexCatalogue::read(node, &mut session).await?;
+    let mut scanned = vec![];
+    for (key, figures) in &catalogue.tables {
+        let figure = |at: usize| -> Option<u64> { figures.first()?.get(at)?.parse().ok() };
+        // The counters of a table begin anew when it is altered.
+        let counted_seconds = uptime.map(|uptime| uptime.min(figure(2).unwrap_or(uptime)));
+        let table = TableOfFinding { database: &key.0, name: &key.1, counted_seconds };
+        advice.findings.extend(table.index_findings(&catalogue.indexes(key, uptime.is_some())));
+        let rows = figure(0).unwrap_or(0);
+        let rows_read = number(&catalogue.uses, key, "").unwrap_or(0);
+        if rows >= LARGE_TABLE_ROWS && rows_read >= MIN_SCANS * rows {
+            scanned.push((rows_read, figure(1), table));
+        }
+    }
+    scanned.sort_by_key(|(rows_read, ..)| std::cmp::Reverse(*rows_read));
+    scanned.truncate(MAX_SCANNED_TABLES);
+    for (rows_read, size_bytes, table) in scanned {
+        let Some(target) = target::read(&mut session, table.database, table.name).await? else {
+            continue;
+        };
+        advice.findings.push(IndexFinding {
+            rows_read: Some(rows_read),
+            size_bytes,
+            ..table.scan_finding(table.name, &target, queries, tokens)
+        });
+    }
+    Ok(advice)
+}

@@ -1,0 +1,229 @@
+//! Reads MariaDB's `EXPLAIN FORMAT=JSON`. Version 10.11 has no costs, so the cost of a step is the
+//! number of rows that it reads.
+
+use super::statement::tokens;
+use mainstay_drivers::Result;
+use mainstay_engine_support::analysis::{
+    failures,
+    tokens::{is_any, is_name, unquoted},
+    tree::{PlanCondition, PlanTree, ScannedRelation},
+};
+use serde_json::Value;
+
+/// The plan names a table only by its alias, so the query is needed too.
+pub(super) fn tree(json: &str, query: &str) -> Result<PlanTree> {
+    let document: Value = serde_json::from_str(json)
+        .or_else(|_| serde_json::from_str(&escaped(json)))
+        .map_err(failures::unreadable)?;
+    let mut steps = steps(&document, &tokens(query), &mut 1.0);
+    match steps.len() {
+        0 => Err(failures::unreadable("it has no steps")),
+        1 => Ok(steps.remove(0)),
+        _ => Ok(group("Select", steps)),
+    }
+}
+
+/// The server does not escape the quotes and backslashes of a condition. Each member of an object
+/// has a line of its own.
+fn escaped(json: &str) -> String {
+    let line = |line: &str| {
+        let (key, rest) = line.split_once("\": \"")?;
+        let (value, end) = rest.rsplit_once('"')?;
+        Some(format!("{key}\": {}{end}", Value::from(value)))
+    };
+    Vec::from_iter(json.lines().map(|text| line(text).unwrap_or_else(|| text.into()))).join("\n")
+}
+
+fn group(operation: &str, inputs: Vec<PlanTree>) -> PlanTree {
+    PlanTree { operation: operation.into(), inputs, ..PlanTree::default() }
+}
+
+/// The steps in an object or array. `loops` is how often the next table is read, and grows with
+/// each table of a join.
+fn steps(value: &Value, query: &[&str], loops: &mut f64) -> Vec<PlanTree> {
+    let mut found = vec![];
+    for item in value.as_array().into_iter().flatten() {
+        found.extend(steps(item, query, loops));
+    }
+    for (key, member) in value.as_object().into_iter().flatten() {
+        found.extend(steps_of_member(key, member, query, loops));
+    }
+    found
+}
+
+fn steps_of_member(key: &str, member: &Value, query: &[&str], loops: &mut f64) -> Vec<PlanTree> {
+    let operation = match key {
+        "table" => return vec![table(member, query, loops)],
+        "query_block" => return steps(member, query, &mut 1.0),
+        "expression_cache" | "subquery_cache" => {
+            let mut for_each_row = *loops;
+            let inputs = steps(&member["query_block"], query, &mut for_each_row);
+            return vec![group("Subquery for each row", inputs)];
+        }
+        "nested_loop" if member.as_array().is_some_and(|tables| tables.len() > 1) => "Nested loop",
+        "block-nl-join" => "Join buffer",
+        "filesort" => "Sort",
+        "temporary_table" => "Temporary table",
+        "materialized" => "Materialize",
+        "union_result" | "recursive_union" => "Union",
+        _ => return steps(member, query, loops),
+    };
+    vec![PlanTree {
+        detail: detail(member),
+        conditions: conditions(member),
+        ..group(operation, steps(member, query, loops))
+    }]
+}
+
+fn detail(node: &Value) -> Option<String> {
+    let labels = [
+        ("sort_key", "Sort key"),
+        ("index_condition", "Index condition"),
+        ("attached_condition", "Filter"),
+    ];
+    let parts =
+        labels.iter().filter_map(|(key, label)| Some(format!("{label}: {}", node[*key].as_str()?)));
+    Some(Vec::from_iter(parts).join("; ")).filter(|detail| !detail.is_empty())
+}
+
+fn conditions(node: &Value) -> Vec<PlanCondition> {
+    let text = node["attached_condition"].as_str();
+    Vec::from_iter(text.map(|text| PlanCondition { text: text.into(), rows: None }))
+}
+
+fn table(node: &Value, query: &[&str], loops: &mut f64) -> PlanTree {
+    let Some(alias) = node["table_name"].as_str() else {
+        return group(node["message"].as_str().unwrap_or("No table"), vec![]);
+    };
+    let access = node["access_type"].as_str().unwrap_or_default();
+    let kind = match access {
+        "ALL" | "hash_ALL" => "Table scan",
+        "index" | "hash_index" => "Index scan",
+        "range" | "hash_range" => "Index range scan",
+        "index_merge" => "Index merge",
+        "const" | "system" | "eq_ref" => "Single-row lookup",
+        _ => "Index lookup",
+    };
+    let using = node["key"].as_str().map(|key| format!(" using {key}")).unwrap_or_default();
+    let rows = node["rows"].as_f64();
+    let rows_read = *loops * rows.unwrap_or(0.0);
+    *loops = (rows_read * node["filtered"].as_f64().unwrap_or(100.0) / 100.0).max(1.0);
+    let step = group(&format!("{kind} on {alias}{using}"), steps(node, query, &mut 1.0));
+    let is_full = matches!(access, "ALL" | "hash_ALL" | "index" | "hash_index");
+    PlanTree {
+        detail: detail(node),
+        rows,
+        cost: Some(rows_read + step.cost_of_inputs()),
+        scan: relation(query, alias).filter(|_| is_full),
+        conditions: conditions(node),
+        ..step
+    }
+}
+
+/// Looks for `[database.]table [[AS] alias]` where a table can stand.
+fn relation(query: &[&str], alias: &str) -> Option<ScannedRelation> {
+    let first = query.iter().position(|token| is_any(token, &["FROM"]))?;
+    let mut places = (first..query.len())
+        .filter(|at| is_any(query[*at], &["FROM", "JOIN", "STRAIGHT_JOIN", ","]));
+    places.find_map(|at| {
+        let (schema, table, rest) = match &query[at + 1..] {
+            [schema, ".", table, rest @ ..] => (Some(unquoted(schema)), table, rest),
+            [table, rest @ ..] => (None, table, rest),
+            [] => return None,
+        };
+        let next = match rest {
+            [word, next, ..] if is_any(word, &["AS"]) => Some(next),
+            _ => rest.first(),
+        };
+        let is_meant = is_name(table, alias) || next.is_some_and(|next| is_name(next, alias));
+        is_meant.then(|| ScannedRelation { schema, table: unquoted(table), alias: alias.into() })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mainstay_engine_support::analysis::conditions::{IndexTarget, KeyColumn};
+    use mainstay_model::query_analysis::QueryPlan;
+
+    const SORT_IN_10_11: &str = r#"{"query_block": {"select_id": 1, "nested_loop": [{"read_sorted_file": {"filesort": {
+      "sort_key": "orders.total desc", "table": {"table_name": "orders", "access_type": "ALL", "rows": 99872, "filtered": 100,
+        "attached_condition": "orders.total > 5 and orders.`status` = 'new'"}}}}]}}"#;
+
+    const JOIN_IN_11_8: &str = r#"{"query_block": {"select_id": 1, "cost": 16.4, "nested_loop": [
+      {"table": {"table_name": "c", "access_type": "range", "possible_keys": ["PRIMARY"], "key": "PRIMARY", "key_length": "4",
+        "used_key_parts": ["id"], "loops": 1, "rows": 10, "cost": 0.003, "filtered": 100, "attached_condition": "c.`id` < 10"}},
+      {"block-nl-join": {"table": {"table_name": "o", "access_type": "ALL", "loops": 10, "rows": 99872, "cost": 16.3, "filtered": 100},
+        "buffer_type": "flat", "buffer_size": "65", "join_type": "BNL", "attached_condition": "o.customer = c.`id`"}}]}}"#;
+
+    const SUBQUERY: &str = r#"{"query_block": {"select_id": 1,
+      "nested_loop": [{"table": {"table_name": "c", "access_type": "index", "key": "mail", "rows": 5000, "filtered": 100}}],
+      "subqueries": [{"expression_cache": {"state": "uninitialized", "query_block": {"select_id": 2, "nested_loop": [
+        {"table": {"table_name": "o", "access_type": "ALL", "rows": 2000, "filtered": 100, "attached_condition": "o.customer = c.`id`"}}
+      ]}}}]}}"#;
+
+    const UNESCAPED: &str = r#"{
+      "query_block": {
+        "table": {
+          "table_name": "orders",
+          "access_type": "ALL",
+          "rows": 99872,
+          "attached_condition": "orders.`status` = 'it\'s "new"'"
+        }
+      }
+    }"#;
+
+    const NO_ROWS: &str =
+        r#"{"query_block": {"select_id": 1, "table": {"message": "Impossible WHERE"}}}"#;
+
+    #[test]
+    fn plans_become_trees_with_the_costly_step_and_the_missing_index() {
+        let column =
+            |name: &str| KeyColumn { name: name.into(), sql: name.into(), ..KeyColumn::default() };
+        let orders = IndexTarget {
+            rows: 100_000,
+            columns: ["customer", "status", "total"].map(column).into(),
+            create: "INDEX".into(),
+        };
+        let rows: [(&str, &str, &[&str], &[&str]); 5] = [
+            (
+                SORT_IN_10_11,
+                "SELECT * FROM `orders` WHERE ?",
+                &["Sort", "  Table scan on orders *"],
+                &["INDEX (status, total);"],
+            ),
+            (
+                JOIN_IN_11_8,
+                "SELECT `c` . `id` , `o` . `id` FROM `customers` `c` JOIN `app` . `orders` AS `o` ON ?",
+                &[
+                    "Nested loop",
+                    "  Index range scan on c using PRIMARY",
+                    "  Join buffer",
+                    "    Table scan on o *",
+                ],
+                &["INDEX (customer);"],
+            ),
+            (
+                SUBQUERY,
+                "select (select count(*) from orders o where ?) from customers c",
+                &[
+                    "Select",
+                    "  Index scan on c using mail",
+                    "  Subquery for each row",
+                    "    Table scan on o *",
+                ],
+                &["INDEX (customer);"],
+            ),
+            (UNESCAPED, "select * from orders", &["Table scan on orders *"], &["INDEX (status);"]),
+            (NO_ROWS, "select 1", &["Impossible WHERE"], &[]),
+        ];
+        for (json, query, outline, indexes) in rows {
+            let tree = tree(json, query).unwrap();
+            assert_eq!(tree.outline(), outline);
+            let scans = tree.flatten_into(&mut QueryPlan::default());
+            let scans = scans.iter().filter(|scan| scan.relation.table == "orders");
+            let suggested = scans.filter_map(|scan| scan.index(&orders, tokens));
+            assert_eq!(Vec::from_iter(suggested), indexes, "{query}");
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Reads from the catalogue what is needed to suggest an index for a table. It takes no lock.
+
+use crate::{
+    cells::Cells,
+    connect::{Session, sql},
+};
+use mainstay_drivers::Result;
+use mainstay_engine_support::analysis::conditions::{IndexTarget, KeyColumn};
+
+/// The index of a partition or of a hypertable's chunk is created on the table that it belongs to.
+const TABLE: &str = "
+WITH RECURSIVE up(id, level, estimate) AS (
+    SELECT c.oid, 0, greatest(c.reltuples::bigint, pg_stat_get_live_tuples(c.oid))
+      FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname::text = $1 AND c.relname::text = $2
+    UNION ALL
+    SELECT i.inhparent, up.level + 1, up.estimate
+      FROM up JOIN pg_inherits i ON i.inhrelid = up.id JOIN pg_class c ON c.oid = up.id JOIN pg_namespace n ON n.oid = c.relnamespace
+     WHERE c.relispartition OR n.nspname = '_timescaledb_internal')
+SELECT c.oid, format('%I.%I', n.nspname, c.relname), up.estimate, c.relkind = 'p' OR c.relhassubclass
+  FROM (SELECT * FROM up ORDER BY level DESC LIMIT 1) up JOIN pg_class c ON c.oid = up.id JOIN pg_namespace n ON n.oid = c.relnamespace
+ WHERE n.nspname <> 'information_schema' AND n.nspname !~ '^(pg_|_timescaledb_)'";
+
+const COLUMNS: &str = "
+SELECT a.attname::text, quote_ident(a.attname), t.typcategory = 'S',
+       EXISTS (SELECT FROM pg_index i WHERE i.indrelid = a.attrelid AND i.indkey[0] = a.attnum AND i.indisvalid AND i.indpred IS NULL)
+  FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
+ WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped
+   AND (t.typcategory IN ('B', 'D', 'E', 'I', 'N', 'S', 'T') OR t.typname IN ('uuid', 'bytea'))";
+
+/// `None` for a table that does not exist, or that belongs to the server.
+pub(super) async fn read(
+    session: &Session,
+    schema: &str,
+    table: &str,
+) -> Result<Option<IndexTarget>> {
+    let doing = "reading the columns of a table";
+    let found = session.query_opt(TABLE, &[&schema, &table]).await.map_err(sql(doing))?;
+    let Some(found) = found else { return Ok(None) };
+    let id: u32 = found.cell(0)?;
+    let name: String = found.cell(1)?;
+    let has_parts: bool = found.cell(3)?;
+    let mut columns = vec![];
+    for row in session.query(COLUMNS, &[&id]).await.map_err(sql(doing))? {
+        columns.push(KeyColumn {
+            name: row.cell(0)?,
+            sql: row.cell(1)?,
+            is_text: row.cell(2)?,
+            leads_index: row.cell(3)?,
+        });
+    }
+    Ok(Some(IndexTarget {
+        rows: found.count(2)?.unwrap_or_default(),
+        columns,
+        create: format!("CREATE INDEX {}ON {name}", concurrently(has_parts)),
+    }))
+}
+
+/// Partitioned tables and hypertables do not support this option.
+pub(super) fn concurrently(has_parts: bool) -> &'static str {
+    if has_parts { "" } else { "CONCURRENTLY " }
+}

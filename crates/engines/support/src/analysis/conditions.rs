@@ -1,0 +1,210 @@
+//! Derives an index from a condition. Only plain comparisons of a column count, so that an unusual
+//! condition gives no suggestion instead of a wrong one.
+
+use super::tokens::{begins_with, is_any, is_name, top_level};
+
+/// With more columns, the key could exceed the engine's limit on its length.
+const MAX_KEY_COLUMNS: usize = 3;
+
+/// What has to be known of a table to suggest an index for it.
+#[derive(Debug, Clone, Default)]
+pub struct IndexTarget {
+    pub rows: u64,
+    /// The columns whose types an ordinary index takes.
+    pub columns: Vec<KeyColumn>,
+    /// The statement that creates an index, up to its list of columns.
+    pub create: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KeyColumn {
+    pub name: String,
+    /// How the definition of an index names it.
+    pub sql: String,
+    /// Whether its index also serves a comparison of `(column)::text`.
+    pub is_text: bool,
+    /// Whether an index begins with it.
+    pub leads_index: bool,
+}
+
+impl IndexTarget {
+    /// The statement that creates an index for the condition. With an `alias`, only columns that
+    /// are qualified with it count. `None` too if the planner already has an index to choose.
+    pub fn index_for(&self, condition: &[&str], alias: Option<&str>) -> Option<String> {
+        let compared = Vec::from_iter(
+            conjuncts(condition).into_iter().filter_map(|part| self.comparison(part, alias)),
+        );
+        // An index narrows the search only up to its first column that is compared with a range.
+        let equal = compared.iter().filter(|(_, is_equality)| *is_equality);
+        let range = compared.iter().find(|(_, is_equality)| !*is_equality);
+        let mut key: Vec<&str> = vec![];
+        for (column, _) in equal.chain(range) {
+            if column.leads_index {
+                return None;
+            }
+            if key.len() < MAX_KEY_COLUMNS && !key.contains(&column.sql.as_str()) {
+                key.push(&column.sql);
+            }
+        }
+        (!key.is_empty()).then(|| format!("{} ({});", self.create, key.join(", ")))
+    }
+
+    /// The column that is compared with something else, and whether for equality.
+    fn comparison(&self, tokens: &[&str], alias: Option<&str>) -> Option<(&KeyColumn, bool)> {
+        let Some((column, length)) = self.column(tokens, alias) else {
+            let at = top_level(tokens).into_iter().find(|at| is_sign(tokens[*at]))?;
+            let right = tokens[at..].strip_prefix(&["="])?;
+            let (column, length) = self.column(right, alias)?;
+            return (length == right.len()).then_some((column, true));
+        };
+        let rest = &tokens[length..];
+        let signs = rest.iter().take_while(|token| is_sign(token)).count();
+        if self.column(&rest[signs..], alias).is_some() {
+            return None;
+        }
+        let is_equality = match (rest[..signs].concat().as_str(), rest) {
+            ("=" | "<=>", _) => true,
+            ("<" | "<=" | ">" | ">=", _) => false,
+            (_, [word, ..]) if is_any(word, &["IN"]) => true,
+            (_, [word, ..]) if is_any(word, &["BETWEEN"]) => false,
+            (_, [word, value]) if is_any(word, &["IS"]) && is_any(value, &["NULL"]) => true,
+            _ => return None,
+        };
+        Some((column, is_equality))
+    }
+
+    /// The column that the tokens begin with, and the number of its tokens.
+    fn column(&self, tokens: &[&str], alias: Option<&str>) -> Option<(&KeyColumn, usize)> {
+        let start = usize::from(tokens.first() == Some(&"("));
+        let mut end = start + 1;
+        while tokens.get(end) == Some(&".") {
+            end += 2;
+        }
+        let name = match (tokens.get(start..end)?, alias) {
+            ([.., table, ".", name], Some(alias)) if is_name(table, alias) => *name,
+            ([.., name], None) => *name,
+            _ => return None,
+        };
+        let column = self.columns.iter().find(|column| is_name(name, &column.name))?;
+        if start == 0 {
+            return Some((column, end));
+        }
+        let is_cast = tokens[end..].starts_with(&[")", ":", ":", "text"]);
+        (is_cast && column.is_text).then_some((column, end + 4))
+    }
+}
+
+fn is_sign(token: &str) -> bool {
+    matches!(token, "<" | ">" | "=" | "!" | "@" | "~" | "&" | "|")
+}
+
+/// The parts of a condition that all have to be true.
+fn conjuncts<'a, 'b>(condition: &'a [&'b str]) -> Vec<&'a [&'b str]> {
+    let mut found = vec![];
+    let mut open = vec![condition];
+    while let Some(tokens) = open.pop() {
+        let top = top_level(tokens);
+        let last_of = |words: &[&str]| top.iter().copied().rfind(|at| is_any(tokens[*at], words));
+        if let (["(", inner @ .., ")"], 2) = (tokens, top.len()) {
+            open.push(inner);
+        } else if last_of(&["OR", "XOR", "CASE"]).is_none() {
+            match last_of(&["AND"]) {
+                Some(at) => open.extend([&tokens[at + 1..], &tokens[..at]]),
+                None => found.push(tokens),
+            }
+        }
+    }
+    found
+}
+
+/// Whether this is a query that looks for rows and names the table.
+pub fn reads_table(query: &[&str], table: &str) -> bool {
+    begins_with(query, &["SELECT", "UPDATE", "DELETE", "WITH"])
+        && query.iter().any(|token| is_name(token, table))
+}
+
+/// The `WHERE` clause of a query that reads no other table than this one.
+pub fn sole_condition<'a, 'b>(query: &'a [&'b str], table: &str) -> Option<&'a [&'b str]> {
+    let top = top_level(query);
+    let next = |after: usize, words: &[&str]| {
+        top.iter().copied().find(|at| *at > after && is_any(query[*at], words))
+    };
+    let from = if begins_with(query, &["UPDATE"]) { 0 } else { next(0, &["FROM"])? };
+    let source = &query[from..next(from, &["SET", "WHERE"])?];
+    let has_others = source.iter().any(|token| is_any(token, &[",", "("]))
+        || next(from, &["FROM", "JOIN", "STRAIGHT_JOIN", "USING", "UNION"]).is_some();
+    if has_others || !source.iter().any(|token| is_name(token, table)) {
+        return None;
+    }
+    let start = next(from, &["WHERE"])?;
+    let ends = ["GROUP", "HAVING", "WINDOW", "ORDER", "LIMIT", "OFFSET", "FOR", "RETURNING", ";"];
+    Some(&query[start + 1..next(start, &ends).unwrap_or(query.len())])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn orders() -> IndexTarget {
+        let column = |name: &str| KeyColumn {
+            name: name.into(),
+            sql: name.into(),
+            is_text: name == "status",
+            leads_index: name == "id",
+        };
+        IndexTarget {
+            rows: 0,
+            columns: ["id", "customer", "status", "total", "day"].map(column).into(),
+            create: "INDEX".into(),
+        }
+    }
+
+    fn tokens(text: &str) -> Vec<&str> {
+        text.split(' ').collect()
+    }
+
+    #[test]
+    fn an_index_has_the_equalities_and_then_one_range() {
+        for (condition, key) in [
+            ("( o . customer = $ 1 )", Some("customer")),
+            ("( ( o . total > 5 ) AND ( o . customer = 7 ) )", Some("customer, total")),
+            ("o . total > = 5 and o . day < 7", Some("total")),
+            ("( ( o . status ) : : text = 'new' : : text )", Some("status")),
+            ("`shop` . `o` . `STATUS` in ( 1 , 2 )", Some("status")),
+            ("o . day between 1 and 2 and o . status is null", Some("status, day")),
+            ("( c . id = o . customer )", Some("customer")),
+            ("o . customer = 1 and ( o . day = 1 or o . total = 2 )", Some("customer")),
+            ("o . customer = 1 or o . day = 1 and o . total = 2", None),
+            ("( ( o . customer ) : : text = '7' : : text )", None),
+            ("lower ( o . status ) = 'new'", None),
+            ("o . customer < > 7", None),
+            ("7 ! = o . customer", None),
+            ("o . status is not null", None),
+            ("o . total = o . customer", None),
+            ("c . customer = 7", None),
+            ("o . id = 1 and o . customer = 7", None),
+            ("o .", None),
+            ("( )", None),
+        ] {
+            let expected = key.map(|key| format!("INDEX ({key});"));
+            assert_eq!(orders().index_for(&tokens(condition), Some("o")), expected, "{condition}");
+        }
+    }
+
+    #[test]
+    fn the_text_of_a_query_counts_only_if_it_reads_one_table() {
+        for (query, condition) in [
+            ("SELECT a , b FROM `orders` WHERE day = ? ORDER BY a", Some("day = ?")),
+            ("update public . orders set total = 1 , day = 2 where a = 3", Some("a = 3")),
+            ("DELETE FROM orders o WHERE o . day < ? ;", Some("o . day < ?")),
+            ("SELECT * FROM orders", None),
+            ("SELECT orders FROM totals WHERE day = ?", None),
+            ("SELECT * FROM orders , lines WHERE day = ?", None),
+            ("SELECT * FROM orders JOIN lines ON a = b WHERE day = ?", None),
+            ("UPDATE orders SET a = 1 FROM lines WHERE day = ?", None),
+        ] {
+            let found = sole_condition(&tokens(query), "orders").map(|found| found.join(" "));
+            assert_eq!(found.as_deref(), condition, "{query}");
+        }
+    }
+}

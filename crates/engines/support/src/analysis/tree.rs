@@ -1,0 +1,193 @@
+//! Turns an engine's plan into steps with their shares of the cost, and finds its full scans.
+
+use super::conditions::IndexTarget;
+use mainstay_model::{
+    browse::truncate_chars,
+    query_analysis::{QueryPlan, QueryPlanStep},
+};
+
+const MAX_STEPS: usize = 500;
+const MAX_TEXT_CHARS: usize = 1_000;
+/// For how many scans an index is considered.
+const MAX_SCANS: usize = 5;
+/// A smaller table is scanned about as fast as an index is searched.
+const MIN_ROWS: u64 = 1_000;
+/// An index does not pay for a condition that more of the table meets. It is above a third, which
+/// planners assume for a range that they know nothing about.
+const MAX_MATCHING_SHARE: f64 = 0.35;
+
+/// A step of a plan with its inputs.
+#[derive(Debug, Clone, Default)]
+pub struct PlanTree {
+    pub operation: String,
+    pub detail: Option<String>,
+    pub rows: Option<f64>,
+    /// The cost with that of its inputs. `None` stands for their sum.
+    pub cost: Option<f64>,
+    /// Whether it runs for each row of the step that it feeds, which then has the cost of that.
+    pub is_repeated: bool,
+    /// The table that it reads in full.
+    pub scan: Option<ScannedRelation>,
+    pub conditions: Vec<PlanCondition>,
+    pub inputs: Vec<PlanTree>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ScannedRelation {
+    pub schema: Option<String>,
+    pub table: String,
+    /// The name by which conditions refer to it.
+    pub alias: String,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct PlanCondition {
+    pub text: String,
+    /// The rows that meet it. `None` if the engine only guesses.
+    pub rows: Option<f64>,
+}
+
+/// A table that a plan reads in full.
+#[derive(Debug, Clone)]
+pub struct FullScan {
+    pub relation: ScannedRelation,
+    /// Its own conditions, and then those of the steps that it feeds, such as joins.
+    conditions: Vec<PlanCondition>,
+    cost_percent: f64,
+}
+
+impl FullScan {
+    /// The statement that creates an index in place of this scan.
+    pub fn index(&self, target: &IndexTarget, tokens: fn(&str) -> Vec<&str>) -> Option<String> {
+        if target.rows < MIN_ROWS {
+            return None;
+        }
+        let most = target.rows as f64 * MAX_MATCHING_SHARE;
+        let alias = Some(self.relation.alias.as_str());
+        self.conditions
+            .iter()
+            .filter(|condition| condition.rows.is_none_or(|rows| rows <= most))
+            .find_map(|condition| target.index_for(&tokens(&condition.text), alias))
+    }
+}
+
+#[derive(Default)]
+struct Flattened {
+    steps: Vec<QueryPlanStep>,
+    scans: Vec<FullScan>,
+}
+
+impl PlanTree {
+    pub fn total_cost(&self) -> f64 {
+        self.cost.unwrap_or_else(|| self.cost_of_inputs())
+    }
+
+    pub fn cost_of_inputs(&self) -> f64 {
+        self.inputs.iter().map(PlanTree::total_cost).sum()
+    }
+
+    /// Writes the steps into `plan`, and returns the costliest full scans.
+    pub fn flatten_into(&self, plan: &mut QueryPlan) -> Vec<FullScan> {
+        let mut flat = Flattened::default();
+        self.visit(&mut flat, 0, 100.0, &[]);
+        let Flattened { mut steps, mut scans } = flat;
+        if self.total_cost().max(self.cost_of_inputs()) > 0.0 {
+            let share = |step: &QueryPlanStep| step.cost_percent.unwrap_or(0.0);
+            let highest = steps.iter().map(share).fold(0.0, f64::max);
+            if let Some(step) = steps.iter_mut().find(|step| share(step) >= highest) {
+                step.is_costliest = true;
+            }
+        } else {
+            steps.iter_mut().for_each(|step| step.cost_percent = None);
+        }
+        if steps.len() > MAX_STEPS {
+            plan.notes.push(format!(
+                "the plan has {} steps; only the first {MAX_STEPS} and the costliest are shown",
+                steps.len()
+            ));
+            let rest = steps.split_off(MAX_STEPS);
+            steps.extend(rest.into_iter().filter(|step| step.is_costliest));
+        }
+        plan.steps = steps;
+        scans.sort_by(|a, b| b.cost_percent.total_cmp(&a.cost_percent));
+        scans.truncate(MAX_SCANS);
+        scans
+    }
+
+    /// Divides `percent` between this step and its inputs. Inputs can cost more than their step, as
+    /// below a limit; they are then scaled down.
+    fn visit(&self, flat: &mut Flattened, depth: u32, percent: f64, above: &[&PlanCondition]) {
+        let of_inputs = self.cost_of_inputs();
+        let whole = self.total_cost().max(of_inputs);
+        let scale = if whole > 0.0 { percent / whole } else { 0.0 };
+        let rest = (percent - of_inputs * scale).max(0.0);
+        let repeated = (0..self.inputs.len())
+            .filter(|at| self.inputs[*at].is_repeated)
+            .max_by(|a, b| self.inputs[*a].total_cost().total_cmp(&self.inputs[*b].total_cost()));
+        let own = if repeated.is_some() { 0.0 } else { rest };
+        flat.steps.push(QueryPlanStep {
+            depth,
+            operation: truncate_chars(&self.operation, MAX_TEXT_CHARS),
+            detail: self.detail.as_deref().map(|detail| truncate_chars(detail, MAX_TEXT_CHARS)),
+            rows: self.rows,
+            cost_percent: Some(own),
+            is_costliest: false,
+        });
+        let conditions = Vec::from_iter(self.conditions.iter().chain(above.iter().copied()));
+        if let Some(relation) = self.scan.clone() {
+            let conditions = conditions.iter().copied().cloned().collect();
+            flat.scans.push(FullScan { relation, conditions, cost_percent: own });
+        }
+        for (at, input) in self.inputs.iter().enumerate() {
+            let repetitions = if repeated == Some(at) { rest } else { 0.0 };
+            input.visit(flat, depth + 1, input.total_cost() * scale + repetitions, &conditions);
+        }
+    }
+
+    /// One line for each step, for tests of the engines' parsers. A star marks the costliest.
+    pub fn outline(&self) -> Vec<String> {
+        let mut plan = QueryPlan::default();
+        self.flatten_into(&mut plan);
+        let line = |step: &QueryPlanStep| {
+            let mark = if step.is_costliest { " *" } else { "" };
+            format!("{}{}{mark}", "  ".repeat(step.depth as usize), step.operation)
+        };
+        plan.steps.iter().map(line).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn step(cost: f64, inputs: Vec<PlanTree>) -> PlanTree {
+        PlanTree { cost: Some(cost), inputs, ..PlanTree::default() }
+    }
+
+    fn shares(tree: &PlanTree) -> Vec<Option<f64>> {
+        let mut plan = QueryPlan::default();
+        tree.flatten_into(&mut plan);
+        plan.steps.iter().map(|step| step.cost_percent).collect()
+    }
+
+    #[test]
+    fn each_step_has_its_own_share_of_the_cost() {
+        let sort = step(200.0, vec![step(50.0, vec![])]);
+        assert_eq!(shares(&sort), [Some(75.0), Some(25.0)]);
+        let limit = step(1.0, vec![sort]);
+        assert_eq!(shares(&limit), [Some(0.0), Some(75.0), Some(25.0)]);
+        let inner = PlanTree { is_repeated: true, ..step(1.0, vec![]) };
+        let join = step(100.0, vec![step(10.0, vec![]), inner]);
+        assert_eq!(shares(&join), [Some(0.0), Some(10.0), Some(90.0)]);
+        assert_eq!(shares(&PlanTree::default()), [None]);
+    }
+
+    #[test]
+    fn a_long_plan_keeps_its_costliest_step() {
+        let inputs = (1..=600).map(|n| step(if n == 600 { 99.0 } else { 1.0 }, vec![])).collect();
+        let mut plan = QueryPlan::default();
+        PlanTree { inputs, ..PlanTree::default() }.flatten_into(&mut plan);
+        assert_eq!((plan.steps.len(), plan.notes.len()), (MAX_STEPS + 1, 1));
+        assert!(plan.steps[MAX_STEPS].is_costliest);
+    }
+}

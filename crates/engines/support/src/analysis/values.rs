@@ -1,0 +1,149 @@
+//! Puts the values that a user gave in the place of a statement's placeholders. A value becomes a
+//! constant, never code.
+
+use super::tokens::is_any;
+use mainstay_model::{Error, Result, query_analysis::QueryParameter, text::pluralize};
+use std::{collections::BTreeMap, ops::Range};
+
+/// How much of the text before a placeholder its label has.
+const LABEL_CHARS: usize = 40;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Placeholder {
+    /// Its bytes in the statement.
+    pub range: Range<usize>,
+    /// Placeholders with the same number get the same value.
+    pub number: usize,
+    pub is_list: bool,
+}
+
+/// The first placeholder of each number.
+fn by_number(placeholders: &[Placeholder]) -> BTreeMap<usize, &Placeholder> {
+    let mut first = BTreeMap::new();
+    for placeholder in placeholders {
+        first.entry(placeholder.number).or_insert(placeholder);
+    }
+    first
+}
+
+pub fn parameters(statement: &str, placeholders: &[Placeholder]) -> Vec<QueryParameter> {
+    let parameter = |placeholder: &Placeholder| {
+        let mut words = vec![];
+        let mut length = 0;
+        for word in statement[..placeholder.range.end].split_whitespace().rev() {
+            length += word.chars().count() + 1;
+            if length > LABEL_CHARS {
+                break;
+            }
+            words.insert(0, word);
+        }
+        if words.is_empty() {
+            words.push(&statement[placeholder.range.clone()]);
+        }
+        QueryParameter { label: words.join(" "), is_list: placeholder.is_list }
+    };
+    by_number(placeholders).into_values().map(parameter).collect()
+}
+
+/// The placeholders are in the order of the statement. `quote` makes a string constant.
+pub fn fill(
+    statement: &str,
+    placeholders: &[Placeholder],
+    values: &[String],
+    quote: fn(&str) -> String,
+) -> Result<String> {
+    let numbers = by_number(placeholders);
+    if numbers.len() != values.len() {
+        let sentence = format!(
+            "the query has {}, but got {}",
+            pluralize(numbers.len(), "parameter"),
+            pluralize(values.len(), "value")
+        );
+        return Err(Error::invalid("values", sentence));
+    }
+    let values: BTreeMap<usize, &String> = numbers.into_keys().zip(values).collect();
+    let mut filled = String::new();
+    let mut done = 0;
+    for placeholder in placeholders {
+        let value = values[&placeholder.number].as_str();
+        let items = if placeholder.is_list { list_items(value) } else { vec![value] };
+        let constants = Vec::from_iter(items.into_iter().map(|item| constant(item, quote)));
+        filled.push_str(&statement[done..placeholder.range.start]);
+        // Without the spaces, a negative number after a minus would begin a comment.
+        filled.push_str(&format!(" {} ", constants.join(", ")));
+        done = placeholder.range.end;
+    }
+    filled.push_str(&statement[done..]);
+    Ok(filled)
+}
+
+/// Splits at the commas outside of single quotes.
+fn list_items(list: &str) -> Vec<&str> {
+    let mut is_quoted = false;
+    let separates = |c: char| {
+        is_quoted ^= c == '\'';
+        c == ',' && !is_quoted
+    };
+    list.split(separates).map(str::trim).collect()
+}
+
+fn constant(value: &str, quote: fn(&str) -> String) -> String {
+    let bare = value.trim();
+    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
+    let is_number = bare.strip_prefix('-').unwrap_or(bare).splitn(2, '.').all(is_digits);
+    if is_number || is_any(bare, &["NULL", "TRUE", "FALSE"]) {
+        return bare.into();
+    }
+    match bare.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\'')) {
+        Some(text) => quote(&text.replace("''", "'")),
+        None => quote(value),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn quote(text: &str) -> String {
+        format!("<{text}>")
+    }
+
+    #[test]
+    fn only_numbers_and_three_words_stay_without_quotes() {
+        for (value, is_list, expected) in [
+            ("42", false, "42"),
+            (" -1.5 ", false, "-1.5"),
+            ("null", false, "null"),
+            ("'42'", false, "<42>"),
+            ("'o''clock'", false, "<o'clock>"),
+            ("", false, "<>"),
+            ("'", false, "<'>"),
+            ("1.2.3", false, "<1.2.3>"),
+            ("--1", false, "<--1>"),
+            ("1; DELETE FROM t", false, "<1; DELETE FROM t>"),
+            ("'a' OR f() OR 'b'", false, "<a' OR f() OR 'b>"),
+            ("1, 2", false, "<1, 2>"),
+            ("1, 'a,b', f()", true, "1, <a,b>, <f()>"),
+        ] {
+            let placeholders = [Placeholder { range: 3..4, number: 1, is_list }];
+            let filled = fill("a -?", &placeholders, &[value.into()], quote);
+            assert_eq!(filled, Ok(format!("a - {expected} ")), "{value}");
+        }
+    }
+
+    #[test]
+    fn a_parameter_that_is_used_twice_takes_one_value() {
+        let statement = "a = $2 OR b = $1 OR c = $2";
+        let placeholders = [(4, 2), (14, 1), (24, 2)].map(|(at, number)| Placeholder {
+            range: at..at + 2,
+            number,
+            is_list: false,
+        });
+        let labels = parameters(statement, &placeholders).into_iter().map(|one| one.label);
+        assert_eq!(Vec::from_iter(labels), ["a = $2 OR b = $1", "a = $2"]);
+        let filled = fill(statement, &placeholders, &["1".into(), "2".into()], quote);
+        assert_eq!(filled.unwrap(), "a =  2  OR b =  1  OR c =  2 ");
+        let refused = fill(statement, &placeholders, &["1".into()], quote).unwrap_err();
+        assert_eq!(refused.message, "the query has 2 parameters, but got 1 value");
+    }
+}
