@@ -30,6 +30,7 @@ pub use host::{
     network::{STANDBY, dial, dial_first, has_other_hosts},
     own_address::lacks_address,
 };
+pub use inspect::samplers::set_query_interval;
 pub use node::registry::DesiredRunState;
 pub use peers::remote_storage::BorrowedStorages;
 pub use restore::recovery;

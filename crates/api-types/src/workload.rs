@@ -4,6 +4,9 @@ use mainstay_model::Time;
 pub use mainstay_model::{
     browse::{DataItem, DataItems, DataRows},
     objects::ClusterObjects,
+    query_analysis::{
+        IndexAdvice, IndexFinding, IndexProblem, NodeTrend, QueryPlan, QueryPlanStep, TrendPoint,
+    },
     workload::{
         DbSession, DbSessionState, LargeItem, LargestItems, PreparedTransaction, QueryStats,
     },
@@ -41,4 +44,31 @@ pub struct TopQueries {
     pub needs_setting: Option<String>,
     /// Nodes that did not answer, one sentence each.
     pub warnings: Vec<String>,
+}
+
+/// One top query over time.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct QueryTrend {
+    /// The query, with its figures in the whole period on all nodes together.
+    pub query: QueryStats,
+    /// The nodes that have a record of the query.
+    pub nodes: Vec<NodeTrend>,
+    /// Nodes that did not answer, one sentence each.
+    pub warnings: Vec<String>,
+}
+
+/// Request for the plan of a top query. Both fields need the role `admin`, because a plan can
+/// reveal data.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ExplainQuery {
+    /// One value for each of the plan's `parameters`. Numbers, `NULL`, `TRUE` and `FALSE` are taken
+    /// as such, and anything else as text; single quotes around a value make it text too. Default:
+    /// none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub values: Vec<String>,
+    /// A statement to plan in the query's database, in place of the recorded text. Default: that
+    /// text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub statement: Option<String>,
 }

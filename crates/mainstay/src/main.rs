@@ -88,7 +88,7 @@ async fn run(args: Args) -> Outcome {
         Command::Up(a) => {
             alone(&common, "up")?;
             process::log_to_stderr(&a.log)?;
-            a.testing.set_backup_priority();
+            a.testing.apply_to_process();
             role::run(configured(*a, common.data_dir)?).await?;
         }
         Command::Down(a) => {
@@ -154,7 +154,7 @@ async fn agent(verb: AgentVerb, common: &Common) -> Outcome<()> {
         }
         AgentVerb::Run(a) => {
             process::log_to_stderr(&a.log)?;
-            a.testing.set_backup_priority();
+            a.testing.apply_to_process();
             let data_dir = chosen(a.data_dir);
             member::require_joined(&data_dir)?;
             role::run(up::Config {

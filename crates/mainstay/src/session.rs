@@ -387,6 +387,11 @@ pub(crate) async fn is_agreed(question: &str) -> Outcome<bool> {
             .contains(&asked(format!("{question} [y/N]")).await?.to_lowercase().as_str()))
 }
 
+/// `None` without a terminal.
+pub(crate) async fn ask_for(prompt: String) -> Outcome<Option<String>> {
+    if can_ask() { asked(prompt).await.map(Some) } else { Ok(None) }
+}
+
 async fn typed(name: &str) -> Outcome<()> {
     let answer = asked(format!("Type {} to confirm", output::clean(name))).await?;
     if answer == name {

@@ -10,6 +10,7 @@ pub mod disk_alerts;
 pub mod doctor;
 pub mod engine_warnings;
 pub mod health;
+pub mod index_advice;
 pub mod kernel;
 pub mod metrics;
 pub mod node_limits;

@@ -146,6 +146,7 @@ pub fn min_protocol(verb: &str) -> u32 {
         EndEvacuation::NAME | EvacuateNode::NAME | FindSoleCopies::NAME => 5,
         TakeOverJobs::NAME => 5,
         ListObjects::NAME => 5,
+        GetIndexAdvice::NAME | GetQueryPlan::NAME | GetQueryTrend::NAME => 5,
         CheckFeatureLevel::NAME | RaiseFeatureLevel::NAME => 5,
         CheckColdBackup::NAME | CopyStoppedData::NAME | RemoveStoppedCopy::NAME => 5,
         ComparePages::NAME | MarkVerified::NAME | ScanPages::NAME => 5,

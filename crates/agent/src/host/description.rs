@@ -240,6 +240,7 @@ fn capabilities(engine: &dyn Engine) -> Vec<String> {
         ("databases", engine.capabilities().databases.is_some()),
         ("slots", engine.capabilities().slots.is_some()),
         ("workload", engine.capabilities().workload.is_some()),
+        ("query_plans", engine.capabilities().query_plans.is_some()),
         ("browse", engine.capabilities().browse.is_some()),
         ("log_filters", engine.capabilities().log_format.is_some()),
         ("locale", engine.info().sorts_by_locale),

@@ -3,6 +3,7 @@
 mod limits;
 mod log_search;
 mod logs;
+mod query_analysis;
 mod query_history;
 pub mod samplers;
 mod verbs;

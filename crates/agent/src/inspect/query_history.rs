@@ -3,7 +3,7 @@
 
 use super::limits::shown_query;
 use crate::host::files::{at, own_dir};
-use mainstay_model::{Error, Result, Time, workload::QueryStats};
+use mainstay_model::{Error, Result, Time, query_analysis::TrendPoint, workload::QueryStats};
 use mainstay_rpc::verbs::FoundQueries;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -17,6 +17,7 @@ use std::{
 const DAYS: i64 = 7;
 /// Of each interval, and of a reply.
 const TOP: usize = 50;
+const MAX_POINTS: usize = 300;
 
 /// Calls, seconds and rows of each query, as the server had counted them at one moment.
 pub(super) struct Totals {
@@ -31,11 +32,22 @@ pub(super) struct Interval {
     queries: Vec<QueryStats>,
 }
 
-fn top(queries: impl Iterator<Item = QueryStats>) -> Vec<QueryStats> {
+fn by_time(queries: impl Iterator<Item = QueryStats>) -> Vec<QueryStats> {
     let mut all: Vec<_> = queries.collect();
     all.sort_by(|a, b| b.total_seconds.total_cmp(&a.total_seconds));
-    all.truncate(TOP);
     all
+}
+
+/// Joins neighbours until at most `MAX_POINTS` are left.
+fn thinned(points: &[TrendPoint]) -> Vec<TrendPoint> {
+    let join = |first: TrendPoint, next: TrendPoint| TrendPoint {
+        since: first.since,
+        until: next.until,
+        calls: first.calls.zip(next.calls).map(|(a, b)| a + b),
+        total_seconds: first.total_seconds.zip(next.total_seconds).map(|(a, b)| a + b),
+    };
+    let size = points.len().div_ceil(MAX_POINTS).max(1);
+    points.chunks(size).filter_map(|chunk| chunk.iter().copied().reduce(join)).collect()
 }
 
 impl Totals {
@@ -52,7 +64,10 @@ impl Totals {
     }
 
     /// Where a total has fallen, the server has forgotten the query and counts from nothing.
-    pub fn growth(&self, all: Vec<QueryStats>, now: Time) -> Interval {
+    ///
+    /// Beside its top queries, the interval has as many of those in `followed`. Otherwise the trend
+    /// of a query would end at the moment at which it becomes fast.
+    pub fn growth(&self, all: Vec<QueryStats>, now: Time, followed: &HashSet<String>) -> Interval {
         let grown = |query: QueryStats| match self
             .all
             .get(&query.id)
@@ -66,10 +81,13 @@ impl Totals {
             },
             None => query,
         };
-        let queries = top(all.into_iter().map(grown).filter(|query| query.calls > 0));
+        let queries = by_time(all.into_iter().map(grown).filter(|query| query.calls > 0));
         let queries = queries
             .into_iter()
-            .map(|query| QueryStats { query: shown_query(query.query), ..query })
+            .enumerate()
+            .filter(|(rank, query)| *rank < TOP || followed.contains(&query.id))
+            .take(2 * TOP)
+            .map(|(_, query)| QueryStats { query: shown_query(query.query), ..query })
             .collect();
         Interval { from: self.at.min(now), to: now, queries }
     }
@@ -92,6 +110,11 @@ impl QueryHistoryFiles {
 
     pub fn is_empty(&self) -> bool {
         !self.dir.exists()
+    }
+
+    /// The queries that were stored today.
+    pub fn followed(&self) -> HashSet<String> {
+        self.written.lock().1.clone()
     }
 
     fn days(&self) -> impl Iterator<Item = (i64, PathBuf)> {
@@ -127,23 +150,67 @@ impl QueryHistoryFiles {
         Ok(())
     }
 
+    /// The intervals of the period's days in no order, and then `latest`. Those outside of the
+    /// period are needed too, as a file has each text only once.
+    fn intervals(
+        &self,
+        (since, until): (Time, Time),
+        latest: Option<Interval>,
+    ) -> impl Iterator<Item = Interval> {
+        let files = self
+            .days()
+            .filter(move |(of, _)| (day(since)..=day(until) + 1).contains(of))
+            .filter_map(|(_, file)| fs::File::open(file).ok());
+        let lines = files.flat_map(|file| BufReader::new(file).split(b'\n').map_while(Result::ok));
+        lines.filter_map(|line| serde_json::from_slice::<Interval>(&line).ok()).chain(latest)
+    }
+
+    /// One query with its sums in the period, and its figures in each interval that reaches into
+    /// the period. `None` if no interval of those days has the query.
+    pub fn trend(
+        &self,
+        id: &str,
+        (since, until): (Time, Time),
+        latest: Option<Interval>,
+    ) -> Option<(QueryStats, Vec<TrendPoint>)> {
+        let mut sum: Option<QueryStats> = None;
+        let mut points = vec![];
+        for Interval { from, to, queries } in self.intervals((since, until), latest) {
+            // Only an interval with room to spare has all queries that ran in it.
+            let mut figures = (queries.len() < TOP).then_some((0, 0.0));
+            let is_in_period = to > since && from < until;
+            if let Some(query) = queries.into_iter().find(|query| query.id == id) {
+                figures = Some((query.calls, query.total_seconds));
+                let sum = sum.get_or_insert_with(|| QueryStats {
+                    calls: 0,
+                    total_seconds: 0.0,
+                    rows: Some(0),
+                    ..query.clone()
+                });
+                if is_in_period {
+                    sum.add(&query);
+                }
+                sum.query = query.query.or(sum.query.take());
+            }
+            if is_in_period && from < to {
+                let (calls, total_seconds) = figures.unzip();
+                points.push(TrendPoint { since: from, until: to, calls, total_seconds });
+            }
+        }
+        points.sort_by_key(|point| point.since);
+        Some((sum?, thinned(&points)))
+    }
+
     /// Of all intervals that reach into the period.
     pub fn top(
         &self,
         (since, until): (Time, Time),
         latest: Option<Interval>,
     ) -> Result<FoundQueries> {
-        let files = self
-            .days()
-            .filter(|(of, _)| (day(since)..=day(until) + 1).contains(of))
-            .filter_map(|(_, file)| fs::File::open(file).ok());
-        let lines = files.flat_map(|file| BufReader::new(file).split(b'\n').map_while(Result::ok));
         let mut sums = HashMap::<String, QueryStats>::new();
         let mut texts = HashMap::new();
         let mut covers = None;
-        for Interval { from, to, mut queries } in
-            lines.filter_map(|line| serde_json::from_slice(&line).ok()).chain(latest)
-        {
+        for Interval { from, to, mut queries } in self.intervals((since, until), latest) {
             texts.extend(
                 queries
                     .iter_mut()
@@ -160,8 +227,9 @@ impl QueryHistoryFiles {
                 sums.entry(query.id.clone()).and_modify(|sum| sum.add(&query)).or_insert(query);
             }
         }
-        let queries = top(sums.into_values())
+        let queries = by_time(sums.into_values())
             .into_iter()
+            .take(TOP)
             .map(|query| QueryStats { query: texts.remove(&query.id), ..query })
             .collect();
         Ok(FoundQueries { queries, covers, needs_setting: None })
@@ -193,6 +261,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let history = QueryHistoryFiles::new(dir.path().join("node"));
         let minute = |n: i64| Time::default().plus_days(100).plus_seconds(60 * n);
+        let none = HashSet::new();
         let mut totals = Totals::new(&[query("a", 1000)], minute(0));
         // The server forgets `a` before the last sample.
         for (n, all) in [
@@ -200,11 +269,14 @@ mod tests {
             (10, vec![query("a", 1003), query("b", 7)]),
             (15, vec![query("a", 4), query("b", 7)]),
         ] {
-            history.append(totals.growth(all.clone(), minute(n))).unwrap();
+            history.append(totals.growth(all.clone(), minute(n), &none)).unwrap();
             totals = Totals::new(&all, minute(n));
         }
         let found = history
-            .top((minute(6), minute(20)), Some(totals.growth(vec![query("a", 5)], minute(16))))
+            .top(
+                (minute(6), minute(20)),
+                Some(totals.growth(vec![query("a", 5)], minute(16), &none)),
+            )
             .unwrap();
         assert_eq!(
             (found.queries, found.covers),
@@ -212,7 +284,29 @@ mod tests {
         );
         assert_eq!(history.top((minute(0), minute(5)), None).unwrap().queries, [query("a", 2)]);
 
-        history.append(totals.growth(vec![], minute(0).plus_days(DAYS + 1))).unwrap();
+        history.append(totals.growth(vec![], minute(0).plus_days(DAYS + 1), &none)).unwrap();
         assert_eq!(history.top((minute(0), minute(5)), None).unwrap(), FoundQueries::default());
+    }
+
+    #[test]
+    fn a_trend_follows_a_query_that_became_fast_and_guesses_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let history = QueryHistoryFiles::new(dir.path().join("node"));
+        let minute = |n: i64| Time::default().plus_days(100).plus_seconds(60 * n);
+        let busy = || Vec::from_iter((0..60).map(|n| query(&format!("other{n}"), 100)));
+        let with = |calls| [busy(), vec![query("a", calls)]].concat();
+        for (n, all) in [(0, with(1)), (5, with(900)), (10, with(2)), (15, vec![query("b", 1)])] {
+            let before = Totals::new(&[], minute(n));
+            history.append(before.growth(all, minute(n + 5), &history.followed())).unwrap();
+        }
+        let (sum, points) = history.trend("a", (minute(0), minute(20)), None).unwrap();
+        let calls = Vec::from_iter(points.iter().map(|point| point.calls));
+        assert_eq!((sum, calls), (query("a", 902), vec![None, Some(900), Some(2), Some(0)]));
+        let (sum, points) = history.trend("a", (minute(10), minute(15)), None).unwrap();
+        assert_eq!((sum, points.len()), (query("a", 2), 1));
+        assert_eq!(history.trend("c", (minute(0), minute(20)), None), None);
+
+        let week = thinned(&vec![points[0]; 2016]);
+        assert_eq!((week.len(), week[0].calls), (288, Some(14)));
     }
 }

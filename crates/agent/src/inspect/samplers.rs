@@ -3,25 +3,44 @@
 
 use super::{
     limits::in_time,
-    query_history::{QueryHistoryFiles, Totals},
+    query_history::{Interval, QueryHistoryFiles, Totals},
 };
 use crate::host::files::blocking;
 use mainstay_drivers::{
     engine::{Engine, Node},
     workload::{ActivityCounters, StatementStats, WorkloadInspector},
 };
-use mainstay_model::{NodeId, Result, Time, workload::ActivityRates};
+use mainstay_model::{
+    NodeId, Result, Time,
+    query_analysis::TrendPoint,
+    workload::{ActivityRates, QueryStats},
+};
 use mainstay_rpc::verbs::FoundQueries;
 use parking_lot::Mutex;
-use std::{collections::HashMap, path::PathBuf, sync::Arc};
+use std::{
+    collections::HashMap,
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 const COUNTERS_SECONDS: f64 = 14.0;
 const SIZE_SECONDS: f64 = 59.0;
-const QUERIES_SECONDS: f64 = 299.0;
 /// Older rates are unknown.
 const STALE_SECONDS: f64 = 45.0;
 /// The totals of a server that started less than this ago count as recent.
 const YOUNG_SECONDS: f64 = 600.0;
+
+static QUERIES_SECONDS: AtomicU64 = AtomicU64::new(299);
+
+/// Makes this process store top queries at another interval than 5 minutes, so that a test of a
+/// trend need not wait that long.
+pub fn set_query_interval(interval: Duration) {
+    QUERIES_SECONDS.store(interval.as_secs(), Ordering::Relaxed);
+}
 
 pub(crate) struct Samplers {
     dir: PathBuf,
@@ -102,19 +121,25 @@ impl Samplers {
     ) -> Result<FoundQueries> {
         let sampler = self.get(&node.plan.id);
         let mut stored = sampler.queries.lock().await;
-        let (latest, needs_setting) = match workload.statement_stats(node).await? {
-            StatementStats::Off { setting } => (None, Some(setting.into())),
-            StatementStats::Recorded { all, uptime_seconds } => (
-                Some(
-                    stored
-                        .get_or_insert_with(|| sampler.first_totals(&all, uptime_seconds, now))
-                        .growth(all, now),
-                ),
-                None,
-            ),
-        };
+        let (latest, needs_setting) =
+            sampler.open_interval(&mut stored, workload, node, now).await?;
         let history = sampler.history.clone();
         Ok(FoundQueries { needs_setting, ..blocking(move || history.top(period, latest)).await? })
+    }
+
+    pub async fn trend(
+        &self,
+        workload: &dyn WorkloadInspector,
+        node: &Node,
+        id: String,
+        period: (Time, Time),
+        now: Time,
+    ) -> Result<Option<(QueryStats, Vec<TrendPoint>)>> {
+        let sampler = self.get(&node.plan.id);
+        let mut stored = sampler.queries.lock().await;
+        let (latest, _) = sampler.open_interval(&mut stored, workload, node, now).await?;
+        let history = sampler.history.clone();
+        blocking(move || Ok(history.trend(&id, period, latest))).await
     }
 
     pub async fn forget(&self, node: &NodeId) -> Result<()> {
@@ -125,13 +150,26 @@ impl Samplers {
 }
 
 impl Sampler {
-    /// What the server counted before cannot be dated, unless it is new.
-    fn first_totals(
+    /// The interval that is not stored yet, or the setting that turns recording on.
+    async fn open_interval(
         &self,
-        all: &[mainstay_model::workload::QueryStats],
-        uptime_seconds: f64,
+        stored: &mut Option<Totals>,
+        workload: &dyn WorkloadInspector,
+        node: &Node,
         now: Time,
-    ) -> Totals {
+    ) -> Result<(Option<Interval>, Option<String>)> {
+        Ok(match workload.statement_stats(node).await? {
+            StatementStats::Off { setting } => (None, Some(setting.into())),
+            StatementStats::Recorded { all, uptime_seconds } => {
+                let before =
+                    stored.get_or_insert_with(|| self.first_totals(&all, uptime_seconds, now));
+                (Some(before.growth(all, now, &self.history.followed())), None)
+            }
+        })
+    }
+
+    /// What the server counted before cannot be dated, unless it is new.
+    fn first_totals(&self, all: &[QueryStats], uptime_seconds: f64, now: Time) -> Totals {
         match uptime_seconds < YOUNG_SECONDS && self.history.is_empty() {
             true => Totals::new(&[], now.plus_seconds(-(uptime_seconds as i64))),
             false => Totals::new(all, now),
@@ -179,7 +217,8 @@ impl Sampler {
         now: Time,
     ) -> Result<()> {
         let mut stored = self.queries.lock().await;
-        if !is_due(stored.as_ref().map(|totals| totals.at), now, QUERIES_SECONDS) {
+        let seconds = QUERIES_SECONDS.load(Ordering::Relaxed) as f64;
+        if !is_due(stored.as_ref().map(|totals| totals.at), now, seconds) {
             return Ok(());
         }
         let StatementStats::Recorded { all, uptime_seconds } =
@@ -194,7 +233,7 @@ impl Sampler {
             return Ok(());
         };
         let totals = Totals::new(&all, now);
-        let interval = before.growth(all, now);
+        let interval = before.growth(all, now, &self.history.followed());
         let history = self.history.clone();
         blocking(move || history.append(interval)).await?;
         *stored = Some(totals);

@@ -17,7 +17,7 @@ use mainstay_rpc::verbs::{
 };
 
 impl Agent {
-    fn workload(&self, plan: &NodePlan) -> Result<&dyn WorkloadInspector> {
+    pub(super) fn workload(&self, plan: &NodePlan) -> Result<&dyn WorkloadInspector> {
         self.ability(plan, "showing sessions and queries", |abilities| abilities.workload)
     }
 

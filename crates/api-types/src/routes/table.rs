@@ -166,6 +166,12 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
             "Terminate a session", OPERATOR checked => terminate;
         show_top_queries(id) -> reply<TopQueries>: Get "/clusters/{id}/top-queries",
             "Show top queries", VIEWER query(QUERY_PERIOD) => top_queries;
+        show_query_trend(id, query) -> reply<QueryTrend>: Get "/clusters/{id}/top-queries/{query}",
+            "Show the trend of a top query", VIEWER query(QUERY_PERIOD) => query_trend;
+        explain_query(id, query) with ExplainQuery -> reply<QueryPlan>: Post "/clusters/{id}/top-queries/{query}/plan",
+            "Show the plan of a top query", OPERATOR discreet => explain;
+        show_index_advice(id) -> reply<IndexAdvice>: Get "/clusters/{id}/index-advice",
+            "List unused, duplicate and invalid indexes, and scanned tables", VIEWER => index_advice;
         show_largest(id) -> reply<LargestItems>: Get "/clusters/{id}/largest", "Show the largest tables or keys", VIEWER => largest;
         list_cluster_objects(id) -> reply<ClusterObjects>: Get "/clusters/{id}/objects",
             "List topics, queues or indices", VIEWER query(OBJECT_FILTER) => list_objects;

@@ -34,6 +34,16 @@ const ROWS: &[(&str, &str)] = &[
     ("deleteSlot", "The consumer of the slot misses the changes that it has not read yet."),
     ("listDbSessions", "Viewers get no query texts."),
     ("showTopQueries", "Figures are kept for 7 days. Viewers get no query texts."),
+    ("showQueryTrend", "Figures are kept for 7 days. Viewers get no query text."),
+    (
+        "explainQuery",
+        "Asks the primary for its plan, as the cluster's user in a read-only transaction. The query is not run. If `needs_values` is \
+         set, repeat the request with `values`. `values` and `statement` require the role `admin`.",
+    ),
+    (
+        "showIndexAdvice",
+        "Asks every node, and changes nothing. No index is listed as unused unless all nodes have answered.",
+    ),
     (
         "listClusterObjects",
         "Asks the engine for Kafka's topics and consumer lag, RabbitMQ's queues or OpenSearch's indices. A figure that could not be read is `null`.",

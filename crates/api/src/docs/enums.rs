@@ -14,7 +14,7 @@ type Words = Vec<Value>;
 const STORAGES: [&str; 5] = ["local", "s3", "sftp", "borg", "snapshot"];
 const PROVIDERS: [&str; 3] = ["hetzner", "digitalocean", "ec2"];
 const CHANNELS: [&str; 6] = ["email", "webhook", "slack", "discord", "teams", "ntfy"];
-const CAPABILITIES: [&str; 28] = [
+const CAPABILITIES: [&str; 29] = [
     "failover",
     "synchronous",
     "sessions",
@@ -35,6 +35,7 @@ const CAPABILITIES: [&str; 28] = [
     "databases",
     "slots",
     "workload",
+    "query_plans",
     "browse",
     "log_filters",
     "shards",

@@ -1,7 +1,11 @@
 //! Sessions, top queries, sizes and pages of live data.
 
 use crate::{
-    auth::Caller, body::Query, problem::Answer, routes::on_cluster::find, shared::ApiState,
+    auth::Caller,
+    body::{self, Query},
+    problem::Answer,
+    routes::on_cluster::find,
+    shared::ApiState,
 };
 use axum::{
     Extension, Json,
@@ -10,8 +14,8 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::requests::monitoring::{inspect, objects};
-use mainstay_model::{Error, browse::PageRequest, row_selection::RowSelection};
+use mainstay_control::requests::monitoring::{inspect, objects, query_analysis};
+use mainstay_model::{Error, Result, Role, Time, browse::PageRequest, row_selection::RowSelection};
 
 pub(crate) async fn sessions(
     State(s): State<ApiState>,
@@ -67,6 +71,12 @@ async fn end(
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
+fn period(q: &Query, now: Time) -> Result<(Time, Time)> {
+    let until = q.time("until", now)?.map_or(now, |until| until.min(now));
+    let since = q.time("since", now)?.unwrap_or(until.plus_seconds(-3600));
+    Ok((since, until))
+}
+
 pub(crate) async fn top_queries(
     State(s): State<ApiState>,
     Extension(c): Extension<Caller>,
@@ -74,11 +84,8 @@ pub(crate) async fn top_queries(
     q: Query,
 ) -> Answer {
     let cluster = find(&s, &c, &id).await?;
-    let now = s.app.now();
-    let until = q.time("until", now)?.map_or(now, |until| until.min(now));
-    let since = q.time("since", now)?.unwrap_or(until.plus_seconds(-3600));
-    let (found, warnings) =
-        inspect::top_queries(&s.app, &cluster, (since, until), c.is_viewer()).await?;
+    let period = period(&q, s.app.now())?;
+    let (found, warnings) = inspect::top_queries(&s.app, &cluster, period, c.is_viewer()).await?;
     let (since, until) = found.covers.unzip();
     Ok(Json(dto::TopQueries {
         queries: found.queries,
@@ -88,6 +95,44 @@ pub(crate) async fn top_queries(
         warnings,
     })
     .into_response())
+}
+
+pub(crate) async fn query_trend(
+    State(s): State<ApiState>,
+    Extension(c): Extension<Caller>,
+    Path((id, query)): Path<(String, String)>,
+    q: Query,
+) -> Answer {
+    let cluster = find(&s, &c, &id).await?;
+    let period = period(&q, s.app.now())?;
+    let (query, nodes, warnings) =
+        query_analysis::trend(&s.app, &cluster, &query, period, c.is_viewer()).await?;
+    Ok(Json(dto::QueryTrend { query, nodes, warnings }).into_response())
+}
+
+pub(crate) async fn explain(
+    State(s): State<ApiState>,
+    Extension(c): Extension<Caller>,
+    Path((id, query)): Path<(String, String)>,
+    body::Json(request): body::Json<dto::ExplainQuery>,
+) -> Answer {
+    let cluster = find(&s, &c, &id).await?;
+    let dto::ExplainQuery { values, statement } = request;
+    // The plan for a value tells whether a row has it, and may show that row's other values.
+    if !values.is_empty() || statement.is_some() {
+        c.require(Role::Admin)?;
+    }
+    let plan = query_analysis::explain(&s.app, &cluster, &query, statement, values).await?;
+    Ok(Json(plan).into_response())
+}
+
+pub(crate) async fn index_advice(
+    State(s): State<ApiState>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
+    let cluster = find(&s, &c, &id).await?;
+    Ok(Json(query_analysis::index_advice(&s.app, &cluster).await?).into_response())
 }
 
 pub(crate) async fn largest(

@@ -19,6 +19,7 @@ fn concrete(endpoint: &Endpoint) -> String {
         .replace("{database}", "nothing")
         .replace("{slot}", "nothing")
         .replace("{session}", "1")
+        .replace("{query}", "1")
 }
 
 /// A body that reads, for routes that refuse an empty one before they look further.
@@ -150,6 +151,8 @@ fn the_table_says_what_was_agreed() {
             "listDbUsers listDatabases listSlots listDbSessions showTopQueries showLargest showLogs downloadLogs",
         ),
         (RouteAccess::Role(Role::Viewer), "listClusterObjects"),
+        (RouteAccess::Role(Role::Viewer), "showQueryTrend showIndexAdvice"),
+        (RouteAccess::Role(Role::Operator), "explainQuery"),
         (RouteAccess::Role(Role::Viewer), "showTls showConnectionLog"),
         (RouteAccess::Role(Role::Admin), "setTls"),
         (

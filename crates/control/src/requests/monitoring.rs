@@ -9,4 +9,5 @@ pub mod metrics;
 pub mod notifiers;
 pub mod objects;
 pub mod public_certificate;
+pub mod query_analysis;
 pub mod thresholds;

@@ -51,6 +51,9 @@ pub enum Verb {
     Maintenance(super::maintenance::Maintenance),
     Shards(super::shards::Shards),
     Activity(super::inspect::Activity),
+    Trend(super::inspect::Trend),
+    Explain(super::inspect::Explain),
+    IndexAdvice(super::inspect::Indexes),
     Browse(super::inspect::Browse),
     /// List the topics of a Kafka cluster, and the lag of each consumer group
     #[command(after_help = "\

@@ -1,4 +1,4 @@
-//! `mainstay cluster activity`, `mainstay cluster browse` and `mainstay node logs`
+//! The commands that inspect a cluster's sessions, queries, indexes, data and logs.
 
 use clap::{ArgGroup, Args};
 
@@ -9,6 +9,7 @@ use clap::{ArgGroup, Args};
     group = ArgGroup::new("end").conflicts_with_all(["since", "until", "idle"]),
     after_help = "\
 Top queries are ordered by their total time, and are kept for 7 days. Viewers do not see query texts.
+To find out why a query is slow, give its ID to `mainstay cluster explain`.
 
 Examples:
   mainstay cluster activity shop
@@ -32,6 +33,61 @@ pub struct Activity {
     /// Node of that session [default: the node that has a session with this number]
     #[arg(long, requires = "end")]
     pub node: Option<String>,
+}
+
+/// Show the calls and the mean time of a top query over time
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The default period is the last hour. The figures are unknown for an interval in which other queries took more time.
+
+Examples:
+  mainstay cluster trend shop 8107345521-16385-16384
+  mainstay cluster trend shop 8107345521-16385-16384 --since 2d")]
+pub struct Trend {
+    /// Cluster name or ID
+    pub cluster: String,
+    /// ID of the query, from `mainstay cluster activity`
+    #[arg(allow_hyphen_values = true)]
+    pub query: String,
+    #[command(flatten)]
+    pub period: Period,
+}
+
+/// Show the plan of a top query, its costliest step, and an index that may help; the query is not
+/// run
+#[derive(Debug, Args)]
+#[command(after_help = "\
+If the engine needs values for the query's placeholders, the command asks for them. --value and --statement need the role admin.
+
+Examples:
+  mainstay cluster explain shop 8107345521-16385-16384
+  mainstay cluster explain shop 8107345521-16385-16384 --value 42 --value shipped")]
+pub struct Explain {
+    /// Cluster name or ID
+    pub cluster: String,
+    /// ID of the query, from `mainstay cluster activity`
+    #[arg(allow_hyphen_values = true)]
+    pub query: String,
+    /// Value for the next placeholder: a number, NULL, TRUE, FALSE or a text; put a text of digits
+    /// in single quotes (repeatable)
+    #[arg(long, allow_hyphen_values = true)]
+    pub value: Vec<String>,
+    /// Plan this statement in the query's database, in place of the recorded text
+    #[arg(long, value_name = "SQL", allow_hyphen_values = true)]
+    pub statement: Option<String>,
+}
+
+/// List unused, duplicate and invalid indexes and large tables that are scanned, with the statement
+/// to run
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Uses on all nodes count. If a node does not answer, no index is listed as unused. Nothing is changed.
+
+Example:
+  mainstay cluster index-advice shop")]
+pub struct Indexes {
+    /// Cluster name or ID
+    pub cluster: String,
 }
 
 #[derive(Debug, Args)]

@@ -26,10 +26,17 @@ pub struct TestFlags {
     /// Whether backups and restore tests on this host leave one processor free
     #[arg(long, hide = true, value_enum, default_value_t = Priority::Low)]
     backup_priority: Priority,
+    /// How often this host stores its top queries
+    #[arg(long, hide = true, value_name = "TIME", value_parser = super::duration)]
+    query_interval: Option<Duration>,
 }
 
 impl TestFlags {
-    pub fn set_backup_priority(&self) {
+    /// Applies the flags that hold for the whole process.
+    pub fn apply_to_process(&self) {
+        if let Some(interval) = self.query_interval {
+            mainstay_agent::set_query_interval(interval);
+        }
         if self.backup_priority == Priority::Normal {
             mainstay_drivers::background::use_normal_priority();
         }

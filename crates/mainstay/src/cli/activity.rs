@@ -1,6 +1,6 @@
 //! `mainstay cluster activity`
 
-use super::cluster;
+use super::{cluster, query_analysis::mean};
 use crate::{
     args::inspect::Activity,
     exit::{Exit, Failure, Outcome},
@@ -193,19 +193,19 @@ fn top_queries(top: &TopQueries) -> String {
         .zip(top.until)
         .map(|(since, until)| format!(" from {} to {}", local(since), local(until)))
         .unwrap_or_default();
-    let header = ["total", "calls", "mean", "rows", "database", "query"];
+    let header = ["id", "total", "calls", "mean", "rows", "database", "query"];
     section(
         format!("top queries{period}"),
         &header,
         &top.queries[..top.queries.len().min(SHOWN)],
         |one: &QueryStats| {
-            let mean = format!("{:.2} ms", one.total_seconds * 1000.0 / one.calls.max(1) as f64);
             let rows = or_dash(one.rows, |rows| rows.to_string());
             let database = or_dash(one.database.clone(), String::from);
             vec![
+                one.id.clone(),
                 seconds(one.total_seconds),
                 one.calls.to_string(),
-                mean,
+                mean(one.total_seconds, one.calls),
                 rows,
                 database,
                 query(&one.query),

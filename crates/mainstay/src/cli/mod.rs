@@ -54,6 +54,7 @@ mod plan;
 mod plans;
 mod project;
 mod provider;
+mod query_analysis;
 pub mod recover;
 pub mod recover_all;
 mod recover_list;

@@ -6,9 +6,10 @@ use mainstay_model::{
     NodeId, Time,
     browse::{DataItems, DataRows, PageRequest},
     objects::ClusterObjects,
+    query_analysis::{ExplainRequest, IndexAdvice, NodeTrend, QueryPlan},
     server_log::{LogFilter, LogSearchResult},
     size_plan::SizePlan,
-    workload::{DbSession, LargestItems, PreparedTransaction},
+    workload::{DbSession, LargestItems, PreparedTransaction, QueryStats},
 };
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +23,14 @@ verbs! {
     EndSession { plan: NodePlan, session: u64, terminates: bool } -> bool where on plan.id;
     /// The queries that took the most time in a period.
     ListTopQueries as "TopQueries" { plan: NodePlan, since: Time, until: Time } -> FoundQueries where on plan.id;
+    /// One top query with its figures in a period, and in each interval of it. `None` if the node
+    /// has no record of the query.
+    GetQueryTrend { plan: NodePlan, id: String, since: Time, until: Time } -> Option<(QueryStats, NodeTrend)> where on plan.id;
+    /// Plans a statement as the cluster's user, without running it.
+    GetQueryPlan { plan: NodePlan, request: ExplainRequest } -> QueryPlan where on plan.id;
+    /// Judges indexes and scanned tables by this node's counters. The texts of `queries` may
+    /// suggest an index for a scanned table.
+    GetIndexAdvice { plan: NodePlan, queries: Vec<QueryStats> } -> IndexAdvice where on plan.id;
     /// Lists the largest tables or keys.
     ListLargest { plan: NodePlan } -> LargestItems where on plan.id;
     /// Lists the topics, queues or indices of the node's cluster that have `filter` in a name.

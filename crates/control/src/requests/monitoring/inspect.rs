@@ -30,7 +30,7 @@ const TOP_QUERIES: usize = 50;
 
 /// The replies of the nodes that answer, primary first, and a sentence for each of the others. An
 /// error if none answers.
-async fn ask_all<V: Verb>(
+pub(super) async fn ask_all<V: Verb>(
     app: &App,
     cluster: &Cluster,
     verb: impl Fn(NodePlan) -> V,
@@ -138,6 +138,16 @@ pub async fn end_session(
     }
 }
 
+pub(super) fn check_period(since: Time, until: Time) -> Result<()> {
+    if since >= until {
+        return Err(Error::invalid(
+            "since",
+            "the start of the period must be before its end, and in the past",
+        ));
+    }
+    Ok(())
+}
+
 /// Of all nodes together, with warnings about those that did not answer.
 pub async fn top_queries(
     app: &App,
@@ -145,12 +155,7 @@ pub async fn top_queries(
     (since, until): (Time, Time),
     hides_queries: bool,
 ) -> Result<(FoundQueries, Vec<String>)> {
-    if since >= until {
-        return Err(Error::invalid(
-            "since",
-            "the start of the period must be before its end, and in the past",
-        ));
-    }
+    check_period(since, until)?;
     let (replies, warnings) =
         ask_all(app, cluster, |plan| ListTopQueries { plan, since, until }).await?;
     let covers =

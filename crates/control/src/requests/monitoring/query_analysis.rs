@@ -1,0 +1,115 @@
+//! From a top query to its cause: its trend, its plan, and advice on indexes.
+
+use super::inspect::{ask_all, check_period, top_queries};
+use crate::{App, plan::monitoring::index_advice::combine, services::clusters};
+use mainstay_model::{
+    Error, ErrorCode, Result, Time,
+    cluster::Cluster,
+    query_analysis::{ExplainRequest, IndexAdvice, MAX_STATEMENT_CHARS, NodeTrend, QueryPlan},
+    workload::QueryStats,
+};
+use mainstay_rpc::{
+    Verb,
+    verbs::{GetIndexAdvice, GetQueryPlan, GetQueryTrend, min_protocol},
+};
+
+/// For how many days the hosts keep top queries.
+const HISTORY_DAYS: i64 = 7;
+
+/// The query with its figures in the period, its trend on each node that knows it, and warnings
+/// about the nodes that did not answer.
+pub async fn trend(
+    app: &App,
+    cluster: &Cluster,
+    id: &str,
+    (since, until): (Time, Time),
+    hides_queries: bool,
+) -> Result<(QueryStats, Vec<NodeTrend>, Vec<String>)> {
+    check_period(since, until)?;
+    let (replies, warnings) =
+        ask_all(app, cluster, |plan| GetQueryTrend { plan, id: id.into(), since, until }).await?;
+    let (figures, nodes): (Vec<QueryStats>, Vec<NodeTrend>) = replies.into_iter().flatten().unzip();
+    let sum = figures.into_iter().reduce(|mut sum, more| {
+        sum.add(&more);
+        sum
+    });
+    let Some(sum) = sum else {
+        let unknown = Error::not_found("query", id)
+            .with_hint("it is not among the top queries of this period");
+        return Err(warnings.iter().fold(unknown, |error, warning| error.with_hint(warning)));
+    };
+    Ok((QueryStats { query: sum.query.filter(|_| !hides_queries), ..sum }, nodes, warnings))
+}
+
+/// Plans a top query on the primary, or `statement` in its place and in its database.
+pub async fn explain(
+    app: &App,
+    cluster: &Cluster,
+    id: &str,
+    statement: Option<String>,
+    values: Vec<String>,
+) -> Result<QueryPlan> {
+    check_texts(statement.as_deref(), &values)?;
+    require_support(app, cluster).await?;
+    let topology = clusters::serving(app, cluster).await?;
+    let primary = topology.primary()?;
+    app.agent.require_protocol(primary.host.as_ref(), min_protocol(GetQueryPlan::NAME))?;
+    let now = app.now();
+    let (query, ..) = trend(app, cluster, id, (now.plus_days(-HISTORY_DAYS), now), false).await?;
+    let request = ExplainRequest {
+        database: query.database,
+        is_recorded: statement.is_none(),
+        statement: statement.or(query.query).unwrap_or_default(),
+        values,
+    };
+    let verb = GetQueryPlan { plan: topology.plan(primary)?, request };
+    let mut plan = app.agent.call(&verb).await?;
+    let planner = &verb.plan.accounts.user.user;
+    if let Some(user) = query.user.filter(|user| user != planner) {
+        plan.notes.push(format!(
+            "the query ran as {user}, but is planned as {planner}, whose settings and row policies may differ"
+        ));
+    }
+    Ok(plan)
+}
+
+fn check_texts(statement: Option<&str>, values: &[String]) -> Result<()> {
+    let texts = statement.map(|text| ("statement", text)).into_iter();
+    for (field, text) in texts.chain(values.iter().map(|value| ("values", value.as_str()))) {
+        if text.contains('\0') || text.chars().count() > MAX_STATEMENT_CHARS {
+            let sentence =
+                format!("use at most {MAX_STATEMENT_CHARS} characters, and no NUL character");
+            return Err(Error::invalid(field, sentence));
+        }
+    }
+    Ok(())
+}
+
+async fn require_support(app: &App, cluster: &Cluster) -> Result<()> {
+    if app.engine_supports(&cluster.engine, "query_plans").await? {
+        return Ok(());
+    }
+    let sentence =
+        format!("the engine of cluster {} has no query plans and no index advice", cluster.name);
+    Err(Error::conflict(ErrorCode::NotSupported, sentence))
+}
+
+pub async fn index_advice(app: &App, cluster: &Cluster) -> Result<IndexAdvice> {
+    require_support(app, cluster).await?;
+    let now = app.now();
+    let (top, _) = top_queries(app, cluster, (now.plus_days(-1), now), false).await?;
+    let (replies, mut left_out) =
+        ask_all(app, cluster, |plan| GetIndexAdvice { plan, queries: top.queries.clone() }).await?;
+    let topology = clusters::serving(app, cluster).await?;
+    let answered =
+        Vec::from_iter(replies.iter().flat_map(|reply| &reply.statistics).map(|age| &age.node));
+    let silent = Vec::from_iter(
+        topology.nodes.iter().map(|node| &node.name).filter(|name| !answered.contains(name)),
+    );
+    // A node that is fenced, or busy with an operation, was not asked.
+    if silent.len() > left_out.len() {
+        let names = Vec::from_iter(silent.iter().map(|name| name.as_str())).join(", ");
+        left_out.push(format!("not every node is in service; there is no answer from {names}"));
+    }
+    Ok(combine(&replies, left_out))
+}

@@ -1,0 +1,162 @@
+//! `mainstay cluster trend`, `mainstay cluster explain` and `mainstay cluster index-advice`
+
+use crate::{
+    args::inspect::{Explain, Indexes, Trend},
+    exit::{Exit, Failure, Outcome},
+    input,
+    output::{Show, bytes, clean, grid, local, note, or_dash, paragraphs, seconds},
+    session::{Session, ask_for},
+};
+use mainstay_api_types::{
+    ExplainQuery, IndexAdvice, IndexFinding, IndexProblem, QueryPlan, QueryPlanStep, QueryTrend,
+    TrendPoint, routes,
+};
+use mainstay_model::text::pluralize;
+
+pub(crate) async fn trend(s: &Session, a: Trend) -> Outcome {
+    let period = input::period(a.period)?;
+    let ask = routes::show_query_trend(&a.cluster, &a.query).with_query(&input::pairs(&period));
+    let found = s.get(ask).await?;
+    s.show(&found)?;
+    warn(&found.warnings);
+    Ok(Exit::Done)
+}
+
+pub(crate) async fn explain(s: &Session, a: Explain) -> Outcome {
+    let mut body = ExplainQuery { values: a.value, statement: a.statement };
+    // Without an idempotency key, the server does not store the plan and its values.
+    let mut plan = s.get(routes::explain_query(&a.cluster, &a.query, &body)).await?;
+    if plan.needs_values {
+        let labels = Vec::from_iter(plan.parameters.iter().map(|parameter| {
+            let list = if parameter.is_list { " (a list, separated by commas)" } else { "" };
+            format!("{}{list}", clean(&parameter.label))
+        }));
+        for label in &labels {
+            let Some(value) = ask_for(format!("Value for … {label}")).await? else {
+                return Err(Failure::usage(format!(
+                    "the plan needs values; give one --value for each of these, in this order:\n  {}",
+                    labels.join("\n  ")
+                )));
+            };
+            body.values.push(value);
+        }
+        plan = s.get(routes::explain_query(&a.cluster, &a.query, &body)).await?;
+    }
+    s.show(&plan)?;
+    plan.notes.iter().for_each(|text| note(format!("note: {text}")));
+    Ok(Exit::Done)
+}
+
+pub(crate) async fn index_advice(s: &Session, a: Indexes) -> Outcome {
+    let advice = s.get(routes::show_index_advice(&a.cluster)).await?;
+    s.show(&advice)?;
+    warn(&advice.warnings);
+    Ok(Exit::Done)
+}
+
+fn warn(warnings: &[String]) {
+    warnings.iter().for_each(|warning| note(format!("warning: {warning}")));
+}
+
+pub(super) fn mean(total_seconds: f64, calls: u64) -> String {
+    format!("{:.2} ms", total_seconds * 1000.0 / calls.max(1) as f64)
+}
+
+impl Show for QueryTrend {
+    fn people(&self) -> String {
+        let row = |node: &str, point: &TrendPoint| {
+            let ran = point.total_seconds.zip(point.calls.filter(|calls| *calls > 0));
+            vec![
+                node.to_string(),
+                local(point.since),
+                local(point.until),
+                point.calls.map_or_else(|| "unknown".into(), |calls| calls.to_string()),
+                or_dash(ran, |(total, calls)| mean(total, calls)),
+                or_dash(point.total_seconds, seconds),
+            ]
+        };
+        let mut rows = vec![];
+        for trend in &self.nodes {
+            rows.extend(trend.points.iter().map(|point| row(&trend.node, point)));
+        }
+        paragraphs(&[
+            clean(self.query.query.as_deref().unwrap_or_default()),
+            grid(&["node", "from", "to", "calls", "mean", "total"], rows.into_iter()),
+        ])
+    }
+}
+
+fn step_lines(step: &QueryPlanStep) -> String {
+    let indent = "  ".repeat(step.depth as usize);
+    let cost = or_dash(step.cost_percent, |percent| format!("{percent:.0} %"));
+    let rows = or_dash(step.rows, |rows| format!("{rows:.0}"));
+    let mark = if step.is_costliest { "  <== costliest step" } else { "" };
+    let mut lines = format!("{cost:>5} {rows:>10}  {indent}-> {}{mark}", step.operation);
+    if let Some(detail) = &step.detail {
+        lines.push_str(&format!("\n{:18}{indent}   {detail}", ""));
+    }
+    lines
+}
+
+impl Show for QueryPlan {
+    fn people(&self) -> String {
+        let mut lines = vec![format!("{:>5} {:>10}  STEP ON {}", "COST", "ROWS", self.node)];
+        lines.extend(self.steps.iter().map(step_lines));
+        if !self.suggested_indexes.is_empty() {
+            lines.push("\nan index may replace the full scan:".into());
+            lines.extend(self.suggested_indexes.iter().map(|statement| format!("  {statement}")));
+        }
+        clean(&lines.join("\n"))
+    }
+}
+
+/// In the largest unit of which it has at least two.
+fn age(seconds: u64) -> String {
+    let units: [(u64, &str); 3] = [(86_400, "day"), (3_600, "hour"), (60, "minute")];
+    let (size, unit) =
+        units.into_iter().find(|(size, _)| seconds / 2 >= *size).unwrap_or((1, "second"));
+    pluralize(seconds / size, unit)
+}
+
+fn finding_lines(finding: &IndexFinding) -> String {
+    let IndexFinding { database, table, .. } = finding;
+    let index = finding.index.as_deref().unwrap_or_default();
+    let counted = or_dash(finding.counted_seconds, age);
+    let problem = match finding.problem {
+        IndexProblem::Scanned => {
+            let rows = pluralize(finding.rows_read.unwrap_or_default(), "row");
+            format!("scanned table {table}: scans have read {rows} in {counted}")
+        }
+        IndexProblem::Invalid => format!("invalid index {index} on {table}: its build has failed"),
+        IndexProblem::Duplicate => {
+            let other = finding.covered_by.as_deref().unwrap_or_default();
+            format!("duplicate index {index} on {table}: {other} serves its queries")
+        }
+        IndexProblem::Unused => format!("unused index {index} on {table}: no use in {counted}"),
+    };
+    let size = finding.size_bytes.map(|size| format!(", {}", bytes(size))).unwrap_or_default();
+    let mut lines = vec![format!("{problem} (database {database}{size})")];
+    if !finding.queries.is_empty() {
+        let ids = finding.queries.join(" ");
+        lines.push(format!("  top queries, for `mainstay cluster explain`: {ids}"));
+    }
+    lines.extend(finding.statement.iter().map(|statement| format!("  {statement}")));
+    lines.join("\n")
+}
+
+impl Show for IndexAdvice {
+    fn people(&self) -> String {
+        let ages = Vec::from_iter(self.statistics.iter().map(|node| {
+            let counted = node.counted_seconds.map_or_else(|| "not counted".into(), age);
+            format!("{} {counted}", node.node)
+        }));
+        let mut parts = vec![format!("age of the statistics: {}", ages.join(", "))];
+        parts.extend(self.findings.iter().map(finding_lines));
+        if self.findings.is_empty() {
+            let is_complete = self.warnings.is_empty();
+            let sentence = if is_complete { "no findings" } else { "no findings in what was read" };
+            parts.push(sentence.into());
+        }
+        clean(&paragraphs(&parts))
+    }
+}
