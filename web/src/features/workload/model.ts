@@ -1,4 +1,4 @@
-import type { DbSession } from '~/api/schema';
+import type { DbSession, QueryStats } from '~/api/schema';
 import { duration } from '~/shared/lib/time';
 
 export const stateTitles: Record<DbSession['state'], string> = { blocked: 'Blocked', active: 'Active', idle_in_transaction: 'Idle in transaction', idle: 'Idle' };
@@ -35,6 +35,8 @@ export function blockers(sessions: readonly DbSession[]): Blocker[] {
   const heads = [...behind.values()].filter((b) => !b.session?.blocked_by.length);
   return heads.map(withQueue).toSorted((a, b) => b.waiting.length - a.waiting.length);
 }
+
+export const databaseAndUser = (q: QueryStats): string => [q.database && `database ${q.database}`, q.user && `user ${q.user}`].filter(Boolean).join(' · ');
 
 /** Most queries take less than a second: 0.04 ms, 12 ms, 1.5 s. */
 export function queryTime(seconds: number): string {

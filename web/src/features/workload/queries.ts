@@ -1,7 +1,7 @@
 import { keepPreviousData, queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
 import { api, ask } from '~/api/client';
 import { keys } from '~/api/keys';
-import type { DbSession } from '~/api/schema';
+import type { DbSession, ExplainQuery } from '~/api/schema';
 
 export const sessionsQuery = (project: string, cluster: string) =>
   queryOptions({
@@ -30,6 +30,29 @@ export const topQueriesQuery = (project: string, cluster: string, period: { sinc
     refetchInterval: period.until ? false : 30_000,
     staleTime: 0,
     placeholderData: keepPreviousData,
+  });
+
+export const trendQuery = (project: string, cluster: string, query: string, period: { since?: string; until?: string }) =>
+  queryOptions({
+    queryKey: keys.part(project, 'clusters', cluster, 'query-trend', { query, ...period }),
+    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/top-queries/{query}', { params: { path: { id: cluster, query }, query: { project, ...period } } })),
+    refetchInterval: period.until ? false : 30_000,
+    staleTime: 0,
+    placeholderData: keepPreviousData,
+  });
+
+export function useExplain(project: string, cluster: string, query: string) {
+  const params = { path: { id: cluster, query }, query: { project } };
+  return useMutation({ mutationFn: (body: ExplainQuery) => ask(api.POST('/api/v1/clusters/{id}/top-queries/{query}/plan', { params, body })) });
+}
+
+/** It reads the catalogues of every node, so it is asked for only when the view is opened. */
+export const indexAdviceQuery = (project: string, cluster: string) =>
+  queryOptions({
+    queryKey: keys.part(project, 'clusters', cluster, 'index-advice'),
+    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/index-advice', { params: { path: { id: cluster }, query: { project } } })),
+    staleTime: 0,
+    refetchOnWindowFocus: false,
   });
 
 /** It scans keys or catalogues, so it is asked for only when the view is opened. */

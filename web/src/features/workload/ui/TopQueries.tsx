@@ -1,5 +1,5 @@
 import { useState } from 'react';
-import { Group, Stack, Text } from '@mantine/core';
+import { Anchor, Group, Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { QueryStats } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
@@ -13,7 +13,7 @@ import { PeriodSelect } from '~/shared/ui/PeriodFields';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time, Unknown } from '~/shared/ui/Time';
 import type { RecentPeriod } from '~/search';
-import { queryTime } from '../model';
+import { databaseAndUser, queryTime } from '../model';
 import { topQueriesQuery } from '../queries';
 import { QueryText, Warnings } from './parts';
 import classes from './Activity.module.css';
@@ -24,25 +24,38 @@ const MAX_QUERIES = 50;
 const mean = (q: QueryStats) => q.total_seconds / Math.max(1, q.calls);
 const time = (seconds: number) => <span style={{ whiteSpace: 'nowrap' }}>{queryTime(seconds)}</span>;
 
-const described = (q: QueryStats) => (
-  <>
-    <QueryText text={q.query} />
-    <span className={classes.dim}>{[q.database && `database ${q.database}`, q.user && `user ${q.user}`].filter(Boolean).join(' · ')}</span>
-  </>
-);
-
-const columns: Column<QueryStats>[] = [
-  { id: 'query', head: 'Query', width: 280, text: (q) => q.query, cell: described },
+const figures: Column<QueryStats>[] = [
   { id: 'total', head: 'Total time', number: true, sort: (q) => q.total_seconds, cell: (q) => time(q.total_seconds) },
   { id: 'calls', head: 'Calls', number: true, sort: (q) => q.calls, cell: (q) => q.calls.toLocaleString('en') },
   { id: 'mean', head: 'Mean time', number: true, sort: mean, cell: (q) => time(mean(q)) },
   { id: 'rows', head: 'Rows', number: true, sort: (q) => q.rows, cell: (q) => q.rows?.toLocaleString('en') ?? <Unknown why="Not recorded" /> },
 ];
 
-export function TopQueries({ project, cluster, period: asked, onChange }: { project: string; cluster: string; period: RecentPeriod; onChange: (period: RecentPeriod) => void }) {
+interface Props {
+  project: string;
+  cluster: string;
+  period: RecentPeriod;
+  hasPlans: boolean;
+  onChange: (period: RecentPeriod) => void;
+  onOpen: (query: string) => void;
+}
+
+export function TopQueries({ project, cluster, period: asked, hasPlans, onChange, onOpen }: Props) {
   const period = { ...asked, range: asked.range ?? '1h' };
   const query = useQuery(topQueriesQuery(project, cluster, useSettled(periodQuery(period)).settled));
   const [sort, setSort] = useState<Sort>({ by: 'total', down: true });
+  const described = (q: QueryStats) => (
+    <>
+      <QueryText text={q.query} />
+      <span className={classes.dim}>{databaseAndUser(q)}</span>
+      <div>
+        <Anchor component="button" type="button" size="xs" mih={24} onClick={() => onOpen(q.id)}>
+          {hasPlans ? 'Trend and plan' : 'Trend'}
+        </Anchor>
+      </div>
+    </>
+  );
+  const columns: Column<QueryStats>[] = [{ id: 'query', head: 'Query', width: 280, text: (q) => q.query, cell: described }, ...figures];
   return (
     <Stack gap="md">
       <Group gap="sm" align="flex-start">
