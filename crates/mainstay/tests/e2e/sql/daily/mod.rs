@@ -12,6 +12,7 @@ mod overlap;
 mod privileges;
 mod resize;
 mod rows;
+mod slow_queries;
 mod user_changes;
 mod users;
 
