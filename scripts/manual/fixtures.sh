@@ -88,6 +88,12 @@ long_query() {
   session=$(psql "$(url shop)" -Atc "$find")
 }
 
+# Sets `query_id` to a top query of `shop` that has one parameter.
+top_query() {
+  query shop 'SELECT id AS wanted FROM orders WHERE id = 7;' >/dev/null
+  query_id=$(field 'next(q["id"] for q in it["top_queries"]["queries"] if q["query"].startswith("SELECT id AS wanted"))' cluster activity shop)
+}
+
 has_row() { [[ $(psql "$(url shop)" -Atc "$1") ]]; }
 
 dump() { printf '%s\n' "$orders" | gzip >dump.sql.gz; }
