@@ -146,35 +146,12 @@ mod tests {
     use mainstay_engine_support::analysis::conditions::{IndexTarget, KeyColumn};
     use mainstay_model::query_analysis::QueryPlan;
 
-    const SORT_IN_10_11: &str = r#"{"query_block": {"select_id": 1, "nested_loop": [{"read_sorted_file": {"filesort": {
-      "sort_key": "orders.total desc", "table": {"table_name": "orders", "access_type": "ALL", "rows": 99872, "filtered": 100,
-        "attached_condition": "orders.total > 5 and orders.`status` = 'new'"}}}}]}}"#;
-
-    const JOIN_IN_11_8: &str = r#"{"query_block": {"select_id": 1, "cost": 16.4, "nested_loop": [
-      {"table": {"table_name": "c", "access_type": "range", "possible_keys": ["PRIMARY"], "key": "PRIMARY", "key_length": "4",
-        "used_key_parts": ["id"], "loops": 1, "rows": 10, "cost": 0.003, "filtered": 100, "attached_condition": "c.`id` < 10"}},
-      {"block-nl-join": {"table": {"table_name": "o", "access_type": "ALL", "loops": 10, "rows": 99872, "cost": 16.3, "filtered": 100},
-        "buffer_type": "flat", "buffer_size": "65", "join_type": "BNL", "attached_condition": "o.customer = c.`id`"}}]}}"#;
-
-    const SUBQUERY: &str = r#"{"query_block": {"select_id": 1,
-      "nested_loop": [{"table": {"table_name": "c", "access_type": "index", "key": "mail", "rows": 5000, "filtered": 100}}],
-      "subqueries": [{"expression_cache": {"state": "uninitialized", "query_block": {"select_id": 2, "nested_loop": [
-        {"table": {"table_name": "o", "access_type": "ALL", "rows": 2000, "filtered": 100, "attached_condition": "o.customer = c.`id`"}}
-      ]}}}]}}"#;
-
-    const UNESCAPED: &str = r#"{
-      "query_block": {
-        "table": {
-          "table_name": "orders",
-          "access_type": "ALL",
-          "rows": 99872,
-          "attached_condition": "orders.`status` = 'it\'s "new"'"
-        }
-      }
-    }"#;
-
-    const NO_ROWS: &str =
-        r#"{"query_block": {"select_id": 1, "table": {"message": "Impossible WHERE"}}}"#;
+    // These are answers of MariaDB 11.8.
+    const SORT: &str = include_str!("plans/mariadb_sort.json");
+    const JOIN: &str = include_str!("plans/mariadb_join.json");
+    const SUBQUERY: &str = include_str!("plans/mariadb_subquery.json");
+    const UNESCAPED: &str = include_str!("plans/mariadb_quotes.txt");
+    const NO_ROWS: &str = include_str!("plans/mariadb_no_rows.json");
 
     #[test]
     fn plans_become_trees_with_the_costly_step_and_the_missing_index() {
@@ -187,17 +164,17 @@ mod tests {
         };
         let rows: [(&str, &str, &[&str], &[&str]); 5] = [
             (
-                SORT_IN_10_11,
+                SORT,
                 "SELECT * FROM `orders` WHERE ?",
                 &["Sort", "  Table scan on orders *"],
                 &["INDEX (status, total);"],
             ),
             (
-                JOIN_IN_11_8,
+                JOIN,
                 "SELECT `c` . `id` , `o` . `id` FROM `customers` `c` JOIN `app` . `orders` AS `o` ON ?",
                 &[
                     "Nested loop",
-                    "  Index range scan on c using PRIMARY",
+                    "  Index range scan on c using mail",
                     "  Join buffer",
                     "    Table scan on o *",
                 ],
@@ -215,7 +192,7 @@ mod tests {
                 &["INDEX (customer);"],
             ),
             (UNESCAPED, "select * from orders", &["Table scan on orders *"], &["INDEX (status);"]),
-            (NO_ROWS, "select 1", &["Impossible WHERE"], &[]),
+            (NO_ROWS, "select 1", &["Impossible WHERE noticed after reading const tables"], &[]),
         ];
         for (json, query, outline, indexes) in rows {
             let tree = tree(json, query).unwrap();

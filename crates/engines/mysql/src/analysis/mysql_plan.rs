@@ -21,11 +21,23 @@ fn items(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
+fn cost(node: &Value) -> Option<f64> {
+    node["estimated_total_cost"].as_f64()
+}
+
 fn step(node: &Value) -> PlanTree {
     let is_loop = node["join_algorithm"] == "nested_loop";
-    let input =
-        |(at, input): (usize, &Value)| PlanTree { is_repeated: is_loop && at == 1, ..step(input) };
-    let inputs = items(&node["inputs"]).chain(items(&node["inputs_from_select_list"]));
+    let is_dependent = |input: &Value| input["dependent"] == true;
+    let input = |(at, input): (usize, &Value)| PlanTree {
+        is_repeated: is_dependent(input) || (is_loop && at == 1),
+        ..step(input)
+    };
+    let inputs =
+        Vec::from_iter(items(&node["inputs"]).chain(items(&node["inputs_from_select_list"])));
+    let rows = node["estimated_rows"].as_f64();
+    // The server's cost leaves out that a dependent subquery runs for each row.
+    let subqueries = inputs.iter().copied().filter(|input| is_dependent(input));
+    let for_each_row: f64 = subqueries.filter_map(cost).sum();
     // Without a histogram, the estimate for a condition is a fixed share of the table.
     let conditions = items(&node["hash_condition"])
         .chain([&node["condition"]])
@@ -35,12 +47,12 @@ fn step(node: &Value) -> PlanTree {
     PlanTree {
         operation: Vec::from_iter(operation).join(": "),
         detail: None,
-        rows: node["estimated_rows"].as_f64(),
-        cost: node["estimated_total_cost"].as_f64(),
+        rows,
+        cost: cost(node).map(|cost| cost + rows.unwrap_or(1.0) * for_each_row),
         is_repeated: false,
         scan: scanned(node),
         conditions: conditions.collect(),
-        inputs: inputs.enumerate().map(input).collect(),
+        inputs: inputs.into_iter().enumerate().map(input).collect(),
     }
 }
 
@@ -62,34 +74,15 @@ mod tests {
     use mainstay_engine_support::analysis::conditions::{IndexTarget, KeyColumn};
     use mainstay_model::query_analysis::QueryPlan;
 
-    const FILTER_IN_8_4: &str = r#"{"query": "/* select#1 */ select `app`.`orders`.`id` AS `id` from `app`.`orders`",
-      "inputs": [{"operation": "Table scan on orders", "table_name": "orders", "access_type": "table", "schema_name": "app",
-        "used_columns": ["id", "status"], "estimated_rows": 99872.0, "estimated_total_cost": 10075.45}],
-      "condition": "(orders.`status` = 'new')", "operation": "Filter: (orders.`status` = 'new')", "query_type": "select",
-      "access_type": "filter", "estimated_rows": 9987.2, "estimated_total_cost": 10075.45}"#;
+    // These are answers of MySQL 8.4 and 9.6.
+    const SUM: &str = include_str!("plans/mysql_9_sum.json");
+    const HASH_JOIN: &str = include_str!("plans/mysql_9_join.json");
+    const SUBQUERY: &str = include_str!("plans/mysql_8_subquery.json");
+    const WITHOUT_COSTS: &str = include_str!("plans/mysql_8_group.json");
+    const NO_ROWS: &str = include_str!("plans/mysql_8_no_rows.json");
 
-    const JOIN_IN_9: &str = r#"{"query": "", "query_plan": {"inputs": [
-        {"alias": "o", "operation": "Table scan on o", "table_name": "orders", "access_type": "table", "schema_name": "app",
-         "estimated_rows": 99872.0, "estimated_total_cost": 10075.45},
-        {"alias": "c", "heading": "Hash", "operation": "Index lookup on c using mail (mail = 'a')", "index_name": "mail",
-         "table_name": "customers", "access_type": "index", "schema_name": "app", "index_access_type": "index_lookup",
-         "estimated_rows": 1.0, "estimated_total_cost": 0.35}],
-      "join_type": "inner join", "operation": "Inner hash join (o.customer = c.id)", "access_type": "join", "estimated_rows": 9987.2,
-      "hash_condition": ["(o.customer = c.id)"], "join_algorithm": "hash", "estimated_total_cost": 10076.1},
-      "query_type": "select", "json_schema_version": "2.0"}"#;
-
-    const WITHOUT_COSTS: &str = r#"{"query_plan": {"operation": "Table scan on <temporary>", "access_type": "table",
-      "table_name": "<temporary>", "inputs": [{"operation": "Aggregate using temporary table", "access_type": "temp_table_aggregate",
-        "inputs": [{"operation": "Nested loop inner join", "access_type": "join", "join_algorithm": "nested_loop",
-          "estimated_total_cost": 3500.0, "inputs": [
-            {"operation": "Index range scan on c using PRIMARY", "access_type": "index", "estimated_total_cost": 100.0},
-            {"operation": "Index lookup on o using customer", "access_type": "index", "estimated_total_cost": 5.0}]}]}]}}"#;
-
-    const NO_ROWS: &str = r#"{"operation": "Zero rows (no matching row in const table)", "access_type": "zero_rows",
-      "estimated_rows": 0.0, "estimated_total_cost": 0.0}"#;
-
-    #[test]
-    fn plans_become_trees_with_the_costly_step_and_the_missing_index() {
+    /// The indexes that are suggested for a large table `orders`.
+    fn suggested(tree: &PlanTree) -> Vec<String> {
         let column =
             |name: &str| KeyColumn { name: name.into(), sql: name.into(), ..KeyColumn::default() };
         let orders = IndexTarget {
@@ -97,18 +90,29 @@ mod tests {
             columns: ["customer", "status"].map(column).into(),
             create: "INDEX".into(),
         };
+        let scans = tree.flatten_into(&mut QueryPlan::default());
+        scans.iter().filter_map(|scan| scan.index(&orders, tokens)).collect()
+    }
+
+    #[test]
+    fn plans_become_trees_with_the_costly_step_and_the_missing_index() {
         let rows: [(&str, &[&str], &[&str]); 4] = [
             (
-                FILTER_IN_8_4,
-                &["Filter: (orders.`status` = 'new')", "  Table scan on orders *"],
-                &["INDEX (status);"],
+                SUM,
+                &[
+                    "Aggregate: sum(orders.total)",
+                    "  Filter: (orders.customer = 7)",
+                    "    Table scan on orders *",
+                ],
+                &["INDEX (customer);"],
             ),
             (
-                JOIN_IN_9,
+                SUBQUERY,
                 &[
-                    "Inner hash join (o.customer = c.id)",
-                    "  Table scan on o *",
-                    "  Hash: Index lookup on c using mail (mail = 'a')",
+                    "Covering index scan on c using mail",
+                    "  Select #2 (subquery in projection; dependent): Aggregate: count(0)",
+                    "    Filter: (o.customer = c.id)",
+                    "      Table scan on o *",
                 ],
                 &["INDEX (customer);"],
             ),
@@ -118,8 +122,9 @@ mod tests {
                     "Table scan on <temporary>",
                     "  Aggregate using temporary table",
                     "    Nested loop inner join",
-                    "      Index range scan on c using PRIMARY",
-                    "      Index lookup on o using customer *",
+                    "      Filter: (c.id < 500)",
+                    "        Index range scan on c using PRIMARY over (id < 500)",
+                    "      Index lookup on o using read_on_replica (d=c.id) *",
                 ],
                 &[],
             ),
@@ -128,10 +133,15 @@ mod tests {
         for (json, outline, indexes) in rows {
             let tree = tree(json).unwrap();
             assert_eq!(tree.outline(), outline);
-            let scans = tree.flatten_into(&mut QueryPlan::default());
-            let suggested = scans.iter().filter_map(|scan| scan.index(&orders, tokens));
-            assert_eq!(Vec::from_iter(suggested), indexes, "{outline:?}");
+            assert_eq!(suggested(&tree), indexes, "{outline:?}");
         }
+        assert_eq!(suggested(&tree(HASH_JOIN).unwrap()), ["INDEX (customer);"]);
         assert!(tree(r#"{"query_block": {"select_id": 1}}"#).is_err());
+    }
+
+    #[test]
+    fn a_dependent_subquery_counts_for_each_row() {
+        let outer = tree(SUBQUERY).unwrap();
+        assert!(outer.total_cost() > 5_000.0 * outer.cost_of_inputs());
     }
 }

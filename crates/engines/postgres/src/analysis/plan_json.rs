@@ -102,33 +102,11 @@ mod tests {
     use mainstay_engine_support::analysis::conditions::{IndexTarget, KeyColumn};
     use mainstay_model::query_analysis::QueryPlan;
 
-    const DELETE: &str = r#"[{"Plan": {"Node Type": "ModifyTable", "Operation": "Delete", "Parallel Aware": false,
-      "Relation Name": "orders", "Schema": "public", "Alias": "orders", "Startup Cost": 0.00, "Total Cost": 2084.00, "Plan Rows": 0,
-      "Plans": [{"Node Type": "Seq Scan", "Parent Relationship": "Outer", "Parallel Aware": false, "Relation Name": "orders",
-        "Schema": "public", "Alias": "orders", "Startup Cost": 0.00, "Total Cost": 2084.00, "Plan Rows": 20, "Output": ["ctid"],
-        "Filter": "((orders.total > $2) AND ((orders.status)::text = $1))"}]}, "Query Identifier": -4153362917104412}]"#;
-
-    const JOIN: &str = r#"[{"Plan": {"Node Type": "Sort", "Total Cost": 2110.12, "Plan Rows": 20, "Sort Key": ["o.total DESC", "o.id"],
-      "Plans": [{"Node Type": "Hash Join", "Parent Relationship": "Outer", "Join Type": "Right", "Total Cost": 2104.93, "Plan Rows": 20,
-        "Inner Unique": true, "Hash Cond": "(o.customer = c.id)", "Plans": [
-          {"Node Type": "Seq Scan", "Parent Relationship": "Outer", "Parallel Aware": true, "Relation Name": "orders", "Schema": "public",
-           "Alias": "o", "Total Cost": 1834.00, "Plan Rows": 100000},
-          {"Node Type": "Hash", "Parent Relationship": "Inner", "Total Cost": 8.30, "Plan Rows": 1, "Plans": [
-            {"Node Type": "Index Scan", "Parent Relationship": "Outer", "Scan Direction": "Forward", "Index Name": "customers_mail_key",
-             "Relation Name": "customers", "Schema": "public", "Alias": "c", "Total Cost": 8.30, "Plan Rows": 1,
-             "Index Cond": "(c.mail = 'a@example.org'::text)"}]}]}]}}]"#;
-
-    const SUBQUERY: &str = r#"[{"Plan": {"Node Type": "Seq Scan", "Relation Name": "customers", "Schema": "public", "Alias": "c",
-      "Total Cost": 10420382.00, "Plan Rows": 5000, "Disabled": false, "Plans": [
-        {"Node Type": "Aggregate", "Strategy": "Plain", "Partial Mode": "Simple", "Parent Relationship": "SubPlan",
-         "Subplan Name": "SubPlan 1", "Total Cost": 2084.06, "Plan Rows": 1, "Plans": [
-          {"Node Type": "Seq Scan", "Parent Relationship": "Outer", "Relation Name": "orders", "Schema": "public", "Alias": "o",
-           "Total Cost": 2084.00, "Plan Rows": 20, "Filter": "(o.customer = c.id)"}]}]}}]"#;
-
-    const HYPERTABLE: &str = r#"[{"Plan": {"Node Type": "Custom Scan", "Custom Plan Provider": "ChunkAppend", "Relation Name": "orders",
-      "Schema": "public", "Alias": "orders", "Total Cost": 2084.00, "Plan Rows": 90000, "Startup Exclusion": true, "Plans": [
-        {"Node Type": "Seq Scan", "Parent Relationship": "child", "Relation Name": "_hyper_1_1_chunk", "Schema": "_timescaledb_internal",
-         "Alias": "_hyper_1_1_chunk", "Total Cost": 2084.00, "Plan Rows": 90000, "Filter": "(_hyper_1_1_chunk.total > 5)"}]}}]"#;
+    // These are answers of PostgreSQL 15 and 17, the last with TimescaleDB.
+    const DELETE: &str = include_str!("plans/delete_15.json");
+    const JOIN: &str = include_str!("plans/join_17.json");
+    const SUBQUERY: &str = include_str!("plans/subquery_17.json");
+    const HYPERTABLE: &str = include_str!("plans/hypertable_17.json");
 
     /// The indexes that are suggested for a large table `orders`.
     fn suggested(tree: &PlanTree) -> Vec<String> {
@@ -156,7 +134,7 @@ mod tests {
                 &[
                     "Sort",
                     "  Hash Join (Right)",
-                    "    Parallel Seq Scan on orders o *",
+                    "    Seq Scan on orders o *",
                     "    Hash",
                     "      Index Scan using customers_mail_key on customers c",
                 ],
@@ -171,8 +149,18 @@ mod tests {
                 ],
                 &["INDEX (customer);"],
             ),
-            // Most rows meet the condition, so an index would not help.
-            (HYPERTABLE, &["ChunkAppend on orders", "  Seq Scan on _hyper_1_1_chunk *"], &[]),
+            // Many rows meet the condition, so an index would not help.
+            (
+                HYPERTABLE,
+                &[
+                    "HypertableModify",
+                    "  Delete on orders",
+                    "    Append",
+                    "      Seq Scan on _hyper_1_1_chunk orders_1 *",
+                    "      Seq Scan on _hyper_1_2_chunk orders_2",
+                ],
+                &[],
+            ),
         ];
         for (json, outline, indexes) in rows {
             let tree = tree(&serde_json::from_str(json).unwrap()).unwrap();
