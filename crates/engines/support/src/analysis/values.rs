@@ -2,11 +2,17 @@
 //! constant, never code.
 
 use super::tokens::is_any;
-use mainstay_model::{Error, Result, query_analysis::QueryParameter, text::pluralize};
+use mainstay_model::{
+    Error, Result,
+    query_analysis::{MAX_STATEMENT_CHARS, QueryParameter},
+    text::pluralize,
+};
 use std::{collections::BTreeMap, ops::Range};
 
 /// How much of the text before a placeholder its label has.
 const LABEL_CHARS: usize = 40;
+/// A long value for a parameter that is used many times could otherwise fill the memory.
+const MAX_FILLED_BYTES: usize = 10 * MAX_STATEMENT_CHARS;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placeholder {
@@ -72,6 +78,12 @@ pub fn fill(
         // Without the spaces, a negative number after a minus would begin a comment.
         filled.push_str(&format!(" {} ", constants.join(", ")));
         done = placeholder.range.end;
+        if filled.len() > MAX_FILLED_BYTES {
+            return Err(Error::invalid(
+                "values",
+                "the values make the statement too long; use shorter ones",
+            ));
+        }
     }
     filled.push_str(&statement[done..]);
     Ok(filled)
@@ -145,5 +157,7 @@ mod tests {
         assert_eq!(filled.unwrap(), "a =  2  OR b =  1  OR c =  2 ");
         let refused = fill(statement, &placeholders, &["1".into()], quote).unwrap_err();
         assert_eq!(refused.message, "the query has 2 parameters, but got 1 value");
+        let long = ["1".to_string(), "x".repeat(MAX_FILLED_BYTES / 2)];
+        assert!(fill(statement, &placeholders, &long, quote).is_err());
     }
 }
