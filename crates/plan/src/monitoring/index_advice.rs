@@ -10,16 +10,21 @@ fn is_same(a: &IndexFinding, b: &IndexFinding) -> bool {
 }
 
 /// `left_out` has a sentence for each node of the cluster that is not among `nodes`. An index is
-/// unused only if every node says so.
+/// unused only if every node says so. All that answer have to agree on a duplicate too, as a
+/// replica that is behind may still have the index that was dropped in its place.
 pub fn combine(nodes: &[IndexAdvice], left_out: Vec<String>) -> IndexAdvice {
     let uses_are_known = left_out.is_empty() && nodes.iter().all(|node| node.uses_are_known);
-    let is_unused_everywhere = |finding: &IndexFinding| {
-        uses_are_known
-            && nodes.iter().all(|node| node.findings.iter().any(|other| is_same(finding, other)))
+    let is_everywhere = |finding: &IndexFinding| {
+        nodes.iter().all(|node| node.findings.iter().any(|other| is_same(finding, other)))
     };
     let mut findings: Vec<IndexFinding> = vec![];
     for finding in nodes.iter().flat_map(|node| &node.findings) {
-        if finding.problem == IndexProblem::Unused && !is_unused_everywhere(finding) {
+        let is_certain = match finding.problem {
+            IndexProblem::Unused => uses_are_known && is_everywhere(finding),
+            IndexProblem::Duplicate => is_everywhere(finding),
+            IndexProblem::Scanned | IndexProblem::Invalid => true,
+        };
+        if !is_certain {
             continue;
         }
         match findings.iter_mut().find(|known| is_same(known, finding)) {
@@ -32,7 +37,11 @@ pub fn combine(nodes: &[IndexAdvice], left_out: Vec<String>) -> IndexAdvice {
     }
     findings.sort_by_key(|finding| (finding.problem, std::cmp::Reverse(finding.size_bytes)));
     let mut warnings = left_out;
-    warnings.extend(nodes.iter().flat_map(|node| node.warnings.clone()));
+    for warning in nodes.iter().flat_map(|node| &node.warnings) {
+        if !warnings.contains(warning) {
+            warnings.push(warning.clone());
+        }
+    }
     if !uses_are_known {
         warnings.push(
             "no index is listed as unused, because the uses on some nodes are unknown".into(),
@@ -96,5 +105,11 @@ mod tests {
         let uncounted =
             combine(&[primary, IndexAdvice { uses_are_known: false, ..replica }], vec![]);
         assert_eq!(names(&uncounted), ["large", "twin"]);
+    }
+
+    #[test]
+    fn a_duplicate_that_only_a_replica_sees_is_not_listed() {
+        let replica = node(&[(IndexProblem::Duplicate, "twin")], 60);
+        assert!(combine(&[node(&[], 60), replica], vec![]).findings.is_empty());
     }
 }

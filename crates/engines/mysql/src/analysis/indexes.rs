@@ -13,12 +13,15 @@ use mainstay_engine_support::analysis::indexes::{
     IndexDefinition, LARGE_TABLE_ROWS, MAX_SCANNED_TABLES, MIN_SCANS, TableOfFinding,
 };
 use mainstay_model::{
-    query_analysis::{IndexAdvice, IndexFinding, StatisticsAge},
+    query_analysis::{IndexAdvice, IndexFinding, IndexProblem, StatisticsAge},
     workload::QueryStats,
 };
 use std::collections::BTreeMap;
 
 const DOING: &str = "reading the indexes";
+/// A check for duplicates, or the poll of an empty queue, may never find a row.
+const UNCOUNTED_SEARCHES: &str = "MariaDB does not count a search that finds no row, so an index that is listed as unused may be needed; \
+    try ALTER TABLE … ALTER INDEX … IGNORED before you drop it, which NOT IGNORED undoes at once";
 
 /// Rows of texts by database and table, which were their first two values. NULL is an empty text.
 type RowsByTable = BTreeMap<(String, String), Vec<Vec<String>>>;
@@ -181,6 +184,10 @@ pub(super) async fn advice(node: &Node, queries: &[QueryStats]) -> Result<IndexA
         if rows >= LARGE_TABLE_ROWS && rows_read >= MIN_SCANS * rows {
             scanned.push((rows_read, figure(1), table));
         }
+    }
+    let has_unused = advice.findings.iter().any(|finding| finding.problem == IndexProblem::Unused);
+    if has_unused && dialect(node).vendor == Vendor::MariaDb {
+        advice.warnings.push(UNCOUNTED_SEARCHES.into());
     }
     scanned.sort_by_key(|(rows_read, ..)| std::cmp::Reverse(*rows_read));
     scanned.truncate(MAX_SCANNED_TABLES);

@@ -84,7 +84,7 @@ pub(super) async fn advice(node: &Node, queries: &[QueryStats]) -> Result<IndexA
         match findings(node, &database, queries).await {
             Ok(found) => advice.findings.extend(found),
             Err(e) => advice.warnings.push(format!(
-                "database {database} is left out on {}, so none of its indexes is listed as unused: {}",
+                "database {database} is left out on {}, so none of its indexes is listed as unused or duplicate: {}",
                 node.plan.name, e.message
             )),
         }
