@@ -40,6 +40,8 @@ pub struct ExplainRequest {
     pub is_recorded: bool,
     /// One for each parameter, or none.
     pub values: Vec<String>,
+    /// Whether the caller may see the values of rows, which some engines put into their plans.
+    pub may_see_data: bool,
 }
 
 impl ExplainRequest {

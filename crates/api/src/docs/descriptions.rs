@@ -38,7 +38,8 @@ const ROWS: &[(&str, &str)] = &[
     (
         "explainQuery",
         "Asks the primary for its plan, as the cluster's user in a read-only transaction. The query is not run. If `needs_values` is \
-         set, repeat the request with `values`. `values` and `statement` require the role `admin`.",
+         set, repeat the request with `values`. `values` and `statement` require the role `admin`, as does any plan of an engine \
+         that puts the values of rows into its plans.",
     ),
     (
         "showIndexAdvice",

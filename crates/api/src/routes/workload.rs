@@ -122,7 +122,9 @@ pub(crate) async fn explain(
     if !values.is_empty() || statement.is_some() {
         c.require(Role::Admin)?;
     }
-    let plan = query_analysis::explain(&s.app, &cluster, &query, statement, values).await?;
+    let may_see_data = c.require(Role::Admin).is_ok();
+    let plan =
+        query_analysis::explain(&s.app, &cluster, &query, statement, values, may_see_data).await?;
     Ok(Json(plan).into_response())
 }
 

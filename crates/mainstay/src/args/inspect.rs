@@ -57,7 +57,7 @@ pub struct Trend {
 /// run
 #[derive(Debug, Args)]
 #[command(after_help = "\
-If the engine needs values for the query's placeholders, the command asks for them. --value and --statement need the role admin.
+If the engine needs values for the query's placeholders, the command asks for them. --value and --statement need the role admin, as does any plan of an engine that puts the values of rows into its plans.
 
 Examples:
   mainstay cluster explain shop 8107345521-16385-16384

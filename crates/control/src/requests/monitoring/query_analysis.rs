@@ -48,6 +48,7 @@ pub async fn explain(
     id: &str,
     statement: Option<String>,
     values: Vec<String>,
+    may_see_data: bool,
 ) -> Result<QueryPlan> {
     check_texts(statement.as_deref(), &values)?;
     require_support(app, cluster).await?;
@@ -61,6 +62,7 @@ pub async fn explain(
         is_recorded: statement.is_none(),
         statement: statement.or(query.query).unwrap_or_default(),
         values,
+        may_see_data,
     };
     let verb = GetQueryPlan { plan: topology.plan(primary)?, request };
     let mut plan = app.agent.call(&verb).await?;

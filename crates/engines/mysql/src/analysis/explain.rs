@@ -41,6 +41,12 @@ pub(super) async fn query_plan(node: &Node, request: &ExplainRequest) -> Result<
     if request.values.is_empty() && !placeholders.is_empty() {
         return Ok(QueryPlan { needs_values: true, ..plan });
     }
+    // The planner reads a row that it finds by a constant key, and prints its values in conditions.
+    if !request.may_see_data {
+        return Err(Error::forbidden(
+            "this engine's plans can contain the values of rows, so they need the role admin",
+        ));
+    }
     let query = fill(&query, &placeholders, &request.values, literal)?;
     if is_change {
         plan.notes.push("this is the plan of the SELECT that finds the statement's rows".into());

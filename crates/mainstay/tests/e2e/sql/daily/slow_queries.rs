@@ -270,6 +270,13 @@ fn values_need_the_role_admin(shop: &Shop, id: &str) {
         let untyped = top_query(m, "select", "earlier");
         is_refused(m, &explain(&untyped, &[]), "interval $1");
         m.cli(&explain(&untyped, &["--value", "2 days"]));
+    } else {
+        // This query has no placeholder, but its plan has a value of the last order.
+        shop.sql("select count(*) as alike from orders a, orders b where b.id = (select max(id) from orders) and a.status = b.status");
+        let alike = top_query(m, "select", "alike");
+        let refused = run(operator, &explain(&alike, &[]));
+        assert!(refused.code != 0 && refused.err.contains("role admin"), "{refused:?}");
+        m.cli(&explain(&alike, &[]));
     }
     let audit = m.cli(&["audit", "list"]).to_string();
     assert!(audit.contains("explainQuery") && !audit.contains("select 1"), "{audit}");
@@ -300,6 +307,8 @@ fn indexes_are_judged_on_all_nodes(shop: &Shop) {
         (unused.len() == 1 && unused[0].contains("Odd")).then_some(found)
     });
     assert_eq!(indexes(&found, "duplicate", "items"), ["by_a"], "{found}");
+    let warns_of_misses = found["warnings"].to_string().contains("finds no row");
+    assert_eq!(warns_of_misses, shop.engine == "mariadb", "{found}");
     let ages = found["statistics"].as_array().unwrap();
     assert!(ages.len() == 2 && ages.iter().all(|age| age["counted_seconds"].is_u64()), "{found}");
 
