@@ -235,7 +235,7 @@ Databases keep running when the agent stops; `mainstay down --engines` stops the
 
 Example:
   mainstay agent run")]
-    Run(Run),
+    Run(Box<Run>),
     /// Print the URL and the password of a node on this machine, and start the node if it is
     /// stopped
     #[command(after_help = "\
