@@ -28,6 +28,8 @@ use std::{
 
 /// The unit in which the log is written.
 const PAGE: u64 = 8192;
+/// The kernel does not read ahead backwards, so each single page would wait for the disk.
+const READ_BYTES: u64 = 4 << 20;
 /// What a replica replays in a second at the very least.
 const SLOWEST: u64 = 4 << 20;
 
@@ -129,11 +131,15 @@ fn left(
 /// is full of pages of earlier places.
 fn last_page(path: &Path, begin: u64, size: u64) -> io::Result<Option<u64>> {
     let file = files::open(path)?;
-    let mut address = [0; 8];
-    for at in (0..size / PAGE).rev().map(|page| page * PAGE) {
-        file.read_exact_at(&mut address, at + 8)?;
-        if u64::from_ne_bytes(address) == begin + at {
-            return Ok(Some(begin + at));
+    let mut block = vec![];
+    for start in (0..size.div_ceil(READ_BYTES)).rev().map(|number| number * READ_BYTES) {
+        block.resize(READ_BYTES.min(size - start) as usize, 0);
+        file.read_exact_at(&mut block, start)?;
+        for (number, page) in block.chunks_exact(PAGE as usize).enumerate().rev() {
+            let address = begin + start + number as u64 * PAGE;
+            if page[8..16] == address.to_ne_bytes() {
+                return Ok(Some(address));
+            }
         }
     }
     Ok(None)
