@@ -47,6 +47,8 @@ pub struct Assembler<'a> {
     pub ids: &'a Spool,
     /// In path order, but for our own record, which comes last.
     pub listed: Peekable<std::vec::IntoIter<ReadEntry>>,
+    /// A directory of the earlier snapshot that need not be read again.
+    pub parsed: Option<(TreeId, Tree)>,
     pub progress: &'a Progress,
 }
 
@@ -54,7 +56,7 @@ impl Assembler<'_> {
     /// Stores the directory `path`. `base` is the same one in the earlier snapshot; if that cannot
     /// be read, it counts as empty.
     pub fn tree(&mut self, path: &Path, base: Option<TreeId>) -> Result<TreeId> {
-        let base = base.and_then(|id| self.blobs.tree(&id).ok());
+        let base = base.and_then(|id| self.earlier_tree(id));
         let earlier: HashMap<&str, _> =
             base.iter().flat_map(Tree::nodes).map(|found| (found.0.name.as_str(), found)).collect();
         let mut entries = vec![];
@@ -89,6 +91,11 @@ impl Assembler<'_> {
             self.packer.add(BlobType::Tree, tree.id, tree.bytes, tree.size)?;
         }
         Ok(Id::new(tree.id).into())
+    }
+
+    fn earlier_tree(&mut self, id: TreeId) -> Option<Tree> {
+        let parsed = self.parsed.take_if(|(parsed, _)| *parsed == id);
+        parsed.map(|(_, tree)| tree).or_else(|| self.blobs.tree(&id).ok())
     }
 
     /// The next entry of `dir`. A source need not name the directories that its files lie in.

@@ -25,7 +25,7 @@ pub fn base(
     let record = snapshots::record(&blobs, &found)?;
     let mut base =
         BaseSnapshot { facts: record.facts, files: HashMap::new(), manifests: HashMap::new() };
-    blobs.walk(&found.file.tree, |path, node, content| {
+    let largest = blobs.walk(&found.file.tree, |path, node, content| {
         let Some(entry) = nodes::entry(path, node) else { return Ok(()) };
         let SnapshotEntryKind::File { size } = entry.kind else { return Ok(()) };
         if lists.iter().any(|list| Path::new(list) == entry.path) {
@@ -38,6 +38,9 @@ pub fn base(
     })?;
     watch.lap("list the files of the base");
     cache.keep_base_index(blobs.index);
+    if let Some((id, tree)) = largest {
+        cache.keep_base_tree(id, tree);
+    }
     Ok(base)
 }
 

@@ -237,16 +237,18 @@ impl Blobs {
     }
 
     /// Every node below `root` in path order, directories before what they hold. Iterative, so that
-    /// no tree is too deep.
+    /// no tree is too deep. Returns the directory with the most chunks.
     pub fn walk(
         &self,
         root: &TreeId,
         mut visit: impl FnMut(PathBuf, &Node, FileChunks) -> Result<()>,
-    ) -> Result<()> {
-        let mut open = vec![(PathBuf::new(), self.tree(root)?, 0)];
-        while let Some((dir, tree, place)) = open.last_mut() {
+    ) -> Result<Option<(TreeId, Tree)>> {
+        let mut largest: Option<(TreeId, Tree)> = None;
+        let mut open = vec![(PathBuf::new(), *root, self.tree(root)?, 0)];
+        while let Some((dir, _, tree, place)) = open.last_mut() {
             let Some((node, content)) = tree.get(*place) else {
-                open.pop();
+                let finished = open.pop().map(|(_, id, tree, _)| (id, tree));
+                largest = largest.into_iter().chain(finished).max_by_key(|(_, tree)| tree.chunks());
                 continue;
             };
             *place += 1;
@@ -259,9 +261,9 @@ impl Blobs {
                         path.display()
                     ))
                 })?;
-                open.push((path, self.tree(&subtree)?, 0));
+                open.push((path, subtree, self.tree(&subtree)?, 0));
             }
         }
-        Ok(())
+        Ok(largest)
     }
 }

@@ -84,7 +84,8 @@ pub fn chunk_sums(repo: &Repo, snapshot: &str, sink: &dyn SnapshotSink) -> Resul
         let mut out = sink.create_file(&entry)?;
         out.write(&list)?;
         Ok(out.finish()?)
-    })
+    })?;
+    Ok(())
 }
 
 type Ranges = BTreeMap<PathBuf, Vec<Range<u64>>>;

@@ -25,6 +25,7 @@ use super::{
     stopwatch::Stopwatch,
     survey::{self, SnapshotStats},
     traffic,
+    trees::Tree,
     verify::{self, VerifyProgress},
 };
 use crate::{
@@ -39,7 +40,7 @@ use mainstay_drivers::{
 };
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result, Time, backup::Check, text::pluralize};
 use rustic_core::{
-    FileType, Id, SnapshotOptions,
+    FileType, Id, SnapshotOptions, TreeId,
     jiff::{Timestamp, tz::TimeZone},
     repofile::SnapshotFile,
 };
@@ -78,6 +79,7 @@ pub fn put(
     admit_label(label)?;
     let mut watch = Stopwatch::start();
     let base_index = cache.take_base_index();
+    let base_tree = cache.take_base_tree();
     let earlier = snapshots::ids_in(repo)?;
     let candidates = cache.candidates_for(&label.backup, &earlier);
     if let Some(stored) = find_published(repo, label, candidates)? {
@@ -91,8 +93,8 @@ pub fn put(
         let (blobs, rebuilt) = open_mended(repo, base_index, progress)?;
         watch.lap("read the index for the backup");
         let blobs = Arc::new(blobs);
-        let contents =
-            store(blobs.clone(), Packer::new(repo, &uploader)?, label, source, progress, &tally)?;
+        let packer = Packer::new(repo, &uploader)?;
+        let contents = store(blobs.clone(), base_tree, packer, label, source, progress, &tally)?;
         let written = uploader.written().clone();
         // A thread that stands still on the spare processor may not have let go of it.
         let index = Arc::into_inner(blobs)
@@ -167,6 +169,7 @@ pub fn lapsed(repo: &Repo) -> Error {
 /// Writes everything but the snapshot's record. Chunks that `blobs` has are not stored again.
 pub fn store(
     blobs: Arc<Blobs>,
+    parsed: Option<(TreeId, Tree)>,
     mut packer: Packer,
     label: &SnapshotLabel,
     mut source: Box<dyn SnapshotSource>,
@@ -197,9 +200,15 @@ pub fn store(
         progress.start_phase("writing the list of files");
         progress.set_total(tally.bytes());
         let listed = listed.into_iter().peekable();
-        snapshot.tree =
-            Assembler { blobs: &blobs, packer: &mut packer, ids: &chunks, listed, progress }
-                .tree(Path::new(""), base)?;
+        snapshot.tree = Assembler {
+            blobs: &blobs,
+            packer: &mut packer,
+            ids: &chunks,
+            listed,
+            parsed,
+            progress,
+        }
+        .tree(Path::new(""), base)?;
         watch.lap("write the trees");
         progress.start_phase("uploading and reading back the last packs");
         let index_files = packer.finish()?;

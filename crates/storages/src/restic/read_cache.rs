@@ -1,10 +1,12 @@
 //! What one call has read from a repository, kept for a short time for the calls that follow it.
 
-use super::{blobs::Blobs, index::Index, repo::Repo, seal::raw, snapshots::FoundSnapshot};
+use super::{
+    blobs::Blobs, index::Index, repo::Repo, seal::raw, snapshots::FoundSnapshot, trees::Tree,
+};
 use mainstay_drivers::storage::Snapshot;
 use mainstay_model::{BackupId, Result};
 use parking_lot::Mutex;
-use rustic_core::{Id, repofile::BlobType};
+use rustic_core::{Id, TreeId, repofile::BlobType};
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 /// How long the index that was read for one snapshot is kept for the next.
@@ -20,6 +22,7 @@ pub struct ReadCache {
     /// Readers that come together wait for one index, as each would need its memory.
     loading: Mutex<()>,
     base_index: Slot<Index>,
+    base_tree: Slot<(TreeId, Tree)>,
     /// The backup of each snapshot. A record never changes, as its name is its hash.
     backups: Slot<HashMap<String, BackupId>>,
 }
@@ -47,6 +50,15 @@ impl ReadCache {
     /// The index needs [`Index::reread`] before anything is built on it.
     pub fn take_base_index(&self) -> Option<Index> {
         self.base_index.lock().take()
+    }
+
+    /// Keeps the largest directory of the base of the next backup, which has most of its chunks.
+    pub fn keep_base_tree(&self, id: TreeId, tree: Tree) {
+        keep(&self.base_tree, (id, tree), FOR_BACKUP);
+    }
+
+    pub fn take_base_tree(&self) -> Option<(TreeId, Tree)> {
+        self.base_tree.lock().take()
     }
 
     /// Notes which backups these snapshots are.

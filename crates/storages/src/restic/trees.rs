@@ -99,6 +99,11 @@ impl Tree {
         }
     }
 
+    /// The number of chunks of all files.
+    pub fn chunks(&self) -> u64 {
+        self.ids.len() / ID as u64
+    }
+
     pub fn get(&self, place: usize) -> Option<(&Node, FileChunks<'_>)> {
         self.nodes.get(place).map(|(node, bytes)| (node, FileChunks::new(&self.ids, bytes.clone())))
     }

@@ -52,7 +52,7 @@ pub fn put(
         let mut packs = reusable_packs(repo)?;
         let blobs = Arc::new(Blobs::new(repo, Index::with_packs(repo, &packs)));
         let packer = Packer::new(repo, &uploader)?.keeping_index();
-        let contents = put::store(blobs, packer, label, source, progress, &tally)?;
+        let contents = put::store(blobs, None, packer, label, source, progress, &tally)?;
         packs.extend(contents.index_files.iter().flat_map(|(_, file)| file.packs.clone()));
         keep_used(&mut packs, &contents, &tally)?;
         if lock.has_lapsed() {
