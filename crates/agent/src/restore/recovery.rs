@@ -8,6 +8,7 @@ use crate::{
     agent::{Agent, CallContext},
     text::clean,
 };
+use futures::{StreamExt, stream};
 use mainstay_drivers::{
     engine::Chunking,
     progress::Progress,
@@ -27,6 +28,8 @@ use mainstay_rpc::verbs::{AdoptRepository, CheckKey, DiscoverStorage, Done, Expo
 
 /// Clocks may differ by this much. A later date is not believed.
 const AHEAD_SECONDS: f64 = 86_400.0;
+/// Listing a repository mostly waits for the storage, but needs the memory for its index.
+const SURVEYED_AT_ONCE: usize = 3;
 
 /// Lists everything that `key` can open.
 pub async fn survey(
@@ -35,13 +38,14 @@ pub async fn survey(
     key: &Secret,
     now: Time,
 ) -> Result<Vec<DiscoveredRepository>> {
-    let mut found = Vec::new();
+    let mut listings = vec![];
     for (project, cluster, edition) in storages.discover(spec).await? {
         let spec = StorageSpec { edition, ..spec.clone() };
-        found.push(
-            list_repository(storages, &reference(&spec, &project, &cluster, key), false, now).await,
-        );
+        let repository = reference(&spec, &project, &cluster, key);
+        listings.push(async move { list_repository(storages, &repository, false, now).await });
     }
+    let mut found: Vec<_> =
+        stream::iter(listings).buffer_unordered(SURVEYED_AT_ONCE).collect().await;
     found.sort_by(|a, b| (&a.name, &a.cluster, a.edition).cmp(&(&b.name, &b.cluster, b.edition)));
     Ok(found)
 }
