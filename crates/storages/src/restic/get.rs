@@ -2,13 +2,16 @@
 //! stretches of packs ahead of it, and others decode them. Memory is bounded by what is under way,
 //! not by the snapshot.
 
-use super::{blobs::Blobs, nodes, read_cache::ReadCache, repo::Repo, snapshots, table::IndexBlob};
+use super::{
+    blobs::Blobs, lanes, nodes, read_cache::ReadCache, repo::Repo, snapshots, table::IndexBlob,
+};
 use crate::{
     record,
     source::cancelled,
     workers::{Workers, processors},
 };
 use bytes::Bytes;
+use mainstay_checksums::sha256::LANES;
 use mainstay_drivers::{
     delta::ChunkChecksum,
     progress::Progress,
@@ -251,26 +254,38 @@ impl BatchSlice {
 
 /// The content of all blobs of the part, each checked.
 fn decode(blobs: &Blobs, part: &BatchSlice) -> Result<Vec<u8>> {
-    let mut plain = vec![0; part.size as usize];
-    let mut at = 0;
-    let mut previous = None;
+    let mut packs = vec![];
+    let mut stored = vec![];
     for step in part.steps() {
         let Step::Blob(blob, number) = step else { continue };
         let (pack, stretch) = &part.batch.stretches[*number];
+        let from = (u64::from(blob.offset) - stretch.start) as usize;
+        let fetched = part.fetched[*number].as_ref();
+        packs.push(pack);
+        stored.push((blob, fetched.map(|bytes| &bytes[from..][..blob.length as usize])));
+    }
+    let mut plain = vec![0; part.size as usize];
+    let mut at = 0;
+    let mut next = 0;
+    while let Some(&(blob, sealed)) = stored.get(next) {
+        if let Some(size) = lanes::open_group(&blobs.repo.seal, &stored[next..], &mut plain[at..]) {
+            at += size;
+            next += LANES;
+            continue;
+        }
         let size = blob.size() as usize;
         // Files of databases have long runs of zeros.
-        if previous.replace(blob.id) == Some(blob.id) {
+        if next > 0 && stored[next - 1].0.id == blob.id {
             plain.copy_within(at - size..at, at);
         } else {
-            let from = (u64::from(blob.offset) - stretch.start) as usize;
             let into = &mut plain[at..at + size];
-            let sealed =
-                part.fetched[*number].as_ref().map(|bytes| &bytes[from..][..blob.length as usize]);
+            let pack = packs[next];
             if sealed.is_none_or(|sealed| blobs.repo.open_blob(pack, blob, sealed, into).is_err()) {
                 into.copy_from_slice(&blobs.data(&blob.id)?);
             }
         }
         at += size;
+        next += 1;
     }
     Ok(plain)
 }

@@ -19,6 +19,7 @@ mod index;
 mod index_files;
 mod index_format;
 mod keys;
+mod lanes;
 mod lock_file;
 mod merge;
 mod needed_blobs;

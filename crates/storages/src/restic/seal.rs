@@ -131,7 +131,8 @@ impl Seal {
         }
     }
 
-    fn unpack(&self, sealed: &[u8], is_compressed: bool, plain: &mut [u8]) -> Result<()> {
+    /// Decrypts and decompresses a blob. The caller must still compare it with its hash.
+    pub fn unpack(&self, sealed: &[u8], is_compressed: bool, plain: &mut [u8]) -> Result<()> {
         let size = plain.len();
         let length = with_buffer(&SEALED, sealed.len(), |copy| {
             copy.copy_from_slice(sealed);

@@ -8,12 +8,14 @@ use super::{
     checked_read::{SLICE, check_object},
     index::{Index, Pack, PackHealth, Scope},
     index_format::IndexPack,
+    lanes::{self, SealedBlob},
     repo::Repo,
     seal::name_of,
     snapshots::{self, FoundSnapshot},
     survey::{self, SnapshotStats},
 };
 use crate::{source::Tally, workers::Workers};
+use mainstay_checksums::sha256::LANES;
 use mainstay_drivers::{progress::Progress, storage::ScrubDepth};
 use mainstay_model::{Error, ErrorKind, Result};
 use rustic_core::{FileType, Id, repofile::BlobType};
@@ -24,6 +26,8 @@ use std::{
 
 /// Each has a whole pack in memory.
 const READERS: usize = 2;
+/// Larger blobs than a sixteenth of this are opened one by one.
+const GROUP_BYTES: usize = 1 << 20;
 
 pub fn verify(
     repo: &Repo,
@@ -231,11 +235,22 @@ fn check_pack(repo: &Repo, pack: &IndexPack) -> Result<()> {
     if name_of(&bytes) != *id {
         return Err(repo.found_damaged(id, "its content does not match its hash"));
     }
-    for blob in &pack.blobs {
-        let sealed = bytes.get(blob.offset as usize..blob.end() as usize);
+    let stored: Vec<SealedBlob> = pack
+        .blobs
+        .iter()
+        .map(|blob| (blob, bytes.get(blob.offset as usize..blob.end() as usize)))
+        .collect();
+    let mut group = vec![0; GROUP_BYTES];
+    let mut next = 0;
+    while let Some(&(blob, sealed)) = stored.get(next) {
+        if lanes::open_group(&repo.seal, &stored[next..], &mut group).is_some() {
+            next += LANES;
+            continue;
+        }
         let sealed = sealed
             .ok_or_else(|| repo.found_damaged(id, "the index refers to data after its end"))?;
         repo.open_blob(id, blob, sealed, &mut vec![0; blob.size() as usize])?;
+        next += 1;
     }
     Ok(())
 }
