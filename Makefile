@@ -47,7 +47,7 @@ test-package: $(PACKAGE_INPUTS)
 test-machine: $(PACKAGE_INPUTS)
 	tests/machine/run.py $(CASES)
 
-# The files of the dashboard and of the manual, made anew where something they are made of changed.
+# The files of the dashboard and of the manual, rebuilt when their sources change.
 web: web/dist/index.html manual
 
 manual: web/manual/dist/index.html

@@ -32,7 +32,7 @@ pub trait WorkloadInspector: Send + Sync {
 #[async_trait]
 pub trait QueryAnalyzer: Send + Sync {
     /// Reads the text of a query that [`WorkloadInspector::statement_stats`] has cut. `None` if the
-    /// server has no more of it.
+    /// server does not have a longer text.
     async fn full_text(&self, _node: &Node, _id: &str) -> Result<Option<String>> {
         Ok(None)
     }

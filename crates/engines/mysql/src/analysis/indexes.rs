@@ -175,7 +175,7 @@ pub(super) async fn advice(node: &Node, queries: &[QueryStats]) -> Result<IndexA
     let mut scanned = vec![];
     for (key, figures) in &catalogue.tables {
         let figure = |at: usize| -> Option<u64> { figures.first()?.get(at)?.parse().ok() };
-        // The counters of a table begin anew when it is altered.
+        // The counters of a table are reset when it is altered.
         let counted_seconds = uptime.map(|uptime| uptime.min(figure(2).unwrap_or(uptime)));
         let table = TableOfFinding { database: &key.0, name: &key.1, counted_seconds };
         advice.findings.extend(table.index_findings(&catalogue.indexes(key, uptime.is_some())));

@@ -22,7 +22,7 @@ use tokio_postgres::Row;
 
 const DOING: &str = "reading the indexes";
 
-/// The counters begin anew after a crash and on a new replica. The server records that moment only
+/// The counters are reset after a crash and on a new replica. The server records that moment only
 /// for its shared statistics.
 const COUNTED_SECONDS: &str = "
 SELECT extract(epoch FROM now() - greatest(b.stats_reset, d.stats_reset))::bigint FROM pg_stat_bgwriter b, pg_stat_database d
