@@ -142,11 +142,8 @@ impl OpenStorages {
     }
 
     /// With another time than a minute that a far storage may be without a good answer.
-    pub fn with_patience(self, timeout: Duration) -> Self {
-        OpenStorages {
-            limits: Limits { patience: timeout, busy: timeout * 4, ..self.limits },
-            ..self
-        }
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        OpenStorages { limits: Limits { timeout, busy: timeout * 4, ..self.limits }, ..self }
     }
 
     /// With another size than 32 MiB beyond which an object goes up in parts of that size.
@@ -272,7 +269,7 @@ impl OpenStorages {
             site: shared.site.clone(),
             keep_delete: self.keep_delete,
             owner: self.owner.clone(),
-            patience: self.limits.patience,
+            timeout: self.limits.timeout,
             scratch: self.scratch.clone(),
             state_dir: self.state_dir.clone(),
             clock: self.clock.clone(),
@@ -357,7 +354,7 @@ impl OpenStorages {
             &spec.name,
             place,
             spec.secret.as_ref(),
-            self.limits.patience,
+            self.limits.timeout,
             pace,
         )?);
         links.insert(spec.id.clone(), (unlimited(spec), link.clone()));
@@ -400,7 +397,7 @@ impl Storages for OpenStorages {
             }
             StorageLocation::S3(place) => {
                 // A user is waiting, so the limit is shorter than for a backup.
-                let limits = Limits { patience: self.limits.patience / 4, ..self.limits };
+                let limits = Limits { timeout: self.limits.timeout / 4, ..self.limits };
                 let pace = self.paces.of(spec);
                 let client =
                     s3::Client::new(&spec.name, &place, spec.secret.as_ref(), limits, pace)?;
@@ -414,7 +411,7 @@ impl Storages for OpenStorages {
                     &spec.name,
                     &place,
                     spec.secret.as_ref(),
-                    self.limits.patience / 4,
+                    self.limits.timeout / 4,
                     pace,
                 )?);
                 self.pool.run(PoolLane::Ask, move |_| Sftp::check(link)).await

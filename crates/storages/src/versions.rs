@@ -41,7 +41,7 @@ impl ObjectVersions for OpenStorages {
     ) -> Result<Option<Vec<ForeignDeletion>>> {
         // A user is waiting.
         let Some(client) =
-            self.present(spec, Limits { patience: self.limits.patience / 4, ..self.limits })?
+            self.present(spec, Limits { timeout: self.limits.timeout / 4, ..self.limits })?
         else {
             return Ok(None);
         };

@@ -137,7 +137,7 @@ pub(crate) async fn moving<T>(
 /// The copies of one backup, in the order of the request.
 pub(crate) struct Copies {
     each: Vec<CopyTarget>,
-    patience: Duration,
+    timeout: Duration,
 }
 
 struct CopyTarget {
@@ -228,7 +228,7 @@ impl Copies {
         for repository in repositories {
             each.push(CopyTarget::find(storages, repository, label, progress).await);
         }
-        Copies { each, patience: STORAGE_TIMEOUT }
+        Copies { each, timeout: STORAGE_TIMEOUT }
     }
 
     /// Copies the backup to the other storages if one of them already has it. `false` if none has.
@@ -265,7 +265,7 @@ impl Copies {
                 data,
                 storage.uses_reflinks(),
             );
-            match within(self.patience, storage.free_bytes()).await {
+            match within(self.timeout, storage.free_bytes()).await {
                 Ok(Some(free)) if free < needed => {
                     one.result = Some(Err(free_space::full(&one.name, free, needed)))
                 }
@@ -326,9 +326,9 @@ impl Copies {
         let results = match &storages[..] {
             [(name, only)] => {
                 let base = bases.into_iter().next().flatten();
-                vec![put_alone(name, &**only, label, source, base, progress, self.patience).await]
+                vec![put_alone(name, &**only, label, source, base, progress, self.timeout).await]
             }
-            all => match one_pass(all, label, source, bases, progress, self.patience).await {
+            all => match one_pass(all, label, source, bases, progress, self.timeout).await {
                 Err(e) if OF_THE_BASE.contains(&e.code) => {
                     storages.iter().map(|_| Err(e.clone())).collect()
                 }

@@ -123,7 +123,7 @@ impl Place {
 /// Starts both as new processes would: with nothing in memory.
 async fn start_processes(world: &World) -> Desk {
     let own = world.outside.data_dir().join("agent");
-    let storages = OpenStorages::new().with_clock(Arc::new(now)).with_patience(STORAGE_TIMEOUT);
+    let storages = OpenStorages::new().with_clock(Arc::new(now)).with_timeout(STORAGE_TIMEOUT);
     let storages = storages.with_uploads(own.join("uploads")).with_scratch(own);
     world.set_storages(Arc::new(storages));
     world.start_agent().await.unwrap();

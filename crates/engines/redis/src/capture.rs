@@ -44,7 +44,7 @@ pub(super) async fn capture(
 ) -> Result<Box<dyn SnapshotSource>> {
     let mut session = admin(node).await?;
     let before = session.info().await?;
-    let every = patience(&mut session).await? / 3;
+    let every = replication_timeout(&mut session).await? / 3;
     if !before.is("loading", "0") {
         let sentence =
             format!("{} is still loading its data; back it up when it is ready", node.plan.name);
@@ -125,8 +125,8 @@ fn wait_for_forks(admin: &Access, progress: &Progress) -> Result<()> {
     Ok(())
 }
 
-/// How long the server bears that nobody takes what it sends.
-async fn patience(session: &mut Session) -> Result<Duration> {
+/// How long the server waits for a replica that reads nothing.
+async fn replication_timeout(session: &mut Session) -> Result<Duration> {
     let mut question = redis::cmd("CONFIG");
     question.arg("GET").arg("repl-timeout");
     let found: BTreeMap<String, u64> = session.ask("reading its timeout", &question).await?;

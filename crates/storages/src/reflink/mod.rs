@@ -40,13 +40,13 @@ use std::sync::{Arc, atomic::AtomicBool};
 
 /// The snapshots of one cluster.
 pub struct Snapshots {
-    shelf: SnapshotDirectory,
+    snapshot_dir: SnapshotDirectory,
     pool: Pool,
 }
 
 impl Snapshots {
     pub fn new(snapshot_dir: SnapshotDirectory, pool: Pool) -> Self {
-        Snapshots { shelf: snapshot_dir, pool }
+        Snapshots { snapshot_dir, pool }
     }
 
     async fn run<T, F>(&self, lane: PoolLane, work: F) -> Result<T>
@@ -54,7 +54,7 @@ impl Snapshots {
         T: Send + 'static,
         F: FnOnce(&SnapshotDirectory, Arc<AtomicBool>) -> Result<T> + Send + 'static,
     {
-        let snapshot_dir = self.shelf.clone();
+        let snapshot_dir = self.snapshot_dir.clone();
         self.pool.run(lane, move |abandoned| work(&snapshot_dir, abandoned)).await
     }
 }
@@ -158,7 +158,7 @@ impl Storage for Snapshots {
     }
 
     fn manual_commands(&self, snapshot: &str, _key_file: &str, target: &str) -> Vec<String> {
-        let files = self.shelf.snapshot(snapshot).join(directory::FILES);
+        let files = self.snapshot_dir.snapshot(snapshot).join(directory::FILES);
         vec![
             format!("mkdir -p -m 700 {}", quoted(target)),
             format!(

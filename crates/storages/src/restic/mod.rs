@@ -91,14 +91,14 @@ const PRUNE_INTERVAL: SignedDuration = SignedDuration::from_hours(20);
 pub struct Restic {
     repo: Repo,
     pool: Pool,
-    patience: Duration,
+    timeout: Duration,
     cache: Arc<ReadCache>,
 }
 
 impl Restic {
     pub(crate) fn open(opening: OpenParameters, way: OpenMode, pool: Pool) -> Result<Restic> {
-        let timeout = opening.patience;
-        Ok(Restic { repo: opening.run(way)?, pool, patience: timeout, cache: Arc::default() })
+        let timeout = opening.timeout;
+        Ok(Restic { repo: opening.run(way)?, pool, timeout, cache: Arc::default() })
     }
 
     /// Whether what it was opened from lies there still, and no other repository in its place:
@@ -349,15 +349,15 @@ impl Storage for Restic {
     async fn prune(&self) -> Result<u64> {
         let begun = Instant::now();
         loop {
-            let held = self.without_backups(|waited| waited < self.patience / 12).await?;
+            let held = self.without_backups(|waited| waited < self.timeout / 12).await?;
             match self
                 .write(PoolLane::Write, held, |repo, abandoned| {
                     prune::prune(repo, &Progress::default(), abandoned)
                 })
                 .await
             {
-                Err(e) if e.code == repository_lock::LOCKED && begun.elapsed() < self.patience => {
-                    tokio::time::sleep(self.patience / 12).await
+                Err(e) if e.code == repository_lock::LOCKED && begun.elapsed() < self.timeout => {
+                    tokio::time::sleep(self.timeout / 12).await
                 }
                 Err(e) => return Err(e),
                 Ok(pruned) => {

@@ -35,7 +35,7 @@ pub struct OpenParameters {
     pub owner: Owner,
     /// How long space that is not needed any more waits for others to be done with the repository;
     /// then it comes back with a later deletion.
-    pub patience: Duration,
+    pub timeout: Duration,
     pub scratch: Option<PathBuf>,
     pub state_dir: Option<PathBuf>,
     pub clock: Clock,

@@ -122,7 +122,7 @@ async fn small_files_are_read_by_the_pack() {
 
 /// A repository that is there, with a way in that is given up after two seconds.
 async fn impatient(server: &S3Server) -> (OpenStorages, RepositoryRef, Arc<dyn Storage>) {
-    let storages = OpenStorages::new().with_patience(Duration::from_secs(3));
+    let storages = OpenStorages::new().with_timeout(Duration::from_secs(3));
     let reference = server.reference("", PAGES);
     let storage = storages.open(&reference, true).await.unwrap();
     (storages, reference, storage)
@@ -136,7 +136,7 @@ fn source() -> Box<dyn SnapshotSource> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bad_day_of_the_server_is_sat_out() {
     let server = S3Server::start().await;
-    let storages = OpenStorages::new().with_patience(Duration::from_secs(30));
+    let storages = OpenStorages::new().with_timeout(Duration::from_secs(30));
     let storage = storages.open(&server.reference("", PAGES), true).await.unwrap();
     let count = AtomicUsize::new(0);
     server.script(move |_| match count.fetch_add(1, Ordering::SeqCst) % 6 {
@@ -232,7 +232,7 @@ async fn a_record_whose_write_is_in_doubt_is_taken_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upload_that_fails_leaves_no_parts() {
     let server = S3Server::start().await;
-    let storages = OpenStorages::new().with_patience(Duration::from_secs(3)).with_parts(5 << 20);
+    let storages = OpenStorages::new().with_timeout(Duration::from_secs(3)).with_parts(5 << 20);
     let storage = storages.open(&server.reference("", PAGES), true).await.unwrap();
     server
         .script(|s| if s.is("PUT", "partNumber=2") { Fault::Answer(503, "") } else { Fault::None });
@@ -265,7 +265,7 @@ async fn connections_that_break_in_the_middle_are_taken_up_again() {
     ] {
         let server = S3Server::start().await;
         let storages =
-            OpenStorages::new().with_patience(Duration::from_secs(12)).with_parts(5 << 20);
+            OpenStorages::new().with_timeout(Duration::from_secs(12)).with_parts(5 << 20);
         let storage = storages.open(&server.reference("", PAGES), true).await.unwrap();
         let times = Arc::new(AtomicUsize::new(0));
         let bad = fault.clone();
@@ -324,7 +324,7 @@ async fn an_upload_whose_end_was_not_heard_of_is_found() {
     for heard in [false, true] {
         let server = S3Server::start().await;
         let storages =
-            OpenStorages::new().with_patience(Duration::from_secs(12)).with_parts(5 << 20);
+            OpenStorages::new().with_timeout(Duration::from_secs(12)).with_parts(5 << 20);
         let storage = storages.open(&server.reference("", PAGES), true).await.unwrap();
         let once = AtomicUsize::new(0);
         server.script(move |s| {
@@ -371,7 +371,7 @@ async fn what_a_server_cannot_do_is_done_without_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_credentials_and_buckets_are_named() {
     let server = S3Server::start().await;
-    let storages = OpenStorages::new().with_patience(Duration::from_secs(3));
+    let storages = OpenStorages::new().with_timeout(Duration::from_secs(3));
     let mut wrong = server.reference("", PAGES);
     wrong.storage.secret = Some(Secret::new("rotated-away"));
     let error = storages.open(&wrong, true).await.err().unwrap();
@@ -453,7 +453,7 @@ async fn every_wrong_answer_fails_by_name_and_the_next_backup_is_fine() {
 
 async fn looked_at(server: &S3Server) -> StorageReport {
     OpenStorages::new()
-        .with_patience(Duration::from_secs(20))
+        .with_timeout(Duration::from_secs(20))
         .check(&server.spec("backups"))
         .await
         .unwrap()

@@ -83,7 +83,7 @@ async fn restic_reads_what_lies_there() {
 #[tokio::test(flavor = "multi_thread")]
 async fn strangers_are_not_spoken_to() {
     let Some(server) = SftpServer::start() else { return };
-    let storages = OpenStorages::new().with_patience(Duration::from_secs(10));
+    let storages = OpenStorages::new().with_timeout(Duration::from_secs(10));
     let mut other = server.reference(PAGES);
     let StorageLocation::Sftp(place) = &mut other.storage.place else { unreachable!() };
     let real = place.host_key.clone();
@@ -104,7 +104,7 @@ async fn strangers_are_not_spoken_to() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_connection_is_made_again_and_a_dead_server_given_up() {
     let Some(mut server) = SftpServer::start() else { return };
-    let storages = OpenStorages::new().with_patience(Duration::from_secs(20));
+    let storages = OpenStorages::new().with_timeout(Duration::from_secs(20));
     let reference = server.reference(PAGES);
     let storage = storages.open(&reference, true).await.unwrap();
     let stored =
@@ -153,7 +153,7 @@ async fn damage_is_found_and_named() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_doctor_tries_all_a_backup_needs_and_leaves_nothing() {
     let Some(mut server) = SftpServer::start() else { return };
-    let storages = OpenStorages::new().with_patience(Duration::from_secs(12));
+    let storages = OpenStorages::new().with_timeout(Duration::from_secs(12));
     let report = storages.check(&server.spec()).await.unwrap();
     let failed: Vec<_> = report.rows.iter().filter(|r| r.failed()).collect();
     // The machine's disk may well be full.

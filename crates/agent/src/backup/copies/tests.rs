@@ -153,7 +153,7 @@ impl Bench {
     async fn capture(&self, dies: Dies, point: u64) -> Result<Vec<Result<StoredSnapshot>>> {
         let mut copies =
             Copies::find(&self.storages, &self.repositories, &self.label, &self.progress).await;
-        copies.patience = Duration::from_secs(1);
+        copies.timeout = Duration::from_secs(1);
         if !copies.complete_from_a_good_one(&self.label, &self.progress).await && copies.has_open()
         {
             copies.read_once(&self.label, self.source(dies, point), &self.progress).await?;

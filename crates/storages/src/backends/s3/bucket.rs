@@ -22,8 +22,8 @@ pub fn open_bucket(
     let usual = Limits::default();
     // A shorter timeout than usual means that a user is waiting.
     let limits = Limits {
-        patience: timeout,
-        busy: if timeout < usual.patience { timeout } else { usual.busy },
+        timeout,
+        busy: if timeout < usual.timeout { timeout } else { usual.busy },
         ..usual
     };
     let client = Client::new(&place.bucket, place, Some(secret), limits, Arc::default())?;

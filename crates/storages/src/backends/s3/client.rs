@@ -1,7 +1,7 @@
 //! Sends one signed request to an S3 server, with retries.
 //!
 //! Retryable statuses (429, 5xx), timeouts, resets and truncated bodies are retried with
-//! exponential backoff and jitter: for `Limits::patience` if the server is silent, and much longer
+//! exponential backoff and jitter: for `Limits::timeout` if the server is silent, and much longer
 //! while it answers. Then the call fails with a transient error. Later calls retry only briefly
 //! until one succeeds, so that cleaning up after a dead storage does not take hours. Only time
 //! without progress counts, so a slow upload does not time out.
@@ -47,7 +47,7 @@ use tokio::{
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
     /// How long a storage may be without a good answer.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// How long a transfer waits for a storage that answers "later".
     pub busy: Duration,
     /// Objects larger than this go up in parts of this size.
@@ -59,7 +59,7 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Limits {
-            patience: Duration::from_secs(60),
+            timeout: Duration::from_secs(60),
             busy: Duration::from_secs(15 * 60),
             part: 32 << 20,
             requests: 8,
@@ -119,7 +119,7 @@ impl Client {
         })?;
         Ok(Client {
             name: name.to_owned(),
-            http: super::addressing::http(place, limits.patience / 6)?,
+            http: super::addressing::http(place, limits.timeout / 6)?,
             is_proxied: proxy_of(&endpoint(&place.endpoint)?).is_some(),
             past: place.as_of.map(BucketAsOf::new).transpose()?,
             place: place.clone(),
@@ -185,7 +185,7 @@ impl Client {
     /// To the bucket as it is now.
     pub async fn send_as_is(&self, ask: &BucketRequest) -> Result<Reply> {
         let door = self.door().await?;
-        let reply = self.send_to(door, ask, self.patience()).await?;
+        let reply = self.send_to(door, ask, self.current_timeout()).await?;
         let is_plain_read = matches!(ask.method, Method::GET | Method::HEAD)
             && !ask.key.is_empty()
             && ask.query.is_empty();
@@ -206,7 +206,7 @@ impl Client {
             .query("list-type", "2")
             .query("max-keys", "1")
             .query("prefix", key);
-        let list = self.send_to(door, &ask, self.patience()).await?;
+        let list = self.send_to(door, &ask, self.current_timeout()).await?;
         let mut found = Vec::new();
         match page(&list.body, &mut found) {
             Ok(next) if found.first().map_or(next.is_none(), |first| first.key != key) => {
@@ -239,7 +239,7 @@ impl Client {
         let mut quiet_since: Option<Instant> = None;
         let mut failing_since: Option<Instant> = None;
         // Those who ask a small question give up after a minute, and so do shortened attempts.
-        let busy = if timeout < self.limits.patience || pool::is_asking() {
+        let busy = if timeout < self.limits.timeout || pool::is_asking() {
             timeout
         } else {
             self.limits.busy
@@ -280,17 +280,17 @@ impl Client {
         *given_up = if good { None } else { Some(Instant::now()) };
     }
 
-    fn patience(&self) -> Duration {
+    fn current_timeout(&self) -> Duration {
         let given_up = *self.given_up.lock();
         match given_up {
-            Some(at) if at.elapsed() < self.limits.patience => self.limits.patience / 20,
-            _ => self.limits.patience,
+            Some(at) if at.elapsed() < self.limits.timeout => self.limits.timeout / 20,
+            _ => self.limits.timeout,
         }
     }
 
     /// The backoff doubles from a 600th of the timeout to a tenth, and half of it is random.
     fn pause(&self, attempts: u32) -> Duration {
-        let whole = (self.limits.patience / 600) * 2u32.pow(attempts.min(6));
+        let whole = (self.limits.timeout / 600) * 2u32.pow(attempts.min(6));
         whole.mul_f64(0.5 + rand::random::<f64>() / 2.0)
     }
 
@@ -313,7 +313,7 @@ impl Client {
             answer = self.exchange(door, ask, payload, &beat, turn) => {
                 answer.map_err(|(why, last_word)| FailedAttempt { last_word, ..missed(why) })?
             }
-            () = beat.stalled(self.limits.patience / 3) => return Err(missed("no answer".into())),
+            () = beat.stalled(self.limits.timeout / 3) => return Err(missed("no answer".into())),
         };
         match later(ask, &answer) {
             None => Ok(answer),
@@ -325,7 +325,7 @@ impl Client {
                     .and_then(|v| v.parse().ok())
                     .map(Duration::from_secs);
                 Err(FailedAttempt {
-                    pause: asked.map(|d| d.min(self.limits.patience / 6)),
+                    pause: asked.map(|d| d.min(self.limits.timeout / 6)),
                     is_busy: true,
                     ..missed(why)
                 })
@@ -482,7 +482,7 @@ async fn find_door(client: &Client) -> Result<S3Addressing> {
     for (n, style) in styles.iter().enumerate() {
         // An address style that gets no answer is given up sooner.
         let timeout =
-            if n + 1 < styles.len() { client.limits.patience / 10 } else { client.limits.patience };
+            if n + 1 < styles.len() { client.limits.timeout / 10 } else { client.limits.timeout };
         let door = S3Addressing::new(place, *style, given)?;
         last = ask_location(client, door, timeout).await;
         if last.is_ok() {

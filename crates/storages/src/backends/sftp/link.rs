@@ -36,7 +36,7 @@ pub struct Link {
     /// The host's key, once it was found by its fingerprint.
     known: OnceCell<PublicKey>,
     handle: Handle,
-    patience: Duration,
+    timeout: Duration,
     session: tokio::sync::Mutex<Option<Arc<Session>>>,
     given_up: Mutex<Option<Instant>>,
 }
@@ -97,7 +97,7 @@ impl Link {
             secret: secret.cloned().ok_or_else(missing)?,
             known: OnceCell::new(),
             handle: Handle::current(),
-            patience: timeout,
+            timeout,
             session: tokio::sync::Mutex::default(),
             given_up: Mutex::default(),
         })
@@ -115,15 +115,15 @@ impl Link {
     /// Does `work`, again on a new connection where the one it had broke. What the server itself
     /// says of the request is an answer, good or bad.
     pub async fn with<T>(&self, work: impl AsyncFn(&Session) -> Outcome<T>) -> Result<Outcome<T>> {
-        let timeout = self.patience();
+        let timeout = self.current_timeout();
         let mut failing = None;
-        let mut pause = self.patience / 200;
+        let mut pause = self.timeout / 200;
         loop {
             let begun = Instant::now();
             let why = match self.session().await {
                 Err(e) if !e.is_transient() => return Err(e),
                 Err(e) => e.message,
-                Ok(session) => match session.answered(work(&session), self.patience / 3).await {
+                Ok(session) => match session.answered(work(&session), self.timeout / 3).await {
                     Ok(done) => {
                         self.note(true);
                         return Ok(Ok(done));
@@ -141,14 +141,14 @@ impl Link {
             // A request is given up after a third of the timeout; before that it moved, however
             // long it took.
             let quiet = *failing.get_or_insert_with(|| {
-                Instant::now().checked_sub(self.patience / 3).map_or(begun, |t| t.max(begun))
+                Instant::now().checked_sub(self.timeout / 3).map_or(begun, |t| t.max(begun))
             });
             if quiet.elapsed() + pause >= timeout {
                 self.note(false);
                 return Err(self.gone(quiet.elapsed(), &why));
             }
             tokio::time::sleep(pause.mul_f64(0.5 + rand::random::<f64>() / 2.0)).await;
-            pause = (pause * 2).min(self.patience / 10);
+            pause = (pause * 2).min(self.timeout / 10);
         }
     }
 
@@ -157,11 +157,11 @@ impl Link {
     }
 
     /// After it was given up, a storage is only tried briefly.
-    fn patience(&self) -> Duration {
+    fn current_timeout(&self) -> Duration {
         let given_up = *self.given_up.lock();
         match given_up {
-            Some(at) if at.elapsed() < self.patience => self.patience / 20,
-            _ => self.patience,
+            Some(at) if at.elapsed() < self.timeout => self.timeout / 20,
+            _ => self.timeout,
         }
     }
 
@@ -180,7 +180,7 @@ impl Link {
         if let Some(session) = &*held {
             return Ok(session.clone());
         }
-        let opened = tokio::time::timeout(self.patience / 3, self.open()).await;
+        let opened = tokio::time::timeout(self.timeout / 3, self.open()).await;
         let slow = |_| Error::unavailable(ErrorCode::StorageUnreachable, "it does not answer");
         let session = Arc::new(opened.map_err(slow)??);
         Ok(held.insert(session).clone())
@@ -203,7 +203,7 @@ impl Link {
         let to = outgoing::resolve(host, *port).await?;
         let wanted = ssh::fingerprint(pinned);
         let connected =
-            ssh::connect(&to, Some(&wanted), Some(pinned.algorithm()), Some(self.patience / 4))
+            ssh::connect(&to, Some(&wanted), Some(pinned.algorithm()), Some(self.timeout / 4))
                 .await;
         let (mut ssh, _) =
             connected.map_err(|e| host::not_connected(Some(&self.name), host, &wanted, e))?;

@@ -114,7 +114,7 @@ async fn a_lock_is_judged_by_its_owner() {
     let uploads = dir.path().join("uploads");
     let reference = reference(&dir.path().join("place"), PAGES);
     let open = |storages: OpenStorages| {
-        let storages = storages.with_patience(Duration::from_secs(1));
+        let storages = storages.with_timeout(Duration::from_secs(1));
         let reference = reference.clone();
         async move { storages.open(&reference, true).await.unwrap() }
     };

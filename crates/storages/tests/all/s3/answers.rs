@@ -47,7 +47,7 @@ async fn an_upload_counts_when_the_server_says_its_result() {
     ] {
         let server = S3Server::start().await;
         let storages =
-            OpenStorages::new().with_patience(Duration::from_secs(12)).with_parts(5 << 20);
+            OpenStorages::new().with_timeout(Duration::from_secs(12)).with_parts(5 << 20);
         let storage = storages.open(&server.reference("", PAGES), true).await.unwrap();
         let once = AtomicUsize::new(0);
         server.script(move |s| {

@@ -30,7 +30,7 @@ async fn a_fingerprint_is_as_good_as_the_key() {
     let Some(server) = SftpServer::start() else { return };
     let mut reference = server.reference(PAGES);
     place(&mut reference.storage).host_key = fingerprint(&server, "host.pub");
-    let storages = OpenStorages::new().with_patience(Duration::from_secs(10));
+    let storages = OpenStorages::new().with_timeout(Duration::from_secs(10));
     let storage = storages.open(&reference, true).await.unwrap();
     storage.put(&label(), list([file("a", noise(1, 100_000))]), &quiet()).await.unwrap();
     place(&mut reference.storage).host_key = fingerprint(&server, "other.pub");
@@ -71,7 +71,7 @@ async fn a_slow_line_is_not_taken_for_a_dead_one() {
     let at = place(&mut reference.storage);
     at.port = slow_line(at.port, 500_000).await;
     // Silent for two seconds: dead. Two MiB are on their way at a time, which takes four.
-    let storages = OpenStorages::new().with_patience(Duration::from_secs(6));
+    let storages = OpenStorages::new().with_timeout(Duration::from_secs(6));
     let storage = storages.open(&reference, true).await.unwrap();
     let begun = Instant::now();
     let stored =
@@ -98,7 +98,7 @@ async fn a_path_may_begin_where_the_user_arrives() {
     let mut reference = server.reference(PAGES);
     let home = server.dir.path().join("home");
     place(&mut reference.storage).path = "backups/db".into();
-    let storages = OpenStorages::new().with_patience(Duration::from_secs(10));
+    let storages = OpenStorages::new().with_timeout(Duration::from_secs(10));
     let report = storages.check(&reference.storage).await.unwrap();
     assert!(report.rows.iter().all(|r| !r.failed() || r.name == "space"), "{report:#?}");
     let storage = storages.open(&reference, true).await.unwrap();
