@@ -279,6 +279,21 @@ mod tests {
     }
 
     #[test]
+    fn the_last_page_is_found_in_each_block_of_a_segment() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("segment");
+        let size = 4 * READ_BYTES;
+        let begin = 3 * size;
+        let file = File::create(&path).unwrap();
+        file.set_len(size).unwrap();
+        assert_eq!(last_page(&path, begin, size).unwrap(), None);
+        for at in [0, READ_BYTES - PAGE, READ_BYTES, 2 * READ_BYTES + PAGE, size - PAGE] {
+            file.write_all_at(&(begin + at).to_ne_bytes(), at + 8).unwrap();
+            assert_eq!(last_page(&path, begin, size).unwrap(), Some(begin + at));
+        }
+    }
+
+    #[test]
     fn the_end_is_read_from_the_statistics() {
         let text = "first record is after 0/3018000, at 0/3018018, skipping over 24 bytes\nWAL statistics between 0/3018018 and 0/4894758:\nType";
         assert_eq!(end_in(text), Some(0x489_4758));
