@@ -73,6 +73,16 @@ it.each(['shop is stopped.', 'orders will be deleted.', 'blog has no backup.', '
   expect(asSentence(text.toLowerCase())).toBe(text);
 });
 
+it.each([
+  'Some uses were counted for less than 7 days.',
+  'No index is listed as unused.',
+  'Not every node is in service.',
+  'Database reports is left out on shop-1.',
+  'shop-1 does not count uses.',
+])('makes a sentence of a warning about indexes: %s', (text) => {
+  expect(asSentence(text.toLowerCase().slice(0, -1))).toBe(text);
+});
+
 it('tells of newer data without the options of the command line', () => {
   const warning = 'newer data is available: the WAL archive reaches 2026-11-20T02:14:07Z. Choose that point in time (--from-cluster shop --until 2026-11-20T02:14:07Z)';
   expect(asSentence(warning, now, clock)).toBe('Newer data is available: the WAL archive reaches 03:14 today. Choose that point in time.');

@@ -13,7 +13,7 @@ export const markedText = (text: string, now = serverNow(), clock: Clock = {}): 
 
 /** A first word that stands right before its verb is a name, as in "shop is stopped", unless it is one of the common subjects. */
 const SUBJECT = /^\w+ (is|has|was|does|did|will|would|can|cannot|could|must|runs|needs|uses|gets|keeps|stays|starts|loses|belongs|stopped|crashed|still|already)\b/;
-const COMMON_SUBJECT = /^(an?|the|it|this|that|there|they|you|what|none|nothing|nobody|backups|clients|connections|data|exporting|failover|keys|installed|messages|operation|replicas|replication|repositories|retention|settings|shards|space|versioning|writes) /;
+const COMMON_SUBJECT = /^(an?|the|it|this|that|there|they|you|what|some|none|nothing|nobody|backups|clients|connections|data|exporting|failover|keys|installed|messages|operation|replicas|replication|repositories|retention|settings|shards|space|versioning|writes) /;
 
 /** The names of programs are typed as they stand. One with a digit, a hyphen or an underscore gets no capital anyway. */
 const PROGRAM = /^([a-z]+(ctl|utl|sql|dump|backup)|etcd|mysqld|mysqlbinlog|mariadbd?|initdb|restic|borg|sshd?|sudo|systemd) /;
