@@ -100,7 +100,15 @@ it.skipIf(isMissing(...unpacked)).each(tried)('creates, backs up and restores $t
   await mouse.press('Create cluster');
   await clusters.status('Running').waitFor({ timeout: 180_000 });
   await clusters.idle();
-  await page.getByRole('link', { name: /^(Data|Terminal)$/ }).waitFor({ state: 'detached' });
+  // None of these engines has a terminal. A tab with only one page is named after that page.
+  if (title === 'RabbitMQ') {
+    await mouse.tab('Data');
+    const pages = page.getByRole('navigation', { name: 'Pages under Data' }).getByRole('link');
+    await expect.poll(() => pages.allInnerTexts(), { timeout: 30_000 }).toEqual(['Databases', 'Queues']);
+    await mouse.tab('Overview');
+  } else {
+    await page.getByRole('link', { name: /^(Data|Terminal)$/ }).waitFor({ state: 'detached' });
+  }
   await shot('overview');
   write(login(name));
 
