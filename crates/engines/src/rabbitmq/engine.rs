@@ -135,11 +135,6 @@ impl ManagedServer for RabbitMq {
         config::service(node)
     }
 
-    /// Revision 1 has the ports of streams, and no delivery limit in new virtual hosts.
-    fn service_revision(&self) -> u32 {
-        1
-    }
-
     /// The server makes its files itself.
     async fn bootstrap(&self, node: &Node) -> Result<()> {
         if Member::read(node).await.is_ok() { Ok(()) } else { Member::default().write(node).await }
