@@ -1,5 +1,5 @@
 //! Fake notification channels that record their messages. The URL selects the behaviour: `ok`,
-//! `refuses` or `hangs`.
+//! `refuses` or `hangs`. The URL `retired` is invalid.
 
 use async_trait::async_trait;
 use mainstay_drivers::notifier::{
@@ -60,6 +60,9 @@ impl NotifierFactory for FakeNotifiers {
         let NotificationChannel::Webhook(hook) = &spec.channel else {
             return Err(Error::invalid("kind", "only webhooks here"));
         };
+        if hook.url == "retired" {
+            return Err(Error::invalid("url", "this URL is retired"));
+        }
         Ok(Arc::new(Fake {
             name: spec.name.clone(),
             does: hook.url.clone(),

@@ -1,7 +1,7 @@
 //! `GET /doctor`: who sees which finding, and who may accept it.
 
 use crate::support::{Served, serve, serve_world};
-use mainstay_model::{cluster::Cluster, role::Role};
+use mainstay_model::{Secret, cluster::Cluster, role::Role};
 use mainstay_store as store;
 use serde_json::{Value, json};
 
@@ -174,8 +174,15 @@ async fn open(s: &Served, code: &str) -> Vec<String> {
     names(&report(s, &s.admin, "").await, code, "open")
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_copy_that_an_earlier_version_masked_is_a_finding_until_its_refresh() {
+/// The command of the finding's first object.
+async fn remedy(s: &Served, code: &str) -> String {
+    let all = report(s, &s.admin, "").await;
+    let finding = find(&all, code, "open").unwrap_or_else(|| panic!("{code}: {all}"));
+    finding["objects"][0]["command"].as_str().unwrap().to_string()
+}
+
+/// With the stopped copy `staging` of `shop`, which an earlier version has masked.
+async fn serve_outdated_copy() -> Served {
     let s = serve_world().await;
     s.does("POST", "/clusters", json!({ "name": "shop", "engine": "ledger" })).await;
     s.does("POST", "/clusters/shop/backups", json!({})).await;
@@ -184,8 +191,30 @@ async fn a_copy_that_an_earlier_version_masked_is_a_finding_until_its_refresh() 
     assert!(open(&s, "masked_copy_outdated").await.is_empty());
 
     change_row(&s, "staging", |c| c.setup.copy.as_mut().unwrap().masking_revision = 0).await;
+    s.does("POST", "/clusters/staging/stop", Value::Null).await;
     assert_eq!(open(&s, "masked_copy_outdated").await, ["staging"]);
-    s.does("POST", "/clusters/staging/refresh", Value::Null).await;
+    s
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_an_earlier_version_masked_is_a_finding_until_its_refresh() {
+    let s = serve_outdated_copy().await;
+    for verb in ["start", "refresh"] {
+        let command = remedy(&s, "masked_copy_outdated").await;
+        assert_eq!(command, format!("mainstay cluster {verb} staging"));
+        s.does("POST", &format!("/clusters/staging/{verb}"), Value::Null).await;
+    }
+    assert!(open(&s, "masked_copy_outdated").await.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_outdated_copy_without_a_source_is_deleted_without_a_final_backup() {
+    let s = serve_outdated_copy().await;
+    s.does("DELETE", "/clusters/shop", json!({ "confirm": "shop" })).await;
+    let command = remedy(&s, "masked_copy_outdated").await;
+    assert_eq!(command, "mainstay cluster delete staging --skip-final-backup");
+    let body = json!({ "confirm": "staging", "skip_final_backup": true });
+    s.does("DELETE", "/clusters/staging", body).await;
     assert!(open(&s, "masked_copy_outdated").await.is_empty());
 }
 
@@ -198,6 +227,8 @@ async fn the_settings_of_the_first_release_are_a_finding_until_they_are_replaced
 
     change_row(&s, "shop", |c| c.setup.server_defaults = false).await;
     assert_eq!(open(&s, "settings_outdated").await, ["shop"]);
+    let command = remedy(&s, "settings_outdated").await;
+    assert_eq!(command, "mainstay cluster settings shop --recommended --yes");
     s.does("PATCH", "/clusters/shop/settings", json!({ "recommended": true })).await;
     assert!(open(&s, "settings_outdated").await.is_empty());
 }
@@ -215,6 +246,32 @@ async fn of_two_clusters_with_one_pooled_port_the_newer_has_the_finding() {
         change_row(&s, name, |c| c.setup.pooling = serde_json::from_value(pooling).unwrap()).await;
     }
     assert_eq!(open(&s, "pooled_port_shared").await, ["restored"]);
-    change_row(&s, "restored", |c| c.setup.pooling = None).await;
+    assert_eq!(remedy(&s, "pooled_port_shared").await, "mainstay cluster pooling restored off");
+    s.does("PUT", "/clusters/restored/pooling", json!({ "mode": null })).await;
     assert!(open(&s, "pooled_port_shared").await.is_empty());
+}
+
+#[tokio::test]
+async fn a_channel_with_a_refused_url_is_a_finding_until_it_has_another() {
+    const CODE: &str = "notification_channel_invalid";
+    const SECRET: &str = "0123456789abcdef";
+    let s = serve().await;
+    let body = json!({ "name": "ops", "kind": "webhook", "url": "ok", "secret": SECRET });
+    assert_eq!(s.admin("POST", "/notifiers", body).await.0, 201);
+    assert!(open(&s, CODE).await.is_empty());
+
+    // Only an earlier version would have stored this URL.
+    let sealer = s.app.store.sealer();
+    let mut tx = s.app.store.begin_write().await.unwrap();
+    let row = store::notifiers::by_name(&mut tx, &s.project.id, "ops").await.unwrap();
+    let spec = store::notifiers::spec(&mut tx, sealer, &row.id).await.unwrap();
+    let retired = Secret::new(spec.reveal().replace("\"ok\"", "\"retired\""));
+    store::notifiers::set_spec(&mut tx, sealer, &row.id, &retired).await.unwrap();
+    store::commit(tx).await.unwrap();
+
+    let command = remedy(&s, CODE).await;
+    assert_eq!(command, "mainstay notifier set ops --url-file FILE --secret-file SECRET_FILE");
+    let body = json!({ "url": "ok", "secret": SECRET });
+    assert_eq!(s.admin("PATCH", "/notifiers/ops", body).await.0, 200);
+    assert!(open(&s, CODE).await.is_empty());
 }

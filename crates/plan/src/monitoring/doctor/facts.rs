@@ -95,9 +95,16 @@ pub struct ProjectFacts {
     pub has_off_site_storage: bool,
     /// Whether an enabled channel gets alerts.
     pub has_notifier: bool,
-    /// The name of an enabled channel whose address this version refuses, and the reason.
-    pub invalid_notifier: Option<(String, String)>,
+    pub invalid_notifier: Option<InvalidNotifier>,
     pub kit: KitFacts,
+}
+
+/// An enabled channel whose address this version refuses.
+#[derive(Debug, Clone)]
+pub struct InvalidNotifier {
+    pub name: String,
+    pub reason: String,
+    pub has_secret: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -135,6 +142,8 @@ pub struct InstallationFacts {
     pub sso_failure: Option<String>,
     /// Whether storages may have backups of Mainstay that the keys of a project open.
     pub has_earlier_backups: bool,
+    /// The name of a storage that has no backup of Mainstay for the control-plane key yet.
+    pub storage_without_newer_backup: Option<String>,
     /// Whether version 0.1.0 created the installation.
     pub is_from_first_release: bool,
 }

@@ -4,8 +4,8 @@ use crate::monitoring::doctor::{
     checks::CHECKS,
     examine,
     facts::{
-        ClusterFacts, DoctorFacts, HostFacts, HostLoss, InstallationFacts, KitFacts,
-        NodeCertificate, ProjectFacts, ReplicationUser, ScheduleFacts,
+        ClusterFacts, DoctorFacts, HostFacts, HostLoss, InstallationFacts, InvalidNotifier,
+        KitFacts, NodeCertificate, ProjectFacts, ReplicationUser, ScheduleFacts,
     },
 };
 use mainstay_model::{
@@ -350,7 +350,7 @@ fn what_earlier_versions_have_left_in_a_cluster() {
         (
             masked_earlier,
             |f| f.upgrade.is_source_deleted = true,
-            "masked_copy_outdated: cluster delete shop",
+            "masked_copy_outdated: cluster delete shop --skip-final-backup",
         ),
         (
             |c| {
@@ -385,13 +385,21 @@ fn saved_kit() -> KitFacts {
     KitFacts { saved_at: Some(NOW), storages: vec![("local".into(), NOW.plus_days(-1))] }
 }
 
+fn retired(has_secret: bool) -> InvalidNotifier {
+    InvalidNotifier { name: "team".into(), reason: "the URL is retired".into(), has_secret }
+}
+
 #[test]
 fn projects() {
     let kit = "recovery_kit_not_saved: project recovery-key lab --with-storages --file lab.kit";
-    let cases: [Case<ProjectFacts>; 6] = [
+    let cases: [Case<ProjectFacts>; 7] = [
         (|_| {}, ""),
         (
-            |f| f.invalid_notifier = Some(("team".into(), "the URL is retired".into())),
+            |f| f.invalid_notifier = Some(retired(true)),
+            "notification_channel_invalid: notifier set team --url-file FILE --secret-file SECRET_FILE --project lab",
+        ),
+        (
+            |f| f.invalid_notifier = Some(retired(false)),
             "notification_channel_invalid: notifier set team --url-file FILE --project lab",
         ),
         (|f| f.kit.saved_at = None, kit),
@@ -477,11 +485,18 @@ fn hosts() {
 
 #[test]
 fn the_installation() {
-    let cases: [Case<InstallationFacts>; 8] = [
+    let cases: [Case<InstallationFacts>; 9] = [
         (|_| {}, ""),
         (
             |f| f.has_earlier_backups = true,
             "earlier_control_plane_backups: backup control-plane --delete-earlier",
+        ),
+        (
+            |f| {
+                f.has_earlier_backups = true;
+                f.storage_without_newer_backup = Some("local".into());
+            },
+            "earlier_control_plane_backups: backup control-plane --now",
         ),
         (
             |f| {

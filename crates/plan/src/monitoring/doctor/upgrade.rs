@@ -2,7 +2,7 @@
 
 use crate::monitoring::doctor::{
     clusters::{is_running, is_temporary, shell_word},
-    facts::{ClusterFacts, Gap, HostFacts, InstallationFacts, ProjectFacts},
+    facts::{ClusterFacts, Gap, HostFacts, InstallationFacts, InvalidNotifier, ProjectFacts},
     installation::some_of,
 };
 use mainstay_model::cluster::CopyConfig;
@@ -44,14 +44,16 @@ pub fn masked_copy_outdated(f: &ClusterFacts) -> Option<Gap> {
     let name = &f.cluster.name;
     if copy.masking_revision < CopyConfig::MASKING_REVISION {
         let found = "an earlier version of Mainstay masked its data";
-        let (detail, verb) = if f.upgrade.is_source_deleted {
-            (format!("{found}, and its source is deleted"), "delete")
+        let (detail, arguments) = if f.upgrade.is_source_deleted {
+            // A final backup would keep the original values, and a stopped copy cannot have one.
+            let detail = format!("{found}, and its source is deleted");
+            (detail, format!("delete {name} --skip-final-backup"))
         } else if is_running(f) {
-            (found.to_string(), "refresh")
+            (found.to_string(), format!("refresh {name}"))
         } else {
-            (format!("{found}, and it must run for a refresh"), "start")
+            (format!("{found}, and it must run for a refresh"), format!("start {name}"))
         };
-        return Some(Gap::new(detail).run_in(f.project, &format!("cluster {verb} {name}")));
+        return Some(Gap::new(detail).run_in(f.project, &format!("cluster {arguments}")));
     }
     let user = f.upgrade.replication_user.as_ref()?;
     let reads = "can read the original values in the copy's files";
@@ -79,21 +81,27 @@ pub fn settings_outdated(f: &ClusterFacts) -> Option<Gap> {
 }
 
 pub fn notification_channel_invalid(f: &ProjectFacts) -> Option<Gap> {
-    let (name, why) = f.invalid_notifier.as_ref()?;
-    let gap = Gap::new(format!("the channel {name} gets no messages: {why}"));
-    Some(gap.run_in(&f.name, &format!("notifier set {name} --url-file FILE")))
+    let InvalidNotifier { name, reason, has_secret } = f.invalid_notifier.as_ref()?;
+    let gap = Gap::new(format!("the channel {name} gets no messages: {reason}"));
+    // A stored secret is never used with another URL.
+    let secret = if *has_secret { " --secret-file SECRET_FILE" } else { "" };
+    Some(gap.run_in(&f.name, &format!("notifier set {name} --url-file FILE{secret}")))
 }
 
-/// The deletion is refused until the key of the newer backups is saved.
+/// The deletion is refused until each storage has a newer backup, and its key is saved.
 pub fn earlier_control_plane_backups(f: &InstallationFacts) -> Option<Gap> {
     if !f.has_earlier_backups {
         return None;
     }
     let kit = f.kit.as_ref()?;
     let detail = "the owners of the project default can read the secrets of all projects in them";
-    Some(match kit.saved_at {
-        Some(_) => Gap::new(detail).run("mainstay backup control-plane --delete-earlier"),
-        None => Gap::new(format!("{detail}; save the control-plane kit first"))
+    Some(match (kit.saved_at, &f.storage_without_newer_backup) {
+        (Some(_), None) => Gap::new(detail).run("mainstay backup control-plane --delete-earlier"),
+        (Some(_), Some(storage)) => {
+            Gap::new(format!("{detail}; the storage {storage} needs a newer backup first"))
+                .run("mainstay backup control-plane --now")
+        }
+        (None, _) => Gap::new(format!("{detail}; save the control-plane kit first"))
             .run("mainstay backup control-plane --save-kit control-plane.kit"),
     })
 }

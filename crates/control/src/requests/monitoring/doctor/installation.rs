@@ -2,7 +2,10 @@
 
 use crate::{
     App,
-    plan::monitoring::doctor::facts::{HostFacts, InstallationFacts, KitFacts},
+    plan::{
+        monitoring::doctor::facts::{HostFacts, InstallationFacts, KitFacts},
+        storages::location,
+    },
     requests::{monitoring::doctor::projects, people::second_factors},
     services::{
         self,
@@ -77,8 +80,21 @@ pub(super) async fn gather(app: &App) -> Result<InstallationFacts> {
         password_only,
         sso_failure,
         has_earlier_backups: earlier_repository.is_some(),
+        storage_without_newer_backup: storage_without_newer_backup(app).await?,
         is_from_first_release,
     })
+}
+
+async fn storage_without_newer_backup(app: &App) -> Result<Option<String>> {
+    let mut rows = self_backup::all_storages(app).await?;
+    rows.retain(location::takes_backups);
+    for row in rows {
+        let status = self_backup::standing(app, &row).await?;
+        if status.last.is_none_or(|last| last.repository.is_none()) {
+            return Ok(Some(row.name.to_string()));
+        }
+    }
+    Ok(None)
 }
 
 async fn kit(app: &App) -> Result<Option<KitFacts>> {

@@ -4,7 +4,7 @@ use crate::{
     App,
     app::cluster_cache::ClusterCache,
     plan::{
-        monitoring::doctor::facts::{KitFacts, ProjectFacts},
+        monitoring::doctor::facts::{InvalidNotifier, KitFacts, ProjectFacts},
         storages::location,
     },
     requests::monitoring::notifiers::spec,
@@ -63,7 +63,11 @@ pub(super) async fn gather(
             && let Err(e) = app.notifiers.open(&spec, vec![])
             && let Some(facts) = all.get_mut(&notifier.project)
         {
-            facts.invalid_notifier = Some((notifier.name.to_string(), e.message));
+            facts.invalid_notifier = Some(InvalidNotifier {
+                name: notifier.name.to_string(),
+                reason: e.message,
+                has_secret: spec.secret.is_some(),
+            });
         }
     }
     Ok(all)
