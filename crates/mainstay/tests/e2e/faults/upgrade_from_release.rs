@@ -1,11 +1,13 @@
-//! Upgrade from a released version: the current binary takes over its unfinished operations and its
-//! gateway.
+//! Upgrade from a released version: the current binary takes over its unfinished operations, its
+//! gateway and its nodes.
 
 use crate::{
+    basics::doctor,
     faults::killed_at_each_step::{end, follow},
     hosts::gateway_upgrade::{self, Knocker},
     support::{Mainstay, binary, sql_load, unpacked_dir},
 };
+use mainstay_testkit::until;
 
 const ROWS: &str = "select count(*), sum(n) from w";
 
@@ -49,6 +51,31 @@ fn unfinished_operations_continue() {
         let m = interrupt(release.to_str().unwrap(), command, step);
         assert_eq!(m.psql(cluster, ROWS), "200000|20000100000", "{command}");
     }
+}
+
+/// This release gave its nodes neither a user of their own nor a sandbox.
+#[test]
+#[ignore = "soak"]
+fn its_nodes_are_a_finding_until_the_printed_restart() {
+    let Some(dir) = unpacked_dir("released") else { return };
+    let mut m =
+        Mainstay::start_through(&[], dir.join("usr/lib/mainstay/mainstay").to_str().unwrap(), &[]);
+    m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1"]);
+    m.psql("shop", "create table w as select n from generate_series(1, 100) n");
+    m.kill();
+    m.program = binary().into();
+    m.up();
+
+    let finding = || doctor::open(&m, "restart_after_upgrade");
+    let is_running = || m.cli(&["cluster", "show", "shop"])["status"] == "running";
+    until("the cluster runs", is_running);
+    let found = until("doctor asks for a restart", finding);
+    let command = found["objects"][0]["command"].as_str().unwrap();
+    let args: Vec<&str> = command.split(' ').skip(1).chain(["--yes"]).collect();
+    m.cli(&args);
+    // A node that does not answer has no finding either.
+    until("the finding is gone", || is_running() && finding().is_none());
+    assert_eq!(m.psql("shop", ROWS), "100|5050");
 }
 
 #[test]
