@@ -119,8 +119,8 @@ pub struct FoundRepositoryView {
     pub engine_version: Option<String>,
     /// Whether the recovery key opens the repository.
     pub opens: bool,
-    /// Whether opening failed for another reason than the key, which `error` gives. `opens` is then
-    /// `false`, but the key may be right.
+    /// Whether opening or listing failed for another reason than the key, which `error` gives. The
+    /// backups are then unknown, and the key may be right even if `opens` is `false`.
     #[serde(default)]
     pub unchecked: bool,
     /// Why the repository cannot be read. `null` if the repository is readable.
@@ -152,6 +152,9 @@ pub struct FoundBackup {
     pub snapshot: String,
     /// Why the backup cannot be used. `null` if the backup is usable.
     pub error: Option<String>,
+    /// Whether `error` only says that the storage could not be read. The backup may be intact.
+    #[serde(default)]
+    pub unchecked: bool,
     /// Why the backup is suspicious and must be selected explicitly: it is much smaller than
     /// earlier backups, or a restore test failed. Absent if it is not suspicious.
     #[serde(default, skip_serializing_if = "Option::is_none")]

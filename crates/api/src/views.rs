@@ -389,5 +389,6 @@ fn found_backup(b: DiscoveredBackup, doubts: &mut BTreeMap<BackupId, String>) ->
         data_bytes: b.data_bytes,
         snapshot: b.snapshot,
         error: b.error,
+        unchecked: b.unchecked,
     }
 }

@@ -69,7 +69,7 @@ pub struct DiscoveredRepository {
     /// Whether the recovery key opens the repository.
     pub opens: bool,
     /// Whether opening failed for another reason than the key, which may therefore be the right
-    /// one.
+    /// one, or listing failed for another reason than damage.
     #[serde(default)]
     pub unchecked: bool,
     /// `false` if adding Mainstay's keys to the repository failed because the storage is read-only
@@ -88,6 +88,17 @@ pub struct DiscoveredRepository {
     pub wal_parts: Vec<DiscoveredWalPart>,
     /// Why the repository could not be opened or fully listed.
     pub error: Option<String>,
+}
+
+impl DiscoveredRepository {
+    /// Fails if the repository was opened, but the storage could not be read to list its backups.
+    pub fn refuse_unlisted(&self) -> Result<()> {
+        let Some(why) = self.error.as_ref().filter(|_| self.opens && self.unchecked) else {
+            return Ok(());
+        };
+        let message = format!("the backups of {} could not be listed: {why}", self.cluster);
+        Err(Error::unavailable(ErrorCode::StorageUnreachable, message).with_hint("try again"))
+    }
 }
 
 /// Explains which repositories were not opened, as clauses that continue a sentence. It is empty if
@@ -161,7 +172,39 @@ pub struct DiscoveredBackup {
     pub facts: BackupMetadata,
     /// Why the backup must not be restored; `None` if it is usable.
     pub error: Option<String>,
+    /// Whether `error` only says that the storage could not be read. The backup may be intact.
+    #[serde(default)]
+    pub unchecked: bool,
     /// The result of the backup's restore test, as recorded in the storage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tested: Option<TestVerdict>,
+}
+
+impl DiscoveredBackup {
+    /// Whether nothing is known to be wrong with the backup: it is usable or unchecked.
+    pub fn may_be_usable(&self) -> bool {
+        self.error.is_none() || self.unchecked
+    }
+
+    /// Fails if the backup could not be checked.
+    pub fn refuse_unchecked(&self) -> Result<()> {
+        let Some(why) = self.error.as_ref().filter(|_| self.unchecked) else { return Ok(()) };
+        let message =
+            format!("backup {} from {} could not be checked: {why}", self.backup, self.created_at);
+        Err(Error::unavailable(ErrorCode::StorageUnreachable, message).with_hint("try again"))
+    }
+
+    /// Fails if one of `all` is newer than this backup and could not be checked, because only the
+    /// user may choose older data.
+    pub fn refuse_newer_unchecked<'a>(
+        &self,
+        all: impl IntoIterator<Item = &'a DiscoveredBackup>,
+    ) -> Result<()> {
+        let newer = all.into_iter().filter(|b| b.unchecked && b.created_at > self.created_at);
+        let Some(newest) = newer.max_by_key(|b| b.created_at) else { return Ok(()) };
+        newest.refuse_unchecked().map_err(|e| Error {
+            message: format!("{}, or choose an older one with --backup {}", e.message, self.backup),
+            ..e
+        })
+    }
 }

@@ -96,6 +96,7 @@ async fn list_repository(
         Ok(storage) => {
             found.opens = true;
             if let Err(e) = add_backups(&mut found, storage.as_ref(), is_thorough, now).await {
+                found.unchecked = !is_damage(&e);
                 found.error = Some(clean(&e.message));
             }
         }
@@ -108,6 +109,11 @@ async fn list_repository(
         }
     }
     found
+}
+
+/// Every other error only says that the storage could not be read.
+fn is_damage(e: &Error) -> bool {
+    matches!(e.kind, ErrorKind::Integrity | ErrorKind::NotFound)
 }
 
 /// Backups that use data which is missing, or known to be damaged, are listed with the reason.
@@ -140,9 +146,11 @@ async fn add_backups(
         .map_or(Ok(()), |e| Err(e.context("a backup or a part of the WAL archive is not listed")))
 }
 
-/// The latest backup has the cluster's current name.
+/// The latest backup has the cluster's current name. The label of an unchecked backup counts only
+/// if no backup is usable, so that the cluster is not reported as missing.
 fn name(found: &mut DiscoveredRepository, backups: &[(String, DiscoveredBackup)]) {
     let newest = backups.iter().rev().find(|(_, b)| b.error.is_none());
+    let newest = newest.or_else(|| backups.iter().rev().find(|(_, b)| b.unchecked));
     if let Some((called, backup)) = newest {
         found.name.clone_from(called);
         found.holds = if backup.kind == CONTROL_PLANE_KIND {
@@ -178,7 +186,7 @@ async fn backups(
     all
 }
 
-/// What a snapshot says about itself, with an error if that is not plausible.
+/// What a snapshot says about itself, with an error if that is not plausible or could not be read.
 pub fn backup(
     snapshot: &Snapshot,
     described: Result<SnapshotDescription>,
@@ -195,11 +203,15 @@ pub fn backup(
         data_bytes: 0,
         facts: Default::default(),
         error: None,
+        unchecked: false,
         tested: None,
     };
     match described.and_then(|d| believable(snapshot, d, cluster, now)) {
         Ok(described) => (found.data_bytes, found.facts) = (described.data_bytes, described.facts),
-        Err(e) => found.error = Some(clean(&e.message)),
+        Err(e) => {
+            found.unchecked = !is_damage(&e);
+            found.error = Some(clean(&e.message));
+        }
     }
     found
 }
@@ -364,5 +376,17 @@ mod tests {
         );
         let gone = backup(&good, Err(Error::integrity("torn")), &cluster, Time(0));
         assert_eq!(gone.error.as_deref(), Some("torn"));
+    }
+
+    #[test]
+    fn a_backup_that_cannot_be_read_is_unchecked_and_not_damaged() {
+        let cluster = ClusterId::new();
+        for kind in ErrorKind::ALL {
+            let failure = Error::new(kind, ErrorCode::StorageIo, "no");
+            let found = backup(&snapshot(&cluster), Err(failure), &cluster, Time(0));
+            let is_damaged = [ErrorKind::Integrity, ErrorKind::NotFound].contains(&kind);
+            assert_eq!(found.unchecked, !is_damaged, "{kind:?}");
+            assert_eq!(found.error.as_deref(), Some("no"));
+        }
     }
 }

@@ -20,7 +20,8 @@ use mainstay_control::{
     services::storages,
 };
 use mainstay_model::{
-    NodeId, OperationId, Result, backup::BackupKind, cluster::DesiredState, restore::Restore,
+    Error, ErrorKind, NodeId, OperationId, Result, backup::BackupKind, cluster::DesiredState,
+    restore::Restore,
 };
 use mainstay_operations::Operation;
 use mainstay_store::{Paging, restores::RestoreFilter};
@@ -358,6 +359,51 @@ impl Story for Recover {
             wrong(format!("a second one was made: {restore:?}"))
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovery_takes_an_unreadable_storage_neither_for_damaged_nor_for_empty() {
+    let world = World::new().await.unwrap();
+    world.clients.stay_away(true);
+    let desk = world.desk().await.unwrap();
+    let shop = desk.deploy("shop", "memo", 0).await.unwrap();
+    let older = desk.back_up(&shop).await.unwrap();
+    let newer = desk.back_up(&shop).await.unwrap();
+    let app = &desk.app;
+    let faults = &world.outside.faults;
+    let asked = request_recovery(app).await.unwrap();
+    for (point, times) in [("storage.list", 1), ("storage.facts", 2)] {
+        faults.fail(point, times, Error::forbidden("access denied"));
+        let found = recovery::list(app, &asked.from, &asked.key).await.unwrap();
+        for named in [None, Some(newer.id.as_str())] {
+            let refusal = recovery::choose(&found, "shop", named).unwrap_err();
+            assert_eq!(refusal.kind, ErrorKind::Unavailable, "{point}: {refusal}");
+        }
+    }
+
+    let mut found = recovery::list(app, &asked.from, &asked.key).await.unwrap();
+    for backup in found.iter_mut().flat_map(|r| &mut r.backups).filter(|b| b.backup == newer.id) {
+        backup.error = Some("access denied".into());
+        backup.unchecked = true;
+        backup.created_at = backup.created_at.plus_seconds(1);
+    }
+    let refusal = recovery::choose(&found, "shop", None).unwrap_err();
+    assert!(refusal.message.ends_with(&format!("--backup {}", older.id)), "{refusal}");
+    let named = recovery::choose(&found, "shop", Some(older.id.as_str())).unwrap();
+    assert_eq!(named.1.backup, older.id);
+
+    // The request has listed the repository by then, so it is the operation's listing that fails.
+    faults.hold("storage.facts");
+    let fail_next_listing = async {
+        faults.reached("storage.facts").await;
+        faults.fail("storage.list", 1, Error::forbidden("access denied"));
+        faults.release("storage.facts");
+    };
+    let by = test_actor();
+    let project = project(app).await.unwrap();
+    let (submitted, ()) =
+        tokio::join!(recovery::recover(app, &by, &project.id, asked), fail_next_listing);
+    desk.done(&submitted.unwrap().1).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

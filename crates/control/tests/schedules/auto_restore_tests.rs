@@ -9,7 +9,7 @@ use mainstay_control::{
 };
 use mainstay_drivers::storage::{DiscoveredBackup, Snapshot, SnapshotDescription, StorageLocation};
 use mainstay_model::{
-    BackupId, ClusterId, ProjectId, RestoreId, RestoreTestId, Result, StorageId, Time,
+    BackupId, ClusterId, Error, ProjectId, RestoreId, RestoreTestId, Result, StorageId, Time,
     backup::{Backup, BackupStatus, Verification},
     cluster::Cluster,
     restore::{Restore, RestoreStatus},
@@ -239,6 +239,7 @@ fn found(
         data_bytes: described.data_bytes,
         facts: described.facts,
         error: None,
+        unchecked: false,
         tested: None,
     }
 }
@@ -297,6 +298,34 @@ async fn a_recovery_forgets_no_suspicion() {
     let proofs: Vec<Verification> =
         scene.world.backups().await.unwrap().iter().map(|b| b.verification).collect();
     assert_eq!(proofs, [Verification::Verified, Verification::Suspicious]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_that_a_recovery_cannot_read_is_not_damaged_and_is_found_later() {
+    let scene = Scene::open().await;
+    scene
+        .change(|b| {
+            (b.status, b.verification, b.metadata, b.checks) =
+                (BackupStatus::Running, Verification::None, None, vec![]);
+            (b.copies[0].status, b.copies[0].snapshot) = (BackupStatus::Running, None);
+        })
+        .await;
+    let folder = scene.world.outside.scratch().join("storage");
+    std::fs::create_dir_all(&folder).unwrap();
+    let store = &scene.desk.app.store;
+    let storages = &*scene.world.outside.storages;
+    let now = scene.desk.app.now();
+    let origin = Origin {
+        storage: None,
+        secret: None,
+        place: &StorageLocation::Local { path: folder.clone() },
+        local: &folder,
+    };
+    scene.world.outside.faults.fail("storage.facts", 1, Error::timed_out("no answer"));
+    let gaps = reconcile::settle(store, storages, &origin, found, now).await.unwrap().gaps;
+    assert_eq!((gaps.unread.len(), gaps.damage.len()), (1, 0), "{gaps:?}");
+    reconcile::search_again(store, storages, &folder, found, now).await.unwrap();
+    assert!(scene.world.backups().await.unwrap()[0].is_good());
 }
 
 #[test]

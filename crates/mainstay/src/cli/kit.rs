@@ -76,16 +76,17 @@ impl KitTarget<'_> {
 
 /// Which of the storages to recover from: the one with the newest whole backup of what is wanted,
 /// or with the one that was named. Whether that backup is the right one is decided when it is
-/// taken.
+/// taken. An unchecked backup counts too, so that older data is not chosen in its place.
 pub fn newest(
     looked: &[(usize, Vec<FoundRepositoryView>)],
     wanted: &KitTarget<'_>,
     backup: Option<&str>,
 ) -> Outcome<usize> {
-    let fits = |b: &&FoundBackup| b.error.is_none() && backup.is_none_or(|id| b.id == id);
+    let fits =
+        |b: &&FoundBackup| (b.error.is_none() || b.unchecked) && backup.is_none_or(|id| b.id == id);
     let best = |found: &[FoundRepositoryView]| {
         let backups = found.iter().filter(|f| f.opens && wanted.is(f)).flat_map(|f| &f.backups);
-        backups.filter(fits).map(|b| b.created_at).max()
+        backups.filter(fits).map(|b| (b.created_at, !b.unchecked)).max()
     };
     // Of equal ones the first, as the kit lists them.
     let mut chosen = None;
@@ -110,6 +111,10 @@ pub fn newest(
                 format!("a backup of a cluster {}", mainstay_model::error::sanitize(name))
             }
         };
+        if looked.iter().flat_map(|(_, found)| found).any(|f| f.opens && f.unchecked) {
+            let why = format!("a repository that may have {what} could not be listed; try again");
+            return Failure::new(Exit::Failed, why);
+        }
         Failure::new(
             Exit::NotFound,
             format!("no reachable storage of the recovery kit has {what} that this key opens"),
@@ -137,6 +142,7 @@ mod tests {
             data_bytes: 1,
             snapshot: "s".into(),
             error: (!good).then(|| "torn".into()),
+            unchecked: false,
             doubt: None,
         };
         FoundRepositoryView {
@@ -181,6 +187,18 @@ mod tests {
         assert_eq!(of(KitTarget::ControlPlane, None), Ok(0));
         assert_eq!(of(KitTarget::Cluster("other"), None), Err(Exit::NotFound as i32));
         assert_eq!(of(KitTarget::Cluster("shop"), Some("bk_8")), Err(Exit::NotFound as i32));
+    }
+
+    #[test]
+    fn an_unchecked_backup_gives_way_only_to_one_that_is_as_new() {
+        let mut unread = found("cluster", "shop", &[(8, false), (5, true)]);
+        unread.backups[0].unchecked = true;
+        let beside = |at| {
+            let other = found("cluster", "shop", &[(at, true)]);
+            let looked = [(0, vec![unread.clone()]), (1, vec![other])];
+            newest(&looked, &KitTarget::Cluster("shop"), None).ok()
+        };
+        assert_eq!([beside(7), beside(8), beside(9)], [Some(0), Some(1), Some(1)]);
     }
 
     #[test]

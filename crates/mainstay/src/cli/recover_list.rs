@@ -73,17 +73,19 @@ impl Row for FoundRepositoryView {
             .engine
             .as_deref()
             .map(|e| format!("{e} {}", self.engine_version.as_deref().unwrap_or_default()));
-        let bad = self.backups.len() - good.len();
+        let unchecked = self.backups.iter().filter(|b| b.unchecked).count();
+        let bad = self.backups.iter().filter(|b| b.error.is_some() && !b.unchecked).count();
         let doubtful = good.iter().filter(|b| b.doubt.is_some()).count();
-        let less =
-            [(bad, "unusable"), (doubtful, "suspicious")].into_iter().filter(|(n, _)| *n > 0);
+        let less = [(bad, "unusable"), (unchecked, "not checked"), (doubtful, "suspicious")]
+            .into_iter()
+            .filter(|(n, _)| *n > 0);
         let count =
             less.fold(good.len().to_string(), |text, (n, word)| format!("{text}, {n} {word}"));
         vec![
             self.holds.replace('_', " "),
             clean(self.cluster.as_deref().unwrap_or("-")),
             clean(engine.as_deref().unwrap_or("-")),
-            if self.opens { count } else { "unknown".into() },
+            if self.opens && !self.unchecked { count } else { "unknown".into() },
             or_dash(good.first().map(|b| b.created_at), local),
             or_dash(good.first().map(|b| b.data_bytes), bytes),
             key_fits(self),

@@ -47,6 +47,8 @@ pub(super) struct Candidates {
     backups: Vec<(StorageSpec, DiscoveredRepository, DiscoveredBackup)>,
     found: Vec<DiscoveredRepository>,
     warnings: Vec<String>,
+    /// Whether the user has chosen the backup.
+    is_named: bool,
 }
 
 pub(super) async fn find(
@@ -60,9 +62,10 @@ pub(super) async fn find(
             .await
     };
     let surveys = futures::future::join_all(kit.storages.iter().map(survey)).await;
-    let mut candidates = Candidates { backups: vec![], found: vec![], warnings: vec![] };
+    let mut candidates =
+        Candidates { backups: vec![], found: vec![], warnings: vec![], is_named: backup.is_some() };
     let mut unread = vec![];
-    let mut refusal = None;
+    let mut refusal: Option<Error> = None;
     let mut example = None;
     for (spec, survey) in kit.storages.iter().zip(surveys) {
         let found = match survey {
@@ -85,16 +88,25 @@ pub(super) async fn find(
                     .backups
                     .iter()
                     .filter(|other| other.created_at > chosen.created_at)
-                    .filter_map(|other| other.error.as_ref());
-                candidates.warnings.extend(newer.map(|why| {
+                    .filter_map(|other| Some((other.unchecked, other.error.as_ref()?)));
+                candidates.warnings.extend(newer.map(|(is_unchecked, why)| {
+                    let state = if is_unchecked { "could not be checked" } else { "is damaged" };
                     format!(
-                        "a newer backup of Mainstay itself in storage {} is damaged: {why}",
+                        "a newer backup of Mainstay itself in storage {} {state}: {why}",
                         spec.name
                     )
                 }));
             }
-            Err(e) => refusal = Some(e),
+            // A storage that could not be read may have what the other storages lack.
+            Err(e) => refusal = refusal.filter(Error::is_transient).or(Some(e)),
         }
+        let unlisted = recover::own_repositories(&found).filter(|r| r.unchecked);
+        candidates.warnings.extend(unlisted.filter_map(|r| r.error.as_ref()).map(|why| {
+            format!(
+                "storage {} could not be read, and may have a newer backup of Mainstay itself: {why}",
+                spec.name
+            )
+        }));
         candidates.found.extend(found);
     }
     if candidates.backups.is_empty() {
@@ -144,7 +156,7 @@ pub(super) struct StagedSelfBackup {
 }
 
 impl Candidates {
-    /// A damaged backup is passed over for the next one.
+    /// A damaged backup is passed over for the next one, but an unchecked backup is not.
     pub(super) async fn fetch(
         mut self,
         storages: &dyn Storages,
@@ -153,6 +165,9 @@ impl Candidates {
     ) -> Result<StagedSelfBackup> {
         let mut failure = Error::not_found("control plane", "any");
         for (storage, repository, backup) in self.backups {
+            if !self.is_named {
+                backup.refuse_newer_unchecked(recover::own_backups(&self.found))?;
+            }
             recover::remove(staging)?;
             DirBuilder::new().mode(0o700).create(staging)?;
             let there = StorageSpec { edition: repository.edition, ..storage.clone() };
@@ -298,5 +313,81 @@ impl SnapshotSink for Files {
         Ok(Box::new(FileWriter(
             OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?,
         )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mainstay_drivers::storage::{CONTROL_PLANE_KIND, RepositoryContent};
+    use mainstay_model::{BackupId, ClusterId, ProjectId};
+
+    /// Each backup is given by its time, and by whether it is unchecked.
+    fn repository(backups: &[(i64, bool)]) -> DiscoveredRepository {
+        let backup = |&(at, unchecked): &(i64, bool)| DiscoveredBackup {
+            snapshot: "s".into(),
+            backup: BackupId::new(),
+            kind: CONTROL_PLANE_KIND.into(),
+            description: String::new(),
+            created_at: Time(at),
+            data_bytes: 1,
+            facts: Default::default(),
+            error: unchecked.then(|| "no answer".into()),
+            unchecked,
+            tested: None,
+        };
+        DiscoveredRepository {
+            project: ProjectId::new(),
+            cluster: ClusterId::new(),
+            edition: 1,
+            opens: true,
+            unchecked: false,
+            takes_keys: true,
+            holds: RepositoryContent::ControlPlane,
+            name: "control-plane".into(),
+            backups: backups.iter().map(backup).collect(),
+            wal_parts: vec![],
+            error: None,
+        }
+    }
+
+    #[test]
+    fn an_unchecked_backup_is_skipped_only_if_the_user_names_another() {
+        let key = Secret::new("key");
+        let choose = |found: &DiscoveredRepository, named: Option<usize>| {
+            let id = named.map(|at| found.backups[at].backup.as_str());
+            let chosen = recover::choose(std::slice::from_ref(found), &key, id);
+            chosen.map(|(_, backup)| backup.created_at).map_err(|e| e.kind)
+        };
+        let found = repository(&[(1, false), (2, true)]);
+        assert_eq!(choose(&found, None), Err(ErrorKind::Unavailable));
+        assert_eq!(choose(&found, Some(0)), Ok(Time(1)));
+        assert_eq!(choose(&found, Some(1)), Err(ErrorKind::Unavailable));
+        assert_eq!(choose(&repository(&[(1, true), (2, false)]), None), Ok(Time(2)));
+        assert_eq!(choose(&repository(&[(1, true)]), None), Err(ErrorKind::Unavailable));
+        let error = Some("no answer".into());
+        let unlisted = DiscoveredRepository { unchecked: true, error, ..repository(&[]) };
+        assert_eq!(choose(&unlisted, None), Err(ErrorKind::Unavailable));
+    }
+
+    #[tokio::test]
+    async fn an_older_backup_in_another_storage_does_not_replace_an_unchecked_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let place = StorageLocation::Local { path: dir.path().join("storage") };
+        let spec = serde_json::json!({ "id": StorageId::new(), "name": "near", "place": place });
+        let spec: StorageSpec = serde_json::from_value(spec).unwrap();
+        let older = repository(&[(1, false)]);
+        let hint = format!("choose an older one with --backup {}", older.backups[0].backup);
+        let candidates = Candidates {
+            backups: vec![(spec, older.clone(), older.backups[0].clone())],
+            found: vec![older, repository(&[(2, true)])],
+            warnings: vec![],
+            is_named: false,
+        };
+        let kit = Kit { key: Secret::new("key"), made_at: None, storages: vec![] };
+        let opened = recover::open_storages(Default::default()).unwrap();
+        let fetched = candidates.fetch(&opened.storages, &kit, &dir.path().join("staging")).await;
+        let refusal = fetched.map(drop).unwrap_err();
+        assert!(refusal.message.ends_with(&hint), "{refusal}");
     }
 }

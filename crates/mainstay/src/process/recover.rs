@@ -130,6 +130,18 @@ pub(crate) async fn rebuild(
     })
 }
 
+pub(super) fn own_repositories(
+    found: &[DiscoveredRepository],
+) -> impl Iterator<Item = &DiscoveredRepository> {
+    found.iter().filter(|r| r.holds == RepositoryContent::ControlPlane)
+}
+
+pub(super) fn own_backups(
+    found: &[DiscoveredRepository],
+) -> impl Iterator<Item = &DiscoveredBackup> {
+    own_repositories(found).flat_map(|r| &r.backups)
+}
+
 /// The newest copy of the one control plane there is; with several in the place one has to be
 /// named.
 pub(super) fn choose<'a>(
@@ -137,16 +149,18 @@ pub(super) fn choose<'a>(
     key: &Secret,
     backup: Option<&str>,
 ) -> Result<(&'a DiscoveredRepository, &'a DiscoveredBackup)> {
-    let good = found
-        .iter()
-        .filter(|r| r.holds == RepositoryContent::ControlPlane)
-        .flat_map(|r| r.backups.iter().map(move |b| (r, b)));
-    let good: Vec<_> = good.filter(|(_, b)| b.error.is_none()).collect();
+    let all = own_repositories(found).flat_map(|r| r.backups.iter().map(move |b| (r, b)));
+    let good: Vec<_> = all.filter(|(_, b)| b.error.is_none()).collect();
+    let is_wanted = |b: &DiscoveredBackup| backup.is_none_or(|id| b.backup.as_str() == id);
+    let wanted = good.iter().copied().find(|(_, b)| is_wanted(b));
+    if wanted.is_none() {
+        own_backups(found)
+            .filter(|b| is_wanted(b))
+            .try_for_each(DiscoveredBackup::refuse_unchecked)?;
+        own_repositories(found).try_for_each(DiscoveredRepository::refuse_unlisted)?;
+    }
     if let Some(id) = backup.filter(|_| !good.is_empty()) {
-        return good
-            .into_iter()
-            .find(|(_, b)| b.backup.as_str() == id)
-            .ok_or_else(|| Error::not_found("backup", id));
+        return wanted.ok_or_else(|| Error::not_found("backup", id));
     }
     let mut newest: Vec<(&DiscoveredRepository, &DiscoveredBackup)> = Vec::new();
     for one in good {
@@ -154,7 +168,10 @@ pub(super) fn choose<'a>(
         newest.push(one);
     }
     match newest.as_slice() {
-        [one] => check_later_editions(found, one.0).map(|()| *one),
+        [one] => {
+            one.1.refuse_newer_unchecked(own_backups(found))?;
+            check_later_editions(found, one.0).map(|()| *one)
+        }
         [] => {
             let also = describe_unopened(found);
             let mut e = Error::not_found("control plane", "any");

@@ -194,16 +194,24 @@ pub fn choose(found: &[DiscoveredBackup]) -> Option<DefaultBackup<'_>> {
     Some(DefaultBackup::Asks { newest, why, older })
 }
 
-/// The backup to restore, or an error that names both and says how to choose.
+/// The backup to restore, or an error that names both and says how to choose. A newer backup that
+/// could not be checked is never skipped.
 pub fn chosen<'a>(
     found: &'a [DiscoveredBackup],
     cluster: &str,
 ) -> Result<Option<&'a DiscoveredBackup>> {
     let (newest, why, older) = match choose(found) {
-        None => return Ok(None),
-        Some(DefaultBackup::Newest(newest)) => return Ok(Some(newest)),
+        None => {
+            found.iter().rev().try_for_each(DiscoveredBackup::refuse_unchecked)?;
+            return Ok(None);
+        }
+        Some(DefaultBackup::Newest(newest)) => {
+            newest.refuse_newer_unchecked(found)?;
+            return Ok(Some(newest));
+        }
         Some(DefaultBackup::Asks { newest, why, older }) => (newest, why, older),
     };
+    older.refuse_newer_unchecked(found.iter().filter(|b| b.created_at > newest.created_at))?;
     let made = |at: Time| Time::from_micros(at.micros() / 1_000_000 * 1_000_000);
     let why = format!(
         "the latest backup of {}, {} from {}, may not be the right one: {why}. The latest earlier one without this problem is {} from \
@@ -348,6 +356,7 @@ mod tests {
             data_bytes: bytes,
             facts: facts(version, 0),
             error: error.map(Into::into),
+            unchecked: false,
             tested: None,
         }
     }
@@ -416,5 +425,22 @@ mod tests {
             Some((&shrunk[2].backup, &shrunk[1].backup)),
             "where nothing else is left"
         );
+    }
+
+    #[test]
+    fn a_newer_backup_that_could_not_be_checked_is_not_skipped() {
+        let good = |at, bytes| DiscoveredBackup { created_at: Time(at), ..found(bytes, "1", None) };
+        let damaged =
+            |at| DiscoveredBackup { created_at: Time(at), ..found(0, "1", Some("no answer")) };
+        let unchecked = |at| DiscoveredBackup { unchecked: true, ..damaged(at) };
+        for all in [vec![good(1, 900), unchecked(3)], vec![good(1, 900), good(2, 9), unchecked(3)]]
+        {
+            let refused = chosen(&all, "shop").unwrap_err();
+            let hint = format!("try again, or choose an older one with --backup {}", all[0].backup);
+            assert!(refused.is_transient() && refused.message.ends_with(&hint), "{refused}");
+        }
+        assert!(chosen(&[unchecked(1)], "shop").unwrap_err().is_transient());
+        let all = [unchecked(1), good(2, 900), damaged(3)];
+        assert_eq!(chosen(&all, "shop").unwrap(), Some(&all[1]));
     }
 }

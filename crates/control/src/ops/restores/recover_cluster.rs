@@ -24,7 +24,7 @@ use mainstay_drivers::{
     storage::{DiscoveredBackup, DiscoveredRepository, RepositoryKeys, RepositoryRef},
 };
 use mainstay_model::{
-    ClusterId, ClusterName, Error, OptionalExtension, ProjectId, Result, StorageId,
+    ClusterId, ClusterName, Error, ErrorCode, OptionalExtension, ProjectId, Result, StorageId,
     backup::{BackupKind, Check, Verification},
     cluster::Cluster,
     output,
@@ -131,9 +131,12 @@ async fn adopt(cx: &StepContext<App>, s: &mut State) -> Result<()> {
         repositories::keep_only_key(&cx.app, &s.cluster, &s.storage, &key).await?;
     }
     if let Some(why) = &found.error {
-        return Err(Error::integrity(format!(
-            "the repository was opened, but its backups cannot be listed: {why}"
-        )));
+        let why = format!("the repository was opened, but its backups cannot be listed: {why}");
+        return Err(if found.unchecked {
+            Error::unavailable(ErrorCode::StorageUnreachable, why).with_hint("try again")
+        } else {
+            Error::integrity(why)
+        });
     }
     s.new.backup = choose(&found, s)?.backup.clone();
     s.found = Some(found);
@@ -167,6 +170,7 @@ fn choose<'a>(found: &'a DiscoveredRepository, s: &State) -> Result<&'a Discover
     }
     let named = found.backups.iter().find(|b| b.backup == s.new.backup);
     let named = named.ok_or_else(|| Error::not_found("backup", s.new.backup.as_str()))?;
+    named.refuse_unchecked()?;
     match &named.error {
         None => Ok(named),
         Some(why) => Err(Error::integrity(format!(

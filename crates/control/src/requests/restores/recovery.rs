@@ -287,12 +287,15 @@ pub fn choose<'a>(
         backup.is_none_or(|id| r.backups.iter().any(|b| b.backup.as_str() == id))
     };
     let newest = |r: &DiscoveredRepository| {
-        r.backups.iter().rev().find(|b| b.error.is_none()).map(|b| b.created_at)
+        r.backups.iter().rev().find(|b| b.may_be_usable()).map(|b| b.created_at)
     };
     let one_cluster = all.windows(2).all(|two| two[0].cluster == two[1].cluster);
     let repository = match all.as_slice() {
         [one] => *one,
-        [] => return Err(nothing_of(found, cluster)),
+        [] => {
+            found.iter().try_for_each(DiscoveredRepository::refuse_unlisted)?;
+            return Err(nothing_of(found, cluster));
+        }
         several if one_cluster => {
             several.iter().filter(holds).max_by_key(|r| newest(r)).copied().unwrap_or(several[0])
         }
@@ -312,15 +315,18 @@ pub fn choose<'a>(
             check_later_editions(found, repository)?;
             suspicious::chosen(&repository.backups, &repository.name)?
         }
-        Some(id) => repository
-            .backups
-            .iter()
-            .rev()
-            .filter(|b| b.error.is_none())
-            .find(|b| b.backup.as_str() == id),
+        Some(id) => {
+            let usable = repository.backups.iter().filter(|b| b.may_be_usable());
+            usable.filter(|b| b.backup.as_str() == id).max_by_key(|b| !b.unchecked)
+        }
     };
-    let missing = || Error::not_found("backup", backup.unwrap_or("any"));
-    Ok((repository, chosen.ok_or_else(missing)?))
+    let Some(chosen) = chosen else {
+        let mut editions = found.iter().filter(|r| r.cluster == repository.cluster);
+        editions.try_for_each(DiscoveredRepository::refuse_unlisted)?;
+        return Err(Error::not_found("backup", backup.unwrap_or("any")));
+    };
+    chosen.refuse_unchecked()?;
+    Ok((repository, chosen))
 }
 
 fn nothing_of(found: &[DiscoveredRepository], cluster: &str) -> Error {

@@ -103,7 +103,10 @@ async fn unlisted(
             continue;
         }
         let backup = match storage.describe(&snapshot.id).await {
-            Err(e) if e.kind == ErrorKind::Unavailable => return Err(e),
+            // This is no damage, so the storage counts as unread and is searched again.
+            Err(e) if !matches!(e.kind, ErrorKind::Integrity | ErrorKind::NotFound) => {
+                return Err(e);
+            }
             described => believe(&snapshot, described, &cluster.id, now),
         };
         match &backup.error {
