@@ -45,7 +45,9 @@ fn main() {
 /// Compressed files are found only by a path that begins in this crate.
 fn from_here(path: &Path) -> String {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let up = "../".repeat(here.components().count() - 1);
+    // `..` leaves the real directory, which is at another depth if the path has a symbolic link.
+    let real = here.canonicalize().unwrap_or_else(|_| here.into());
+    let up = "../".repeat(real.components().count() - 1);
     let path = if path.starts_with(here) {
         path.into()
     } else {
@@ -71,9 +73,10 @@ fn made(root: &Path, copy: &Path) -> io::Result<PathBuf> {
     fs::copy(root.join("openapi.json"), copy.join("openapi.json"))?;
     // Pages that were deleted since an earlier build must not stay.
     let _ = fs::remove_dir_all(web.join(MANUAL));
+    // With `NODE_ENV=production`, npm would leave out the tools of the build.
     for args in [
-        &["ci"][..],
-        &["--prefix", "gen", "ci"],
+        &["ci", "--include=dev"][..],
+        &["--prefix", "gen", "ci", "--include=dev"],
         &["run", "gen"],
         &["run", "build"],
         &["run", "manual"],
