@@ -15,6 +15,13 @@ fail_with_journals() {
   fail "$@"
 }
 
+# Prints nothing if the log cannot be read, so that this does not count as no entry.
+count_audit_entries() {
+  local entries
+  entries=$(on db1 mainstay audit list --action "$1" --output json) || return
+  grep -c '"action"' <<<"$entries"
+}
+
 wait_for_replicas() {
   local cluster
   for cluster in shop cache; do
@@ -99,7 +106,8 @@ reboot_under_writers() {
 
 test_reboots() {
   local n join name engine cluster
-  "${MAINSTAY_BINARY:-target/release/mainstay}" engine bundle postgres@18 valkey@9 --file "$work/both-engines.tar" >/dev/null 2>&1
+  succeeds "a bundle is made" \
+    "${MAINSTAY_BINARY:-target/release/mainstay}" engine bundle postgres@18 valkey@9 --file "$work/both-engines.tar"
   for n in 1 2 3; do
     begin_host $n
     says "the package is installed" "Mainstay runs" in_ apt-get install -y --no-install-recommends /srv/mainstay_1.deb etcd-server
@@ -109,7 +117,7 @@ test_reboots() {
   cp "$work/both-engines.tar" "$work/db1/root/srv/"
   on db1 sh -c 'echo "MAINSTAY_OPTIONS=\"--host-address 10.77.0.1\"" >/etc/default/mainstay; systemctl restart mainstay'
   for _ in $(seq 60); do on db1 mainstay status >/dev/null 2>&1 && break; sleep 1; done
-  on db1 mainstay engine install --from /srv/both-engines.tar >/dev/null 2>&1 || fail_with_journals "the bundle is not installed"
+  succeeds "the bundle is installed" on db1 mainstay engine install --from /srv/both-engines.tar
   for n in 2 3; do
     join=$(on db1 mainstay host token 2>/dev/null | grep -o 'mainstay agent join.*')
     # shellcheck disable=SC2086
@@ -141,7 +149,7 @@ test_reboots() {
     is "$name has handed both primaries over" "$(on "$name" journalctl -u mainstay-shutdown | grep -c 'has taken over from')" 2
   done
   for name in hostShutdown:3 engineCrashed:0 engineKilled:0 failover:0; do
-    is "the audit log has $name" "$(on db1 mainstay audit list --action "${name%:*}" --output json | grep -c '"action"')" "${name#*:}"
+    is "the audit log has $name" "$(count_audit_entries "${name%:*}")" "${name#*:}"
   done
   end_hosts
 }

@@ -2,6 +2,8 @@
 # Installs, upgrades, removes and purges Mainstay's packages in a fresh Debian that is booted as a container.
 #
 #   tests/package/run.sh [package|adoption|trouble|archive|engines|ssh|hosts|reboots]...    all of them by default
+#   tests/package/run.sh upgrade    three hosts from the last release; see last-release.sh
+#   tests/package/run.sh system     only fills DEBIAN_SYSTEM, which needs no program
 #
 #   MAINSTAY_BINARY    the program to pack [default: target/release/mainstay]
 #   DEBIAN_SUITE       [default: bookworm]
@@ -10,10 +12,10 @@
 #
 # Needs root, debootstrap, systemd-nspawn and overlayfs. Only the container of `engines` has this machine's network.
 # shellcheck disable=SC2016
-set -euo pipefail
+set -Eeuo pipefail
 cd "$(dirname "$0")/../.."
 suite=${DEBIAN_SUITE:-bookworm}
-mirror=${DEBIAN_MIRROR:-$(apt-get indextargets --format '$(REPO_URI)' 'Identifier: Packages' 'Component: main' | head -1)}
+mirror=${DEBIAN_MIRROR:-$(apt-get indextargets --format '$(REPO_URI)' 'Identifier: Packages' 'Component: main' | sed -n 1p)}
 
 skip() { echo "package test skipped: $*"; exit 0; }
 [ "$(id -u)" = 0 ] || skip "it needs root"
@@ -91,6 +93,7 @@ end_hosts() {
 clean_up() {
   local status=$?
   set +e
+  trap - ERR
   if [ -n "$machine" ]; then
     [ -n "$leader" ] && kill -KILL "$leader" 2>/dev/null
     wait "$nspawn" 2>/dev/null
@@ -109,6 +112,15 @@ fail() {
   exit 1
 }
 
+# A command that is no check would otherwise end the run without a word.
+tell_where() {
+  local frame=0
+  [ "$BASH_SUBSHELL" = 0 ] || return 0
+  echo "FAILED: exit $1 of: $2" >&2
+  while caller $frame >&2; do frame=$((frame + 1)); done
+}
+trap 'tell_where $? "$BASH_COMMAND"' ERR
+
 # What a command prints has to have a text in it.
 says() {
   local what=$1 text=$2 out
@@ -117,6 +129,8 @@ says() {
   [[ $out == *"$text"* ]] || fail "$what: expected \"$text\" in: $out"
   echo "  ok: $what"
 }
+
+succeeds() { says "$1" '' "${@:2}"; }
 
 is() {
   [ "$2" = "$3" ] || fail "$1: expected \"$3\", found \"$2\""
@@ -127,6 +141,8 @@ sql() { in_ psql "$url" -qAtc "$1" 2>&1; }
 engine() { in_ pgrep -o -x postgres; }
 service() { in_ systemctl show -P MainPID mainstay; }
 packages() { in_ apt-get -qq "$@" 2>&1; }
+# A field at the top of an object in JSON.
+field() { sed -n "s/^  \"$1\": \"\{0,1\}\([^\",]*\).*/\1/p"; }
 
 # The whole response of the container's Mainstay to a browser that is not signed in. The container has no HTTP client.
 browse() {
@@ -148,7 +164,7 @@ check_manual() {
 
 # One PostgreSQL cluster with 1000 rows.
 make_cluster() {
-  in_ mainstay cluster create shop --engine postgres >/dev/null 2>&1 || fail "no cluster: $(in_ mainstay cluster create shop --engine postgres 2>&1)"
+  succeeds "a cluster is created" in_ mainstay cluster create shop --engine postgres
   url=$(in_ mainstay cluster credentials shop --output json | sed -n 's/^ *"url": "\(.*\)",\{0,1\}$/\1/p')
   sql "CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id" >/dev/null
   is "a cluster holds rows" "$(sql 'SELECT count(*) FROM orders')" 1000
@@ -183,10 +199,9 @@ test_package() {
   make_cluster
   says "the engine runs as a user of its own" mainstay- in_ ps -o user:64= -p "$(engine)"
 
-  in_ mainstay backup create shop >/dev/null 2>&1 || fail "no backup"
-  backup=$(in_ mainstay backup list shop --output json | grep -o 'bk_[a-z0-9]*' | head -n 1)
-  sql "DELETE FROM orders" >/dev/null
-  in_ mainstay restore run "$backup" --to shop --yes >/dev/null 2>&1 || fail "no restore"
+  backup=$(in_ mainstay backup create shop --output json 2>"$work/errors" | field id) || fail "no backup: $(<"$work/errors")"
+  is "the rows are deleted" "$(sql 'DELETE FROM orders; SELECT count(*) FROM orders')" 0
+  succeeds "the backup is restored" in_ mainstay restore run "$backup" --to shop --yes
   is "a backup brings the rows back" "$(sql 'SELECT count(*) FROM orders')" 1000
 
   local before mainstay
@@ -310,7 +325,6 @@ test_engines() {
     ada sh -c 'setsid mainstay up --listen 127.0.0.1:18420 >>~/up.log 2>&1 &'
     for _ in $(seq 60); do ada mainstay status >/dev/null 2>&1 && break; sleep 1; done
   }
-  field() { sed -n "s/^  \"$1\": \"\{0,1\}\([^\",]*\).*/\1/p"; }
   # Runs a statement with the build's own client.
   query() {
     local login url
@@ -326,8 +340,8 @@ test_engines() {
     esac
   }
   start
-  ada mainstay storage add second --kind local --path /home/ada/second >/dev/null 2>&1
-  ada mainstay project recovery-key default --file /home/ada/key >/dev/null 2>&1
+  succeeds "a storage is added" ada mainstay storage add second --kind local --path /home/ada/second
+  succeeds "its key is saved" ada mainstay project recovery-key default --file /home/ada/key
   local engine version write read expected began backup
   while IFS='|' read -r -u 3 engine version write read expected; do
     began=$SECONDS
@@ -335,7 +349,8 @@ test_engines() {
     [ "$engine" != postgres ] || says "with pgvector" vector ada mainstay cluster extensions postgres-one --create vector
     query "$engine" "$engine-one" "$write" >/dev/null
     is "its first query ran within a minute ($((SECONDS - began)) s)" "$((SECONDS - began < 60))" 1
-    backup=$(ada mainstay backup create "$engine-one" --storage second --output json 2>/dev/null | field id)
+    backup=$(ada mainstay backup create "$engine-one" --storage second --output json 2>"$work/errors" | field id) ||
+      fail "no backup: $(<"$work/errors")"
     says "it is restored" completed ada mainstay restore run "$backup" --new "$engine-copy"
     is "with its data" "$(query "$engine" "$engine-copy" "$read")" "$expected"
   done 3<<'END'
@@ -376,8 +391,8 @@ begin_host() {
 # Mainstay is on one machine, and nothing was set there. A bundle stands in for the internet.
 test_ssh() {
   local n began fingerprints=()
-  "${MAINSTAY_BINARY:-target/release/mainstay}" engine bundle postgres@18 --file "$work/engines.tar" >/dev/null 2>&1
   begin_host 1
+  succeeds "a bundle is made" "${MAINSTAY_BINARY:-target/release/mainstay}" engine bundle postgres@18 --file "$work/engines.tar"
   says "the package is installed on db1" "Mainstay runs" in_ apt-get install -y --no-install-recommends /srv/mainstay_1.deb
   cp "$work/engines.tar" "$root/srv/"
   in_ ssh-keygen -q -t ed25519 -N '' -f ~root/.ssh/id_ed25519
@@ -388,7 +403,7 @@ test_ssh() {
     fingerprints[n]=$(in_ ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub)
   done
   began=$SECONDS
-  on db1 mainstay engine install --from /srv/engines.tar >/dev/null 2>&1
+  succeeds "the bundle is installed" on db1 mainstay engine install --from /srv/engines.tar
   for n in 2 3; do
     says "db$n is added" ready on db1 mainstay host add "db$n" --ssh "root@10.77.0.$n" --fingerprint "${fingerprints[n]}"
   done
@@ -449,6 +464,15 @@ test_hosts() {
 # shellcheck source=tests/package/upgrade.sh
 . tests/package/upgrade.sh
 [ -z "${PACKAGE_CASE:-}" ] || set -- "$PACKAGE_CASE"
+[ $# -gt 0 ] || set -- package adoption trouble archive engines ssh hosts reboots
+
+if [ "$*" = system ]; then
+  [ -n "${DEBIAN_SYSTEM:-}" ] || fail "set DEBIAN_SYSTEM to the folder that keeps the system"
+  make_system
+  echo "the system is ready in $system"
+  exit 0
+fi
+for name; do declare -F "test_$name" >/dev/null || fail "there is no case $name; the top of $0 lists the cases"; done
 
 make_system
 version=$("${MAINSTAY_BINARY:-target/release/mainstay}" --version | cut -d ' ' -f 2)
@@ -458,7 +482,6 @@ for build in 1 2; do
 done
 mv "$work/dist/mainstay-$version.2"-*.tar.gz "$work/mainstay.tar.gz"
 rm -r "$work/dist"
-[ $# -gt 0 ] || set -- package adoption trouble archive engines ssh hosts reboots
 for name; do "test_$name"; done
 echo
 echo "package test passed: $*"

@@ -22,13 +22,48 @@ await_writes() {
   done
 }
 
-# A failover changes the server behind the endpoint, and a restart changes its start time.
-primary_start() { on db1 psql -qAt "${urls[$1]}" -c 'SELECT pg_postmaster_start_time()'; }
+# Runs a statement in a new session: HOST CLUSTER STATEMENT.
+ask() { on "$1" timeout 30 psql -qAt "${urls[$2]}" -c "$3"; }
 
-has_finding() { [[ $(on db1 mainstay doctor --output json || true) == *"\"code\": \"$1\""* ]]; }
+# A failover changes the server behind the endpoint, and a restart changes its start time.
+primary_start() { ask "$1" "$2" "INSERT INTO written VALUES ('new session') RETURNING pg_postmaster_start_time()"; }
+
+# The writers' sessions stay with the former gateway, so only new sessions show that the new one works.
+check_primaries() {
+  local name cluster
+  for cluster in shop cache; do
+    for name in db1 db2 db3; do
+      [ "$(primary_start "$name" "$cluster")" = "${started[$cluster]}" ] ||
+        fail_with_journals "the primary of $cluster was replaced or restarted, or takes no write through $name"
+    done
+    echo "  ok: $cluster has kept its primary"
+  done
+}
+
+# What doctor says is left of the upgrade, as CODE:STATE:NAME. Prints why if there is no report.
+left_to_do() {
+  { on db1 mainstay doctor --output json || true; } | python3 -c '
+import json, sys
+codes = ("host_outdated", "restart_after_upgrade", "manual_steps_after_upgrade")
+findings = [finding for finding in json.load(sys.stdin)["findings"] if finding["code"] in codes]
+print(*sorted(":".join((f["code"], f["state"], o["name"])) for f in findings for o in f["objects"]))
+' 2>&1
+}
+
+# A host that answers late is unknown in one report, so doctor is asked again.
+check_doctor() {
+  local found
+  for _ in $(seq 10); do
+    found=$(left_to_do) && [ "$found" = "$1" ] && break
+    sleep 2
+  done
+  is "doctor lists what is left (${1:-nothing})" "$found" "$1"
+}
 
 upgrade_host() {
   local name=$1 is_replaced=false
+  [ "$(on "$name" mainstay --version)" != "$("${MAINSTAY_BINARY:-target/release/mainstay}" --version)" ] ||
+    fail "$name has the new program before its upgrade; check MAINSTAY_LAST_RELEASE"
   says "$name gets the new package" "$version.1" on "$name" apt-get install -y --no-install-recommends /srv/mainstay_1.deb
   on "$name" sh -c '[ "/proc/$(systemctl show -P MainPID mainstay)/exe" -ef /usr/bin/mainstay ]' ||
     fail_with_journals "$name still runs the old program"
@@ -39,12 +74,13 @@ upgrade_host() {
   $is_replaced || fail_with_journals "the gateway of $name is not replaced"
   # A failover that the upgrade has caused would be over after two leases.
   sleep 10
+  check_primaries
   await_writes
   wait_for_replicas
 }
 
 test_upgrade() {
-  local n join name cluster file lost pause writers=()
+  local n join name cluster file lost failed pause writers=()
   local -A started=()
   tests/package/last-release.sh "$work/mainstay_old.deb"
   for n in 1 2 3; do
@@ -75,7 +111,7 @@ test_upgrade() {
   # Replicas can take over only when failover between hosts has begun.
   wait_for_replicas
   for cluster in shop cache; do
-    started[$cluster]=$(primary_start "$cluster")
+    started[$cluster]=$(primary_start db1 "$cluster")
     for name in db1 db2 db3; do
       file=$(acknowledged "$name" "$cluster")
       touch "$file"
@@ -86,28 +122,28 @@ test_upgrade() {
   await_writes
 
   upgrade_host db1
-  has_finding host_outdated || fail_with_journals "doctor does not name the hosts that are left"
+  check_doctor "host_outdated:open:db2 host_outdated:open:db3"
   upgrade_host db2
+  check_doctor host_outdated:open:db3
   upgrade_host db3
+  check_doctor ''
   for name in db1 db2 db3; do touch "$work/$name/root/srv/stop"; done
   wait "${writers[@]}"
 
+  check_primaries
   for cluster in shop cache; do
-    [ "$(primary_start "$cluster")" = "${started[$cluster]}" ] || fail_with_journals "the primary of $cluster was replaced or restarted"
-    echo "  ok: $cluster has kept its primary"
-    on db1 psql -qAt "${urls[$cluster]}" -c 'SELECT value FROM written' | sort >"$work/stored"
+    ask db1 "$cluster" 'SELECT value FROM written' | sort >"$work/stored"
     for name in db1 db2 db3; do
       file=$(acknowledged "$name" "$cluster")
       lost=$(cut -d ' ' -f 1 "$file" | sort | comm -23 - "$work/stored" | wc -l)
       pause=$(awk 'NR > 1 && $2 - last > most { most = $2 - last } { last = $2 } END { printf "%d", most / 1000 }' "$file")
-      is "$cluster has lost none of $(wc -l <"$file") writes through $name (longest pause $pause ms)" "$lost" 0
+      # A writer numbers its attempts, so a gap is a write that got an error.
+      failed=$(awk -F '[- ]' 'END { print $2 - NR }' "$file")
+      is "$cluster has lost none of $(wc -l <"$file") writes through $name ($failed errors, longest pause $pause ms)" "$lost" 0
     done
   done
   for name in failover engineKilled engineCrashed; do
-    is "the audit log has no $name" "$(on db1 mainstay audit list --action "$name" --output json | grep -c '"action"')" 0
-  done
-  for name in host_outdated restart_after_upgrade manual_steps_after_upgrade; do
-    ! has_finding "$name" || fail_with_journals "doctor has the finding $name: $(on db1 mainstay doctor 2>&1)"
+    is "the audit log has no $name" "$(count_audit_entries "$name")" 0
   done
   end_hosts
 }
