@@ -3,7 +3,8 @@
 
 use crate::edition::first_edition;
 use mainstay_model::{
-    BackupId, ClusterId, Error, ErrorCode, ProjectId, Result, Time, backup::BackupMetadata,
+    BackupId, ClusterId, Error, ErrorCode, ErrorKind, ProjectId, Result, Time,
+    backup::BackupMetadata,
 };
 use serde::{Deserialize, Serialize};
 
@@ -135,6 +136,12 @@ pub fn check_later_editions(
     );
     Err(Error::conflict(ErrorCode::NoBackup, message)
         .with_hint("try again, or choose an older backup by its ID"))
+}
+
+/// Whether an error of a storage shows that data is damaged or missing. Every other error only says
+/// that the storage could not be read.
+pub fn is_damage(e: &Error) -> bool {
+    matches!(e.kind, ErrorKind::Integrity | ErrorKind::NotFound)
 }
 
 fn yes() -> bool {

@@ -15,7 +15,7 @@ use crate::{
 pub use crate::{
     discovery::{
         DiscoveredBackup, DiscoveredRepository, RepositoryContent, check_later_editions,
-        describe_unopened,
+        describe_unopened, is_damage,
     },
     edition::{RepositoryId, directory_name, first_edition, parse_directory},
     location::{BorgLocation, PathStyle, REFLINK_KIND, S3Location, SftpLocation, StorageLocation},

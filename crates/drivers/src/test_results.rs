@@ -7,6 +7,7 @@
 pub use crate::discovery::TestVerdict;
 use crate::{
     Result,
+    discovery::is_damage,
     storage::{BaseReuse, Snapshot, SnapshotSource, SourceEntry, SourceEntryKind, Storage},
 };
 use mainstay_model::{BackupId, ClusterId, Error, Time, backup::BackupMetadata};
@@ -80,25 +81,26 @@ impl SnapshotSource for TestResultsSource {
     }
 }
 
-/// Reads the cluster's restore test results from the newest readable snapshot among `all` that
-/// records them; empty if there is none.
+/// Reads the cluster's restore test results from the newest undamaged snapshot among `all` that
+/// records them; empty if there is none. It fails if the storage cannot be read, as a backup that
+/// failed its test would then look untested.
 pub async fn load_test_results(
     storage: &dyn Storage,
     all: &[Snapshot],
     cluster: &ClusterId,
-) -> TestVerdicts {
+) -> Result<TestVerdicts> {
     for snapshot in all
         .iter()
         .rev()
         .filter(|s| s.label.kind == TEST_RESULTS_KIND && &s.label.cluster == cluster)
     {
-        if let Ok((label, facts)) = storage.metadata(&snapshot.id).await
-            && label == snapshot.label
-        {
-            return parse_results(&facts);
+        match storage.metadata(&snapshot.id).await {
+            Ok((label, facts)) if label == snapshot.label => return Ok(parse_results(&facts)),
+            Err(e) if !is_damage(&e) => return Err(e),
+            _ => {}
         }
     }
-    TestVerdicts::new()
+    Ok(TestVerdicts::new())
 }
 
 fn parse_results(facts: &BackupMetadata) -> TestVerdicts {

@@ -15,7 +15,7 @@ use mainstay_drivers::{
     storage::{
         CONTROL_PLANE_KIND, DiscoveredBackup, DiscoveredRepository, RepositoryContent,
         RepositoryKeys, RepositoryRef, ScrubDepth, Snapshot, SnapshotDescription, SnapshotListing,
-        Storage, StorageSpec, Storages, WAL_KIND,
+        Storage, StorageSpec, Storages, WAL_KIND, is_damage,
     },
     test_results::{self, TEST_RESULTS_KIND, TestVerdict},
     wal_archive,
@@ -111,11 +111,6 @@ async fn list_repository(
     found
 }
 
-/// Every other error only says that the storage could not be read.
-fn is_damage(e: &Error) -> bool {
-    matches!(e.kind, ErrorKind::Integrity | ErrorKind::NotFound)
-}
-
 /// Backups that use data which is missing, or known to be damaged, are listed with the reason.
 async fn add_backups(
     found: &mut DiscoveredRepository,
@@ -124,7 +119,7 @@ async fn add_backups(
     now: Time,
 ) -> Result<()> {
     let SnapshotListing { snapshots, damaged } = storage.list_with_damage().await?;
-    let mut all = backups(storage, snapshots, &found.cluster, now).await;
+    let mut all = backups(storage, snapshots, &found.cluster, now).await?;
     let plausible: Vec<String> =
         all.iter().filter(|(_, b)| b.error.is_none()).map(|(_, b)| b.snapshot.clone()).collect();
     let progress = Progress::default();
@@ -167,9 +162,9 @@ async fn backups(
     listed: Vec<Snapshot>,
     cluster: &ClusterId,
     now: Time,
-) -> Vec<(String, DiscoveredBackup)> {
+) -> Result<Vec<(String, DiscoveredBackup)>> {
     let mut all = Vec::new();
-    let mut tests = test_results::load_test_results(storage, &listed, cluster).await;
+    let mut tests = test_results::load_test_results(storage, &listed, cluster).await?;
     for snapshot in listed
         .into_iter()
         .filter(|s| !matches!(s.label.kind.as_str(), WAL_KIND | TEST_RESULTS_KIND))
@@ -183,7 +178,7 @@ async fn backups(
         });
         all.push((name, DiscoveredBackup { tested, ..backup(&snapshot, described, cluster, now) }));
     }
-    all
+    Ok(all)
 }
 
 /// What a snapshot says about itself, with an error if that is not plausible or could not be read.

@@ -328,6 +328,27 @@ async fn a_backup_that_a_recovery_cannot_read_is_not_damaged_and_is_found_later(
     assert!(scene.world.backups().await.unwrap()[0].is_good());
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_does_not_take_unreadable_test_results_for_none() {
+    let scene = Scene::open().await;
+    scene.once().await.unwrap();
+    let app = &scene.desk.app;
+    mainstay_control::tasks::backups::store_test_results::all(app).await.unwrap();
+    let folder = scene.world.outside.scratch().join("storage");
+    std::fs::create_dir_all(&folder).unwrap();
+    let storages = &*scene.world.outside.storages;
+    let origin = Origin {
+        storage: None,
+        secret: None,
+        place: &StorageLocation::Local { path: folder.clone() },
+        local: &folder,
+    };
+    // The only backup is known, so only the test results are read.
+    scene.world.outside.faults.fail("storage.facts", 1, Error::timed_out("no answer"));
+    let report = reconcile::settle(&app.store, storages, &origin, found, app.now()).await.unwrap();
+    assert_eq!(report.gaps.unread.len(), 1, "{:?}", report.gaps);
+}
+
 #[test]
 fn which_backup_and_whether_there_is_room() {
     let now = at("2026-11-20T12:00:00Z");

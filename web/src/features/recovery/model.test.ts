@@ -15,6 +15,8 @@ it('neither blames the key for a storage that does not answer, nor counts damage
   expect(keySays(unread, 'far')).toEqual({ tone: 'unknown', text: 'The key could not be tested on 1 of 1 repository in far. The storage does not answer.' });
   const damaged = { items: [{ opens: true, backups: [{ error: null }, { error: 'a pack is missing' }] }] } as never;
   expect(keySays(damaged, 'far')).toEqual({ tone: 'warn', text: 'The key opens everything in far: 1 backup in 1 repository. Not all backups can be restored. A pack is missing.' });
+  const unchecked = { items: [{ opens: true, backups: [{ error: 'no answer', unchecked: true }] }] } as never;
+  expect(keySays(unchecked, 'far').tone).toBe('unknown');
   expect(keySays({ items: [{ opens: true, error: 'the listing failed', backups: [] }] } as never, 'far').tone).toBe('warn');
 });
 

@@ -26,6 +26,8 @@ export function keySays(found: WhatIsThere, storage: string): { tone: Tone; text
     return { tone: 'unknown', text: `The key could not be tested on ${unchecked.length} of ${count(found.items.length, 'repository', 'repositories')} in ${storage}. ${asSentence(unchecked[0]?.error ?? 'try again')}` };
   }
   const result = whatOpens(found, storage);
+  const unread = found.items.flatMap((f) => f.backups).find((b) => b.unchecked);
+  if (unread) return { tone: 'unknown', text: `${result.text} Not all backups could be checked. ${asSentence(unread.error ?? 'try again')}` };
   const errors = found.items.filter((f) => f.opens).flatMap((f) => [f.error, ...f.backups.map((b) => b.error)]).filter((error) => typeof error === 'string');
   if (errors[0] === undefined) return result;
   return { tone: 'warn', text: `${result.text} Not all backups can be restored. ${asSentence(errors[0])}` };

@@ -9,11 +9,12 @@ use crate::{
 use mainstay_drivers::{
     storage::{
         DiscoveredBackup, Snapshot, SnapshotDescription, SnapshotListing, Storage, Storages,
+        is_damage,
     },
     test_results::{self, TestVerdict},
 };
 use mainstay_model::{
-    BackupId, ClusterId, ErrorKind, OptionalExtension, Result, Time,
+    BackupId, ClusterId, OptionalExtension, Result, Time,
     backup::{Backup, BackupKind, BackupStatus, Check, StoredCopy, Verification},
     cluster::Cluster,
     error::sanitize,
@@ -92,7 +93,7 @@ async fn unlisted(
             &e.message,
         )
     });
-    let mut tests = test_results::load_test_results(storage, &listed, &cluster.id).await;
+    let mut tests = test_results::load_test_results(storage, &listed, &cluster.id).await?;
     for snapshot in listed {
         let Ok(kind) = serde_json::from_value::<BackupKind>(snapshot.label.kind.clone().into())
         else {
@@ -104,9 +105,7 @@ async fn unlisted(
         }
         let backup = match storage.describe(&snapshot.id).await {
             // This is no damage, so the storage counts as unread and is searched again.
-            Err(e) if !matches!(e.kind, ErrorKind::Integrity | ErrorKind::NotFound) => {
-                return Err(e);
-            }
+            Err(e) if !is_damage(&e) => return Err(e),
             described => believe(&snapshot, described, &cluster.id, now),
         };
         match &backup.error {
