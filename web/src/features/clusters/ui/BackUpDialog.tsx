@@ -5,6 +5,7 @@ import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
 import { CopyDays, copyBodyOf, copyFaults, hasFaults, type DaysOf } from '~/features/copies';
+import { asSentence } from '~/shared/lib/localTimes';
 import { sharedStorages, storagesUnlessDefault } from '~/shared/lib/storageList';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DaysInput } from '~/shared/ui/DaysInput';
@@ -54,7 +55,7 @@ export function BackUpDialog({ project, cluster, onClose }: { project: string; c
     <ConfirmDialog opened onClose={onClose} title={`Back up ${cluster.name}`} action="Back up now" busy={act.isPending} error={refused ? undefined : act.error} blocked={wrong ? 'Enter the number of days to keep the backup.' : hasFaults(copies) ? 'Enter a valid number of days for each storage, or leave its field empty.' : noStorage} onConfirm={confirm} focus="action">
       <Stack gap="md">
         {note && !stopNodes ? <Sentence tone={cluster.status === 'stopped' ? 'idle' : 'warn'}>{note}</Sentence> : null}
-        {mayStop ? <Checkbox label="Stop all nodes to back up messages" description={stopNodes ? (stop.error?.message ?? stop.data?.warnings.join('. ')) : undefined} checked={stopNodes} onChange={(e) => setStopNodes(e.currentTarget.checked)} /> : null}
+        {mayStop ? <Checkbox label="Stop all nodes to back up messages" description={stopNodes ? (stop.error?.message ?? stop.data?.warnings.map((warning) => asSentence(warning)).join(' ')) : undefined} checked={stopNodes} onChange={(e) => setStopNodes(e.currentTarget.checked)} /> : null}
         <TextInput label="Description" placeholder="before the migration" value={description} onChange={(e) => setDescription(e.currentTarget.value)} maxLength={200} />
         <DaysInput label="Keep for" description="In days. The last good backup is never deleted automatically" value={days} onChange={setDays} disabled={keep} error={wrong ? 'Enter at least 1 day.' : undefined} />
         <Checkbox label="Keep until deleted" checked={keep} onChange={(e) => setKeep(e.currentTarget.checked)} />
