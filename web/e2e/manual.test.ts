@@ -51,6 +51,34 @@ it.each([1440, 390])('finds the page on recovery at %i pixels, without a sign-in
   await world.close(page);
 });
 
+const SYMPTOMS = {
+  'The application cannot connect': ['too many connections', 'connection refused', "can't connect to database", 'ssl error', 'wrong password'],
+  'Writes fail': ['redis out of memory', 'database is read only'],
+  'Queries are slow': ['database is slow'],
+  'The disk is full': ['disk full', 'out of disk space'],
+  'A node or host is down': ["postgres won't start", 'database down'],
+  'A replica lags': ['replication lag'],
+  'A backup failed': ['backup not working'],
+  'Data was deleted by mistake': ['accidentally dropped a table'],
+  'An operation is stuck': ['operation hangs'],
+  'The dashboard is down': ['dashboard not loading'],
+  'You are locked out': ['forgot my password', 'lost 2fa'],
+  'The machine is gone': ['server died'],
+};
+
+it('has the section for a symptom among the first three results', async () => {
+  const page = await world.newPage({ fresh: true });
+  await page.goto('/docs');
+  for (const [section, symptoms] of Object.entries(SYMPTOMS)) {
+    for (const symptom of symptoms) {
+      const results = await search(page, symptom);
+      await results.first().waitFor();
+      expect((await results.locator('strong').allInnerTexts()).slice(0, 3), symptom).toContain(`Troubleshooting › ${section}`);
+    }
+  }
+  await world.close(page);
+});
+
 it('searches from the page of an unknown address', async () => {
   const page = await world.newPage({ fresh: true });
   expectComplaints(page, /status of 404 .*\/docs\/no\/such\/page$/);

@@ -3,7 +3,10 @@
 
 const ROOT = new URL('.', document.currentScript.src);
 const RESULTS = 20;
+const SYMPTOM_BOOST = 4;
 const EXCERPT = 160;
+/** People type these words in a question, but the section that answers it need not have them. */
+const FILLERS = new Set('a an the my our i we is are was has have do does how why what to of in on it s t'.split(' '));
 
 const menu = document.querySelector('.menu');
 const form = document.querySelector('[role=search]');
@@ -35,7 +38,7 @@ async function buildIndex() {
     fields: ['title', 'page', 'text'],
     // A name such as node_down is found whole, and by its parts.
     tokenize: (text) => wordsOf(text).flatMap((word) => (word.includes('_') ? [word, ...word.split('_')] : word)),
-    searchOptions: { tokenize: wordsOf, prefix: true, boost: { title: 4 }, boostDocument: (id) => window.manualSections[id].weight },
+    searchOptions: { tokenize: wordsOf, prefix: true, boost: { title: 4 } },
   });
   await index.addAllAsync(window.manualSections.map((section, id) => ({ ...section, id })), { chunkSize: 100 });
   return index;
@@ -51,8 +54,12 @@ function loadIndex() {
 
 /** Sections with all words, or else with some of them or with similar ones. */
 function find(index, query) {
-  const exact = index.search(query, { combineWith: 'AND' });
-  return exact.length > 0 ? exact : index.search(query, { fuzzy: 0.2 });
+  const spelled = query.replace(/\bcan['’]?t\b/gi, 'cannot').replace(/\b(wo|does|do|is)n['’]?t\b/gi, 'not');
+  const words = wordsOf(spelled).filter((word) => !FILLERS.has(word.toLowerCase())).join(' ') || query;
+  // One word names a topic. Several words that a section on troubleshooting has are most likely a symptom.
+  const boostDocument = (id) => window.manualSections[id].weight * (words.includes(' ') && window.manualSections[id].url.startsWith('troubleshooting.html#') ? SYMPTOM_BOOST : 1);
+  const exact = index.search(words, { combineWith: 'AND', boostDocument });
+  return exact.length > 0 ? exact : index.search(words, { fuzzy: 0.2, boostDocument });
 }
 
 /** The text around the first word that was found, or its beginning if the title has one. Those words are marked. */
