@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import type { Cluster } from '~/api/schema';
-import { mayNeedRepair, problemsOf, withoutCommands } from './problems';
+import type { Cluster, Remedy } from '~/api/schema';
+import { mayNeedRepair, problemsOf, withoutCommands, withoutStatus } from './problems';
 
 const nodes = [
   { id: 'n1', name: 'shop-1', role: 'primary', status: 'failed' },
@@ -22,6 +22,21 @@ it('puts an outage before the status, and that before other alerts', () => {
   const alerts = [alert('drill_overdue'), alert('node_down', 'n1'), { ...alert('cpu_high'), state: 'cleared' }];
   const all = problemsOf(cluster({ status: 'failed', status_reason: 'down', alerts }), false);
   expect(all.map((p) => `${p.key} ${p.tone}`)).toEqual(['node_down bad', 'status bad', 'drill_overdue warn']);
+});
+
+it.each([
+  ['writes_blocked', 'refuses writes'],
+  ['limit_reached', 'refuses connections'],
+])('shows %s of a degraded cluster once, and as critical', (kind, effect) => {
+  const alerts = [{ ...alert(kind), sentence: `node shop-1 of cluster shop ${effect}: it is at its limit` }];
+  const shown = (reason: string) => problemsOf(cluster({ status: 'degraded', status_reason: reason, alerts }), false).map((p) => `${p.key} ${p.tone}`);
+  expect(shown(`shop-1 ${effect}: it is at its limit`)).toEqual([`${kind} bad`]);
+  expect(shown('shop-2 lags: not connected')).toEqual([`${kind} bad`, 'status warn']);
+});
+
+it('does not repeat the status in the next steps', () => {
+  const remedies = [{ action: 'manual' }, { action: 'manual', target: 'b' }, { action: 'start' }].map((r) => ({ ...r, reason: 'why' }) as Remedy);
+  expect(remedies.map((r) => withoutStatus(r).reason)).toEqual(['', 'why', 'why']);
 });
 
 it('offers what fits the node and the cluster', () => {

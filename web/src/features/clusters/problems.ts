@@ -1,4 +1,4 @@
-import type { Alert, Cluster, Role } from '~/api/schema';
+import type { Alert, Cluster, Remedy, Role } from '~/api/schema';
 import { OUTAGES, REPAIRABLE } from '~/shared/lib/outages';
 import { lookOf, type Tone } from '~/shared/lib/statuses';
 import type { Dialog } from './ui/dialogContext';
@@ -71,7 +71,10 @@ const BY_KIND: Partial<Record<string, ProblemButton[]>> = {
   known_password: [{ label: 'View network access', page: 'access' }],
 };
 
-const ENGINE_WARNINGS: string[] = ['too_few_copies', 'login_refused', 'known_password'];
+/** The cause of these alerts is in the status at once, also of a running cluster. The alert comes later, and names the node in other words. */
+const ALSO_IN_STATUS: string[] = ['too_few_copies', 'login_refused', 'known_password', 'writes_blocked', 'limit_reached', 'disk_full'];
+
+const repeatsStatus = (a: Alert, reason: string) => ALSO_IN_STATUS.includes(a.kind) && a.sentence.includes(reason.replace(/^.*?: /, ''));
 
 /** What an attached cluster has of them. */
 const OF_BACKUPS = new Set<ProblemButton>([BACK_UP, BACKUPS, STORAGES, STUCK]);
@@ -107,15 +110,17 @@ export function problemsOf(c: Cluster, isWorkedOn: boolean): Problem[] {
   const alerts = (c.alerts ?? []).filter((a) => a.state !== 'cleared');
   const outages = OUTAGES.flatMap((kind) => alerts.filter((a) => a.kind === kind));
   const why = ['deleted', 'stopped'].includes(c.status) || (tone === 'busy' && isWorkedOn) ? undefined : c.status_reason;
-  // A warning of the engine is in the status at once, also of a running cluster, and later in an alert too.
-  const reason = why && !alerts.some((a) => ENGINE_WARNINGS.includes(a.kind) && a.sentence.endsWith(why)) ? why : undefined;
+  const reason = why && !alerts.some((a) => repeatsStatus(a, why)) ? why : undefined;
   const reasonTone = c.status === 'running' ? 'warn' : tone;
   return [
-    ...outages.map((a) => ofAlert(a, tone === 'bad' ? 'bad' : 'warn')),
+    ...outages.map((a) => ofAlert(a, 'bad')),
     ...(reason ? [problem('status', reasonTone, reason, tone === 'busy' || c.status === 'running' ? [] : [NODES])] : []),
     ...alerts.filter((a) => !outages.includes(a)).map((a) => ofAlert(a, 'warn')),
   ];
 }
+
+/** Manual work on the whole cluster has the status as its reason, which a banner shows already. */
+export const withoutStatus = (r: Remedy): Remedy => (r.action === 'manual' && !r.target ? { ...r, reason: '' } : r);
 
 /** Whether to ask the server for remedies. A busy cluster has some only if its operation is stuck, or if an alert says that a node is unhealthy. */
 export function mayNeedRepair(c: Cluster, hasStuckOperation: boolean): boolean {

@@ -13,7 +13,7 @@ import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
 import { isKept } from '../model';
-import { mayNeedRepair, problemsOf, type Problem, type ProblemButton } from '../problems';
+import { mayNeedRepair, problemsOf, withoutStatus, type Problem, type ProblemButton } from '../problems';
 import { clusterBackupsQuery } from '../queries';
 import { useDialog } from './dialogContext';
 
@@ -57,7 +57,7 @@ function NextSteps({ project, cluster: c }: Props) {
   // The server probes the nodes, which takes seconds if they do not answer.
   if (isPending && c.status === 'unreachable') return <Sentence tone="idle">Checking the nodes for the next steps…</Sentence>;
   if (error && data.length === 0) return <ErrorCard error={error} things="the next steps" />;
-  return <Remedies project={project} cluster={c.name} remedies={onlyWaitsForOperation(data) ? [] : data} />;
+  return <Remedies project={project} cluster={c.name} remedies={onlyWaitsForOperation(data) ? [] : data.map(withoutStatus)} />;
 }
 
 function BannerButton({ project, cluster, button: r }: Props & { button: ProblemButton }) {

@@ -70,9 +70,11 @@ export function Remedies({ project, cluster, remedies }: Props) {
                     </Text>
                     {action(r)}
                   </Group>
-                  <Text size="sm">
-                    <Message text={r.reason} /> <Loss remedy={r} />
-                  </Text>
+                  {r.reason || losesData(r) ? (
+                    <Text size="sm">
+                      <Message text={r.reason} /> <Loss remedy={r} />
+                    </Text>
+                  ) : null}
                   {r.command && !action(r) ? <CopyField command value={r.command} what="command" /> : null}
                   {r === refused ? <ActError error={error} /> : null}
                 </Stack>
