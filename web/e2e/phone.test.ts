@@ -121,6 +121,16 @@ it('lets an operator acknowledge a lost primary, and says who can promote', asyn
   await expectToFit(page, 'alerts-operator');
 });
 
+it('shows the cluster that has a problem before any advice', async () => {
+  const page = phones.owner;
+  await new Clusters(page).list();
+  const top = async (part: Locator) => (await part.boundingBox())?.y ?? Number.NaN;
+  const shop = page.getByRole('list', { name: 'Clusters' }).getByRole('link', { name: 'shop', exact: true });
+  for (const name of ['Set up', 'Production readiness']) {
+    await until(async () => (await top(shop)) < (await top(page.getByRole('region', { name }))));
+  }
+});
+
 it('lets an admin promote the replica from the alert', async () => {
   const page = phones.admin;
   const alert = await openAlert(page);

@@ -49,14 +49,17 @@ export function ClusterList() {
       ) : clusters?.length === 0 ? (
         <NoClusters project={project} />
       ) : (
-        <>
-          <Checklist project={project} />
-          <DoctorCard project={project} />
-          <List project={project} clusters={clusters ?? []} />
-        </>
+        <ListAndAdvice project={project} clusters={clusters ?? []} />
       )}
     </>
   );
+}
+
+/** Problems come before advice. The keys keep a dialog open when the order changes. */
+function ListAndAdvice({ project, clusters }: { project: string; clusters: readonly Cluster[] }) {
+  const list = <List key="list" project={project} clusters={clusters} />;
+  const advice = [<Checklist key="setup" project={project} />, <DoctorCard key="doctor" project={project} />];
+  return clusters.some(needsAttention) ? [list, ...advice] : [...advice, list];
 }
 
 function CreateButton({ project }: { project: string }) {
@@ -103,7 +106,7 @@ function List({ project, clusters }: { project: string; clusters: readonly Clust
   );
   const columns = useMemo(() => clusterColumns(link, engineTitle), [link, engineTitle]);
   return (
-    <Stack gap="sm">
+    <Stack gap="sm" mb="md">
       <Filters clusters={clusters} search={search} change={change} />
       {chosen.size > 0 ? (
         <Group gap="sm">
