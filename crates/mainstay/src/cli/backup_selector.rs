@@ -6,7 +6,7 @@ use crate::{
     output::{local, note},
     session::Session,
 };
-use mainstay_api_types::routes;
+use mainstay_api_types::{Backup, routes};
 use mainstay_model::restore::is_latest;
 
 /// The ID of the selected backup.
@@ -23,12 +23,31 @@ pub(super) async fn resolve(s: &Session, selector: Selector) -> Outcome<String> 
     }
 }
 
-async fn find_latest(s: &Session, cluster: &str) -> Outcome<String> {
+pub(super) async fn find_latest(s: &Session, cluster: &str) -> Outcome<String> {
     let backup = s.get(routes::show_latest_backup(cluster)).await?;
-    note(format!(
-        "latest: using backup {} from {}",
-        backup.id,
-        local(backup.data_as_of.unwrap_or(backup.created_at))
-    ));
+    note(format!("latest: using {}", describe(&backup)));
     Ok(backup.id)
+}
+
+/// Says which backup the server has chosen. The restore does not depend on this, so a backup that
+/// cannot be looked up is named without its time.
+pub(super) async fn tell_backup(s: &Session, id: &str, has_until: bool) {
+    let backup = match s.get(routes::show_backup(id)).await {
+        Ok(backup) => describe(&backup),
+        Err(_) => format!("backup {id}, whose time could not be read"),
+    };
+    let replay = if has_until { ", and the later changes up to the point in time" } else { "" };
+    note(format!("using {backup}{replay}"));
+}
+
+/// The same for a restore that has ended.
+pub(super) async fn tell_backup_of_restore(s: &Session, id: &str) {
+    match s.get(routes::show_restore(id)).await {
+        Ok(restore) => tell_backup(s, &restore.backup, restore.until.is_some()).await,
+        Err(_) => note(format!("to see which backup was restored: mainstay restore show {id}")),
+    }
+}
+
+fn describe(backup: &Backup) -> String {
+    format!("backup {} from {}", backup.id, local(backup.data_as_of.unwrap_or(backup.created_at)))
 }

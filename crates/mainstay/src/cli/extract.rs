@@ -1,6 +1,9 @@
 //! `mainstay restore extract`: one table into a cluster, or to a file.
 
-use super::download::{refuse_existing, save};
+use super::{
+    backup_selector::{find_latest, tell_backup},
+    download::{refuse_existing, save},
+};
 use crate::{
     args::restore::Extract,
     exit::{Failure, Outcome},
@@ -13,7 +16,7 @@ use mainstay_api_types::{
     output::{CopiedItem, RestoredFiles},
     routes,
 };
-use mainstay_model::{Error, ErrorCode, ErrorKind};
+use mainstay_model::{Error, ErrorCode, ErrorKind, restore::is_latest};
 use serde::Serialize;
 use std::{
     path::{Path, PathBuf},
@@ -73,18 +76,28 @@ pub(crate) async fn run(s: &Session, a: Extract) -> Outcome<()> {
         s.confirm(&ask, &request.to).await?;
     }
     let Some(done) = s.result(ask).await? else { return Ok(()) };
+    tell_backup(s, done.backup.as_str(), request.until.is_some()).await;
     let copied =
         done.copied.ok_or_else(|| Error::internal("the operation names nothing that it copied"))?;
     s.show(&CopyResult { copied, restored: done.restored })
 }
 
 /// The backup is open only as long as the file is written.
-async fn to_file(s: &Session, source: OpenBackup, name: &str, file: &Path) -> Outcome<()> {
+async fn to_file(s: &Session, mut source: OpenBackup, name: &str, file: &Path) -> Outcome<()> {
     let format = match file.extension().and_then(|e| e.to_str()) {
         Some(format @ ("csv" | "sql")) => format,
         _ => return Err(Failure::usage("the file name must end with .csv or .sql")),
     };
     refuse_existing(s, file)?;
+    // An opened backup does not tell its ID, so `latest` is looked up first. Only the server knows
+    // its choice for a point in time or for one storage.
+    if source.backup.as_deref().is_some_and(is_latest)
+        && source.until.is_none()
+        && source.storage.is_none()
+        && let Some(cluster) = source.from_cluster.take()
+    {
+        source.backup = Some(find_latest(s, &cluster).await?);
+    }
     if s.is_dry_run() {
         note(format!("would write table {name} to {} (not encrypted)", file.display()));
         return Ok(());

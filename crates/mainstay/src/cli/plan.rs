@@ -5,6 +5,8 @@ use mainstay_api_types::Plan;
 
 /// The numbers that the plan's warnings already state in a sentence.
 const IN_WARNINGS: [&str; 2] = ["primaries_without_room", "stop_seconds"];
+/// The numbers that come from statistics or from an earlier run.
+const ESTIMATES: [&str; 4] = ["rows", "seconds", "bytes_to_copy", "keys_to_move"];
 
 impl Show for Plan {
     fn people(&self) -> String {
@@ -29,9 +31,23 @@ impl Show for Plan {
 
 /// With its unit; what is not known is said as that.
 fn number(name: &str, value: Option<u64>) -> String {
+    let about = if ESTIMATES.contains(&name) { "about " } else { "" };
     match value {
         None => "unknown".into(),
-        Some(n) if name.starts_with("bytes") => crate::output::bytes(n),
-        Some(n) => n.to_string(),
+        Some(n) if name.starts_with("bytes") => format!("{about}{}", crate::output::bytes(n)),
+        Some(n) => format!("{about}{n}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::number;
+
+    #[test]
+    fn an_estimate_is_not_shown_as_a_count() {
+        assert_eq!(number("rows", Some(200_000)), "about 200000");
+        assert_eq!(number("bytes_to_copy", Some(1536)), "about 1.5 KiB");
+        assert_eq!(number("rows", None), "unknown");
+        assert_eq!(number("backups_left", Some(2)), "2");
     }
 }

@@ -129,6 +129,7 @@ async fn at_server(s: &Session, from: Source, wanted: &RecoverSelection, key: &S
     for SkippedBackup { backup, doubt } in &done.passed_over {
         note(format!("the newer backup {backup} is damaged and was skipped: {doubt}"));
     }
+    super::backup_selector::tell_backup_of_restore(s, done.restore.as_str()).await;
     done.emptied.iter().for_each(note);
     let back = cluster::get(s, done.cluster.as_str()).await?;
     s.show(&back)?;

@@ -43,6 +43,7 @@ pub(crate) async fn undelete(s: &Session, a: Undelete) -> Outcome {
     let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
     let cluster = get(s, done.cluster.as_str()).await?;
     s.show(&cluster)?;
+    super::backup_selector::tell_backup_of_restore(s, done.restore.as_str()).await;
     let address = done.address.unwrap_or_default();
     if address != done.address_before {
         note(format!(

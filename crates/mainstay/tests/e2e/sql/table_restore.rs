@@ -244,6 +244,20 @@ fn tables_that_need_other_tables() {
     let mistyped =
         m.say(&["restore", "extract", id(&backup), "--table", "ordres", "--to", "shop", "--yes"]);
     assert!(mistyped.err.contains("did you mean public.orders"), "{mistyped:?}");
+    let latest = m.say(&[
+        "restore",
+        "extract",
+        "latest",
+        "--table",
+        "orders",
+        "--as",
+        "of_latest",
+        "--to",
+        "shop",
+        "--yes",
+    ]);
+    let names_backup = |line: &str| line.starts_with("using backup ") && line.contains(" from 20");
+    assert!(latest.err.lines().any(names_backup), "{latest:?}");
 }
 
 #[test]
