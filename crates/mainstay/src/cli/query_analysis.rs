@@ -33,10 +33,11 @@ pub(crate) async fn explain(s: &Session, a: Explain) -> Outcome {
         }));
         for label in &labels {
             let Some(value) = ask_for(format!("Value for … {label}")).await? else {
-                return Err(Failure::usage(format!(
-                    "the plan needs values; give one --value for each of these, in this order:\n  {}",
-                    labels.join("\n  ")
-                )));
+                // An error is printed as one line, so the list comes before it.
+                note(list_parameters(&labels));
+                return Err(Failure::usage(
+                    "the plan needs values; give one --value for each parameter above, in that order, or the whole query with --statement",
+                ));
             };
             body.values.push(value);
         }
@@ -45,6 +46,12 @@ pub(crate) async fn explain(s: &Session, a: Explain) -> Outcome {
     s.show(&plan)?;
     plan.notes.iter().for_each(|text| note(format!("note: {text}")));
     Ok(Exit::Done)
+}
+
+fn list_parameters(labels: &[String]) -> String {
+    let mut lines = vec!["Parameters, each at the end of its line:".to_string()];
+    lines.extend(labels.iter().enumerate().map(|(i, label)| format!("{:>3}. … {label}", i + 1)));
+    lines.join("\n")
 }
 
 pub(crate) async fn index_advice(s: &Session, a: Indexes) -> Outcome {
@@ -158,5 +165,16 @@ impl Show for IndexAdvice {
             parts.push(sentence.into());
         }
         clean(&paragraphs(&parts))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::list_parameters;
+
+    #[test]
+    fn each_parameter_has_a_numbered_line() {
+        let list = list_parameters(&["a = $1".into(), "b = $2".into()]);
+        assert!(list.ends_with(":\n  1. … a = $1\n  2. … b = $2"), "{list}");
     }
 }

@@ -68,10 +68,7 @@ pub(super) async fn query_plan(node: &Node, request: &ExplainRequest) -> Result<
         let Some(target) = target::read(&mut session, database, &scan.relation.table).await? else {
             continue;
         };
-        let index = scan.index(&target, tokens);
-        if let Some(index) = index.filter(|index| !plan.suggested_indexes.contains(index)) {
-            plan.suggested_indexes.push(index);
-        }
+        scan.advise(&target, tokens, &mut plan);
     }
     Ok(plan)
 }

@@ -49,6 +49,14 @@ impl IndexTarget {
         (!key.is_empty()).then(|| format!("{} ({});", self.create, key.join(", ")))
     }
 
+    /// Whether an index begins with a column that the condition compares.
+    pub fn has_index_for(&self, condition: &[&str], alias: Option<&str>) -> bool {
+        conjuncts(condition)
+            .into_iter()
+            .filter_map(|part| self.comparison(part, alias))
+            .any(|(column, _)| column.leads_index)
+    }
+
     /// The column that is compared with something else, and whether for equality.
     fn comparison(&self, tokens: &[&str], alias: Option<&str>) -> Option<(&KeyColumn, bool)> {
         let Some((column, length)) = self.column(tokens, alias) else {

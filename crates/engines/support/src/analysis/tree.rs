@@ -1,6 +1,6 @@
 //! Turns an engine's plan into steps with their shares of the cost, and finds its full scans.
 
-use super::conditions::IndexTarget;
+use super::{conditions::IndexTarget, tokens::is_name};
 use mainstay_model::{
     browse::truncate_chars,
     query_analysis::{QueryPlan, QueryPlanStep},
@@ -15,6 +15,8 @@ const MIN_ROWS: u64 = 1_000;
 /// An index does not pay for a condition that more of the table meets. It is above a third, which
 /// planners assume for a range that they know nothing about.
 const MAX_MATCHING_SHARE: f64 = 0.35;
+/// A scan with a smaller share of the cost is not why the query is slow.
+const MIN_EXPLAINED_PERCENT: f64 = 10.0;
 
 /// A step of a plan with its inputs.
 #[derive(Debug, Clone, Default)]
@@ -62,12 +64,56 @@ impl FullScan {
         if target.rows < MIN_ROWS {
             return None;
         }
-        let most = target.rows as f64 * MAX_MATCHING_SHARE;
         let alias = Some(self.relation.alias.as_str());
         self.conditions
             .iter()
-            .filter(|condition| condition.rows.is_none_or(|rows| rows <= most))
+            .filter(|condition| condition.is_selective(target))
             .find_map(|condition| target.index_for(&tokens(&condition.text), alias))
+    }
+
+    /// Adds an index in place of this scan to the plan, or a note on why there is none.
+    pub fn advise(
+        &self,
+        target: &IndexTarget,
+        tokens: fn(&str) -> Vec<&str>,
+        plan: &mut QueryPlan,
+    ) {
+        let (list, advice) = match self.index(target, tokens) {
+            Some(index) => (&mut plan.suggested_indexes, Some(index)),
+            None => (&mut plan.notes, self.why_no_index(target, tokens)),
+        };
+        if let Some(advice) = advice.filter(|advice| !list.contains(advice)) {
+            list.push(advice);
+        }
+    }
+
+    /// `None` if the scan is small, cheap or without a condition.
+    fn why_no_index(&self, target: &IndexTarget, tokens: fn(&str) -> Vec<&str>) -> Option<String> {
+        if target.rows < MIN_ROWS || self.cost_percent < MIN_EXPLAINED_PERCENT {
+            return None;
+        }
+        let alias = self.relation.alias.as_str();
+        let condition = self
+            .conditions
+            .iter()
+            .find(|condition| tokens(&condition.text).iter().any(|token| is_name(token, alias)))?;
+        let why = if !condition.is_selective(target) {
+            "the planner expects a large part of the table to match; consider a narrower condition"
+        } else if target.has_index_for(&tokens(&condition.text), Some(alias)) {
+            "the planner did not choose the index that exists; consider updating the table's statistics with ANALYZE"
+        } else {
+            "an ordinary index on a column does not serve the condition; if it compares an expression such as lower(name), consider an index on that expression"
+        };
+        Some(format!(
+            "no index is suggested for the full scan of {}, because {why}",
+            self.relation.table
+        ))
+    }
+}
+
+impl PlanCondition {
+    fn is_selective(&self, target: &IndexTarget) -> bool {
+        self.rows.is_none_or(|rows| rows <= target.rows as f64 * MAX_MATCHING_SHARE)
     }
 }
 
@@ -158,7 +204,7 @@ impl PlanTree {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{super::conditions::KeyColumn, *};
 
     fn step(cost: f64, inputs: Vec<PlanTree>) -> PlanTree {
         PlanTree { cost: Some(cost), inputs, ..PlanTree::default() }
@@ -189,5 +235,46 @@ mod tests {
         PlanTree { inputs, ..PlanTree::default() }.flatten_into(&mut plan);
         assert_eq!((plan.steps.len(), plan.notes.len()), (MAX_STEPS + 1, 1));
         assert!(plan.steps[MAX_STEPS].is_costliest);
+    }
+
+    fn tokens(text: &str) -> Vec<&str> {
+        text.split(' ').collect()
+    }
+
+    #[test]
+    fn a_large_filtered_scan_gets_an_index_or_the_reason_for_none() {
+        let column = |name: &str| KeyColumn {
+            name: name.into(),
+            sql: name.into(),
+            is_text: false,
+            leads_index: name == "id",
+        };
+        for (text, matching, rows, indexes, why) in [
+            ("o . email = 1", 5.0, 100_000, 1, None),
+            ("lower ( o . email ) = 1", 5.0, 100_000, 0, Some("an index on that expression")),
+            ("o . email = 1", 90_000.0, 100_000, 0, Some("a narrower condition")),
+            ("o . id = 1", 5.0, 100_000, 0, Some("ANALYZE")),
+            ("lower ( o . email ) = 1", 5.0, 100, 0, None),
+            ("other . email = 1", 5.0, 100_000, 0, None),
+        ] {
+            let columns = ["id", "email"].map(column).into();
+            let target = IndexTarget { rows, columns, create: "INDEX".into() };
+            let tree = PlanTree {
+                scan: Some(ScannedRelation {
+                    schema: None,
+                    table: "orders".into(),
+                    alias: "o".into(),
+                }),
+                conditions: vec![PlanCondition { text: text.into(), rows: Some(matching) }],
+                ..step(10.0, vec![])
+            };
+            let mut plan = QueryPlan::default();
+            for scan in tree.flatten_into(&mut plan) {
+                scan.advise(&target, tokens, &mut plan);
+            }
+            assert_eq!(plan.suggested_indexes.len(), indexes, "{text}");
+            assert_eq!(plan.notes.len(), usize::from(why.is_some()), "{text}");
+            assert!(why.is_none_or(|why| plan.notes[0].contains(why)), "{:?}", plan.notes);
+        }
     }
 }

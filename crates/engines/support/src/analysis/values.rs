@@ -44,7 +44,10 @@ pub fn parameters(statement: &str, placeholders: &[Placeholder]) -> Vec<QueryPar
             words.insert(0, word);
         }
         if words.is_empty() {
-            words.push(&statement[placeholder.range.clone()]);
+            // Text without spaces is cut inside a word, as a bare placeholder tells nothing.
+            let before = &statement[..placeholder.range.end];
+            let start = before.char_indices().rev().nth(LABEL_CHARS - 1).map_or(0, |(at, _)| at);
+            words.push(&before[start..]);
         }
         QueryParameter { label: words.join(" "), is_list: placeholder.is_list }
     };
@@ -159,5 +162,13 @@ mod tests {
         assert_eq!(refused.message, "the query has 2 parameters, but got 1 value");
         let long = ["1".to_string(), "x".repeat(MAX_FILLED_BYTES / 2)];
         assert!(fill(statement, &placeholders, &long, quote).is_err());
+    }
+
+    #[test]
+    fn a_label_has_context_in_a_text_without_spaces() {
+        let statement = format!("select {}+$1", "ä".repeat(50));
+        let range = statement.len() - 2..statement.len();
+        let found = parameters(&statement, &[Placeholder { range, number: 1, is_list: false }]);
+        assert_eq!(found[0].label, format!("{}+$1", "ä".repeat(LABEL_CHARS - 3)));
     }
 }
