@@ -127,12 +127,32 @@ pub fn last_resort(facts: &RemedyFacts) -> Option<Remedy> {
         .find(|node| !node.is_well())
         .or(facts.nodes.first())
         .filter(|_| facts.needs_repair())?;
+    let mut reachable = facts.nodes.iter().filter(|node| node.silent_host.is_none());
+    if let Some(known) = reachable.find_map(|node| of_refusal(&node.node.name, &node.seen)) {
+        return Some(known);
+    }
     let reason = facts.status_reason.unwrap_or("the cluster is not healthy");
     let title = format!(
         "Remove the cause; `mainstay node logs {} {}` may name it",
         facts.cluster.name, node.node.name
     );
     Some(remedy(RemedyAction::Manual, None, title, reason, None))
+}
+
+/// A node that refuses its clients reports the cause and what helps, so its log is not needed.
+fn of_refusal(name: &str, seen: &NodeObservation) -> Option<Remedy> {
+    if let Some(why) = &seen.blocked {
+        let title = format!("Let {name} accept writes again: {why}");
+        let reason = format!("{name} refuses writes");
+        return Some(remedy(RemedyAction::Manual, None, title, &reason, None));
+    }
+    let limit = seen.health.all_limits().find(|limit| limit.refuses_clients())?;
+    let mut letters = limit.advice.chars();
+    let title: String =
+        letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect();
+    let reason =
+        format!("{name} {}: it has used up {}", limit.effect.present_tense(), limit.subject());
+    Some(remedy(RemedyAction::Manual, None, title, &reason, None))
 }
 
 fn of_state(facts: &RemedyFacts) -> Vec<Remedy> {

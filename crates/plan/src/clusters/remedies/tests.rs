@@ -4,6 +4,7 @@ use EngineState::{Crashed, Ready, Starting, Stopped, Unknown};
 use mainstay_model::{
     cluster::ClusterMode,
     node::{EngineState, NodeRole, NodeStatus, WalPosition},
+    node_limit::{LimitEffect, LimitName, NodeLimit},
 };
 
 /// A cluster whose first node is the primary, with one backup.
@@ -237,4 +238,18 @@ fn a_rollback_is_not_cancelled_again() {
     let case =
         case(&[Stopped]).with(|c| (c.holder, c.is_rolling_back) = (Some((false, ALL)), true));
     assert_eq!(case.remedies(), "Wait ForceCancel");
+}
+
+#[test]
+fn a_known_cause_is_not_searched_for_in_the_log() {
+    let mut seen = case(&[Ready]).nodes.remove(0).1;
+    assert!(of_refusal("n1", &seen).is_none());
+    let advice = "delete keys".to_string();
+    let full = NodeLimit::new(LimitName::Memory, 9, 9, LimitEffect::RefusesWrites, advice);
+    seen.health.limits.push(full);
+    let step = of_refusal("n1", &seen).unwrap();
+    assert_eq!(step.title, "Delete keys");
+    assert!(step.reason.starts_with("n1 refuses writes: it has used up"), "{}", step.reason);
+    seen.blocked = Some("the last snapshot failed; check the disk".into());
+    assert!(of_refusal("n1", &seen).unwrap().title.ends_with("check the disk"));
 }
