@@ -93,11 +93,14 @@ pub(crate) async fn patch_settings(on: OnCluster, Body(b): Body<dto::PatchSettin
     let warnings = settings::data_warnings(&s.app, &planned).await;
     let mut names: Vec<&str> = change.settings.keys().map(String::as_str).collect();
     names.extend(change.recommended.then_some("the values recommended for this machine"));
-    let summary = format!(
-        "{} will be changed; parameters that need a restart take effect after `mainstay cluster restart`",
-        names.join(", ")
-    );
     if on.is_dry_run() {
+        let mut summary = format!("{} will be changed", names.join(", "));
+        let waiting = settings::needing_restart(&s.app, &cluster, &planned).await?.join(", ");
+        if !waiting.is_empty() {
+            summary = format!(
+                "{summary}; the change of {waiting} takes effect after `mainstay cluster restart`"
+            );
+        }
         let mut would = DryRunPlan::of::<configure::Configure>(format!(
             "in cluster {}, {summary}",
             cluster.name

@@ -24,6 +24,19 @@ pub fn read(
         .collect()
 }
 
+/// The names of the parameters that differ, and whose change takes effect only after a restart.
+pub fn needing_restart(
+    parameters: &[Parameter],
+    before: &BTreeMap<String, String>,
+    after: &BTreeMap<String, String>,
+) -> Vec<String> {
+    parameters
+        .iter()
+        .filter(|p| p.needs_restart && before.get(&p.name) != after.get(&p.name))
+        .map(|p| p.name.clone())
+        .collect()
+}
+
 /// How numbers without a unit are read, where one is meant.
 pub fn assumed_units(parameters: &[Parameter], settings: &BTreeMap<String, String>) -> Vec<String> {
     let assumed = |(name, value): (&String, &String)| {
@@ -338,5 +351,17 @@ mod tests {
             let e = read(&engine(), &[(n.to_string(), v.to_string())].into()).expect_err(n);
             assert!(e.field.unwrap().starts_with("settings."));
         }
+    }
+
+    #[test]
+    fn only_changed_parameters_ask_for_a_restart() {
+        let mut all = parameters();
+        all[0].needs_restart = true;
+        let before = BTreeMap::from([("max_connections".to_string(), "50".to_string())]);
+        let mut after = before.clone();
+        after.insert("jit".into(), "off".into());
+        assert!(needing_restart(&all, &before, &after).is_empty());
+        after.remove("max_connections");
+        assert_eq!(needing_restart(&all, &before, &after), ["max_connections"]);
     }
 }

@@ -148,6 +148,16 @@ pub async fn assumed_units(app: &App, engine: &str, settings: &Settings) -> Resu
     ))
 }
 
+/// The parameters whose planned change takes effect only after a restart.
+pub async fn needing_restart(
+    app: &App,
+    cluster: &Cluster,
+    planned: &configure::State,
+) -> Result<Vec<String>> {
+    let parameters = engines::get(app, &cluster.engine).await?.parameters;
+    Ok(plan::clusters::settings::needing_restart(&parameters, &cluster.settings, &planned.settings))
+}
+
 /// The settings after the change.
 pub async fn planned(
     app: &App,
