@@ -83,9 +83,18 @@ fn row(finding: &Finding) -> Vec<String> {
         0 => names.join(", "),
         more => format!("{} and {more} more", names.join(", ")),
     };
-    let doubt =
-        if finding.state == FindingState::Unknown { "Unknown whether this applies: " } else { "" };
-    vec![finding.code.clone(), state, about, format!("{doubt}{}", finding.title)]
+    vec![finding.code.clone(), state, about, headline(finding)]
+}
+
+/// A title states a defect, so a check that could not be made shows the reason in its place.
+fn headline(finding: &Finding) -> String {
+    if finding.state != FindingState::Unknown {
+        return finding.title.clone();
+    }
+    match finding.objects.as_slice() {
+        [only] => format!("Could not check: {}", only.detail),
+        _ => "Could not check; the reasons are below".into(),
+    }
 }
 
 fn label(finding: &Finding, object: &FindingObject) -> String {
@@ -148,4 +157,35 @@ fn summary(report: &DoctorReport) -> String {
         lines.push("hosts and the installation are checked only for administrators".into());
     }
     lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_check_that_could_not_be_made_states_no_defect() {
+        let host = FindingObject {
+            name: "db1".into(),
+            project: None,
+            detail: "the host does not answer".into(),
+            command: None,
+            accepted: None,
+        };
+        let mut finding = Finding {
+            code: "clock_not_synchronized".into(),
+            state: FindingState::Open,
+            title: "The clock is not synchronized".into(),
+            remedy: String::new(),
+            object_kind: "host".into(),
+            count: 1,
+            objects: vec![host.clone()],
+            manual_path: None,
+        };
+        assert_eq!(row(&finding)[3], finding.title);
+        finding.state = FindingState::Unknown;
+        assert_eq!(row(&finding)[3], "Could not check: the host does not answer");
+        finding.objects.push(host);
+        assert_eq!(row(&finding)[3], "Could not check; the reasons are below");
+    }
 }
