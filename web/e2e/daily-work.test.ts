@@ -165,6 +165,8 @@ for (const { engine, table, sleep, skip } of engines) {
       const day = new Date(Date.now() + 3 * 86_400_000).toLocaleDateString('en', { weekday: 'short' }).toLowerCase();
       await resize.dialog.getByRole('radio', { name: 'In a maintenance window' }).check();
       await resize.dialog.getByRole('textbox', { name: 'Maintenance window' }).fill(`${day} 03:00-05:00`);
+      // On a slow machine, the preview asks about a size that is only half typed.
+      expectComplaints(page, /status of 422 .*dry_run=true/);
       await resize.dialog.getByRole('combobox', { name: 'Size' }).selectOption({ label: 'Custom' });
       for (const [label, amount] of Object.entries({ CPUs: '1', 'Memory (GB)': '1', 'Disk (GB)': '3' })) await resize.dialog.getByLabel(label).fill(amount);
       await resize.dialog.getByText(/1 CPU, 1GB of memory, 3GB of disk space/).waitFor();
