@@ -87,6 +87,22 @@ it('says on the page of a copy that its creation failed', async () => {
   await world.close(copying);
 });
 
+it('offers a reload if an upgrade has removed a script of the open page', async () => {
+  const stale = await world.newPage();
+  const script = /\/assets\/dialogs-/;
+  expectComplaints(stale, /\/assets\/dialogs-/);
+  await stale.route(script, (route) => route.fulfill({ status: 404 }));
+  await new Clusters(stale).open('shop', 'backups');
+  const backUp = stale.getByRole('button', { name: 'Back up now' }).first();
+  await backUp.click();
+  await stale.getByText('If Mainstay was upgraded').waitFor();
+  await stale.unroute(script);
+  await stale.getByRole('button', { name: 'Reload' }).click();
+  await backUp.click();
+  await stale.getByRole('dialog', { name: 'Back up shop' }).waitFor();
+  await world.close(stale);
+});
+
 it('keeps the header short on a phone', async () => {
   await page.setViewportSize({ width: 390, height: 844 });
   await new Clusters(page).idle();

@@ -38,14 +38,17 @@ export function PageError({ error }: { error: unknown }) {
   useTitle('Error');
   const router = useRouter();
   const problem = isProblem(error) ? error : undefined;
+  // A script that failed to load is not requested again. After an upgrade, the server has other ones.
+  const needsReload = !problem && !(error instanceof Unreachable);
   return (
     <Stack p="lg" align="flex-start" component="main">
       <Title>Something went wrong on this page</Title>
       <Sentence tone={error instanceof Unreachable ? 'unknown' : 'bad'}>
         {error instanceof Error ? error.message : 'An error occurred on this page.'} {problem?.requestId ? `Request ${problem.requestId}` : ''}
       </Sentence>
-      <Button variant="default" onClick={() => void router.invalidate()}>
-        Try again
+      {needsReload ? <Text>If Mainstay was upgraded while this page was open, a reload shows the new version.</Text> : null}
+      <Button variant="default" onClick={() => (needsReload ? location.reload() : void router.invalidate())}>
+        {needsReload ? 'Reload' : 'Try again'}
       </Button>
     </Stack>
   );
