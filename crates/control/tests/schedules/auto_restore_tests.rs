@@ -244,6 +244,22 @@ fn found(
     }
 }
 
+fn mark_running(backup: &mut Backup) {
+    backup.status = BackupStatus::Running;
+    backup.verification = Verification::None;
+    backup.metadata = None;
+    backup.checks.clear();
+    backup.copies[0].status = BackupStatus::Running;
+    backup.copies[0].snapshot = None;
+}
+
+/// Creates the folder, as a missing one would be an empty storage.
+fn storage_folder(scene: &Scene) -> std::path::PathBuf {
+    let folder = scene.world.outside.scratch().join("storage");
+    std::fs::create_dir_all(&folder).unwrap();
+    folder
+}
+
 /// Mainstay's own database comes from the moment in which the suspicious backup was made, before a
 /// restore.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -251,16 +267,8 @@ async fn a_recovery_forgets_no_suspicion() {
     let scene = Scene::open().await;
     scene.change(|b| b.data_bytes = Some(1 << 40)).await;
     let small = scene.desk.back_up(&scene.cluster).await.unwrap();
-    scene
-        .change(|b| {
-            (b.status, b.verification, b.metadata, b.checks) =
-                (BackupStatus::Running, Verification::None, None, vec![]);
-            (b.copies[0].status, b.copies[0].snapshot) = (BackupStatus::Running, None);
-        })
-        .await;
-    // A missing directory would be an empty storage.
-    let folder = scene.world.outside.scratch().join("storage");
-    std::fs::create_dir_all(&folder).unwrap();
+    scene.change(mark_running).await;
+    let folder = storage_folder(&scene);
     let store = &scene.desk.app.store;
     let now = scene.desk.app.now();
     let restore = Restore {
@@ -303,15 +311,8 @@ async fn a_recovery_forgets_no_suspicion() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_that_a_recovery_cannot_read_is_not_damaged_and_is_found_later() {
     let scene = Scene::open().await;
-    scene
-        .change(|b| {
-            (b.status, b.verification, b.metadata, b.checks) =
-                (BackupStatus::Running, Verification::None, None, vec![]);
-            (b.copies[0].status, b.copies[0].snapshot) = (BackupStatus::Running, None);
-        })
-        .await;
-    let folder = scene.world.outside.scratch().join("storage");
-    std::fs::create_dir_all(&folder).unwrap();
+    scene.change(mark_running).await;
+    let folder = storage_folder(&scene);
     let store = &scene.desk.app.store;
     let storages = &*scene.world.outside.storages;
     let now = scene.desk.app.now();
@@ -334,8 +335,7 @@ async fn a_recovery_does_not_take_unreadable_test_results_for_none() {
     scene.once().await.unwrap();
     let app = &scene.desk.app;
     mainstay_control::tasks::backups::store_test_results::all(app).await.unwrap();
-    let folder = scene.world.outside.scratch().join("storage");
-    std::fs::create_dir_all(&folder).unwrap();
+    let folder = storage_folder(&scene);
     let storages = &*scene.world.outside.storages;
     let origin = Origin {
         storage: None,
