@@ -10,6 +10,7 @@ use super::{
     logins::{self, MAX_CONNECTIONS},
 };
 use mainstay_drivers::{Result, engine::Node};
+use mainstay_model::ErrorCode;
 use serde_json::{Value, json};
 
 /// The name of the user, and its stock password.
@@ -22,6 +23,15 @@ pub(super) fn has_stock_password(users: &Value) -> bool {
 /// Also takes the stock password away, as the limit does not cover the management API. A `guest`
 /// with another password is the customer's.
 pub(super) async fn lock_out(node: &Node) -> Result<()> {
+    match try_lock_out(node).await {
+        // The maintenance runs beside the setup, and on each node. If two calls add the user at the
+        // same time, RabbitMQ refuses one, which then finds the user.
+        Err(e) if e.code == ErrorCode::EngineRefused => try_lock_out(node).await,
+        result => result,
+    }
+}
+
+async fn try_lock_out(node: &Node) -> Result<()> {
     let api = api(node);
     let users = logins::list(&api).await?;
     if logins::find(&users, GUEST).is_some() && !has_stock_password(&users) {

@@ -173,6 +173,14 @@ async fn imported_definitions_keep_guest_out_and_a_refused_login_is_reported() {
         assert!(!admits(&node, "guest", "guest", "").await);
         assert!(warnings(bed, &node).await.is_empty());
 
+        for _ in 0..5 {
+            manage(&node, Method::DELETE, "users/guest", Value::Null).await;
+            let at_once = (0..8).map(|_| upkeep.maintain(&node));
+            futures::future::try_join_all(at_once).await.unwrap();
+        }
+        let guest = manage(&node, Method::GET, "users/guest", Value::Null).await;
+        assert_eq!(guest["limits"]["max-connections"], 0, "{guest}");
+
         let theirs = json!({ "users": [{ "name": "admin", "password": "theirs", "tags": ["administrator"] }] });
         manage(&node, Method::POST, "definitions", theirs).await;
         assert_eq!(warnings(bed, &node).await, [EngineWarningKind::LoginRefused]);
