@@ -11,7 +11,7 @@ use mainstay_operations::{ExecutionStatus, LockMode, Operation};
 /// Makes the holder of the cluster's lock stuck, if it would then give way. An operation that has
 /// paused clients has stopped the nodes on purpose, and one of the kind `K` that can still be
 /// rolled back is doing the same as the caller.
-async fn make_way<K: Operation>(app: &App, cluster: &Cluster) -> Result<()> {
+async fn make_way<K: Operation>(app: &App, cluster: &Cluster, why: &str) -> Result<()> {
     let holder = app.runner.blocker(cluster.id.as_str(), LockMode::ExclusiveWithShared).await?;
     let Some(holder) = holder.filter(|holder| holder.status != ExecutionStatus::Stuck) else {
         return Ok(());
@@ -29,7 +29,7 @@ async fn make_way<K: Operation>(app: &App, cluster: &Cluster) -> Result<()> {
     }
     match app
         .runner
-        .force_cancel(&holder.id, &format!("{}, as no node serves clients", Actor::mainstay().name))
+        .force_cancel(&holder.id, &format!("{}, as {why}", Actor::mainstay().name))
         .await
     {
         // It has just ended.
@@ -39,9 +39,11 @@ async fn make_way<K: Operation>(app: &App, cluster: &Cluster) -> Result<()> {
 }
 
 pub(crate) async fn make_way_for_start(app: &App, cluster: &Cluster) -> Result<()> {
-    make_way::<StartCluster>(app, cluster).await
+    make_way::<StartCluster>(app, cluster, "no node serves clients").await
 }
 
-pub(crate) async fn make_way_for_failover(app: &App, cluster: &Cluster) -> Result<()> {
-    make_way::<ForcePromote>(app, cluster).await
+/// `why` goes into the error of the interrupted operation. A start that was about to report its
+/// primary's failure no longer can.
+pub(crate) async fn make_way_for_failover(app: &App, cluster: &Cluster, why: &str) -> Result<()> {
+    make_way::<ForcePromote>(app, cluster, why).await
 }

@@ -2,6 +2,7 @@
 //! and a kill in the middle.
 
 use crate::{auto_start::DiesAt, scene::Shop};
+use async_trait::async_trait;
 use mainstay_control::{
     ops::nodes::promote::forced::ForcePromote,
     requests::{
@@ -13,10 +14,13 @@ use mainstay_control::{
 };
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::{NodeId, alert::AlertKind, cluster::Cluster};
-use mainstay_operations::{Operation, RunnerOptions};
+use mainstay_operations::{
+    FaultAction, FaultInjector, FaultPoint, FaultTiming, Operation, RunnerOptions,
+};
 use mainstay_store::{self as store, Paging, audit::AuditFilter};
-use mainstay_world::{Desk, World, cluster, hasty, test_actor};
+use mainstay_world::{Desk, World, cluster, ended, hasty, test_actor};
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 
 struct Stand {
     world: World,
@@ -155,6 +159,35 @@ async fn switched_off_it_says_what_to_type() {
     s.settled(&desk).await;
     assert_eq!((told(&desk).await, events(&desk).await), (vec![], 0));
     s.is_sound().await;
+    desk.close().await;
+}
+
+/// A start does not get to its primary until the semaphore is closed.
+struct SlowStart(Semaphore);
+
+#[async_trait]
+impl FaultInjector for SlowStart {
+    async fn fault_at(&self, p: FaultPoint) -> FaultAction {
+        if p.step == "start_primary" && p.when == FaultTiming::BeforeStep {
+            _ = self.0.acquire().await;
+        }
+        FaultAction::Proceed
+    }
+}
+
+#[tokio::test]
+async fn an_interrupted_start_says_what_happened_to_the_primary() {
+    let s = Stand::new("ledger").await;
+    let slow = Arc::new(SlowStart(Semaphore::new(0)));
+    let desk = s.world.desk_with(RunnerOptions { faults: slow.clone(), ..hasty() }).await.unwrap();
+    let start = clusters::start(&desk.app, &test_actor(), &s.shop).await.unwrap();
+    let old = s.lose_primary(&desk).await;
+    desk.run_task("fail_over").await.unwrap();
+    let error = ended(&desk.app.runner, &start).await.unwrap().error.unwrap();
+    let expected = "shop-1 crashed and does not start again, so shop-2 takes over";
+    assert!(error.message.contains(expected), "{error}");
+    assert_ne!(s.settled(&desk).await.primary, Some(old));
+    slow.0.close();
     desk.close().await;
 }
 

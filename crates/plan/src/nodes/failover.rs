@@ -60,6 +60,15 @@ impl Outage {
         !self.replicas_ahead.is_empty() && !self.replicas_ahead.contains(&replica.id)
     }
 
+    /// What happened to the primary. It follows the primary's name in a sentence.
+    pub fn cause(&self) -> &'static str {
+        if self.replicas_ahead.is_empty() {
+            "crashed and does not start again"
+        } else {
+            "has less data than a replica and is held back"
+        }
+    }
+
     fn is_final(&self, now: Time) -> bool {
         self.since.is_some_and(|since| {
             self.failed_starts >= FAILED_STARTS || now.seconds_since(since) >= SILENT_SECONDS
@@ -146,11 +155,7 @@ fn may_take_over(f: &FailoverFacts, c: &Candidate) -> Result<(), String> {
 fn without_failover(f: &FailoverFacts, why: &str) -> String {
     let cluster = f.cluster;
     let primary = &f.primary.name;
-    let what = if f.outage.replicas_ahead.is_empty() {
-        "crashed and does not start again"
-    } else {
-        "has less data than a replica and is held back"
-    };
+    let what = f.outage.cause();
     format!(
         "{primary}, the primary of {cluster}, {what}. No automatic failover: {why}. {}",
         remedy::repair_hint(cluster)

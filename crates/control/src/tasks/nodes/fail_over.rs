@@ -145,9 +145,9 @@ async fn check_cluster(
     match decide(&facts) {
         FailoverDecision::Wait if seen.is_serving() => Ok(PrimaryAlert::Nothing),
         FailoverDecision::Wait => Ok(PrimaryAlert::AsBefore),
-        FailoverDecision::Promote(node) => {
-            promote(app, &topology, node).await.map(|()| PrimaryAlert::AsBefore)
-        }
+        FailoverDecision::Promote(node) => promote(app, &topology, node, facts.outage.cause())
+            .await
+            .map(|()| PrimaryAlert::AsBefore),
         FailoverDecision::Tell(_) if is_failing_over(app, cluster).await? => {
             Ok(PrimaryAlert::AsBefore)
         }
@@ -226,10 +226,11 @@ async fn facts<'a>(app: &App, topology: &'a Topology, outage: Outage) -> Result<
 }
 
 /// Records the time of the attempt, so that it is not repeated soon.
-async fn promote(app: &App, topology: &Topology, node: &Node) -> Result<()> {
+async fn promote(app: &App, topology: &Topology, node: &Node, cause: &str) -> Result<()> {
     let cluster = &topology.cluster;
     let old = topology.primary()?;
-    interrupt::make_way_for_failover(app, cluster).await?;
+    let why = format!("{} {cause}, so {} takes over", old.name, node.name);
+    interrupt::make_way_for_failover(app, cluster, &why).await?;
     let state =
         forced::State { automatic: true, ..forced::State::new(&cluster.id, &node.id, &old.id) };
     // Clients must not wait for a running backup.
@@ -250,11 +251,7 @@ async fn promote(app: &App, topology: &Topology, node: &Node) -> Result<()> {
     let failover = Some(LastFailover { at: app.now(), from: old.id.clone(), outcome: None });
     store::clusters::update(&mut tx, &Cluster { failover, ..row }).await?;
     store::commit(tx).await?;
-    tracing::warn!(
-        "{} crashed and does not start again: promoting {} ({operation})",
-        old.name,
-        node.name
-    );
+    tracing::warn!("{why} ({operation})");
     app.runner.wake();
     Ok(())
 }
