@@ -10,7 +10,7 @@ use mainstay_control::{
     requests::clusters::{self, ClusterView, remedies},
 };
 use mainstay_model::{
-    ClusterId, ErrorCode, Result,
+    ClusterId, ErrorCode, ErrorKind, Result,
     alert::{Alert, AlertKind},
 };
 use mainstay_operations::{ExecutionStatus, OperationView};
@@ -134,7 +134,11 @@ async fn of_cluster(app: &App, id: &ClusterId) -> Vec<Remedy> {
 }
 
 fn or_none(found: Result<Vec<Remedy>>) -> Vec<Remedy> {
-    found
-        .inspect_err(|e| tracing::warn!("the remedies of a cluster could not be computed: {e}"))
-        .unwrap_or_default()
+    found.unwrap_or_else(|e| {
+        // A cluster whose creation failed is gone, and needs none.
+        if e.kind != ErrorKind::NotFound {
+            tracing::warn!("the remedies of a cluster could not be computed: {e}");
+        }
+        vec![]
+    })
 }
