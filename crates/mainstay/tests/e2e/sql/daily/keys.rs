@@ -1,7 +1,7 @@
 //! Users, activity, logs and browsing of the Redis family.
 
 use super::{create_user, each, is_refused, login};
-use crate::support::{Credentials, Mainstay, Resp, files};
+use crate::support::{Credentials, Mainstay, Resp, clients::curl, files};
 use mainstay_testkit::{saw, until};
 use serde_json::json;
 use std::io::Write;
@@ -54,13 +54,14 @@ fn a_memory_limit_below_the_data_is_warned_of() {
 fn users_are_held_to_their_commands_and_keys() {
     let m = cache(&["--replicas", "1"]);
     let reader = create_user(&m, "Zoë\"'", "read-only", &[]);
-    let web = create_user(&m, "web", "read-write", &["--keys", "cart:*,session:*"]);
+    // The last word is one more pattern, and no rule that allows all commands.
+    let web = create_user(&m, "web", "read-write", &["--keys", "cart:*,session:* +@all"]);
     is_refused(&m, &["db-user", "create", "shop", "a b", "--access", "owner"], "spaces");
-    is_refused(
-        &m,
-        &["db-user", "create", "shop", "x", "--access", "owner", "--keys", "a* +@all"],
-        "pattern",
-    );
+    let token = std::fs::read_to_string(m.data().join("admin.token")).unwrap();
+    let body = json!({ "name": "x", "access": "owner", "keys": ["a* +@all"] }).to_string();
+    let flags = ["--no-fail", "--oauth2-bearer", token.trim(), "--json", &body];
+    let refusal = curl(&m.url, "POST", "/api/v1/clusters/shop/users", &flags).unwrap();
+    assert!(refusal.to_string().contains("is not a valid key pattern"), "{refusal}");
     is_refused(&m, &["database", "create", "shop", "x"], "databases");
     let backup = m.cli(&["backup", "create", "shop"]);
     let holds = |web: &Credentials| {
