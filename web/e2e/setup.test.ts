@@ -60,7 +60,7 @@ it('leads to what is left to set up, and is gone when that is done', async () =>
     await clusters.list();
   }
   // All of it done, as a server would tell it.
-  const items = { storages: { id: 'st_far', name: 'far', kind: 's3', location: 's3://far' }, notifiers: { id: 'nf_me', name: 'me', enabled: true } };
+  const items = { storages: { id: 'st_far', name: 'far', kind: 's3', location: 's3://far', offsite: true }, notifiers: { id: 'nf_me', name: 'me', enabled: true } };
   for (const [noun, item] of Object.entries(items)) {
     await page.route(`**/api/v1/${noun}?*`, (route) => route.fulfill({ contentType: 'application/json', body: JSON.stringify({ items: [item] }) }));
   }
