@@ -17,6 +17,7 @@ use mainstay_control::{
     },
     requests::nodes,
 };
+use mainstay_drivers::rewind::UNVERIFIED_FILE;
 use mainstay_model::{NodeId, OperationId, Result, backup::BackupKind};
 use mainstay_operations::{LockMode, Operation};
 use mainstay_world::{Ack, Desk, World, cluster, test_actor, topology};
@@ -258,13 +259,14 @@ impl Story for Rewind {
             )?)
             .await
     }
-    /// A fenced node keeps rewound data, which has another role and no slots. Its rows are still
-    /// compared.
+    /// A fenced node keeps rewound data, which has another role, no slots and the mark that it is
+    /// unverified. Its rows are still compared.
     fn comparable(&self, snapshot: String) -> String {
         match snapshot.contains("Some(Fenced)") {
             true => snapshot
                 .replace("replica of shop-2", "primary")
-                .replace(r#"slots ["shop-2"]"#, "slots []"),
+                .replace(r#"slots ["shop-2"]"#, "slots []")
+                .replace(&format!("path data/nodes/nd1/data/{UNVERIFIED_FILE}\n"), ""),
             false => snapshot,
         }
     }
