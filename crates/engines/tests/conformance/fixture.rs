@@ -410,7 +410,12 @@ impl Bed {
             .unwrap()
             .pid
             .and_then(rustix::process::Pid::from_raw);
-        rustix::process::kill_process(pid.expect("it runs"), signal).unwrap();
+        let pid = pid.expect("it runs");
+        rustix::process::kill_process(pid, signal).unwrap();
+        // One thread takes the signal and stops the others, which answer until it gets a processor.
+        if signal == rustix::process::Signal::STOP {
+            eventually("every thread has stopped", async || is_stopped(pid)).await;
+        }
     }
 
     /// The customer's own session.
@@ -495,4 +500,12 @@ pub fn refused<T>(done: Result<T>, what: &str) -> mainstay_model::Error {
     assert!(e.kind != mainstay_model::ErrorKind::Internal, "{what}: {e:?}");
     assert!(e.message.len() > 20, "{what}: {e:?}");
     e
+}
+
+fn is_stopped(pid: rustix::process::Pid) -> bool {
+    let mut threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
+    threads.all(|thread| {
+        let status = std::fs::read_to_string(thread.unwrap().path().join("status"));
+        status.is_ok_and(|status| status.contains("State:\tT"))
+    })
 }
