@@ -11,7 +11,7 @@ the control-plane kit, written by `mainstay backup control-plane --save-kit`. It
 If it fails or is interrupted, the same command continues. It exits with 1 unless every cluster is back.
 
 --all --rehearse proves that this works, and changes nothing: it reads only the off-site storages, restores one cluster at a
-time in the directory `rehearsal` below --data-dir (default: a temporary directory), checks it, and deletes it.
+time in a new directory below --data-dir (default: a temporary directory), checks it, and deletes it.
 
 With only --from and --key, the backups in the storage are listed. If --key is a recovery kit, --from is optional
 and selects one of the storages in the kit.

@@ -9,8 +9,8 @@ use super::{
     new_machine::{self, GivenAddresses, Moves},
     orphans,
     own_backup::{self, Kit, StagedSelfBackup},
-    recover::{self, STAGING, Server},
-    up,
+    recover::{self, Server, Staging},
+    scratch_dir, up,
 };
 use mainstay_agent::{COPIES, DATABASE, recovery};
 use mainstay_control::{
@@ -90,15 +90,6 @@ pub struct PlannedRecovery {
     unknown: Vec<ClusterResult>,
 }
 
-/// It has keys, so it is deleted unless it is published.
-struct Staging(PathBuf);
-
-impl Drop for Staging {
-    fn drop(&mut self) {
-        let _ = recover::remove(&self.0);
-    }
-}
-
 pub struct RecoveryReport {
     pub clusters: Vec<ClusterResult>,
     pub warnings: Vec<String>,
@@ -123,18 +114,17 @@ async fn staged(request: Request, storages: &dyn Storages) -> Result<PlannedReco
     recover::refuse_another(&request.config.data_dir)?;
     let candidates = own_backup::find(storages, &request.kit, request.backup.as_deref()).await?;
     let (dir, lock, staging) = if request.is_dry_run {
-        let staging =
-            std::env::temp_dir().join(format!("mainstay-plan-{:016x}", rand::random::<u64>()));
+        let name = format!("mainstay-plan-{:016x}", rand::random::<u64>());
+        let staging = Staging::new(&std::env::temp_dir(), &name)?;
         (data_dir::resolve(&request.config.data_dir)?, None, staging)
     } else {
         let dir = data_dir::prepare(&request.config.data_dir)?;
         orphans::refuse(&dir).await?;
         let lock = data_dir::Lock::take(&dir)?;
         recover::refuse_another(&dir)?;
-        (dir.clone(), Some(lock), dir.join(STAGING))
+        (dir.clone(), Some(lock), Staging::new(&dir, scratch_dir::STAGING)?)
     };
-    let staging = Staging(staging);
-    let mut staged = candidates.fetch(storages, &request.kit, &staging.0).await?;
+    let mut staged = candidates.fetch(storages, &request.kit, &staging.files()).await?;
     staged.settle(storages, &request.kit, &dir).await?;
     if let Some(storage) = staged.storage_id().filter(|_| request.has_new_login) {
         prepare::note_new_login(&staged.store, &storage, up::now()).await?;
@@ -375,8 +365,8 @@ impl PlannedRecovery {
             prepare::move_endpoints(&self.store, *from, *to).await?;
         }
         self.store.close().await;
-        if self.staging.is_some()
-            && !recover::publish(&self.data_dir)?
+        if let Some(staging) = self.staging.take()
+            && !recover::publish(staging, &self.data_dir)?
             && !self.silent_hosts.is_empty()
         {
             self.warnings.push("this backup has no CA, so other hosts do not trust this one; run `mainstay host token` for each".into());

@@ -25,6 +25,7 @@ pub mod recover;
 pub mod recover_advice;
 pub mod rehearsal;
 pub mod role;
+pub mod scratch_dir;
 mod serving;
 pub mod tls;
 pub mod up;

@@ -8,7 +8,7 @@
 use super::{
     data_dir, orphans,
     own_backup::{self, Kit},
-    recover_advice, up,
+    recover_advice, scratch_dir, up,
 };
 use mainstay_agent::{CA, DATABASE, INSTALLATION, KEY, recovery};
 use mainstay_builds::{ARCH, Installs};
@@ -37,8 +37,6 @@ use std::{
 use tokio::{sync::oneshot, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 
-/// A copy on its way in, below the data directory.
-pub(super) const STAGING: &str = "recovering";
 /// How long the server in this process may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -67,6 +65,26 @@ pub(crate) async fn incidents(spec: &StorageSpec) -> Result<Vec<Incident>> {
     Ok(deletions::incidents(
         OpenStorages::new().find_deletions(spec, None).await?.unwrap_or_default(),
     ))
+}
+
+/// Holds Mainstay's own backup until it is published. It has keys, so it is deleted in any case.
+pub(super) struct Staging(PathBuf);
+
+impl Staging {
+    pub(super) fn new(parent: &Path, name: &str) -> Result<Staging> {
+        scratch_dir::ensure(parent, name).map(Staging)
+    }
+
+    /// The directory of the backup's files.
+    pub(super) fn files(&self) -> PathBuf {
+        self.0.join("files")
+    }
+}
+
+impl Drop for Staging {
+    fn drop(&mut self) {
+        let _ = scratch_dir::remove(&self.0);
+    }
 }
 
 /// What came back.
@@ -116,11 +134,12 @@ pub(crate) async fn rebuild(
     orphans::refuse(&dir).await?;
     let _lock = data_dir::Lock::take(&dir)?;
     refuse_another(&dir)?;
-    let mut staged = candidates.fetch(&opened.storages, kit, &dir.join(STAGING)).await?;
+    let staging = Staging::new(&dir, scratch_dir::STAGING)?;
+    let mut staged = candidates.fetch(&opened.storages, kit, &staging.files()).await?;
     let settled = staged.settle(&opened.storages, kit, &dir).await;
     staged.store.close().await;
     let settled = settled?;
-    let has_ca = publish(&dir)?;
+    let has_ca = publish(staging, &dir)?;
     Ok(RebuiltControlPlane {
         data_dir: dir,
         backup: staged.backup,
@@ -207,12 +226,6 @@ pub(super) fn refuse_another(dir: &Path) -> Result<()> {
     Err(Error::conflict(ErrorCode::DataDirUsed, why))
 }
 
-/// Removes what a recovery that was killed left in a data directory that is locked: there are keys
-/// in it.
-pub fn tidy(dir: &Path) -> Result<()> {
-    remove(&dir.join(STAGING))
-}
-
 pub(super) fn remove(staging: &Path) -> Result<()> {
     match std::fs::remove_dir_all(staging) {
         Err(e) if e.kind() != ErrorKind::NotFound => Err(Error::from(e).context(staging.display())),
@@ -240,8 +253,8 @@ fn publish_ca(staging: &Path, tls: &Path) -> Result<bool> {
 
 /// The database last: with it the control plane is there. Returns whether there is a CA that other
 /// hosts may know.
-pub(super) fn publish(dir: &Path) -> Result<bool> {
-    let staging = &dir.join(STAGING);
+pub(super) fn publish(staging: Staging, dir: &Path) -> Result<bool> {
+    let staging = &staging.files();
     let has_ca = publish_ca(staging, &super::tls::authority_dir(dir))?;
     let agent = dir.join("agent");
     DirBuilder::new().recursive(true).mode(0o700).create(&agent)?;
@@ -261,7 +274,6 @@ pub(super) fn publish(dir: &Path) -> Result<bool> {
         std::fs::rename(&from, &to)?;
         File::open(dir)?.sync_all()?;
     }
-    std::fs::remove_dir_all(staging)?;
     Ok(has_ca)
 }
 

@@ -7,7 +7,7 @@
 use super::{
     data_dir, disaster, down,
     own_backup::{self, Kit},
-    recover,
+    recover, scratch_dir,
     serving::serve_agent,
     up,
 };
@@ -55,7 +55,7 @@ pub(crate) async fn run(
     watcher: &dyn Watcher,
     cancel: &CancellationToken,
 ) -> Result<Option<Rehearsal>> {
-    let scratch = data_dir::prepare(&request.config.data_dir.join(SCRATCH))?;
+    let scratch = data_dir::prepare(&scratch_dir::ensure(&request.config.data_dir, SCRATCH)?)?;
     let running = |_| {
         Error::conflict(
             ErrorCode::Locked,
@@ -70,7 +70,7 @@ pub(crate) async fn run(
         cancel.run_until_cancelled(Box::pin(rehearse(request, &dir, &mut report, watcher))).await;
     report.seconds = up::now().seconds_since(report.started_at);
     clean_up(&dir).await?;
-    recover::remove(&scratch)?;
+    scratch_dir::remove(&scratch)?;
     Ok(ended.map(|result| {
         report.error = result.err().map(|e| e.to_string());
         Rehearsal { passed: report.failure().is_none(), ..report }
@@ -220,7 +220,10 @@ async fn record_interrupted(app: &App, config: &up::Config) -> Result<()> {
     let Some(started_at) = rehearsals::list(app).await?.started_at else { return Ok(()) };
     let error = Some("Mainstay stopped during the rehearsal, so nothing is proven; repeat it with `mainstay rehearsal run`".into());
     rehearsals::record(app, Rehearsal { error, ..blank_report(started_at) }).await?;
-    clean_up(&config.data_dir.join(SCRATCH).join("data")).await
+    let Some(scratch) = scratch_dir::find(&config.data_dir, SCRATCH) else { return Ok(()) };
+    let _lock = data_dir::Lock::take(&scratch)?;
+    clean_up(&scratch.join("data")).await?;
+    scratch_dir::remove(&scratch)
 }
 
 async fn run_if_due(app: &App, config: &up::Config, shutdown: &CancellationToken) -> Result<()> {

@@ -7,6 +7,7 @@ use super::{
     control_plane_config::ControlPlaneConfig,
     data_dir, data_disk, finish, hand_over, listeners, network, orphans,
     pause_points::PausePoints,
+    scratch_dir,
     serving::{ServedAgent, serve_agent},
     tls,
 };
@@ -211,7 +212,10 @@ async fn serve_as(
     let data_dir = data_dir::prepare(&config.data_dir)?;
     orphans::refuse(&data_dir).await?;
     let lock = data_dir::Lock::take(&data_dir)?;
-    super::recover::tidy(&data_dir)?;
+    // A recovery that was killed has left keys there.
+    if let Some(staging) = scratch_dir::find(&data_dir, scratch_dir::STAGING) {
+        scratch_dir::remove(&staging)?;
+    }
     data_dir::sealer(&data_dir)?;
     let seat = leading.as_ref().map(|(seat, _)| seat);
     let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
