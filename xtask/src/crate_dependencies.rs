@@ -33,6 +33,7 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
         ("agent", &["builds", "checksums", "coordination", "drivers", "rpc", "gateway", "model"]),
         ("plan", &["store", "operations", "rpc", "drivers", "model"]),
         ("control", &["identity", "plan", "store", "operations", "rpc", "drivers", "model"]),
+        ("recovery", &["agent", "control", "drivers", "model", "store"]),
         ("api-types", &["model"]),
         ("client", &["api-types", "model"]),
         (
@@ -56,6 +57,7 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
                 "control",
                 "gateway",
                 "agent",
+                "recovery",
                 "rpc",
                 "api-types",
                 "api",

@@ -20,11 +20,13 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("engines/redis", &[]),
     ("engines/support", &[]),
     ("plan", &[]),
+    ("recovery", &[]),
     ("storages", &[]),
 ];
 
 /// Folders without an import cycle, in crates that have cycles elsewhere.
-const FOLDERS: &[(&str, &str)] = &[("mainstay", "cli/")];
+const FOLDERS: &[(&str, &str)] =
+    &[("mainstay", "cli/"), ("mainstay", "recovery/"), ("mainstay", "server/")];
 
 /// `control/src/ops/mod.rs` is `["ops"]`.
 type Module = Vec<String>;
@@ -341,7 +343,7 @@ mod tests {
             check(&pair("cli")),
             ["crates/mainstay/src/: import cycle: cli::a -> cli::b -> cli::a"]
         );
-        assert_eq!(check(&pair("process")), Vec::<String>::new());
+        assert_eq!(check(&pair("demo")), Vec::<String>::new());
     }
 
     #[test]

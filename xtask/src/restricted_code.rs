@@ -30,7 +30,7 @@ const RULES: &[Rule] = &[
         word: "Command::new(",
         home: &[
             "runtimes",
-            "mainstay/src/process/role.rs",
+            "mainstay/src/server/role.rs",
             "testkit/src/disk.rs",
             "testkit/src/servers.rs",
             "api/build.rs",

@@ -5,7 +5,7 @@
 //! that was found in a file is sent to the server of that file and to no other; a login comes
 //! before the saved context's token.
 
-use crate::{args::Common, logins, process::data_dir};
+use crate::{args::Common, logins, server::data_dir};
 use mainstay_model::{Error, ErrorCode, Result, Secret, text};
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
@@ -122,7 +122,7 @@ fn of_data_dir(common: &Common) -> Result<Option<SavedServer>> {
         Err(e) if common.data_dir.is_some() => return Err(e),
         other => other.unwrap_or_default(),
     };
-    if known.is_none() && common.data_dir.is_some() && crate::process::member::has_joined(&dir) {
+    if known.is_none() && common.data_dir.is_some() && crate::server::membership::has_joined(&dir) {
         let or = if dir.join(mainstay_agent::STANDBY).exists() {
             ". If no host leads, Mainstay's database may be down: see this host's log"
         } else {

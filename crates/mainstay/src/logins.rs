@@ -1,6 +1,6 @@
 //! The sessions that `mainstay login` has stored: one for each server, the newest first.
 
-use crate::process::data_dir::write_secret;
+use crate::server::data_dir::write_secret;
 use mainstay_model::{Error, Result, Secret};
 use serde::{Deserialize, Serialize};
 use std::{

@@ -13,17 +13,25 @@ mod follow;
 mod input;
 mod logins;
 mod output;
-mod process;
 mod progress;
 mod project_hint;
+mod recovery;
+mod server;
 mod session;
 
-use args::engine::{Engine, EngineVerb, Install};
-use args::{Args, Command, Common, host::AgentVerb, named_dirs};
+use args::{
+    Args, Command, Common,
+    engine::{Engine, EngineVerb, Install},
+    host::AgentVerb,
+    named_dirs,
+};
 use exit::{Exit, Failure, Outcome};
 use mainstay_model::Error;
 use output::note;
-use process::{data_dir, down, finish, gateway, member, role, up};
+use server::{
+    config::{Config, catalogue},
+    data_dir, down, finish, gateway, member, membership, role,
+};
 use session::{Begun, Session};
 use std::{path::PathBuf, time::Duration};
 use tokio::signal::unix::{SignalKind, signal};
@@ -87,7 +95,7 @@ async fn run(args: Args) -> Outcome {
     match command {
         Command::Up(a) => {
             alone(&common, "up")?;
-            process::log_to_stderr(&a.log)?;
+            server::log_to_stderr(&a.log)?;
             a.testing.apply_to_process();
             role::run(configured(*a, common.data_dir)?).await?;
         }
@@ -105,11 +113,11 @@ async fn run(args: Args) -> Outcome {
             agent(a.verb, &common).await?;
         }
         Command::Gateway(a) => {
-            process::log_to_stderr("info")?;
+            server::log_to_stderr("info")?;
             gateway::run(&a.data_dir).await?;
         }
         Command::Finish(a) => {
-            process::log_to_stderr("info")?;
+            server::log_to_stderr("info")?;
             finish::run(&a.data_dir).await?;
         }
         Command::Demo(a) => return demo::run(a).await,
@@ -153,18 +161,19 @@ async fn agent(verb: AgentVerb, common: &Common) -> Outcome<()> {
             member::join(a, &data_dir).await
         }
         AgentVerb::Run(a) => {
-            process::log_to_stderr(&a.log)?;
+            server::log_to_stderr(&a.log)?;
             a.testing.apply_to_process();
             let data_dir = chosen(a.data_dir);
-            member::require_joined(&data_dir)?;
-            role::run(up::Config {
+            membership::require_joined(&data_dir)?;
+            role::run(Config {
                 engine_user: a.engine_user,
-                catalogue: up::catalogue(&a.source)?,
+                catalogue: catalogue(&a.source)?,
                 is_of_agent: true,
                 lease_ms: a.testing.lease_ms,
                 tasks: a.testing.task_overrides(),
                 read_only: None,
-                ..up::Config::local(data_dir, named_dirs(&a.engine_dirs))
+                rehearsals: Some(recovery::rehearsal::start),
+                ..Config::local(data_dir, named_dirs(&a.engine_dirs))
             })
             .await
         }
@@ -183,10 +192,11 @@ fn alone(common: &Common, command: &str) -> Outcome<()> {
     Ok(())
 }
 
-fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> Result<up::Config, Error> {
-    let acme = process::acme::settings(&a)?;
-    Ok(up::Config {
+fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> Result<Config, Error> {
+    let acme = server::acme::settings(&a)?;
+    Ok(Config {
         read_only: None,
+        rehearsals: Some(recovery::rehearsal::start),
         data_dir: a.data_dir.or(data_dir).unwrap_or_else(data_dir::default_path),
         listen: a.listen,
         endpoint_address: a.endpoint_address,
@@ -196,13 +206,13 @@ fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> Result<up::Con
         )?,
         host_address: a.host_address,
         host_listen_address: a.host_listen_address,
-        etcd: process::external_etcd::read(&a.etcd)?,
+        etcd: server::external_etcd::read(&a.etcd)?,
         store_file: a.store_file,
         is_of_agent: false,
         log_spool_bytes: a.log_spool,
         engine_user: a.engine_user,
         engine_dirs: named_dirs(&a.engine_dirs),
-        catalogue: up::catalogue(&a.source)?,
+        catalogue: catalogue(&a.source)?,
         public_url: a.public_url,
         tls: a.tls_cert.zip(a.tls_key),
         acme,

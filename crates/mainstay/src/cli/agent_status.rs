@@ -5,7 +5,7 @@ use crate::{
     context::Environment,
     exit::{Exit, Failure, Outcome},
     output::{self, Show, grid, or_dash, word},
-    process::{data_dir, member},
+    server::{data_dir, membership},
 };
 use mainstay_model::{
     ErrorCode,
@@ -26,7 +26,7 @@ fn dir(common: &Common) -> PathBuf {
 pub fn is_meant(common: &Common) -> bool {
     let is_named = common.server.is_some()
         || common.data_dir.is_none() && Environment::read().server.is_some();
-    !is_named && member::has_joined(&dir(common)) && !dir(common).join("server.json").exists()
+    !is_named && membership::has_joined(&dir(common)) && !dir(common).join("server.json").exists()
 }
 
 pub(crate) async fn run(common: &Common) -> Outcome {

@@ -69,7 +69,7 @@ async fn export(s: &Session, file: &Path, format: &str, filters: &AuditFilters) 
     while let Some(chunk) = stream.next().await {
         bytes.extend_from_slice(&chunk?);
     }
-    crate::process::data_dir::write_secret(&Path::new(".").join(file), &bytes)
+    crate::server::data_dir::write_secret(&Path::new(".").join(file), &bytes)
         .map_err(|e| e.context(file.display()))?;
     note(format!("wrote {} bytes to {}", bytes.len(), file.display()));
     Ok(())

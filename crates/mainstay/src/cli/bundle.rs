@@ -9,8 +9,8 @@ use crate::{
     },
     exit::{Exit, Failure, Outcome},
     output::{self, note},
-    process::up,
     progress::byte_bar,
+    server::config::catalogue,
 };
 use mainstay_api_types::BuildOnHosts;
 use mainstay_builds::{
@@ -29,7 +29,7 @@ use tempfile::TempDir;
 const BAR_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) async fn bundle(common: &Common, a: Bundle) -> Outcome {
-    let catalogue = up::catalogue(&a.source)?;
+    let catalogue = catalogue(&a.source)?;
     let builds = choose(&catalogue, &a.engines, &a.with, &a.arch)?;
     let file = std::path::absolute(&a.file).map_err(Error::from)?;
     if file.is_dir() {
@@ -63,7 +63,7 @@ pub(crate) async fn bundle(common: &Common, a: Bundle) -> Outcome {
 }
 
 pub(crate) async fn unpack(common: &Common, a: &Install, dir: &Path) -> Outcome {
-    let catalogue = up::catalogue(&Source::of_environment().map_err(Failure::usage)?)?;
+    let catalogue = catalogue(&Source::of_environment().map_err(Failure::usage)?)?;
     let builds = choose(&catalogue, &a.engines, &a.with, ARCH)?;
     let dir = std::path::absolute(dir).map_err(Error::from)?;
     let [build] = builds.as_slice() else { return Err(Failure::usage("--into takes one engine")) };

@@ -5,7 +5,7 @@ use crate::{
     args::Common,
     context::Environment,
     exit::{Exit, Failure},
-    process::{data_dir, data_disk, late_address},
+    server::{data_dir, data_disk, late_address},
 };
 use std::{net::SocketAddr, path::Path};
 

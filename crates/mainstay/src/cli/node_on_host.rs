@@ -4,7 +4,7 @@ use crate::{
     args::{Common, host::LocalNode},
     exit::Outcome,
     output::{self, Show, card, note, or_dash, word},
-    process::data_dir,
+    server::data_dir,
 };
 use mainstay_control::plan::clusters::urls::encoded;
 use mainstay_model::node::NodeRole;

@@ -10,11 +10,15 @@ use crate::{
     exit::{Exit, Failure, Outcome},
     input,
     output::{self, Show, card, local, note},
-    process::{
+    recovery::{
+        control_plane::{self, RebuiltControlPlane},
+        engines,
+    },
+    server::{
+        config::{Config, catalogue},
         data_dir,
-        own_backup::Kit,
-        recover::{self, RebuiltControlPlane, Server},
-        recover_advice, up,
+        embedded::{self, Server},
+        now,
     },
     session::{Begun, Session, choose},
 };
@@ -25,6 +29,7 @@ use mainstay_api_types::{
 };
 use mainstay_control::requests::storages::deleted;
 use mainstay_model::{Error, ErrorCode, Secret, Time, amount::approximate_size, control_plane_key};
+use mainstay_recovery::{Kit, advice};
 use serde::Serialize;
 use std::path::PathBuf;
 
@@ -34,19 +39,19 @@ const READ_ONLY: &str = "the storage is read-only and takes no backups; before i
 pub(crate) async fn run(common: Common, a: Recover) -> Outcome {
     let key = kit::read(&a.key)?;
     if a.cluster.is_some() && control_plane_key::is_key(&key.key) {
-        return Err(Failure::usage(recover_advice::FOR_CLUSTERS));
+        return Err(Failure::usage(advice::FOR_CLUSTERS));
     }
     if a.all.is_wanted {
         return super::recover_all::run(common, a, key).await;
     }
     let server = if a.control_plane { None } else { asked(&common)? };
-    let config = up::Config {
-        catalogue: up::catalogue(&a.source)?,
-        ..up::Config::local(data_dir_of(&common), named_dirs(&a.engine_dirs))
+    let config = Config {
+        catalogue: catalogue(&a.source)?,
+        ..Config::local(data_dir_of(&common), named_dirs(&a.engine_dirs))
     };
     let sources = sources(a.from.as_deref(), a.place, key.storages, server.is_some())?;
     let as_of = input::moment("--as-of", a.as_of)?
-        .map(|time| deleted::past_time(&time, up::now()))
+        .map(|time| deleted::past_time(&time, now()))
         .transpose()?;
     let backup = a.backup.filter(|backup| !mainstay_model::restore::is_latest(backup));
     let wanted = RecoverSelection { cluster: a.cluster, backup, name: a.name, as_of };
@@ -70,7 +75,7 @@ pub(crate) async fn run(common: Common, a: Recover) -> Outcome {
     {
         // Reading may take minutes, and is in vain without the engine.
         let known = key.engines.iter().find(|(cluster, ..)| cluster == name);
-        recover::refuse_missing_engine(
+        engines::refuse_missing_engine(
             known.map(|(_, engine, version)| (engine.as_str(), version.as_str())),
             &config,
         )
@@ -183,7 +188,7 @@ async fn here(
     from: Source,
     wanted: &RecoverSelection,
     key: &Secret,
-    mut config: up::Config,
+    mut config: Config,
 ) -> Outcome {
     // A dry run creates no data directory.
     let is_dry_run = common.dry_run;
@@ -196,7 +201,7 @@ async fn here(
     }
     let dir = config.data_dir.clone();
     let done = served(common, from, wanted, key, config).await;
-    if let Err(e) = recover::end_idle_gateway(&dir).await {
+    if let Err(e) = embedded::end_idle_gateway(&dir).await {
         note(format!(
             "could not stop the gateway of {}: {e}; to stop it: mainstay down --engines --data-dir {0}",
             dir.display()
@@ -217,7 +222,7 @@ async fn served(
     from: Source,
     wanted: &RecoverSelection,
     key: &Secret,
-    config: up::Config,
+    config: Config,
 ) -> Outcome {
     let server = Server::start(config).await?;
     let common = Common {
@@ -241,9 +246,10 @@ async fn control_plane(common: &Common, kit: Kit, backup: Option<&str>) -> Outco
             "--control-plane restores Mainstay itself on this machine; use --data-dir instead of --server",
         ));
     }
+    let dir = data_dir_of(common);
+    let rebuilt = control_plane::rebuild(&kit, backup, &dir, common.dry_run).await?;
     if common.dry_run {
-        let dir = data_dir_of(common);
-        let (found, warning) = recover::plan_rebuild(from, &kit.key, backup, &dir).await?;
+        let found = rebuilt.backup;
         let summary = vec![format!(
             "Mainstay's own backup {}, made {}, is restored to {}",
             found.backup,
@@ -254,12 +260,11 @@ async fn control_plane(common: &Common, kit: Kit, backup: Option<&str>) -> Outco
             kind: "immediate".into(),
             summary,
             steps: vec![],
-            warnings: Vec::from_iter(warning),
+            warnings: rebuilt.warnings,
             numbers: Default::default(),
         };
         return output::show(&plan, common.output.unwrap_or_default()).map(|()| Exit::Done);
     }
-    let rebuilt = recover::rebuild(&kit, backup, &data_dir_of(common)).await?;
     for warning in &rebuilt.warnings {
         note(format!("warning: {warning}"));
     }

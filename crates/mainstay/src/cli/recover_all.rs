@@ -9,14 +9,16 @@ use crate::{
         self, Row, Show, bytes, cell, clean, in_local_time, lines, local, note, or_dash,
         paragraphs, seconds, table, word,
     },
-    process::{
-        self, data_dir,
-        disaster::{self, PlannedRecovery, RecoveryReport},
-        external_etcd,
-        own_backup::Kit,
-        recover_advice, up,
-    },
     progress::Progress,
+    recovery::{
+        self,
+        all::{self, PlannedRecovery, RecoveryReport},
+    },
+    server::{
+        self,
+        config::{Config, catalogue},
+        data_dir, external_etcd, now,
+    },
     session,
 };
 use mainstay_control::requests::restores::disaster::{
@@ -26,6 +28,7 @@ use mainstay_control::requests::restores::disaster::{
 };
 use mainstay_model::{Time, control_plane_key, text::pluralize};
 use mainstay_operations::OperationView;
+use mainstay_recovery::{Kit, advice};
 use parking_lot::Mutex;
 use serde::Serialize;
 use std::{path::PathBuf, time::Instant};
@@ -39,10 +42,10 @@ pub(super) async fn run(common: Common, mut a: Recover, key: Key) -> Outcome {
         ));
     }
     if !control_plane_key::is_key(&key.key) {
-        return Err(Failure::usage(recover_advice::for_control_plane(&key.key)));
+        return Err(Failure::usage(advice::for_control_plane(&key.key)));
     }
     let until = input::moment("--until", a.all.until.take())?.as_deref().and_then(Time::parse);
-    if until.is_some_and(|until| until > up::now()) {
+    if until.is_some_and(|until| until > now()) {
         return Err(Failure::usage(
             "--until is in the future; leave it out to get the newest data",
         ));
@@ -52,13 +55,13 @@ pub(super) async fn run(common: Common, mut a: Recover, key: Key) -> Outcome {
         without_storages: a.all.without_storages.clone(),
         use_installed: common.no_install,
     };
-    let config = up::Config {
-        catalogue: up::catalogue(&a.source)?,
+    let config = Config {
+        catalogue: catalogue(&a.source)?,
         endpoint_address: a.all.endpoint_address,
         host_address: a.all.host_address,
         engine_user: a.all.engine_user.clone(),
         etcd: external_etcd::read(&a.all.etcd)?,
-        ..up::Config::local(recover_sources::data_dir_of(&common), named_dirs(&a.engine_dirs))
+        ..Config::local(recover_sources::data_dir_of(&common), named_dirs(&a.engine_dirs))
     };
     let backup = a.backup.clone().filter(|backup| !mainstay_model::restore::is_latest(backup));
     let is_rehearsal = a.all.rehearse;
@@ -74,7 +77,7 @@ pub(super) async fn run(common: Common, mut a: Recover, key: Key) -> Outcome {
         .collect();
     let kit = Kit { key: key.key, made_at: key.made_at, storages };
     if is_rehearsal {
-        let request = process::rehearsal::Request {
+        let request = recovery::rehearsal::Request {
             kit,
             backup,
             options,
@@ -86,7 +89,7 @@ pub(super) async fn run(common: Common, mut a: Recover, key: Key) -> Outcome {
     note("reading the storages");
     recover_all(
         &common,
-        disaster::Request {
+        all::Request {
             kit,
             has_new_login,
             backup,
@@ -99,10 +102,10 @@ pub(super) async fn run(common: Common, mut a: Recover, key: Key) -> Outcome {
     .await
 }
 
-async fn recover_all(common: &Common, request: disaster::Request) -> Outcome {
+async fn recover_all(common: &Common, request: all::Request) -> Outcome {
     let format = common.output.unwrap_or_default();
     let began = Instant::now();
-    let planned = disaster::plan(request).await?;
+    let planned = all::plan(request).await?;
     let plan = RecoverAllPlan::from(&planned);
     if common.dry_run {
         return output::show(&plan, format).map(|()| Exit::Done);
@@ -114,7 +117,7 @@ async fn recover_all(common: &Common, request: disaster::Request) -> Outcome {
         ));
     }
     let data_dir = planned.data_dir.clone();
-    let ended = process::shutdown_on_signals()?
+    let ended = server::shutdown_on_signals()?
         .run_until_cancelled_owned(planned.run(&Terminal::default()))
         .await;
     let recovered = ended
@@ -136,7 +139,7 @@ async fn recover_all(common: &Common, request: disaster::Request) -> Outcome {
 
 async fn rehearse(
     common: &Common,
-    mut request: process::rehearsal::Request,
+    mut request: recovery::rehearsal::Request,
     file: Option<PathBuf>,
 ) -> Outcome {
     if common.dry_run {
@@ -153,7 +156,7 @@ async fn rehearse(
         data_dir::prepare(&request.config.data_dir)?;
     }
     let ended =
-        process::rehearsal::run(&request, &Terminal::default(), &process::shutdown_on_signals()?)
+        recovery::rehearsal::run(&request, &Terminal::default(), &server::shutdown_on_signals()?)
             .await;
     if is_new {
         let _ = std::fs::remove_dir(&request.config.data_dir);

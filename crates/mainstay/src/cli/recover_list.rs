@@ -3,10 +3,10 @@
 use crate::{
     exit::{Exit, Outcome},
     output::{self, Row, bytes, clean, local, note, or_dash, yes_no},
-    process::recover_advice,
 };
 use mainstay_api_types::FoundRepositoryView;
 use mainstay_model::{Secret, control_plane_key};
+use mainstay_recovery::advice;
 
 pub(super) fn listed(
     found: &[FoundRepositoryView],
@@ -45,7 +45,7 @@ pub(super) fn listed(
             "next: to recover Mainstay and all its clusters, repeat this command with --all --data-dir DIR",
         );
     } else if own(false) {
-        note(recover_advice::for_control_plane(key));
+        note(advice::for_control_plane(key));
     }
     if let Some(name) = found.iter().find(|f| f.holds == "cluster").and_then(|f| f.cluster.as_ref())
     {

@@ -7,7 +7,8 @@ use crate::{
     exit::{Failure, Outcome},
     input,
     output::note,
-    process::{data_dir, recover, recover_advice, up},
+    recovery,
+    server::{data_dir, now},
     session::Session,
 };
 use mainstay_api_types::{
@@ -19,6 +20,7 @@ use mainstay_control::{
 };
 use mainstay_drivers::storage::StorageSpec;
 use mainstay_model::{Error, Secret, Time};
+use mainstay_recovery::advice;
 use std::path::{Path, PathBuf};
 
 /// Who looks: the server that is meant, else this process.
@@ -30,7 +32,9 @@ pub(super) struct RepositoryFinder<'a> {
 
 impl RepositoryFinder<'_> {
     async fn incidents(&self, from: Source) -> Outcome<Vec<Incident>> {
-        let Some(s) = self.server else { return Ok(recover::incidents(&spec(from, None)?).await?) };
+        let Some(s) = self.server else {
+            return Ok(recovery::storages::incidents(&spec(from, None)?).await?);
+        };
         let (storage, place) = from.parts();
         let found =
             s.send(&routes::look_for_deletions(&LookForDeletions { storage, place })).await?;
@@ -67,7 +71,7 @@ impl RepositoryFinder<'_> {
 
     async fn at(&self, from: Source) -> Outcome<Vec<FoundRepositoryView>> {
         let Some(s) = self.server else {
-            return Ok(recover::look(&spec(from, self.as_of)?, self.key)
+            return Ok(recovery::storages::look(&spec(from, self.as_of)?, self.key)
                 .await?
                 .into_iter()
                 .map(mainstay_api::found)
@@ -127,11 +131,7 @@ impl RepositoryFinder<'_> {
                     |none| match what {
                         kit::KitTarget::ControlPlane => Failure::new(
                             none.exit,
-                            format!(
-                                "{}; {}",
-                                none.message,
-                                recover_advice::for_control_plane(self.key)
-                            ),
+                            format!("{}; {}", none.message, advice::for_control_plane(self.key)),
                         ),
                         kit::KitTarget::Cluster(_) => none,
                     },
@@ -198,7 +198,7 @@ pub(super) async fn specs(
     let is_named = a.from.is_some() || a.place.is_some();
     let sources = sources(a.from.as_deref(), a.place, kit, false)?;
     let as_of = input::moment("--as-of", a.as_of)?
-        .map(|time| deleted::past_time(&time, up::now()))
+        .map(|time| deleted::past_time(&time, now()))
         .transpose()?;
     let mut specs = vec![];
     for source in &sources {

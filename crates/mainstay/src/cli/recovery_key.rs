@@ -4,7 +4,7 @@ use crate::{
     args::nouns::RecoveryKey as Wanted,
     exit::{Exit, Failure, Outcome},
     output::{Show, card, clean, grid, local, note, or_dash, yes_no},
-    process::data_disk,
+    server::data_disk,
     session::Session,
 };
 use mainstay_api_types::{AddRecoveryKey, RecoveryKeyMade, RecoveryKeys, request::Request, routes};

@@ -11,7 +11,8 @@ use crate::{
     cli::recover_all::Terminal,
     exit::{Exit, Failure, Outcome},
     output::{grid, local, or_dash, seconds},
-    process::{disaster, own_backup::Kit, up},
+    recovery,
+    server::{config::Config, now},
     session::Session,
 };
 use mainstay_api_types::{
@@ -19,6 +20,7 @@ use mainstay_api_types::{
 };
 use mainstay_control::requests::storages;
 use mainstay_model::{Error, Secret, Time};
+use mainstay_recovery::Kit;
 use std::{
     path::PathBuf,
     time::{Duration, Instant},
@@ -77,9 +79,9 @@ pub(super) async fn play(
 
     say("Recovering as `mainstay recover --key KIT --all` and `mainstay up` do.")?;
     let began = Instant::now();
-    let config = up::Config::local(place.data_dir(), engine_dirs.clone());
+    let config = Config::local(place.data_dir(), engine_dirs.clone());
     let options = Default::default();
-    let request = disaster::Request {
+    let request = recovery::all::Request {
         kit,
         has_new_login: false,
         backup: None,
@@ -88,7 +90,7 @@ pub(super) async fn play(
         is_dry_run: false,
         config,
     };
-    let recovered = disaster::plan(request).await?.run(&Terminal::default()).await?;
+    let recovered = recovery::all::plan(request).await?.run(&Terminal::default()).await?;
     let server = place.serve(engine_dirs).await?;
     let took = seconds(began.elapsed().as_secs_f64());
 
@@ -146,7 +148,7 @@ async fn change(s: &Session, cluster: &str, rows: u32) -> Outcome<(Data, Time)> 
     ))
     .await?;
     data.damage(&credentials(s, cluster).await?, rows).await?;
-    Ok((data, up::now()))
+    Ok((data, now()))
 }
 
 async fn wait_until_offsite(s: &Session, cluster: &str, time: Time) -> Outcome<()> {

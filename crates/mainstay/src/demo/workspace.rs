@@ -1,7 +1,9 @@
 //! The demo's directory and its in-process server, and the cleanup of both.
 
-use crate::process::{
-    self, data_dir,
+use crate::server::{
+    self,
+    config::Config,
+    data_dir::{self, token_path},
     down::{self, StoppedCounts},
     up,
 };
@@ -51,7 +53,7 @@ impl DemoWorkspace {
             return Err(Error::invalid("data_dir", why));
         }
         let dir = data_dir::prepare(&dir)?;
-        process::log_to_file("info", std::fs::File::create(dir.join("demo.log"))?)?;
+        server::log_to_file("info", std::fs::File::create(dir.join("demo.log"))?)?;
         Ok(DemoWorkspace { dir, made, server: Mutex::new(None) })
     }
 
@@ -66,7 +68,10 @@ impl DemoWorkspace {
 
     /// The same server as `mainstay up`, on a free port.
     pub async fn serve(&self, engine_dirs: Vec<PathBuf>) -> Result<Server> {
-        let config = up::Config::local(self.data_dir(), engine_dirs);
+        let config = Config {
+            rehearsals: Some(crate::recovery::rehearsal::start),
+            ..Config::local(self.data_dir(), engine_dirs)
+        };
         let shutdown = CancellationToken::new();
         let (tell, told) = oneshot::channel();
         let serving = up::serve(config, shutdown.clone(), move |ready| {
@@ -81,7 +86,7 @@ impl DemoWorkspace {
                 .err()
                 .unwrap_or_else(|| Error::internal("the server stopped immediately")));
         };
-        let token = std::fs::read_to_string(up::token_path(&self.data_dir()))?.trim().to_string();
+        let token = std::fs::read_to_string(token_path(&self.data_dir()))?.trim().to_string();
         Ok(Server { address: format!("http://{address}"), token, app })
     }
 

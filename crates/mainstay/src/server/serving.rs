@@ -2,9 +2,11 @@
 //! Unix socket.
 
 use super::{
-    claim,
+    LINGER,
+    config::Config,
     control_plane_config::{ControlPlaneConfig, DualSealer},
-    data_dir, gateway, up,
+    data_dir, now,
+    runtime::open_runtime,
 };
 use mainstay_agent::{Agent, BorrowedStorages, Gateway, GatewayProcesses};
 use mainstay_drivers::{claims::StorageClaims, storage::Storages};
@@ -18,8 +20,8 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 /// The agent as it is served.
-pub(super) struct ServedAgent {
-    pub(super) socket: PathBuf,
+pub(crate) struct ServedAgent {
+    pub(crate) socket: PathBuf,
     pub(super) agent: Arc<Agent>,
     /// `None` on a host that joined, which uses no storage itself.
     pub(super) claims: Option<Arc<dyn StorageClaims>>,
@@ -33,9 +35,9 @@ impl ServedAgent {
     }
 
     /// Nothing here watches over engines afterwards.
-    pub(super) async fn end(mut self) {
+    pub(crate) async fn end(mut self) {
         self.stop.cancel();
-        if tokio::time::timeout(up::LINGER, &mut self.task).await.is_err() {
+        if tokio::time::timeout(LINGER, &mut self.task).await.is_err() {
             self.task.abort();
         }
     }
@@ -48,8 +50,8 @@ impl Drop for ServedAgent {
 }
 
 /// Opens the agent and serves it; what runs already is found again, never restarted.
-pub(super) async fn serve_agent(
-    config: &up::Config,
+pub(crate) async fn serve_agent(
+    config: &Config,
     data_dir: &Path,
     seat: Option<&ControlPlaneConfig>,
 ) -> Result<ServedAgent> {
@@ -60,15 +62,15 @@ pub(super) async fn serve_agent(
 pub(super) async fn serve_agent_of(
     first: Option<mainstay_rpc::AgentClient>,
     data_dir: &Path,
-    config: &up::Config,
+    config: &Config,
     seat: Option<&ControlPlaneConfig>,
 ) -> Result<ServedAgent> {
-    let runtime = up::open_runtime(data_dir)?;
+    let runtime = open_runtime(data_dir)?;
     let gateways = GatewayProcesses::open(
         runtime.clone(),
         std::env::current_exe()?,
         data_dir,
-        gateway::socket(data_dir)?,
+        data_dir::gateway_socket(data_dir)?,
     )
     .await?;
     let stop = CancellationToken::new();
@@ -103,14 +105,14 @@ pub(super) async fn serve_agent_of(
         engine_dirs: config.engine_dirs.clone(),
         catalogue: config.catalogue.clone(),
         engine_user: config.engine_user.clone(),
-        clock: up::now,
+        clock: now,
         version: env!("CARGO_PKG_VERSION").into(),
         stall: mainstay_agent::AgentConfig::STALL,
     })
     .await?;
     first.into_iter().for_each(|first| agent.belongs_to(first));
     tokio::spawn(stop.clone().run_until_cancelled_owned(agent.clone().keep_rules_and_limits()));
-    if claims.is_none() || !claim::is_marked_replaced(data_dir) {
+    if claims.is_none() || !data_dir::is_marked_replaced(data_dir) {
         start_failover(&agent, &stop);
     }
     for found in agent.adopt().await? {

@@ -1,7 +1,7 @@
 //! The first host's side of several hosts: it calls their agents, signs their certificates, and
 //! answers them on its own port.
 
-use super::{hand_over, tls, up};
+use super::{hand_over, now, tls};
 use async_trait::async_trait;
 use mainstay_agent::dial;
 use mainstay_control::{
@@ -44,7 +44,7 @@ pub struct Hosts(pub PathBuf, pub Vec<String>);
 
 impl Hosts {
     fn authority(&self) -> Result<Authority> {
-        Authority::read(&tls::authority_dir(&self.0), up::now())
+        Authority::read(&tls::authority_dir(&self.0), now())
     }
 
     fn sign_own(&self, first: &HostId, address: IpAddr) -> Result<()> {
@@ -57,7 +57,7 @@ impl Hosts {
                     address,
                     &[Role::ControlPlane, Role::Host(first)],
                     &[],
-                    up::now(),
+                    now(),
                 )?
                 .0,
         )
@@ -83,7 +83,7 @@ impl HostNetwork for Hosts {
             host.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
             &[Role::Host(&host.id)],
             &self.1,
-            up::now(),
+            now(),
         )
     }
 
@@ -95,7 +95,7 @@ impl HostNetwork for Hosts {
             .any(|name| name.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()));
         let outward = is_everywhere.then(tls::outward).flatten().map(|address| address.to_string());
         let all: Vec<String> = names.iter().cloned().chain(outward).collect();
-        self.authority()?.sign_node(&all, up::now())
+        self.authority()?.sign_node(&all, now())
     }
 }
 

@@ -5,7 +5,7 @@
 //! mount point. Nothing else writes that marker, so a temporary data directory leaves nothing
 //! behind.
 
-use super::{data_dir, member};
+use super::{data_dir, membership};
 use crate::output;
 use mainstay_agent::{DATABASE, STANDBY};
 use mainstay_model::{Error, ErrorCode, Result};
@@ -54,7 +54,7 @@ pub fn local_data_dir(named: Option<&Path>) -> PathBuf {
 /// True also for a directory that cannot be read: opening it says why.
 pub fn has_installation(dir: &Path) -> bool {
     [DATABASE, STANDBY].iter().any(|file| dir.join(file).try_exists().unwrap_or(true))
-        || member::has_joined(dir)
+        || membership::has_joined(dir)
 }
 
 /// The second column of /etc/fstab or /proc/self/mounts.

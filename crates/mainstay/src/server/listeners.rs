@@ -1,6 +1,6 @@
 //! The addresses that `mainstay up` is told to listen on.
 
-use super::{data_disk, late_address, network, up::Config};
+use super::{config::Config, data_disk, late_address, network};
 use mainstay_model::{Error, ErrorCode, Result, fleet};
 use std::{net::SocketAddr, path::Path};
 use tokio::net::TcpListener;

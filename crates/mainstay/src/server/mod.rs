@@ -2,13 +2,15 @@
 //! `down`, which ends them.
 
 pub mod acme;
+mod app;
 mod claim;
 mod clones;
-mod control_plane_config;
+pub mod config;
+pub mod control_plane_config;
 pub mod data_dir;
 pub mod data_disk;
-pub mod disaster;
 pub mod down;
+pub mod embedded;
 pub mod external_etcd;
 pub mod finish;
 pub mod gateway;
@@ -16,22 +18,19 @@ mod hand_over;
 pub mod late_address;
 mod listeners;
 pub mod member;
+pub mod membership;
 pub mod network;
-mod new_machine;
 pub mod orphans;
-pub mod own_backup;
 mod pause_points;
-pub mod recover;
-pub mod recover_advice;
-pub mod rehearsal;
 pub mod role;
+pub mod runtime;
 pub mod scratch_dir;
-mod serving;
+pub mod serving;
 pub mod tls;
 pub mod up;
 
 use mainstay_model::{Error, Result, error::sanitize};
-use std::{io::IsTerminal, sync::Arc};
+use std::{io::IsTerminal, sync::Arc, time::Duration};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -94,3 +93,11 @@ fn parsed(filter: &str) -> Result<tracing_subscriber::EnvFilter> {
         Error::invalid("log", format!("\"{}\" is not a valid log filter: {e}", sanitize(filter)))
     })
 }
+
+pub fn now() -> mainstay_model::Time {
+    jiff::Timestamp::now().into()
+}
+
+/// How long after a signal the process waits for what it is doing before it leaves it to be
+/// adopted.
+pub const LINGER: Duration = Duration::from_secs(5);

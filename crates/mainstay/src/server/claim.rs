@@ -4,10 +4,7 @@
 use super::{clones, data_dir, network, serving::ServedAgent};
 use mainstay_control::{App, requests::hosts::claims, services::hosts};
 use mainstay_model::{Result, claim::ReplacementCause};
-use std::{
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::{path::Path, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
 pub(super) enum ClaimStatus {
@@ -15,15 +12,6 @@ pub(super) enum ClaimStatus {
     Replaced,
     /// It was replaced, and its agent has already begun to take part in failover.
     MustRestart,
-}
-
-/// The agent starts before Mainstay's own database is open, and has to know at once.
-fn marker(data_dir: &Path) -> PathBuf {
-    data_dir.join("agent/replaced")
-}
-
-pub(super) fn is_marked_replaced(data_dir: &Path) -> bool {
-    marker(data_dir).exists()
 }
 
 pub(super) async fn settle(
@@ -55,8 +43,8 @@ pub(super) async fn settle(
         Some(replaced) => step_down(app, &replaced, serving, data_dir).await,
         None => {
             serving.agent.set_claim(app.leadership.claim.get()).await;
-            if is_marked_replaced(data_dir) {
-                std::fs::remove_file(marker(data_dir))?;
+            if data_dir::is_marked_replaced(data_dir) {
+                std::fs::remove_file(data_dir::replaced_marker(data_dir))?;
                 serving.start_failover();
             }
             Ok(ClaimStatus::Leads)
@@ -71,8 +59,8 @@ async fn step_down(
     data_dir: &Path,
 ) -> Result<ClaimStatus> {
     claims::record_replacement(app, replaced).await?;
-    if !is_marked_replaced(data_dir) {
-        data_dir::write_secret(&marker(data_dir), b"")?;
+    if !data_dir::is_marked_replaced(data_dir) {
+        data_dir::write_secret(&data_dir::replaced_marker(data_dir), b"")?;
         return Ok(ClaimStatus::MustRestart);
     }
     tracing::error!(

@@ -1,7 +1,7 @@
 //! `mainstay down`: stops `up`, and with `--engines` also every database and the gateway. The
 //! desired state of clusters does not change, so the next `up` starts those that should run.
 
-use super::{data_dir, hand_over, member, orphans, up};
+use super::{data_dir, hand_over, membership, orphans, runtime::open_runtime};
 use crate::output::note;
 use mainstay_drivers::runtime::{InstanceState, InstanceStatus, StopMode};
 use mainstay_model::{Error, NodeId, Result};
@@ -56,7 +56,7 @@ pub(crate) async fn run(data_dir: &Path, engines: bool, hands_over: bool) -> Res
 }
 
 fn has_other_hosts(data_dir: &Path) -> bool {
-    member::has_joined(data_dir) || mainstay_agent::has_other_hosts(data_dir)
+    membership::has_joined(data_dir) || mainstay_agent::has_other_hosts(data_dir)
 }
 
 /// A Mainstay that hangs must not keep the databases from stopping cleanly. It recovers from a
@@ -109,7 +109,7 @@ pub struct StoppedCounts {
 /// only their connection.
 pub(crate) async fn stop_engines(data_dir: &Path) -> Result<StoppedCounts> {
     let _lock = data_dir::Lock::take(data_dir)?;
-    let runtime = up::open_runtime(data_dir)?;
+    let runtime = open_runtime(data_dir)?;
     let all = runtime.list().await?;
     let is_no_engine = |i: &&InstanceStatus| {
         mainstay_agent::is_gateway(&i.id)

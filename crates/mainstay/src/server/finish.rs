@@ -7,7 +7,9 @@
 //! same journal, and exits as soon as no client is waiting. A Mainstay that starts meanwhile asks
 //! it to exit and takes over.
 
-use super::{data_dir, shutdown_on_signals, up};
+use super::{
+    app::open_app, config::Config, data_dir, runtime::open_runtime_in, shutdown_on_signals,
+};
 use mainstay_control::tasks::clusters::keep_running;
 use mainstay_drivers::runtime::{InstanceId, InstanceSpec, InstanceState, Runtime, Signal};
 use mainstay_gateway::Client;
@@ -54,7 +56,7 @@ fn file(data_dir: &Path) -> PathBuf {
 }
 
 /// Noted by `up`: the gateway may have been started by an older program.
-pub fn note(config: &up::Config, data_dir: &Path) -> Result<()> {
+pub fn note(config: &Config, data_dir: &Path) -> Result<()> {
     let started = LastStartOptions {
         program: std::env::current_exe()?,
         env: PLACES
@@ -74,7 +76,7 @@ pub fn note(config: &up::Config, data_dir: &Path) -> Result<()> {
 }
 
 /// Whether the last start had the same addresses for other hosts.
-pub fn had_host_address(config: &up::Config, data_dir: &Path) -> bool {
+pub fn had_host_address(config: &Config, data_dir: &Path) -> bool {
     started(data_dir).is_ok_and(|last| {
         last.host_address == config.host_address
             && last.host_listen_address == config.host_listen_address
@@ -89,13 +91,13 @@ pub(crate) async fn run(data_dir: &Path) -> Result<()> {
     let data_dir = data_dir.canonicalize()?;
     let Some(_lock) = data_dir::Lock::take_meanwhile(&data_dir)? else { return Ok(()) };
     let started = started(&data_dir)?;
-    let config = up::Config {
+    let config = Config {
         endpoint_address: started.endpoint_address,
         shared_address: started.shared_address,
         log_spool_bytes: started.log_spool_bytes,
         engine_user: started.engine_user,
         copy_again_after: started.copy_again_after,
-        ..up::Config::local(data_dir.clone(), started.engine_dirs)
+        ..Config::local(data_dir.clone(), started.engine_dirs)
     };
     let shutdown = shutdown_on_signals()?;
     let agent = super::serving::serve_agent(&config, &data_dir, None).await?;
@@ -105,7 +107,7 @@ pub(crate) async fn run(data_dir: &Path) -> Result<()> {
     )
     .await?;
     let app =
-        up::open_app(&config, &data_dir, config.listen, None, store.clone(), &agent, None).await?;
+        open_app(&config, &data_dir, config.listen, None, store.clone(), &agent, None).await?;
     app.leadership.require_active()?;
     super::network::open(app.clone(), agent.agent.clone(), data_dir.clone(), shutdown.clone())
         .await?;
@@ -178,13 +180,13 @@ pub(crate) async fn watch(data_dir: PathBuf, socket: PathBuf) {
 /// In a runtime of the gateway's own: the agent's is only for whoever holds the data directory.
 async fn start(data_dir: &Path, runtime: &mut Option<Arc<dyn Runtime>>) -> Result<()> {
     // The control plane is elsewhere, or may be by now.
-    if super::member::has_joined(data_dir) || data_dir.join(mainstay_agent::STANDBY).exists() {
+    if super::membership::has_joined(data_dir) || data_dir.join(mainstay_agent::STANDBY).exists() {
         return Ok(());
     }
     let started = started(data_dir)?;
     let runtime = match runtime {
         Some(runtime) => runtime,
-        None => runtime.insert(up::open_runtime_in(&data_dir.join("agent/gateway/processes"))?),
+        None => runtime.insert(open_runtime_in(&data_dir.join("agent/gateway/processes"))?),
     };
     let id = InstanceId("finish".into());
     let spec = InstanceSpec {

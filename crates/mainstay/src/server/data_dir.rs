@@ -285,6 +285,34 @@ pub fn socket(data_dir: &Path, name: &str) -> Result<PathBuf> {
     Ok(dir.join(name))
 }
 
+/// Where the storage `local` of a data directory lies.
+pub fn local_storage(data_dir: &Path) -> PathBuf {
+    data_dir.join("storages/local")
+}
+
+pub fn token_path(data_dir: &Path) -> PathBuf {
+    data_dir.join("admin.token")
+}
+
+pub fn gateway_socket(data_dir: &Path) -> Result<PathBuf> {
+    // A folder of its own: the gateway makes it 0700.
+    let wanted = data_dir.join("agent/gateway/control.sock");
+    if wanted.as_os_str().len() <= 90 {
+        Ok(wanted)
+    } else {
+        Ok(socket(data_dir, "x")?.with_file_name("gateway").join("control.sock"))
+    }
+}
+
+/// The agent starts before Mainstay's own database is open, and has to know at once.
+pub(super) fn replaced_marker(data_dir: &Path) -> PathBuf {
+    data_dir.join("agent/replaced")
+}
+
+pub(super) fn is_marked_replaced(data_dir: &Path) -> bool {
+    replaced_marker(data_dir).exists()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,7 +6,7 @@
 //! CA, by its fingerprint. With `--acme`, clients that ask for the public name get the public
 //! certificate instead.
 
-use super::up::{self, Config};
+use super::{config::Config, now};
 use mainstay_gateway::{Authority, TlsNotes};
 use mainstay_identity::acme::{CHALLENGE_PROTOCOL, Certificates};
 use mainstay_model::{Error, Result, Time, route::ClientTls};
@@ -51,8 +51,8 @@ pub fn prepare(config: &Config, data_dir: &Path, host_name: &str) -> Result<Opti
         return Ok(None);
     }
     let dir = authority_dir(data_dir);
-    let ca = Authority::open(&dir, up::now())?;
-    let signed = ca.sign(names(config, host_name), DAYS, up::now())?;
+    let ca = Authority::open(&dir, now())?;
+    let signed = ca.sign(names(config, host_name), DAYS, now())?;
     let own = Some((Authority::certificate_file(&dir), fingerprint(ca.certificate())));
     let until = first_end(&signed.chain)?;
     let mut https = server(signed.chain, signed.key)?;
@@ -61,8 +61,7 @@ pub fn prepare(config: &Config, data_dir: &Path, host_name: &str) -> Result<Opti
 }
 
 fn add_public_name(https: &mut ServerConfig, name: &str) -> Arc<Certificates> {
-    let certificates =
-        Arc::new(Certificates::new(name.into(), https.cert_resolver.clone(), up::now));
+    let certificates = Arc::new(Certificates::new(name.into(), https.cert_resolver.clone(), now));
     https.cert_resolver = certificates.clone();
     https.alpn_protocols.push(CHALLENGE_PROTOCOL.to_vec());
     certificates
@@ -76,7 +75,7 @@ pub fn authority_dir(data_dir: &Path) -> PathBuf {
 /// What the gateway needs to speak TLS with clients: the CA, and the notes that it reads again
 /// while it runs. Where the CA is damaged the endpoints go on without new certificates.
 pub fn note_for_gateway(config: &Config, data_dir: &Path, host_name: &str) -> Result<()> {
-    if let Err(e) = Authority::open(&authority_dir(data_dir), up::now()) {
+    if let Err(e) = Authority::open(&authority_dir(data_dir), now()) {
         tracing::error!("endpoints of clusters get no new certificates: {e}");
     }
     let absolute = |file: &PathBuf| std::path::absolute(file);

@@ -2,23 +2,20 @@
 //! reached through it, as one on another host would be.
 
 use super::{
-    acme,
+    LINGER, acme,
+    app::{open_app, url_here},
     claim::{self, ClaimStatus},
+    config::Config,
     control_plane_config::ControlPlaneConfig,
-    data_dir, data_disk, finish, hand_over, listeners, network, orphans,
-    pause_points::PausePoints,
-    scratch_dir,
+    data_dir::{self, token_path},
+    data_disk, finish, hand_over, listeners, network, now, orphans, scratch_dir,
     serving::{ServedAgent, serve_agent},
     tls,
 };
-use crate::{
-    args::engine::Source,
-    output::{self, note},
-};
-use mainstay_builds::Catalogue;
+use crate::output::{self, note};
 use mainstay_control::{
-    App, AppDependencies, ControlOptions,
-    plan::{clusters::plans_file, monitoring::certificate::Certificate},
+    App,
+    plan::monitoring::certificate::Certificate,
     requests::{
         clusters, hosts,
         people::{self, tokens},
@@ -26,106 +23,15 @@ use mainstay_control::{
     },
     tasks,
 };
-use mainstay_drivers::runtime::Runtime;
-use mainstay_gateway::Authority;
-use mainstay_model::{Error, ErrorCode, Result, Secret, fleet};
-use mainstay_operations::{RunnerOptions, SystemClock};
+use mainstay_model::{Error, ErrorCode, Result, Secret};
 use mainstay_store::Store;
 use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::SocketAddr,
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
 };
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-
-/// Everything `up` was told, resolved and checked.
-#[derive(Debug, Clone)]
-pub struct Config {
-    pub data_dir: PathBuf,
-    pub listen: SocketAddr,
-    pub endpoint_address: Option<IpAddr>,
-    pub shared_address: fleet::SharedAddress,
-    /// Where other hosts reach this one. It is remembered.
-    pub host_address: Option<IpAddr>,
-    pub host_listen_address: Option<IpAddr>,
-    /// The members of the user's own etcd, and the login there.
-    pub etcd: Option<(Vec<String>, mainstay_model::leader::EtcdLogin)>,
-    pub store_file: Option<PathBuf>,
-    /// `agent run` has none of the flags of a control plane.
-    pub is_of_agent: bool,
-    pub log_spool_bytes: u64,
-    pub engine_user: Option<String>,
-    pub engine_dirs: Vec<PathBuf>,
-    pub catalogue: Catalogue,
-    pub public_url: Option<String>,
-    /// Certificate and key, where HTTPS is served with one's own.
-    pub tls: Option<(PathBuf, PathBuf)>,
-    pub acme: Option<mainstay_identity::acme::Settings>,
-    pub copy_again_after: u32,
-    /// Below these a project's owner may add storages.
-    pub storage_roots: Vec<PathBuf>,
-    pub lease_ms: Option<u64>,
-    pub machine_timeout: Option<Duration>,
-    /// The directory in which a test names the steps at which operations pause.
-    pub pause_dir: Option<PathBuf>,
-    pub tasks: tasks::Overrides,
-    /// For a rehearsal, whose storages refuse every write.
-    pub read_only: Option<mainstay_storages::ReadOnly>,
-}
-
-impl Config {
-    /// On a free port of loopback.
-    pub fn local(data_dir: PathBuf, engine_dirs: Vec<PathBuf>) -> Config {
-        Config {
-            data_dir,
-            listen: (Ipv4Addr::LOCALHOST, 0).into(),
-            endpoint_address: None,
-            shared_address: Default::default(),
-            host_address: None,
-            host_listen_address: None,
-            etcd: None,
-            store_file: None,
-            is_of_agent: false,
-            log_spool_bytes: 4 << 30,
-            engine_user: None,
-            engine_dirs,
-            catalogue: catalogue(&Source::default()).unwrap_or_default(),
-            public_url: None,
-            tls: None,
-            acme: None,
-            copy_again_after: 600,
-            storage_roots: vec![],
-            lease_ms: None,
-            machine_timeout: None,
-            pause_dir: None,
-            tasks: tasks::Overrides::default(),
-            read_only: None,
-        }
-    }
-}
-
-/// The builds of this version of Mainstay, and those of the user's file.
-pub fn catalogue(source: &Source) -> Result<Catalogue> {
-    let mut catalogue = Catalogue::new(
-        mainstay_engines::RECIPES,
-        mainstay_engines::ADVISORIES,
-        source.mirror.clone(),
-    )?;
-    catalogue.add(mainstay_engines::CATALOGUE.as_bytes())?;
-    if let Some(file) = &source.catalogue {
-        let json =
-            std::fs::read(file).map_err(|e| Error::invalid("engine_catalogue", e.to_string()));
-        json.and_then(|json| catalogue.add(&json))
-            .map_err(|e| e.context(format!("cannot use the catalogue {}", file.display())))?;
-    }
-    Ok(catalogue)
-}
-
-/// How long after a signal the process waits for what it is doing before it leaves it to be
-/// adopted.
-pub(super) const LINGER: Duration = Duration::from_secs(5);
 
 #[derive(PartialEq)]
 pub(super) enum UpOutcome {
@@ -311,9 +217,10 @@ fn start_tasks(
         tasks::start_replaced(app, shutdown);
         return Ok(None);
     }
-    let rehearses = !config.tasks.disabled.remove(super::rehearsal::TASK);
+    let rehearses = !config.tasks.disabled.remove("rehearsals");
     tasks::start(app, config.tasks.clone(), shutdown)?;
-    Ok(rehearses.then(|| super::rehearsal::start(app.clone(), config, shutdown.clone())))
+    let start = config.rehearsals.filter(|_| rehearses);
+    Ok(start.map(|start| start(app.clone(), config, shutdown.clone())))
 }
 
 /// Starts what only a leading control plane does. Returns the runner of operations.
@@ -367,108 +274,6 @@ fn stop_without_data(
         shutdown.cancel();
         fatal
     })
-}
-
-/// Where the server is reached from this machine.
-fn url_here(address: SocketAddr, tls: bool) -> String {
-    let ip = match address.ip() {
-        IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
-        IpAddr::V6(ip) if ip.is_unspecified() => IpAddr::V6(Ipv6Addr::LOCALHOST),
-        ip => ip,
-    };
-    format!("{}://{}", if tls { "https" } else { "http" }, SocketAddr::new(ip, address.port()))
-}
-
-/// The runtime of a data directory, also for `down`.
-pub fn open_runtime(data_dir: &Path) -> Result<Arc<dyn Runtime>> {
-    open_runtime_in(&instances(data_dir))
-}
-
-/// The records of the processes of a data directory.
-pub fn instances(data_dir: &Path) -> PathBuf {
-    data_dir.join("agent/instances")
-}
-
-/// One that keeps its records in this directory.
-pub(super) fn open_runtime_in(records: &Path) -> Result<Arc<dyn Runtime>> {
-    let driver = mainstay_runtimes::all()
-        .into_iter()
-        .next()
-        .ok_or_else(|| Error::internal("no runtime is built in"))?;
-    Ok(Arc::new(mainstay_runtimes::TracedRuntime::new((driver.open)(records.into())?)))
-}
-
-pub fn now() -> mainstay_model::Time {
-    jiff::Timestamp::now().into()
-}
-
-/// Where the storage `local` of a data directory lies.
-pub fn local_storage(data_dir: &Path) -> PathBuf {
-    data_dir.join("storages/local")
-}
-
-pub(super) async fn open_app(
-    config: &Config,
-    data_dir: &Path,
-    listen: SocketAddr,
-    certificate: Option<Certificate>,
-    store: Store,
-    serving: &ServedAgent,
-    seat: Option<&ControlPlaneConfig>,
-) -> Result<Arc<App>> {
-    let options = ControlOptions {
-        dashboard_url: Some(
-            config.public_url.clone().unwrap_or_else(|| url_here(listen, certificate.is_some())),
-        ),
-        certificate,
-        ca_certificate: std::fs::read_to_string(Authority::certificate_file(&tls::authority_dir(
-            data_dir,
-        )))
-        .ok(),
-        endpoint_address: config.endpoint_address,
-        shared_address: config.shared_address.clone(),
-        wal_spool_bytes: config.log_spool_bytes,
-        own_addresses: vec![listen],
-        default_storage: local_storage(
-            &seat.and_then(ControlPlaneConfig::elsewhere).map_or(data_dir.into(), |(dir, _)| dir),
-        ),
-        plans_file: Some(data_dir.join(plans_file::NAME)),
-        self_backup_dir: Some(data_dir.join(mainstay_agent::COPIES)),
-        copy_retry_seconds: config.copy_again_after.into(),
-        storage_roots: config.storage_roots.clone(),
-        lease_ms: config.lease_ms,
-        machine_timeout: config
-            .machine_timeout
-            .unwrap_or(ControlOptions::default().machine_timeout),
-        external_etcd: config.etcd.clone(),
-        standby_secret: seat.map(|seat| seat.own.shared.clone()),
-        ..ControlOptions::default()
-    };
-    let agent = mainstay_rpc::AgentClient::local(serving.socket.clone())?;
-    let notifiers = Arc::new(mainstay_notifiers::OpenNotifiers);
-    let providers = Arc::new(mainstay_providers::OpenProviders);
-    let ssh = Arc::new(mainstay_providers::OpenSsh);
-    let clock = Arc::new(SystemClock);
-    let mut runner_options = RunnerOptions::default();
-    if let Some(dir) = &config.pause_dir {
-        runner_options.faults = Arc::new(PausePoints(dir.clone()));
-    }
-    let parts =
-        AppDependencies { store, agent, clock, options, runner_options, notifiers, providers, ssh };
-    let app = App::open(parts).await?;
-    hosts::open(
-        &app,
-        Arc::new(network::Hosts(data_dir.into(), config.shared_address.names())),
-        config.host_address,
-        config.host_listen_address,
-    )
-    .await?;
-    hosts::claims::open(&app, serving.claims.clone()).await?;
-    Ok(app)
-}
-
-pub fn token_path(data_dir: &Path) -> PathBuf {
-    data_dir.join("admin.token")
 }
 
 /// The administrator's token, for the command line on this machine.

@@ -4,25 +4,27 @@
 //! It has an identity of its own, storages that refuse every write, no network to other hosts and
 //! no background tasks. So it is safe beside the installation that it recovers.
 
-use super::{
-    data_dir, disaster, down,
-    own_backup::{self, Kit},
-    recover, scratch_dir,
+use super::storages::open_storages;
+use crate::server::{
+    LINGER,
+    config::Config,
+    data_dir::{self, local_storage},
+    down, now, scratch_dir,
     serving::serve_agent,
-    up,
 };
 use mainstay_builds::Installs;
 use mainstay_control::{
     App, AppDependencies,
     requests::restores::{
         control_plane_kit,
-        disaster::{Options, Watcher, prepare, rehearse},
+        disaster::{Options, Watcher, rehearse},
         rehearsals,
     },
     services::backups::self_backup,
 };
 use mainstay_model::{Error, ErrorCode, RehearsalId, Result, Time, rehearsal::Rehearsal};
 use mainstay_operations::{OperationView, RunnerOptions, SystemClock};
+use mainstay_recovery::{Kit, StageRequest};
 use mainstay_storages::ReadOnly;
 use std::{
     path::{Path, PathBuf},
@@ -32,8 +34,6 @@ use std::{
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// The name under which scheduled rehearsals are disabled.
-pub(super) const TASK: &str = "rehearsals";
 const POLL: Duration = Duration::from_secs(2);
 const SCRATCH: &str = "rehearsal";
 
@@ -44,7 +44,7 @@ pub struct Request {
     pub options: Options,
     /// The scratch directory is made in its data directory, which may be that of a running
     /// Mainstay.
-    pub config: up::Config,
+    pub config: Config,
     /// The data directory whose downloaded builds are used.
     pub builds_from: PathBuf,
 }
@@ -65,10 +65,10 @@ pub(crate) async fn run(
     let _lock = data_dir::Lock::take(&scratch).map_err(running)?;
     let dir = scratch.join("data");
     clean_up(&dir).await?;
-    let mut report = blank_report(up::now());
+    let mut report = blank_report(now());
     let ended =
         cancel.run_until_cancelled(Box::pin(rehearse(request, &dir, &mut report, watcher))).await;
-    report.seconds = up::now().seconds_since(report.started_at);
+    report.seconds = now().seconds_since(report.started_at);
     clean_up(&dir).await?;
     scratch_dir::remove(&scratch)?;
     Ok(ended.map(|result| {
@@ -104,10 +104,17 @@ async fn rehearse(
         return Err(Error::conflict(ErrorCode::NoBackups, why));
     }
     let read_only = ReadOnly::default();
-    let opened = recover::open_storages(read_only.clone())?;
-    let candidates =
-        own_backup::find(&opened.storages, &request.kit, request.backup.as_deref()).await?;
-    let mut staged = candidates.fetch(&opened.storages, &request.kit, dir).await?;
+    let opened = open_storages(read_only.clone())?;
+    let stage = StageRequest {
+        kit: &request.kit,
+        backup: request.backup.as_deref(),
+        options: &request.options,
+        dir,
+        local_storage: &local_storage(dir),
+        is_rehearsal: true,
+        now: now(),
+    };
+    let (staged, _) = mainstay_recovery::stage(&opened.storages, &stage).await?;
     let storage = staged.storage_name().await;
     (report.storage, report.control_plane_as_of) =
         (Some(storage.clone()), Some(staged.backup.created_at));
@@ -115,9 +122,7 @@ async fn rehearse(
         "Mainstay's own data of {} comes from storage {storage}",
         staged.backup.created_at
     ));
-    prepare::isolate(&staged.store).await?;
-    staged.settle(&opened.storages, &request.kit, dir).await?;
-    let unknown = disaster::unknown_clusters(&staged).await?;
+    let unknown = mainstay_recovery::unknown_clusters(&staged).await?;
     report.warnings = staged
         .warnings
         .into_iter()
@@ -126,14 +131,14 @@ async fn rehearse(
     data_dir::prepare(dir)?;
     borrow_builds(&request.builds_from, dir)?;
     let config =
-        up::Config { data_dir: dir.into(), read_only: Some(read_only), ..request.config.clone() };
+        Config { data_dir: dir.into(), read_only: Some(read_only), ..request.config.clone() };
     let agent = serve_agent(&config, dir, None).await?;
     let parts = AppDependencies {
         store: staged.store.clone(),
         agent: mainstay_rpc::AgentClient::local(agent.socket.clone())?,
         clock: Arc::new(SystemClock),
         options: mainstay_control::ControlOptions {
-            default_storage: up::local_storage(dir),
+            default_storage: local_storage(dir),
             ..Default::default()
         },
         runner_options: RunnerOptions::default(),
@@ -148,7 +153,7 @@ async fn rehearse(
     let runner = app.runner.start(stop.clone()).await;
     let clusters = rehearse::all(&app, &request.options, report.started_at, watcher).await;
     stop.cancel();
-    let _ = tokio::time::timeout(up::LINGER, runner).await;
+    let _ = tokio::time::timeout(LINGER, runner).await;
     agent.end().await;
     staged.store.close().await;
     clusters.map(|clusters| report.clusters = clusters)
@@ -177,7 +182,10 @@ async fn clean_up(dir: &Path) -> Result<()> {
     if dir.join("agent").exists() {
         down::stop_engines(dir).await?;
     }
-    recover::remove(dir)
+    if dir.exists() {
+        std::fs::remove_dir_all(dir)?;
+    }
+    Ok(())
 }
 
 // ---- beside a running Mainstay ----
@@ -193,11 +201,7 @@ impl Watcher for Log {
 
 /// Runs the rehearsals that are requested or scheduled. The task ends after `shutdown`, when it has
 /// cleaned up.
-pub(super) fn start(
-    app: Arc<App>,
-    config: up::Config,
-    shutdown: CancellationToken,
-) -> JoinHandle<()> {
+pub(crate) fn start(app: Arc<App>, config: Config, shutdown: CancellationToken) -> JoinHandle<()> {
     tokio::spawn(async move {
         if let Err(e) = record_interrupted(&app, &config).await {
             tracing::warn!(
@@ -216,7 +220,7 @@ pub(super) fn start(
     })
 }
 
-async fn record_interrupted(app: &App, config: &up::Config) -> Result<()> {
+async fn record_interrupted(app: &App, config: &Config) -> Result<()> {
     let Some(started_at) = rehearsals::list(app).await?.started_at else { return Ok(()) };
     let error = Some("Mainstay stopped during the rehearsal, so nothing is proven; repeat it with `mainstay rehearsal run`".into());
     rehearsals::record(app, Rehearsal { error, ..blank_report(started_at) }).await?;
@@ -226,11 +230,11 @@ async fn record_interrupted(app: &App, config: &up::Config) -> Result<()> {
     scratch_dir::remove(&scratch)
 }
 
-async fn run_if_due(app: &App, config: &up::Config, shutdown: &CancellationToken) -> Result<()> {
+async fn run_if_due(app: &App, config: &Config, shutdown: &CancellationToken) -> Result<()> {
     if !rehearsals::begin_if_due(app).await? {
         return Ok(());
     }
-    let started_at = up::now();
+    let started_at = now();
     let ran = async { run(&own_request(app, config).await?, &Log, shutdown).await }.await;
     let Some(report) = ran.unwrap_or_else(|e| {
         Some(Rehearsal { error: Some(e.to_string()), ..blank_report(started_at) })
@@ -240,7 +244,7 @@ async fn run_if_due(app: &App, config: &up::Config, shutdown: &CancellationToken
     rehearsals::record(app, report).await
 }
 
-async fn own_request(app: &App, config: &up::Config) -> Result<Request> {
+async fn own_request(app: &App, config: &Config) -> Result<Request> {
     let (_, kit) = control_plane_kit::make(app).await?;
     let kit = Kit {
         key: kit.key,

@@ -1,7 +1,7 @@
 //! `mainstay up --acme`: orders the public certificate whenever that is due, and stores it with the
 //! account.
 
-use super::{data_dir, tls, up};
+use super::{config::Config, data_dir, tls};
 use crate::args::process::Up;
 use mainstay_control::{
     App, plan::monitoring::public_certificate::PublicCertificate,
@@ -52,7 +52,7 @@ pub fn settings(up: &Up) -> Result<Option<Settings>> {
 /// background tasks start, so that an open alert outlasts a restart.
 pub(super) fn start(
     app: &Arc<App>,
-    config: &up::Config,
+    config: &Config,
     served: Option<&tls::HttpsConfig>,
     data_dir: &Path,
     shutdown: &CancellationToken,
@@ -63,7 +63,7 @@ pub(super) fn start(
     let stored = read_record(&file).inspect_err(|e| {
         tracing::error!("{} cannot be read, and is replaced: {e}", file.display())
     });
-    let mut record = Record::resume(stored.unwrap_or_default(), settings, up::now());
+    let mut record = Record::resume(stored.unwrap_or_default(), settings, super::now());
     if let Some(issued) = &record.issued
         && let Err(failure) = certificates.load(&issued.chain, &issued.key)
     {
@@ -106,7 +106,7 @@ impl Renewal {
         loop {
             supervisor::activate(&app, TASK, self.order_if_due()).await;
             public_certificate::report(&app, self.state());
-            let now = up::now();
+            let now = super::now();
             let seconds = self.record.next_order(now).seconds_since(now);
             tokio::time::sleep(Duration::from_secs_f64(seconds.clamp(1.0, LONGEST_SLEEP_SECONDS)))
                 .await;
@@ -115,7 +115,7 @@ impl Renewal {
 
     /// A failure leaves the renewal where it was, so it raises no alert.
     async fn ask_ca_if_due(&mut self) {
-        let now = up::now();
+        let now = super::now();
         let Some(issued) = self.record.due_for_check(now) else { return };
         let advice = acme::fetch_renewal_advice(&self.record.settings, issued, now).await;
         if let Err(reason) = &advice {
@@ -131,16 +131,16 @@ impl Renewal {
 
     async fn order_if_due(&mut self) -> Result<()> {
         self.ask_ca_if_due().await;
-        let now = up::now();
+        let now = super::now();
         if now < self.record.next_order(now) {
             return if self.is_saved { Ok(()) } else { self.save() };
         }
         self.record.begin_order(now);
         let result = self.order().await;
-        self.record.end_order(result, up::now());
+        self.record.end_order(result, super::now());
         let saved = self.save();
         let state = self.state();
-        tracing::info!("{}", state.sentence(up::now()));
+        tracing::info!("{}", state.sentence(super::now()));
         public_certificate::audit_order(&self.app, &state).await?;
         saved
     }
@@ -149,7 +149,7 @@ impl Renewal {
     async fn order(&mut self) -> Result<IssuedCertificate, Failure> {
         self.save()
             .map_err(|e| Failure::new(format!("{e}; check the disk of the data directory")))?;
-        acme::order(&mut self.record, &self.certificates, self.address, up::now).await
+        acme::order(&mut self.record, &self.certificates, self.address, super::now).await
     }
 
     fn save(&mut self) -> Result<()> {
@@ -164,7 +164,7 @@ impl Renewal {
             name: self.record.settings.name.clone(),
             ca: self.record.settings.ca().into(),
             until: self.record.issued.as_ref().map(|issued| issued.until),
-            next_order: self.record.next_order(up::now()),
+            next_order: self.record.next_order(super::now()),
             failure: self.record.failure().map(String::from),
         }
     }

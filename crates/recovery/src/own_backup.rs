@@ -1,7 +1,7 @@
 //! Finds the newest backup of Mainstay itself in the storages of a kit, and fetches it into a
 //! staging directory.
 
-use super::{recover, recover_advice, up};
+use crate::advice;
 use mainstay_agent::{CA, DATABASE, INSTALLATION, KEY, recovery};
 use mainstay_control::{
     requests::restores::{
@@ -13,8 +13,9 @@ use mainstay_control::{
 use mainstay_drivers::{
     progress::Progress,
     storage::{
-        DiscoveredBackup, DiscoveredRepository, FileSink, S3Location, SnapshotEntry, SnapshotSink,
-        StorageLocation, StorageSpec, Storages,
+        DiscoveredBackup, DiscoveredRepository, FileSink, RepositoryContent, S3Location,
+        SnapshotEntry, SnapshotSink, StorageLocation, StorageSpec, Storages, check_later_editions,
+        describe_unopened,
     },
 };
 use mainstay_model::{
@@ -43,7 +44,7 @@ pub struct Kit {
 }
 
 /// The backups of one installation in all storages, newest first.
-pub(super) struct Candidates {
+pub(crate) struct Candidates {
     backups: Vec<(StorageSpec, DiscoveredRepository, DiscoveredBackup)>,
     found: Vec<DiscoveredRepository>,
     warnings: Vec<String>,
@@ -51,15 +52,14 @@ pub(super) struct Candidates {
     is_named: bool,
 }
 
-pub(super) async fn find(
+pub(crate) async fn find(
     storages: &dyn Storages,
     kit: &Kit,
     backup: Option<&str>,
+    now: Time,
 ) -> Result<Candidates> {
     let survey = async |spec: &StorageSpec| {
-        recover::refuse_unencrypted(spec)
-            .map(|()| recovery::survey(storages, spec, &kit.key, up::now()))?
-            .await
+        refuse_unencrypted(spec).map(|()| recovery::survey(storages, spec, &kit.key, now))?.await
     };
     let surveys = futures::future::join_all(kit.storages.iter().map(survey)).await;
     let mut candidates =
@@ -76,7 +76,7 @@ pub(super) async fn find(
                 continue;
             }
         };
-        match recover::choose(&found, &kit.key, backup) {
+        match choose(&found, &kit.key, backup) {
             Ok((repository, chosen)) => {
                 let usable = repository.backups.iter().filter(|other| {
                     other.error.is_none() && (backup.is_none() || other.backup == chosen.backup)
@@ -100,7 +100,7 @@ pub(super) async fn find(
             // A storage that could not be read may have what the other storages lack.
             Err(e) => refusal = refusal.filter(Error::is_transient).or(Some(e)),
         }
-        let unlisted = recover::own_repositories(&found).filter(|r| r.unchecked);
+        let unlisted = own_repositories(&found).filter(|r| r.unchecked);
         candidates.warnings.extend(unlisted.filter_map(|r| r.error.as_ref()).map(|why| {
             format!(
                 "storage {} could not be read, and may have a newer backup of Mainstay itself: {why}",
@@ -124,10 +124,7 @@ pub(super) async fn find(
         return Err(unread.or(refusal).unwrap_or_else(none));
     }
     candidates.warnings.extend(
-        unread
-            .into_iter()
-            .map(|e| e.message)
-            .chain(recover_advice::warning(&candidates.found, &kit.key)),
+        unread.into_iter().map(|e| e.message).chain(advice::warning(&candidates.found, &kit.key)),
     );
     candidates.backups.sort_by_key(|(.., backup)| Reverse(backup.created_at));
     Ok(candidates)
@@ -145,7 +142,7 @@ fn flags_of(spec: &StorageSpec) -> Option<String> {
 }
 
 /// A backup of Mainstay itself whose database is open in the staging directory.
-pub(super) struct StagedSelfBackup {
+pub struct StagedSelfBackup {
     pub store: Store,
     pub backup: DiscoveredBackup,
     pub storage: StorageSpec,
@@ -157,7 +154,7 @@ pub(super) struct StagedSelfBackup {
 
 impl Candidates {
     /// A damaged backup is passed over for the next one, but an unchecked backup is not.
-    pub(super) async fn fetch(
+    pub(crate) async fn fetch(
         mut self,
         storages: &dyn Storages,
         kit: &Kit,
@@ -166,9 +163,9 @@ impl Candidates {
         let mut failure = Error::not_found("control plane", "any");
         for (storage, repository, backup) in self.backups {
             if !self.is_named {
-                backup.refuse_newer_unchecked(recover::own_backups(&self.found))?;
+                backup.refuse_newer_unchecked(own_backups(&self.found))?;
             }
-            recover::remove(staging)?;
+            remove(staging)?;
             DirBuilder::new().mode(0o700).create(staging)?;
             let there = StorageSpec { edition: repository.edition, ..storage.clone() };
             let reference =
@@ -214,7 +211,7 @@ impl Candidates {
 }
 
 /// Opens the database in this directory, which checks that the key beside it is its own.
-pub(super) async fn open(dir: &Path) -> Result<Store> {
+pub async fn open(dir: &Path) -> Result<Store> {
     let key: [u8; 32] = std::fs::read(dir.join(KEY))?
         .try_into()
         .map_err(|_| Error::integrity("the key of Mainstay's database is damaged"))?;
@@ -223,12 +220,12 @@ pub(super) async fn open(dir: &Path) -> Result<Store> {
 
 impl StagedSelfBackup {
     /// The ID that the storage of the backup has in the database.
-    pub(super) fn storage_id(&self) -> Option<StorageId> {
+    pub fn storage_id(&self) -> Option<StorageId> {
         self.backup.facts.names.get("storage").and_then(|id| StorageId::parse(id))
     }
 
     /// A storage that the user has described has another name than in the database.
-    pub(super) async fn storage_name(&self) -> String {
+    pub async fn storage_name(&self) -> String {
         let known = async {
             mainstay_store::storages::get(&mut *self.store.read().await.ok()?, &self.storage_id()?)
                 .await
@@ -237,13 +234,13 @@ impl StagedSelfBackup {
         known.await.map_or_else(|| self.storage.name.clone(), |row| row.name.to_string())
     }
 
-    /// Ends what the database believes to be under way, and adds what the storages got since. `dir`
-    /// is the new data directory.
-    pub(super) async fn settle(
+    /// Ends what the database believes to be under way, and adds what the storages got since.
+    pub(crate) async fn settle(
         &mut self,
         storages: &dyn Storages,
         kit: &Kit,
-        dir: &Path,
+        local: &Path,
+        now: Time,
     ) -> Result<ReconcileReport> {
         let used = UsedKey {
             key: &kit.key,
@@ -251,23 +248,17 @@ impl StagedSelfBackup {
             is_refused_elsewhere: self.is_key_refused_elsewhere,
         };
         self.warnings.extend(
-            control_plane_key::keep_after_recovery(
-                &self.store,
-                &used,
-                self.backup.created_at,
-                up::now(),
-            )
-            .await?,
+            control_plane_key::keep_after_recovery(&self.store, &used, self.backup.created_at, now)
+                .await?,
         );
         prepare::note_lost_storages(&self.store).await?;
-        let local = &up::local_storage(dir);
         let origin = Origin {
             storage: self.storage_id(),
             place: &self.storage.place,
             secret: self.storage.secret.as_ref(),
             local,
         };
-        reconcile::settle(&self.store, storages, &origin, recovery::backup, up::now()).await
+        reconcile::settle(&self.store, storages, &origin, recovery::backup, now).await
     }
 }
 
@@ -316,6 +307,86 @@ impl SnapshotSink for Files {
     }
 }
 
+/// Every key opens such a storage, so nothing proves who wrote what is there.
+fn refuse_unencrypted(spec: &StorageSpec) -> Result<()> {
+    match spec.place {
+        StorageLocation::Reflink { .. } => Err(Error::invalid(
+            "from",
+            "Mainstay never backs itself up to a reflink storage; use another storage",
+        )),
+        _ => Ok(()),
+    }
+}
+
+fn own_repositories(found: &[DiscoveredRepository]) -> impl Iterator<Item = &DiscoveredRepository> {
+    found.iter().filter(|r| r.holds == RepositoryContent::ControlPlane)
+}
+
+fn own_backups(found: &[DiscoveredRepository]) -> impl Iterator<Item = &DiscoveredBackup> {
+    own_repositories(found).flat_map(|r| &r.backups)
+}
+
+/// The newest copy of the one control plane there is; with several in the place one has to be
+/// named.
+fn choose<'a>(
+    found: &'a [DiscoveredRepository],
+    key: &Secret,
+    backup: Option<&str>,
+) -> Result<(&'a DiscoveredRepository, &'a DiscoveredBackup)> {
+    let all = own_repositories(found).flat_map(|r| r.backups.iter().map(move |b| (r, b)));
+    let good: Vec<_> = all.filter(|(_, b)| b.error.is_none()).collect();
+    let is_wanted = |b: &DiscoveredBackup| backup.is_none_or(|id| b.backup.as_str() == id);
+    let wanted = good.iter().copied().find(|(_, b)| is_wanted(b));
+    if wanted.is_none() {
+        own_backups(found)
+            .filter(|b| is_wanted(b))
+            .try_for_each(DiscoveredBackup::refuse_unchecked)?;
+        own_repositories(found).try_for_each(DiscoveredRepository::refuse_unlisted)?;
+    }
+    if let Some(id) = backup.filter(|_| !good.is_empty()) {
+        return wanted.ok_or_else(|| Error::not_found("backup", id));
+    }
+    let mut newest: Vec<(&DiscoveredRepository, &DiscoveredBackup)> = Vec::new();
+    for one in good {
+        newest.retain(|(r, _)| r.cluster != one.0.cluster);
+        newest.push(one);
+    }
+    match newest.as_slice() {
+        [one] => {
+            one.1.refuse_newer_unchecked(own_backups(found))?;
+            check_later_editions(found, one.0).map(|()| *one)
+        }
+        [] => {
+            let also = describe_unopened(found);
+            let mut e = Error::not_found("control plane", "any");
+            e.message =
+                format!("the storage has no backup of Mainstay itself that this key opens{also}");
+            Err(e.with_hint(advice::for_control_plane(key)))
+        }
+        several => {
+            let named: Vec<String> = several
+                .iter()
+                .map(|(_, b)| format!("{} (of {})", b.backup, b.created_at))
+                .collect();
+            let why = format!(
+                "the storage has backups of {} Mainstay installations; choose one with --backup: {}",
+                named.len(),
+                named.join(", ")
+            );
+            Err(Error::invalid("backup", why).with_code(ErrorCode::Ambiguous))
+        }
+    }
+}
+
+fn remove(staging: &Path) -> Result<()> {
+    match std::fs::remove_dir_all(staging) {
+        Err(e) if e.kind() != io::ErrorKind::NotFound => {
+            Err(Error::from(e).context(staging.display()))
+        }
+        _ => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -356,7 +427,7 @@ mod tests {
         let key = Secret::new("key");
         let choose = |found: &DiscoveredRepository, named: Option<usize>| {
             let id = named.map(|at| found.backups[at].backup.as_str());
-            let chosen = recover::choose(std::slice::from_ref(found), &key, id);
+            let chosen = choose(std::slice::from_ref(found), &key, id);
             chosen.map(|(_, backup)| backup.created_at).map_err(|e| e.kind)
         };
         let found = repository(&[(1, false), (2, true)]);
@@ -385,8 +456,9 @@ mod tests {
             is_named: false,
         };
         let kit = Kit { key: Secret::new("key"), made_at: None, storages: vec![] };
-        let opened = recover::open_storages(Default::default()).unwrap();
-        let fetched = candidates.fetch(&opened.storages, &kit, &dir.path().join("staging")).await;
+        let opened = mainstay_testkit::FakeWorld::new();
+        let fetched =
+            candidates.fetch(opened.storages.as_ref(), &kit, &dir.path().join("staging")).await;
         let refusal = fetched.map(drop).unwrap_err();
         assert!(refusal.message.ends_with(&hint), "{refusal}");
     }

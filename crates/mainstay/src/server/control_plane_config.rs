@@ -1,7 +1,7 @@
 //! The seat: the settings and secrets that a host needs to run the control plane when Mainstay's
 //! database is in PostgreSQL. The first host creates the seat and gives it to its standbys.
 
-use super::{data_dir, member, tls, up};
+use super::{config::Config, data_dir, membership, now, tls};
 use mainstay_agent::{DATABASE, STANDBY};
 use mainstay_control::requests::hosts::become_first;
 use mainstay_gateway::Authority;
@@ -75,10 +75,7 @@ impl ControlPlaneConfig {
     }
 
     /// The seat after a start with these flags. The first start with a URL moves the database.
-    pub async fn prepare(
-        config: &up::Config,
-        data_dir: &Path,
-    ) -> Result<Option<ControlPlaneConfig>> {
+    pub async fn prepare(config: &Config, data_dir: &Path) -> Result<Option<ControlPlaneConfig>> {
         let given = config.store_file.as_deref().map(url).transpose()?;
         let known = ControlPlaneConfig::read(data_dir)?;
         let mut given = given;
@@ -93,7 +90,7 @@ impl ControlPlaneConfig {
         let seat = match (known, given) {
             (None, None) => return Ok(None),
             // It may have been the first host once, and its nodes need their agent.
-            (None, Some(_)) if member::has_joined(data_dir) => {
+            (None, Some(_)) if membership::has_joined(data_dir) => {
                 tracing::warn!(
                     "--store-file is ignored on an agent; to make it a standby, run `mainstay host set NAME --standby on`"
                 );
@@ -130,13 +127,13 @@ impl ControlPlaneConfig {
     }
 
     fn of(
-        config: &up::Config,
+        config: &Config,
         own: StandbyConfig,
         url: Secret,
         key: Secret,
         ca: [Secret; 2],
     ) -> Result<ControlPlaneConfig> {
-        let up::Config {
+        let Config {
             listen,
             public_url,
             log_spool_bytes,
@@ -179,7 +176,7 @@ impl ControlPlaneConfig {
     }
 
     /// Whether these flags count, and not the shared ones.
-    fn is_set_by(&self, config: &up::Config) -> bool {
+    fn is_set_by(&self, config: &Config) -> bool {
         self.shared.origin == self.own.host && !config.is_of_agent
     }
 
@@ -191,7 +188,7 @@ impl ControlPlaneConfig {
 
     /// Makes the data directory that of the first host, and returns the flags for that: those of
     /// the origin, with this host's address.
-    pub fn lead(&self, own: up::Config, data_dir: &Path) -> Result<up::Config> {
+    pub fn lead(&self, own: Config, data_dir: &Path) -> Result<Config> {
         let shared = self.shared.clone();
         let address = self.own.address;
         if self.is_set_by(&own) {
@@ -212,7 +209,7 @@ impl ControlPlaneConfig {
             etcd,
             ..
         } = shared;
-        Ok(up::Config {
+        Ok(Config {
             listen: if is_same { shared.listen } else { (address, shared.listen.port()).into() },
             endpoint_address: shared.has_endpoint_address.then_some(address),
             shared_address,
@@ -251,16 +248,16 @@ async fn require(url: &Secret, wanted: DatabaseStatus) -> Result<()> {
 }
 
 /// Can be repeated until the seat is saved.
-async fn share(config: &up::Config, data_dir: &Path, url: Secret) -> Result<ControlPlaneConfig> {
+async fn share(config: &Config, data_dir: &Path, url: Secret) -> Result<ControlPlaneConfig> {
     require(&url, DatabaseStatus::Free).await?;
     let sealer = data_dir::sealer(data_dir)?;
     let key = Secret::new(hex::encode(sealer.reveal_key()));
     let shared = Store::open(url.reveal(), data_dir::sealer(data_dir)?).await?;
     let file = Store::open(&mainstay_store::sqlite_url(&data_dir.join(DATABASE))?, sealer).await?;
-    let first = become_first::share(&file, &shared, config.host_address, up::now()).await;
+    let first = become_first::share(&file, &shared, config.host_address, now()).await;
     tokio::join!(file.close(), shared.close());
     let first = first?;
-    Authority::open(&tls::authority_dir(data_dir), up::now())?;
+    Authority::open(&tls::authority_dir(data_dir), now())?;
     let [certificate, private] =
         ca_files(data_dir).map(|file| std::fs::read_to_string(file).map(Secret::new));
     let name = if first.name.is_empty() {

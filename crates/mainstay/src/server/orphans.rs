@@ -1,14 +1,14 @@
 //! Databases that still run although their data directory was deleted or replaced. Clients would
 //! reach these instead of newly started databases, so the user has to stop them first.
 
-use super::up;
+use super::runtime::instances;
 use crate::output::note;
 use mainstay_model::{Error, ErrorCode, Result};
 use mainstay_runtimes::Orphan;
 use std::path::Path;
 
 pub fn find(data_dir: &Path) -> Vec<Orphan> {
-    mainstay_runtimes::orphans(data_dir, &up::instances(data_dir))
+    mainstay_runtimes::orphans(data_dir, &instances(data_dir))
 }
 
 /// Must run before anything is started or restored in the data directory. A gateway without

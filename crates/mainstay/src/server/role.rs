@@ -3,8 +3,8 @@
 //! in the other role as after a crash, and databases and endpoints keep running.
 
 use super::{
-    control_plane_config::ControlPlaneConfig, data_dir, data_disk, member, outlive_hangups,
-    shutdown_on_signals, up,
+    config::Config, control_plane_config::ControlPlaneConfig, data_dir, data_disk, member,
+    membership, outlive_hangups, shutdown_on_signals, up,
 };
 use mainstay_gateway::boot_time;
 use mainstay_model::{Error, Result};
@@ -26,7 +26,7 @@ const LEADS_FOR: u64 = 8_000;
 const STALE_AFTER: u64 = 12_000;
 
 /// Serves until a signal. Engines and the gateway go on after it.
-pub(crate) async fn run(config: up::Config) -> Result<()> {
+pub(crate) async fn run(config: Config) -> Result<()> {
     outlive_hangups()?;
     let program = std::env::current_exe()?;
     let shutdown = shutdown_on_signals()?;
@@ -43,10 +43,12 @@ pub(crate) async fn run(config: up::Config) -> Result<()> {
     };
     let dir = data_dir::resolve(&config.data_dir)?;
     let (why, begun) = match (seat, term) {
-        (None, _) if !member::has_joined(&dir) => match up::run(config, None, shutdown).await? {
-            up::UpOutcome::Stopped => return Ok(()),
-            up::UpOutcome::ToRestart(why) => (why, String::new()),
-        },
+        (None, _) if !membership::has_joined(&dir) => {
+            match up::run(config, None, shutdown).await? {
+                up::UpOutcome::Stopped => return Ok(()),
+                up::UpOutcome::ToRestart(why) => (why, String::new()),
+            }
+        }
         (Some(seat), Some(TermStart { term, at })) => {
             let lost = tokio::spawn(keep(Lease::at(seat.shared.url.reveal())?, term, at));
             tokio::select! {
@@ -61,7 +63,7 @@ pub(crate) async fn run(config: up::Config) -> Result<()> {
             }
         }
         (seat, _) => {
-            seat.map_or(Ok(()), |seat| member::step_back(&dir, &seat.own))?;
+            seat.map_or(Ok(()), |seat| membership::step_back(&dir, &seat.own))?;
             tokio::select! {
                 served = member::run(&dir, &config, shutdown) => return served,
                 TermStart { term, at } = stand_by(&dir) => ("no control plane leads; this host takes over", format!("{term} {at}")),
@@ -111,7 +113,7 @@ fn attempt(is_connected: bool) -> Duration {
 
 /// A host goes on leading if no other has taken over since. It does not wait for the store: its
 /// nodes need their agent.
-async fn resume(config: &up::Config) -> Result<(Option<ControlPlaneConfig>, Option<TermStart>)> {
+async fn resume(config: &Config) -> Result<(Option<ControlPlaneConfig>, Option<TermStart>)> {
     let dir = data_dir::prepare(&config.data_dir)?;
     let _lock = data_dir::Lock::take(&dir)?;
     data_dir::private(&dir.join("agent"))?;

@@ -1,28 +1,18 @@
 //! `mainstay gateway`: the client endpoint, a process of its own that outlives the rest.
 
-use super::{data_dir, finish, outlive_hangups, shutdown_on_signals, tls, up};
+use super::{data_dir, finish, now, outlive_hangups, shutdown_on_signals, tls};
 use mainstay_gateway::{Identity, Options, TlsOptions, TunnelOptions};
 use mainstay_model::Result;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// Most sessions of all clusters together; lowered to what the descriptor limit allows.
 const MAX_SESSIONS: usize = 20_000;
 
-pub fn socket(data_dir: &Path) -> Result<PathBuf> {
-    // A folder of its own: the gateway makes it 0700.
-    let wanted = data_dir.join("agent/gateway/control.sock");
-    if wanted.as_os_str().len() <= 90 {
-        Ok(wanted)
-    } else {
-        Ok(data_dir::socket(data_dir, "x")?.with_file_name("gateway").join("control.sock"))
-    }
-}
-
 pub(crate) async fn run(data_dir: &Path) -> Result<()> {
-    let socket = socket(data_dir)?;
+    let socket = data_dir::gateway_socket(data_dir)?;
     outlive_hangups()?;
     let watching = tokio::spawn(finish::watch(data_dir.into(), socket.clone()));
-    let tls = TlsOptions { dir: tls::authority_dir(data_dir), clock: up::now };
+    let tls = TlsOptions { dir: tls::authority_dir(data_dir), clock: now };
     let tunnels = Some(TunnelOptions {
         file: data_dir.join("agent/tunnels.json"),
         identity: Identity::of(data_dir),
@@ -31,7 +21,7 @@ pub(crate) async fn run(data_dir: &Path) -> Result<()> {
         socket,
         tunnels,
         state_file: data_dir.join("agent/routes.json"),
-        clock: up::now,
+        clock: now,
         max_sessions: MAX_SESSIONS,
         tls: Some(tls),
         engines: mainstay_engines::all(),

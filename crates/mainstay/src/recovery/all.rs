@@ -5,12 +5,15 @@
 //! earlier run has filled is continued.
 
 use super::{
-    data_dir,
     new_machine::{self, GivenAddresses, Moves},
-    orphans,
-    own_backup::{self, Kit, StagedSelfBackup},
-    recover::{self, Server, Staging},
-    scratch_dir, up,
+    staging::{self, Staging},
+    storages::open_storages,
+};
+use crate::server::{
+    config::Config,
+    data_dir::{self, local_storage},
+    embedded::Server,
+    now,
 };
 use mainstay_agent::{COPIES, DATABASE, recovery};
 use mainstay_control::{
@@ -19,7 +22,7 @@ use mainstay_control::{
             Options, Watcher,
             plan::{self, ClusterPlan},
             prepare,
-            restore::{self, ClusterResult, RecoveryOutcome},
+            restore::{self, ClusterResult},
         },
         reconcile,
     },
@@ -28,9 +31,9 @@ use mainstay_control::{
 };
 use mainstay_drivers::storage::Storages;
 use mainstay_model::{
-    Error, ErrorCode, OptionalExtension, Result, Time, amount::approximate_size, fleet::Host,
-    node::Node,
+    Error, ErrorCode, Result, Time, amount::approximate_size, fleet::Host, node::Node,
 };
+use mainstay_recovery::{Kit, StageRequest, unknown_clusters};
 use mainstay_storages::ReadOnly;
 use mainstay_store::{self as store, Store};
 use std::{net::IpAddr, path::PathBuf};
@@ -69,7 +72,7 @@ pub struct Request {
     /// Whether hosts that do not answer are kept, with the clusters on them.
     pub keep_hosts: bool,
     pub is_dry_run: bool,
-    pub config: up::Config,
+    pub config: Config,
 }
 
 pub struct PlannedRecovery {
@@ -98,7 +101,7 @@ pub struct RecoveryReport {
 }
 
 pub(crate) async fn plan(request: Request) -> Result<PlannedRecovery> {
-    let opened = recover::open_storages(ReadOnly::default())?;
+    let opened = open_storages(ReadOnly::default())?;
     let is_continued = request.config.data_dir.join(DATABASE).exists();
     let mut planned = if is_continued {
         continued(request, &opened.storages).await?
@@ -111,23 +114,20 @@ pub(crate) async fn plan(request: Request) -> Result<PlannedRecovery> {
 }
 
 async fn staged(request: Request, storages: &dyn Storages) -> Result<PlannedRecovery> {
-    recover::refuse_another(&request.config.data_dir)?;
-    let candidates = own_backup::find(storages, &request.kit, request.backup.as_deref()).await?;
-    let (dir, lock, staging) = if request.is_dry_run {
-        let name = format!("mainstay-plan-{:016x}", rand::random::<u64>());
-        let staging = Staging::new(&std::env::temp_dir(), &name)?;
-        (data_dir::resolve(&request.config.data_dir)?, None, staging)
-    } else {
-        let dir = data_dir::prepare(&request.config.data_dir)?;
-        orphans::refuse(&dir).await?;
-        let lock = data_dir::Lock::take(&dir)?;
-        recover::refuse_another(&dir)?;
-        (dir.clone(), Some(lock), Staging::new(&dir, scratch_dir::STAGING)?)
+    let staging = Staging::begin(&request.config.data_dir, request.is_dry_run).await?;
+    let dir = staging.data_dir.clone();
+    let stage = StageRequest {
+        kit: &request.kit,
+        backup: request.backup.as_deref(),
+        options: &request.options,
+        dir: &staging.files(),
+        local_storage: &local_storage(&dir),
+        is_rehearsal: false,
+        now: now(),
     };
-    let mut staged = candidates.fetch(storages, &request.kit, &staging.files()).await?;
-    staged.settle(storages, &request.kit, &dir).await?;
+    let (staged, _) = mainstay_recovery::stage(storages, &stage).await?;
     if let Some(storage) = staged.storage_id().filter(|_| request.has_new_login) {
-        prepare::note_new_login(&staged.store, &storage, up::now()).await?;
+        prepare::note_new_login(&staged.store, &storage, now()).await?;
     }
     let storage = staged.storage_name().await;
     let at = staged.backup.created_at;
@@ -138,9 +138,7 @@ async fn staged(request: Request, storages: &dyn Storages) -> Result<PlannedReco
         ),
         "passwords, database users, schedules and settings are those of that time".into(),
     ];
-    steps.extend(
-        prepare::retire_lost_storages(&staged.store, &up::local_storage(&dir), up::now()).await?,
-    );
+    steps.extend(prepare::retire_lost_storages(&staged.store, &local_storage(&dir), now()).await?);
     let unknown = unknown_clusters(&staged).await?;
     let warnings = staged
         .warnings
@@ -152,7 +150,7 @@ async fn staged(request: Request, storages: &dyn Storages) -> Result<PlannedReco
         warnings,
         staging: Some(staging),
         unknown,
-        ..PlannedRecovery::new(request, dir, staged.store, lock)
+        ..PlannedRecovery::new(request, dir, staged.store, None)
     })
 }
 
@@ -167,10 +165,10 @@ async fn continued(request: Request, storages: &dyn Storages) -> Result<PlannedR
         return Err(Error::conflict(ErrorCode::DataDirUsed, why));
     }
     let lock = data_dir::Lock::take(&dir)?;
-    let store = own_backup::open(&dir).await?;
+    let store = mainstay_recovery::open(&dir).await?;
     if !control_plane_key::was_recovered_with(&store, &request.kit.key).await? {
         store.close().await;
-        return recover::refuse_another(&dir)
+        return staging::refuse_another(&dir)
             .and(Err(Error::internal("the database has vanished")));
     }
     let mut steps = vec![format!(
@@ -178,53 +176,11 @@ async fn continued(request: Request, storages: &dyn Storages) -> Result<PlannedR
         dir.display()
     )];
     if !request.is_dry_run {
-        let local = up::local_storage(&dir);
-        reconcile::search_again(&store, storages, &local, recovery::backup, up::now()).await?;
-        steps.extend(prepare::retire_lost_storages(&store, &local, up::now()).await?);
+        let local = local_storage(&dir);
+        reconcile::search_again(&store, storages, &local, recovery::backup, now()).await?;
+        steps.extend(prepare::retire_lost_storages(&store, &local, now()).await?);
     }
     Ok(PlannedRecovery { steps, ..PlannedRecovery::new(request, dir, store, Some(lock)) })
-}
-
-/// The repositories of clusters that were created after Mainstay's own backup. The key of their
-/// project opens them.
-pub(super) async fn unknown_clusters(staged: &StagedSelfBackup) -> Result<Vec<ClusterResult>> {
-    let mut conn = staged.store.read().await?;
-    let mut unknown: Vec<ClusterResult> = vec![];
-    for found in
-        staged.found.iter().filter(|found| found.cluster.made_at() > staged.backup.created_at)
-    {
-        let Some(project) = store::projects::get(&mut conn, &found.project).await.optional()?
-        else {
-            continue;
-        };
-        let id = found.cluster.to_string();
-        if unknown.iter().any(|known| known.cluster == id)
-            || store::clusters::get(&mut conn, &found.cluster).await.optional()?.is_some()
-        {
-            continue;
-        }
-        let name = &project.name;
-        let reason = format!(
-            "cluster {id} was created after Mainstay's last own backup. When Mainstay runs, get it back with `mainstay project \
-             recovery-key {name} --with-storages --file project.kit` and `mainstay recover --key project.kit --project {name} --cluster {id}`"
-        );
-        let project = name.to_string();
-        let engine = String::new();
-        let endpoint = String::new();
-        let result = RecoveryOutcome::Failed;
-        let reason = Some(reason);
-        unknown.push(ClusterResult {
-            project,
-            cluster: id,
-            engine,
-            result,
-            data_as_of: None,
-            endpoint,
-            reason,
-            notes: vec![],
-        });
-    }
-    Ok(unknown)
 }
 
 impl PlannedRecovery {
@@ -366,19 +322,15 @@ impl PlannedRecovery {
         }
         self.store.close().await;
         if let Some(staging) = self.staging.take()
-            && !recover::publish(staging, &self.data_dir)?
+            && !staging::publish(staging)?
             && !self.silent_hosts.is_empty()
         {
             self.warnings.push("this backup has no CA, so other hosts do not trust this one; run `mainstay host token` for each".into());
         }
         drop(self.lock.take());
-        let mut config = up::Config {
-            endpoint_address: None,
-            host_address: self.moves.host,
-            ..self.request.config
-        };
+        let mut config =
+            Config { endpoint_address: None, host_address: self.moves.host, ..self.request.config };
         config.tasks.disabled.extend(PAUSED_TASKS.map(String::from));
-        config.tasks.disabled.insert(super::rehearsal::TASK.into());
         let server = Server::start(config).await?;
         let restored = restore::all(
             &server.app,

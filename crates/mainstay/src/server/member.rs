@@ -1,7 +1,13 @@
 //! `mainstay agent join` and `mainstay agent run`: a machine that runs nodes for a control plane
 //! elsewhere.
 
-use super::{clones, data_dir, down, late_address, network, orphans, tls, up};
+use super::{
+    clones,
+    config::Config,
+    data_dir, down, late_address,
+    membership::{Membership, file, has_joined},
+    network, orphans, tls,
+};
 use crate::{
     args::host::Join,
     output::{self, note},
@@ -11,38 +17,18 @@ use mainstay_drivers::progress::Progress;
 use mainstay_gateway::{Identity, Peer, Role, TlsNotes};
 use mainstay_model::{
     Error, ErrorCode, HostId, Result,
-    fleet::{self, AGENT_PORT, JoinToken, StandbyConfig},
+    fleet::{self, AGENT_PORT, JoinToken},
     host_name,
 };
 use mainstay_rpc::{CallStreams, Dialer, IncomingCall, PeerStream, VerbHandler, verbs::peers};
 use mainstay_store as store;
 use mainstay_store::Store;
-use serde::{Deserialize, Serialize};
 use std::{
     net::{IpAddr, SocketAddr},
-    path::{Path, PathBuf},
+    path::Path,
     sync::Arc,
     time::Duration,
 };
-
-/// Written last when a machine joins. A data directory that has it is that of an agent.
-#[derive(Debug, Serialize, Deserialize)]
-struct Membership {
-    host: HostId,
-    name: String,
-    address: IpAddr,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    listen_address: Option<IpAddr>,
-    first_host: IpAddr,
-}
-
-fn file(data_dir: &Path) -> PathBuf {
-    data_dir.join("agent/membership.json")
-}
-
-pub fn has_joined(data_dir: &Path) -> bool {
-    file(data_dir).exists()
-}
 
 pub(crate) async fn join(asked: Join, data_dir: &Path) -> Result<()> {
     let token = JoinToken::parse(&asked.token)?;
@@ -159,55 +145,10 @@ async fn connect(server: SocketAddr, token: &JoinToken) -> Result<(Dialer, IpAdd
     Ok((Arc::new(move || Box::pin(std::future::ready(take()))), own))
 }
 
-pub fn require_joined(data_dir: &Path) -> Result<()> {
-    let why = format!(
-        "{} has not joined yet; `mainstay host token` on the first host prints the command",
-        data_dir.display()
-    );
-    if has_joined(data_dir) { Ok(()) } else { Err(Error::conflict(ErrorCode::NotJoined, why)) }
-}
-
-/// A connection to the control plane. `silent` is the error if it cannot be reached.
-pub(super) fn first_host(data_dir: &Path, silent: &str) -> Result<mainstay_rpc::AgentClient> {
-    let membership: Membership =
-        serde_json::from_slice(&std::fs::read(file(data_dir))?).map_err(Error::internal)?;
-    let address = membership.listen_address.unwrap_or(membership.address);
-    if mainstay_agent::lacks_address(address) {
-        let why = format!(
-            "this machine lacks the address {address} of host {}, and may be a clone of it",
-            membership.name
-        );
-        return Err(Error::conflict(ErrorCode::OtherHost, why));
-    }
-    Ok(mainstay_rpc::AgentClient::remote(
-        mainstay_agent::dial_first(data_dir, (membership.first_host, AGENT_PORT).into()),
-        silent,
-    ))
-}
-
-/// For a host that may have been the first one. It is told where the first host is now.
-pub(super) fn step_back(data_dir: &Path, own: &StandbyConfig) -> Result<()> {
-    let _ = std::fs::remove_file(data_dir.join("server.json"));
-    if has_joined(data_dir) {
-        return Ok(());
-    }
-    let membership = Membership {
-        host: own.host.clone(),
-        name: own.name.clone(),
-        address: own.address,
-        listen_address: None,
-        first_host: own.address,
-    };
-    data_dir::write_secret(
-        &file(data_dir),
-        &serde_json::to_vec(&membership).map_err(Error::internal)?,
-    )
-}
-
 /// Serves until `shutdown`. Engines and the gateway go on after it.
 pub(super) async fn run(
     data_dir: &Path,
-    config: &up::Config,
+    config: &Config,
     shutdown: tokio_util::sync::CancellationToken,
 ) -> Result<()> {
     let data_dir = data_dir::prepare(data_dir)?;

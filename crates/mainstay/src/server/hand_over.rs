@@ -2,7 +2,7 @@
 //! of the primaries here. Other hosts call it on its port, and the first host on a socket of its
 //! own.
 
-use super::{data_dir, member};
+use super::{data_dir, membership};
 use crate::output::note;
 use async_trait::async_trait;
 use mainstay_control::{App, requests::hosts::shutdown};
@@ -36,9 +36,9 @@ async fn ask(data_dir: &Path) -> Result<Vec<String>> {
     }
     let silent = "the control plane does not answer";
     // A standby that leads has joined too.
-    let is_agent = member::has_joined(data_dir) && !data_dir.join("server.json").exists();
+    let is_agent = membership::has_joined(data_dir) && !data_dir.join("server.json").exists();
     let control = if is_agent {
-        member::first_host(data_dir, silent)?
+        membership::first_host(data_dir, silent)?
     } else {
         AgentClient::local(data_dir::socket(data_dir, SOCKET)?)?
     };

@@ -1,0 +1,35 @@
+//! Reads storages without a data directory or a server.
+
+use crate::server::{now, runtime::open_runtime};
+use mainstay_agent::recovery;
+use mainstay_control::plan::storages::deletions::{self, Incident};
+use mainstay_drivers::storage::{DiscoveredRepository, ObjectVersions, StorageSpec};
+use mainstay_model::{Result, Secret};
+use mainstay_storages::{Borg, OpenStorages, ReadOnly};
+
+/// Every kind of storage, without a data directory: what a tool needs of one is in a temporary
+/// place.
+pub(super) struct ScratchStorages {
+    pub storages: OpenStorages,
+    _scratch: tempfile::TempDir,
+}
+
+/// It only reads.
+pub(super) fn open_storages(read_only: ReadOnly) -> Result<ScratchStorages> {
+    let scratch = tempfile::Builder::new().prefix("mainstay-recover-").tempdir()?;
+    let borg = Borg::new(open_runtime(scratch.path())?, scratch.path().join("borg"));
+    Ok(ScratchStorages {
+        storages: OpenStorages::new().with_read_only(Some(read_only)).with_borg(borg),
+        _scratch: scratch,
+    })
+}
+
+pub(crate) async fn look(spec: &StorageSpec, key: &Secret) -> Result<Vec<DiscoveredRepository>> {
+    recovery::survey(&open_storages(ReadOnly::default())?.storages, spec, key, now()).await
+}
+
+pub(crate) async fn incidents(spec: &StorageSpec) -> Result<Vec<Incident>> {
+    Ok(deletions::incidents(
+        OpenStorages::new().find_deletions(spec, None).await?.unwrap_or_default(),
+    ))
+}

@@ -1,0 +1,90 @@
+//! Opens the control plane of a data directory.
+
+use super::{
+    config::Config, control_plane_config::ControlPlaneConfig, data_dir::local_storage, network,
+    pause_points::PausePoints, serving::ServedAgent, tls,
+};
+use mainstay_control::{
+    App, AppDependencies, ControlOptions,
+    plan::{clusters::plans_file, monitoring::certificate::Certificate},
+    requests::hosts,
+};
+use mainstay_gateway::Authority;
+use mainstay_model::Result;
+use mainstay_operations::{RunnerOptions, SystemClock};
+use mainstay_store::Store;
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    path::Path,
+    sync::Arc,
+};
+
+pub(super) async fn open_app(
+    config: &Config,
+    data_dir: &Path,
+    listen: SocketAddr,
+    certificate: Option<Certificate>,
+    store: Store,
+    serving: &ServedAgent,
+    seat: Option<&ControlPlaneConfig>,
+) -> Result<Arc<App>> {
+    let options = ControlOptions {
+        dashboard_url: Some(
+            config.public_url.clone().unwrap_or_else(|| url_here(listen, certificate.is_some())),
+        ),
+        certificate,
+        ca_certificate: std::fs::read_to_string(Authority::certificate_file(&tls::authority_dir(
+            data_dir,
+        )))
+        .ok(),
+        endpoint_address: config.endpoint_address,
+        shared_address: config.shared_address.clone(),
+        wal_spool_bytes: config.log_spool_bytes,
+        own_addresses: vec![listen],
+        default_storage: local_storage(
+            &seat.and_then(ControlPlaneConfig::elsewhere).map_or(data_dir.into(), |(dir, _)| dir),
+        ),
+        plans_file: Some(data_dir.join(plans_file::NAME)),
+        self_backup_dir: Some(data_dir.join(mainstay_agent::COPIES)),
+        copy_retry_seconds: config.copy_again_after.into(),
+        storage_roots: config.storage_roots.clone(),
+        lease_ms: config.lease_ms,
+        machine_timeout: config
+            .machine_timeout
+            .unwrap_or(ControlOptions::default().machine_timeout),
+        external_etcd: config.etcd.clone(),
+        standby_secret: seat.map(|seat| seat.own.shared.clone()),
+        ..ControlOptions::default()
+    };
+    let agent = mainstay_rpc::AgentClient::local(serving.socket.clone())?;
+    let notifiers = Arc::new(mainstay_notifiers::OpenNotifiers);
+    let providers = Arc::new(mainstay_providers::OpenProviders);
+    let ssh = Arc::new(mainstay_providers::OpenSsh);
+    let clock = Arc::new(SystemClock);
+    let mut runner_options = RunnerOptions::default();
+    if let Some(dir) = &config.pause_dir {
+        runner_options.faults = Arc::new(PausePoints(dir.clone()));
+    }
+    let parts =
+        AppDependencies { store, agent, clock, options, runner_options, notifiers, providers, ssh };
+    let app = App::open(parts).await?;
+    hosts::open(
+        &app,
+        Arc::new(network::Hosts(data_dir.into(), config.shared_address.names())),
+        config.host_address,
+        config.host_listen_address,
+    )
+    .await?;
+    hosts::claims::open(&app, serving.claims.clone()).await?;
+    Ok(app)
+}
+
+/// Where the server is reached from this machine.
+pub(super) fn url_here(address: SocketAddr, tls: bool) -> String {
+    let ip = match address.ip() {
+        IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
+        IpAddr::V6(ip) if ip.is_unspecified() => IpAddr::V6(Ipv6Addr::LOCALHOST),
+        ip => ip,
+    };
+    format!("{}://{}", if tls { "https" } else { "http" }, SocketAddr::new(ip, address.port()))
+}

@@ -1,0 +1,103 @@
+//! The options of a server, resolved and checked.
+
+use crate::args::engine::Source;
+use mainstay_builds::Catalogue;
+use mainstay_control::{App, tasks};
+use mainstay_model::{Error, Result, fleet};
+use std::{
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+/// Starts the task that runs rehearsals. It ends after the shutdown, when it has cleaned up.
+pub type StartRehearsals = fn(Arc<App>, Config, CancellationToken) -> JoinHandle<()>;
+
+/// Everything `up` was told, resolved and checked.
+#[derive(Debug, Clone)]
+pub struct Config {
+    pub data_dir: PathBuf,
+    pub listen: SocketAddr,
+    pub endpoint_address: Option<IpAddr>,
+    pub shared_address: fleet::SharedAddress,
+    /// Where other hosts reach this one. It is remembered.
+    pub host_address: Option<IpAddr>,
+    pub host_listen_address: Option<IpAddr>,
+    /// The members of the user's own etcd, and the login there.
+    pub etcd: Option<(Vec<String>, mainstay_model::leader::EtcdLogin)>,
+    pub store_file: Option<PathBuf>,
+    /// `agent run` has none of the flags of a control plane.
+    pub is_of_agent: bool,
+    pub log_spool_bytes: u64,
+    pub engine_user: Option<String>,
+    pub engine_dirs: Vec<PathBuf>,
+    pub catalogue: Catalogue,
+    pub public_url: Option<String>,
+    /// Certificate and key, where HTTPS is served with one's own.
+    pub tls: Option<(PathBuf, PathBuf)>,
+    pub acme: Option<mainstay_identity::acme::Settings>,
+    pub copy_again_after: u32,
+    /// Below these a project's owner may add storages.
+    pub storage_roots: Vec<PathBuf>,
+    pub lease_ms: Option<u64>,
+    pub machine_timeout: Option<Duration>,
+    /// The directory in which a test names the steps at which operations pause.
+    pub pause_dir: Option<PathBuf>,
+    pub tasks: tasks::Overrides,
+    /// A server without it runs no rehearsals.
+    pub rehearsals: Option<StartRehearsals>,
+    /// For a rehearsal, whose storages refuse every write.
+    pub read_only: Option<mainstay_storages::ReadOnly>,
+}
+
+impl Config {
+    /// On a free port of loopback.
+    pub fn local(data_dir: PathBuf, engine_dirs: Vec<PathBuf>) -> Config {
+        Config {
+            data_dir,
+            listen: (Ipv4Addr::LOCALHOST, 0).into(),
+            endpoint_address: None,
+            shared_address: Default::default(),
+            host_address: None,
+            host_listen_address: None,
+            etcd: None,
+            store_file: None,
+            is_of_agent: false,
+            log_spool_bytes: 4 << 30,
+            engine_user: None,
+            engine_dirs,
+            catalogue: catalogue(&Source::default()).unwrap_or_default(),
+            public_url: None,
+            tls: None,
+            acme: None,
+            copy_again_after: 600,
+            storage_roots: vec![],
+            lease_ms: None,
+            machine_timeout: None,
+            pause_dir: None,
+            tasks: tasks::Overrides::default(),
+            rehearsals: None,
+            read_only: None,
+        }
+    }
+}
+
+/// The builds of this version of Mainstay, and those of the user's file.
+pub fn catalogue(source: &Source) -> Result<Catalogue> {
+    let mut catalogue = Catalogue::new(
+        mainstay_engines::RECIPES,
+        mainstay_engines::ADVISORIES,
+        source.mirror.clone(),
+    )?;
+    catalogue.add(mainstay_engines::CATALOGUE.as_bytes())?;
+    if let Some(file) = &source.catalogue {
+        let json =
+            std::fs::read(file).map_err(|e| Error::invalid("engine_catalogue", e.to_string()));
+        json.and_then(|json| catalogue.add(&json))
+            .map_err(|e| e.context(format!("cannot use the catalogue {}", file.display())))?;
+    }
+    Ok(catalogue)
+}
