@@ -1,5 +1,6 @@
 //! Rows of backups and their copies.
 
+pub mod adoption;
 pub mod cluster_storages;
 pub mod cold;
 pub mod control_plane_key;

@@ -1,26 +1,25 @@
 //! Adds backups that were made or finished after the backup of Mainstay's database.
 
 use crate::{
-    ops::backups::back_up,
-    plan::backups::suspicious,
     requests::restores::reconcile::findings::{ReconcileReport, Seen, open, path},
-    services::{backups, storages::undeletable},
+    services::{
+        backups::adoption::{self, Adoption},
+        storages::undeletable,
+    },
 };
 use mainstay_drivers::{
     storage::{
         DiscoveredBackup, Snapshot, SnapshotDescription, SnapshotListing, Storage, Storages,
         is_damage,
     },
-    test_results::{self, TestVerdict},
+    test_results,
 };
 use mainstay_model::{
-    BackupId, ClusterId, OptionalExtension, Result, Time,
-    backup::{Backup, BackupKind, BackupStatus, Check, StoredCopy, Verification},
+    BackupId, ClusterId, Result, Time,
+    backup::{Backup, BackupKind, BackupStatus},
     cluster::Cluster,
-    error::sanitize,
 };
-use mainstay_operations::Tx;
-use mainstay_store::{self as store, Paging, Store, restores::RestoreFilter, storages::StorageRow};
+use mainstay_store::{self as store, Store, storages::StorageRow};
 use std::collections::HashSet;
 
 /// Checks what a snapshot says about itself.
@@ -132,78 +131,9 @@ async fn take(
     let mut new = 0;
     let mut tx = opened.begin_write().await?;
     for (kind, found) in found {
-        let fresh = backups::adopted(found.created_at, cluster, kind, &found, row);
-        let (mut backup, known) =
-            match store::backups::get(&mut tx, &found.backup).await.optional()? {
-                Some(known) => (known, true),
-                None => (fresh.clone(), false),
-            };
-        // Unless a copy in another storage has already completed it.
-        new += u64::from(!backup.is_restorable() || !known);
-        let was_good = known && backup.is_good();
-        backup.copies.retain(|c: &StoredCopy| c.storage != row.id);
-        backup.copies.extend(fresh.copies);
-        if !was_good {
-            (backup.data_bytes, backup.metadata, backup.engine_version) =
-                (fresh.data_bytes, fresh.metadata, fresh.engine_version);
-            backup.finished_at = Some(now);
-            let why = "found in its storage when Mainstay's own database was recovered; it had been verified when it was made";
-            backup.checks.retain(Check::failed);
-            if backup.checks.is_empty() {
-                let doubt = doubt(&mut tx, cluster, &backup, found.tested.as_ref()).await?;
-                backup.checks.extend(doubt);
-            }
-            backup.verification = if backup.checks.is_empty() {
-                Verification::Verified
-            } else {
-                Verification::Suspicious
-            };
-            backup.checks.insert(0, Check::new(backups::ADOPTED, true, why));
-        }
-        back_up::settle(&mut backup);
-        if known {
-            store::backups::update(&mut tx, &backup).await?
-        } else {
-            store::backups::insert(&mut tx, &backup).await?
-        }
+        let adopted = adoption::adopt(&mut tx, cluster, row, kind, &found, now).await?;
+        new += u64::from(adopted == Adoption::NewBackup);
     }
     store::commit(tx).await?;
     Ok(new)
-}
-
-/// Why the backup is suspicious: as its storage remembers it, else by comparing it with the
-/// previous one, as when it was made.
-async fn doubt(
-    tx: &mut Tx,
-    cluster: &Cluster,
-    backup: &Backup,
-    tested: Option<&TestVerdict>,
-) -> Result<Option<Check>> {
-    let check = |why: String| Check::new(suspicious::SIZE_CHECK, false, why);
-    match tested {
-        Some(TestVerdict::Passed) => return Ok(None),
-        Some(TestVerdict::Damaged(why) | TestVerdict::Doubtful(why)) => {
-            return Ok(Some(check(sanitize(why))));
-        }
-        None => {}
-    }
-    let filter = RestoreFilter { target: Some(cluster.id.clone()), ..RestoreFilter::default() };
-    let mut restores = store::restores::list(tx, &filter, &Paging::default()).await?.items;
-    restores.retain(|r| r.finished_at.is_some_and(|at| at <= backup.created_at));
-    let older = store::backups::of_cluster(tx, &cluster.id)
-        .await?
-        .into_iter()
-        .filter(|b| b.created_at < backup.created_at);
-    let measure = backups::compared_with(tx, older.into_iter().find(was_good), &restores).await?;
-    let facts = backup.metadata.clone().unwrap_or_default();
-    let doubt =
-        suspicious::suspicious(backup.data_bytes.unwrap_or_default(), &facts, measure.as_ref());
-    Ok(doubt.map(check))
-}
-
-/// Whether the backup was good before its copies were lost.
-fn was_good(backup: &Backup) -> bool {
-    backup.metadata.is_some()
-        && backup.restore_test.as_ref().is_none_or(|d| d.ok)
-        && !backup.checks.iter().any(Check::failed)
 }

@@ -1,0 +1,108 @@
+//! Lists a backup that a storage has and Mainstay's records lack.
+
+use crate::{plan::backups::suspicious, services::backups};
+use mainstay_drivers::{storage::DiscoveredBackup, test_results::TestVerdict};
+use mainstay_model::{
+    OptionalExtension, Result, Time,
+    backup::{Backup, BackupKind, Check, StoredCopy, Verification},
+    cluster::Cluster,
+    error::sanitize,
+};
+use mainstay_operations::Tx;
+use mainstay_store::{self as store, Paging, restores::RestoreFilter, storages::StorageRow};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Adoption {
+    /// The backup was not listed, or could not be restored.
+    NewBackup,
+    /// The backup had a good copy already.
+    NewCopy,
+    /// Nothing was changed, for this reason.
+    Declined(String),
+}
+
+/// Records the snapshot as the backup's copy in this storage. Call it for the oldest backup first,
+/// as each is compared with the one before it.
+pub(crate) async fn adopt(
+    tx: &mut Tx,
+    cluster: &Cluster,
+    row: &StorageRow,
+    kind: BackupKind,
+    found: &DiscoveredBackup,
+    now: Time,
+) -> Result<Adoption> {
+    let fresh = backups::adopted(found.created_at, cluster, kind, found, row);
+    let (mut backup, known) = match store::backups::get(tx, &found.backup).await.optional()? {
+        Some(known) => (known, true),
+        None => (fresh.clone(), false),
+    };
+    if backup.cluster != cluster.id {
+        return Ok(Adoption::Declined("a backup of another cluster has its ID".into()));
+    }
+    // Unless a copy in another storage has already completed it.
+    let is_new = !backup.is_restorable() || !known;
+    let was_good = known && backup.is_good();
+    backup.copies.retain(|c: &StoredCopy| c.storage != row.id);
+    backup.copies.extend(fresh.copies);
+    if !was_good {
+        (backup.data_bytes, backup.metadata, backup.engine_version) =
+            (fresh.data_bytes, fresh.metadata, fresh.engine_version);
+        backup.finished_at = Some(now);
+        let why = "found in its storage, although Mainstay had no record of it there; it had been verified when it was made";
+        backup.checks.retain(Check::failed);
+        if backup.checks.is_empty() {
+            let doubt = doubt(tx, cluster, &backup, found.tested.as_ref()).await?;
+            backup.checks.extend(doubt);
+        }
+        backup.verification = if backup.checks.is_empty() {
+            Verification::Verified
+        } else {
+            Verification::Suspicious
+        };
+        backup.checks.insert(0, Check::new(backups::ADOPTED, true, why));
+    }
+    backups::settle(&mut backup);
+    if known {
+        store::backups::update(tx, &backup).await?
+    } else {
+        store::backups::insert(tx, &backup).await?
+    }
+    Ok(if is_new { Adoption::NewBackup } else { Adoption::NewCopy })
+}
+
+/// Why the backup is suspicious: as its storage remembers it, else by comparing it with the
+/// previous one, as when it was made.
+async fn doubt(
+    tx: &mut Tx,
+    cluster: &Cluster,
+    backup: &Backup,
+    tested: Option<&TestVerdict>,
+) -> Result<Option<Check>> {
+    let check = |why: String| Check::new(suspicious::SIZE_CHECK, false, why);
+    match tested {
+        Some(TestVerdict::Passed) => return Ok(None),
+        Some(TestVerdict::Damaged(why) | TestVerdict::Doubtful(why)) => {
+            return Ok(Some(check(sanitize(why))));
+        }
+        None => {}
+    }
+    let filter = RestoreFilter { target: Some(cluster.id.clone()), ..RestoreFilter::default() };
+    let mut restores = store::restores::list(tx, &filter, &Paging::default()).await?.items;
+    restores.retain(|r| r.finished_at.is_some_and(|at| at <= backup.created_at));
+    let older = store::backups::of_cluster(tx, &cluster.id)
+        .await?
+        .into_iter()
+        .filter(|b| b.created_at < backup.created_at);
+    let measure = backups::compared_with(tx, older.into_iter().find(was_good), &restores).await?;
+    let facts = backup.metadata.clone().unwrap_or_default();
+    let doubt =
+        suspicious::suspicious(backup.data_bytes.unwrap_or_default(), &facts, measure.as_ref());
+    Ok(doubt.map(check))
+}
+
+/// Whether the backup was good before its copies were lost.
+fn was_good(backup: &Backup) -> bool {
+    backup.metadata.is_some()
+        && backup.restore_test.as_ref().is_none_or(|d| d.ok)
+        && !backup.checks.iter().any(Check::failed)
+}
