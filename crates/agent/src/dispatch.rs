@@ -287,6 +287,7 @@ table! {
     StageClone => stage_clone,
     VerifyClone => verify_clone,
     SwapData => swap_data,
+    HasInactiveData => has_inactive_data,
     SwapBack => swap_back,
     RemoveInactiveData => remove_inactive_data,
     CheckExtract => check_extract,

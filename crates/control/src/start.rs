@@ -5,7 +5,7 @@ use crate::{
     ops::{self, listener::ClusterListener},
     plan::monitoring::metrics::RECENT_SECONDS,
     requests::{people::projects, storages},
-    services::{hosts, journal::StoreDatabase},
+    services::{backups::histories, hosts, journal::StoreDatabase},
 };
 use mainstay_model::Result;
 use mainstay_operations::{Journal, OperationRunner};
@@ -28,6 +28,9 @@ impl App {
         projects::ensure_default(&app).await?;
         storages::ensure_default(&app).await?;
         hosts::ensure_first(&app).await?;
+        let mut tx = app.store.begin_write().await?;
+        histories::infer_once(&mut tx).await?;
+        store::commit(tx).await?;
         let an_hour_ago = app.now().micros().div_euclid(1_000_000) - RECENT_SECONDS;
         app.metrics
             .load_stored(&store::metrics::since(&mut *app.store.read().await?, an_hour_ago).await?);

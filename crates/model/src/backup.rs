@@ -310,6 +310,9 @@ pub struct BackupMetadata {
     /// The shard's hash slots, if this is the metadata of one shard.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slots: Option<HashSlots>,
+    /// The history that the backup belongs to. Releases before 0.4.0 did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provenance: Option<Box<crate::history::Provenance>>,
 }
 
 impl BackupMetadata {

@@ -30,6 +30,7 @@ pub mod fleet;
 pub mod gateway;
 pub mod group;
 pub mod health;
+pub mod history;
 pub mod host_name;
 pub mod ids;
 pub mod kernel;

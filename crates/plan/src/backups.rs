@@ -3,6 +3,7 @@
 pub mod base_backup;
 pub mod count_forecast;
 pub mod damage;
+pub mod histories;
 pub mod offsite;
 pub mod overdue;
 pub mod pitr;

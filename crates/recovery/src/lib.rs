@@ -2,8 +2,11 @@
 //! and its storages.
 
 pub mod advice;
+mod files;
 mod own_backup;
 mod stage;
+mod survey;
 
-pub use own_backup::{Kit, StagedSelfBackup, open};
-pub use stage::{StageRequest, stage, unknown_clusters};
+pub use files::open;
+pub use stage::{StageRequest, StagedSelfBackup, stage};
+pub use survey::Kit;

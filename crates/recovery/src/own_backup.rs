@@ -1,204 +1,152 @@
-//! Finds the newest backup of Mainstay itself in the storages of a kit, and fetches it into a
-//! staging directory.
+//! Chooses among the backups of Mainstay itself, and fetches the best one that is intact.
 
-use crate::advice;
-use mainstay_agent::{CA, DATABASE, INSTALLATION, KEY, recovery};
-use mainstay_control::{
-    requests::restores::{
-        disaster::prepare,
-        reconcile::{self, Origin, findings::ReconcileReport},
-    },
-    services::backups::control_plane_key::{self, UsedKey},
+use crate::{advice, files, survey::Survey};
+use mainstay_agent::recovery;
+use mainstay_control::plan::backups::histories::{self, lineage_of, provenance};
+use mainstay_drivers::storage::{
+    DiscoveredBackup, DiscoveredRepository, RepositoryContent, StorageSpec, Storages,
+    check_later_editions, describe_unopened, is_damage,
 };
-use mainstay_drivers::{
-    progress::Progress,
-    storage::{
-        DiscoveredBackup, DiscoveredRepository, FileSink, RepositoryContent, S3Location,
-        SnapshotEntry, SnapshotSink, StorageLocation, StorageSpec, Storages, check_later_editions,
-        describe_unopened,
-    },
-};
-use mainstay_model::{
-    Error, ErrorCode, ErrorKind, Result, Secret, StorageId, Time, error::sanitize,
-};
-use mainstay_store::{Sealer, Store};
-use std::{
-    cmp::Reverse,
-    fs::{DirBuilder, File, OpenOptions},
-    io::{self, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use mainstay_model::{ClusterId, Error, ErrorCode, ProjectId, Result, Secret};
+use std::{cmp::Reverse, path::Path};
 
-const NEW_LOGIN: &str = "Repeat this command when the storage works. If its address or login has changed since the kit was made, add \
-                         --kind and the options of `mainstay storage add`";
-
-/// A key, and the storages in which to try it.
+/// A backup of Mainstay itself in one storage.
 #[derive(Clone)]
-pub struct Kit {
-    pub key: Secret,
-    /// `None` for a key without a kit.
-    pub made_at: Option<Time>,
-    pub storages: Vec<StorageSpec>,
+pub(crate) struct OwnBackup {
+    /// It has the edition of the backup's repository.
+    pub storage: StorageSpec,
+    pub project: ProjectId,
+    pub repository: ClusterId,
+    pub backup: DiscoveredBackup,
 }
 
-/// The backups of one installation in all storages, newest first.
+/// The backups to try, the best first.
 pub(crate) struct Candidates {
-    backups: Vec<(StorageSpec, DiscoveredRepository, DiscoveredBackup)>,
+    backups: Vec<OwnBackup>,
     found: Vec<DiscoveredRepository>,
-    warnings: Vec<String>,
+    pub warnings: Vec<String>,
     /// Whether the user has chosen the backup.
     is_named: bool,
-}
-
-pub(crate) async fn find(
-    storages: &dyn Storages,
-    kit: &Kit,
-    backup: Option<&str>,
-    now: Time,
-) -> Result<Candidates> {
-    let survey = async |spec: &StorageSpec| {
-        refuse_unencrypted(spec).map(|()| recovery::survey(storages, spec, &kit.key, now))?.await
-    };
-    let surveys = futures::future::join_all(kit.storages.iter().map(survey)).await;
-    let mut candidates =
-        Candidates { backups: vec![], found: vec![], warnings: vec![], is_named: backup.is_some() };
-    let mut unread = vec![];
-    let mut refusal: Option<Error> = None;
-    let mut example = None;
-    for (spec, survey) in kit.storages.iter().zip(surveys) {
-        let found = match survey {
-            Ok(found) => found,
-            Err(e) => {
-                unread.push(e.context(format!("storage {} could not be read", spec.name)));
-                example = example.or_else(|| flags_of(spec));
-                continue;
-            }
-        };
-        match choose(&found, &kit.key, backup) {
-            Ok((repository, chosen)) => {
-                let usable = repository.backups.iter().filter(|other| {
-                    other.error.is_none() && (backup.is_none() || other.backup == chosen.backup)
-                });
-                candidates.backups.extend(
-                    usable.map(|backup| (spec.clone(), repository.clone(), backup.clone())),
-                );
-                let newer = repository
-                    .backups
-                    .iter()
-                    .filter(|other| other.created_at > chosen.created_at)
-                    .filter_map(|other| Some((other.unchecked, other.error.as_ref()?)));
-                candidates.warnings.extend(newer.map(|(is_unchecked, why)| {
-                    let state = if is_unchecked { "could not be checked" } else { "is damaged" };
-                    format!(
-                        "a newer backup of Mainstay itself in storage {} {state}: {why}",
-                        spec.name
-                    )
-                }));
-            }
-            // A storage that could not be read may have what the other storages lack.
-            Err(e) => refusal = refusal.filter(Error::is_transient).or(Some(e)),
-        }
-        let unlisted = own_repositories(&found).filter(|r| r.unchecked);
-        candidates.warnings.extend(unlisted.filter_map(|r| r.error.as_ref()).map(|why| {
-            format!(
-                "storage {} could not be read, and may have a newer backup of Mainstay itself: {why}",
-                spec.name
-            )
-        }));
-        candidates.found.extend(found);
-    }
-    if candidates.backups.is_empty() {
-        let unread = unread.into_iter().reduce(|first, next| first.with_hint(next.message));
-        let unread = unread.map(|e| Error {
-            message: format!("{}. {NEW_LOGIN}{}", e.message, example.unwrap_or_default()),
-            ..e
-        });
-        let none = || {
-            Error::conflict(
-                ErrorCode::NoBackups,
-                "the kit names no storage that exists here; use a newer kit, or --kind or --from",
-            )
-        };
-        return Err(unread.or(refusal).unwrap_or_else(none));
-    }
-    candidates.warnings.extend(
-        unread.into_iter().map(|e| e.message).chain(advice::warning(&candidates.found, &kit.key)),
-    );
-    candidates.backups.sort_by_key(|(.., backup)| Reverse(backup.created_at));
-    Ok(candidates)
-}
-
-/// The options for a bucket with another key.
-fn flags_of(spec: &StorageSpec) -> Option<String> {
-    let StorageLocation::S3(S3Location { endpoint, bucket, prefix, .. }) = &spec.place else {
-        return None;
-    };
-    let prefix = if prefix.is_empty() { String::new() } else { format!(" --prefix {prefix}") };
-    Some(format!(
-        ": --kind s3 --endpoint {endpoint} --bucket {bucket}{prefix} --access-key KEY --secret-key-file FILE"
-    ))
-}
-
-/// A backup of Mainstay itself whose database is open in the staging directory.
-pub struct StagedSelfBackup {
-    pub store: Store,
-    pub backup: DiscoveredBackup,
-    pub storage: StorageSpec,
-    /// All repositories of the kit's storages.
-    pub found: Vec<DiscoveredRepository>,
-    pub warnings: Vec<String>,
-    is_key_refused_elsewhere: bool,
+    /// The refusal, if histories compete. Storages that are not read yet may still settle that.
+    pub question: Option<Error>,
 }
 
 impl Candidates {
-    /// A damaged backup is passed over for the next one, but an unchecked backup is not.
-    pub(crate) async fn fetch(
-        mut self,
-        storages: &dyn Storages,
-        kit: &Kit,
-        staging: &Path,
-    ) -> Result<StagedSelfBackup> {
-        let mut failure = Error::not_found("control plane", "any");
-        for (storage, repository, backup) in self.backups {
-            if !self.is_named {
-                backup.refuse_newer_unchecked(own_backups(&self.found))?;
+    pub fn rank(survey: &Survey, key: &Secret, named: Option<&str>) -> Result<Candidates> {
+        let mut candidates = Candidates {
+            backups: vec![],
+            found: vec![],
+            warnings: survey.unread.iter().map(|(_, e)| e.message.clone()).collect(),
+            is_named: named.is_some(),
+            question: None,
+        };
+        let mut refusal: Option<Error> = None;
+        for (spec, found) in &survey.read {
+            if let Err(e) = candidates.add(spec, found, key, named) {
+                // A storage that could not be read may have what the other storages lack.
+                refusal = refusal.filter(Error::is_transient).or(Some(e));
             }
-            remove(staging)?;
-            DirBuilder::new().mode(0o700).create(staging)?;
-            let there = StorageSpec { edition: repository.edition, ..storage.clone() };
-            let reference =
-                recovery::reference(&there, &repository.project, &repository.cluster, &kit.key);
-            let files = Arc::new(Files { dir: staging.into() });
-            match async {
-                storages
-                    .open(&reference, false)
-                    .await?
-                    .get(&backup.snapshot, files, &Progress::default())
-                    .await
-            }
-            .await
-            {
-                Ok(_) => {
-                    let is_refused = |other: &DiscoveredRepository| {
-                        other.cluster == repository.cluster && !other.opens && !other.unchecked
-                    };
-                    let is_key_refused_elsewhere = self.found.iter().any(is_refused);
-                    let store = open(staging).await?;
-                    return Ok(StagedSelfBackup {
-                        store,
-                        backup,
-                        storage,
-                        found: self.found,
-                        warnings: self.warnings,
-                        is_key_refused_elsewhere,
-                    });
+        }
+        if candidates.backups.is_empty() {
+            let why =
+                "the kit names no storage that exists here; use a newer kit, or --kind or --from";
+            let none = Error::conflict(ErrorCode::NoBackups, why);
+            return Err(survey.unread_error().or(refusal).unwrap_or(none));
+        }
+        candidates.warnings.extend(advice::warning(&candidates.found, key));
+        candidates.keep_live_history();
+        Ok(candidates)
+    }
+
+    fn add(
+        &mut self,
+        spec: &StorageSpec,
+        found: &[DiscoveredRepository],
+        key: &Secret,
+        named: Option<&str>,
+    ) -> Result<()> {
+        let name = &spec.name;
+        self.found.extend_from_slice(found);
+        let unlisted = own_repositories(found).filter(|r| r.unchecked);
+        for why in unlisted.filter_map(|r| r.error.as_ref()) {
+            self.warnings.push(format!(
+                "storage {name} could not be read, and may have a newer backup of Mainstay itself: {why}"
+            ));
+        }
+        let (repository, chosen) = choose(found, key, named)?;
+        for edition in own_repositories(found).filter(|r| r.cluster == repository.cluster) {
+            for backup in &edition.backups {
+                let state = if backup.unchecked { "could not be checked" } else { "is damaged" };
+                match &backup.error {
+                    Some(why) if backup.created_at > chosen.created_at => {
+                        self.warnings.push(format!(
+                            "a newer backup of Mainstay itself in storage {name} {state}: {why}"
+                        ))
+                    }
+                    None if named.is_none() || backup.backup == chosen.backup => {
+                        self.backups.push(OwnBackup {
+                            storage: StorageSpec { edition: edition.edition, ..spec.clone() },
+                            project: edition.project.clone(),
+                            repository: edition.cluster.clone(),
+                            backup: backup.clone(),
+                        })
+                    }
+                    _ => {}
                 }
-                Err(e) if matches!(e.kind, ErrorKind::Integrity | ErrorKind::NotFound) => {
+            }
+        }
+        Ok(())
+    }
+
+    /// A recovery whose Mainstay was never started has nothing that its source lacks.
+    fn keep_live_history(&mut self) {
+        let is_attempt = |own: &OwnBackup| provenance(&own.backup.facts).is_attempt;
+        if !self.backups.iter().all(is_attempt) {
+            self.backups.retain(|own| !is_attempt(own));
+        }
+        let all: Vec<&DiscoveredBackup> = self.backups.iter().map(|own| &own.backup).collect();
+        let rivals = histories::candidates(&all);
+        self.question =
+            (rivals.len() > 1).then(|| histories::ask_to_choose("Mainstay itself", &rivals));
+        let live = rivals.first().map(|best| lineage_of(best).clone()).unwrap_or_default();
+        self.backups.retain(|own| live.descends_from(lineage_of(&own.backup)));
+        self.backups.sort_by_key(|own| {
+            Reverse((lineage_of(&own.backup).live_number(), own.backup.created_at))
+        });
+    }
+
+    /// The claims of the control planes whose histories a recovery from `used` does not follow.
+    pub fn passed_over(&self, used: &DiscoveredBackup) -> Vec<i64> {
+        // An older backup may only stand in for a damaged one.
+        let chosen = provenance(&self.backups.first().map_or(used, |best| &best.backup).facts);
+        let all = own_backups(&self.found).map(|backup| provenance(&backup.facts));
+        let others = all.filter(|other| {
+            let is_later =
+                other.claim.number > chosen.claim.number && other.lineage != chosen.lineage;
+            !other.is_attempt && (is_later || !chosen.lineage.descends_from(&other.lineage))
+        });
+        others.map(|other| other.claim.number).collect()
+    }
+
+    /// A damaged backup is passed over for the next one, but an unchecked backup is not.
+    pub async fn fetch(
+        &mut self,
+        storages: &dyn Storages,
+        key: &Secret,
+        dir: &Path,
+    ) -> Result<OwnBackup> {
+        let mut failure = Error::not_found("control plane", "any");
+        for own in &self.backups {
+            if !self.is_named {
+                own.backup.refuse_newer_unchecked(own_backups(&self.found))?;
+            }
+            let reference = recovery::reference(&own.storage, &own.project, &own.repository, key);
+            match files::download(storages, &reference, &own.backup.snapshot, dir).await {
+                Ok(()) => return Ok(own.clone()),
+                Err(e) if is_damage(&e) => {
                     failure = e.context(format!(
                         "Mainstay's own backup of {} in storage {} is damaged",
-                        backup.created_at, storage.name
+                        own.backup.created_at, own.storage.name
                     ));
                     self.warnings
                         .push(format!("{}; an older one or another copy is used", failure.message));
@@ -207,114 +155,6 @@ impl Candidates {
             }
         }
         Err(failure)
-    }
-}
-
-/// Opens the database in this directory, which checks that the key beside it is its own.
-pub async fn open(dir: &Path) -> Result<Store> {
-    let key: [u8; 32] = std::fs::read(dir.join(KEY))?
-        .try_into()
-        .map_err(|_| Error::integrity("the key of Mainstay's database is damaged"))?;
-    Store::open(&mainstay_store::sqlite_url(&dir.join(DATABASE))?, Sealer::from_key(key)).await
-}
-
-impl StagedSelfBackup {
-    /// The ID that the storage of the backup has in the database.
-    pub fn storage_id(&self) -> Option<StorageId> {
-        self.backup.facts.names.get("storage").and_then(|id| StorageId::parse(id))
-    }
-
-    /// A storage that the user has described has another name than in the database.
-    pub async fn storage_name(&self) -> String {
-        let known = async {
-            mainstay_store::storages::get(&mut *self.store.read().await.ok()?, &self.storage_id()?)
-                .await
-                .ok()
-        };
-        known.await.map_or_else(|| self.storage.name.clone(), |row| row.name.to_string())
-    }
-
-    /// Ends what the database believes to be under way, and adds what the storages got since.
-    pub(crate) async fn settle(
-        &mut self,
-        storages: &dyn Storages,
-        kit: &Kit,
-        local: &Path,
-        now: Time,
-    ) -> Result<ReconcileReport> {
-        let used = UsedKey {
-            key: &kit.key,
-            kit_made_at: kit.made_at,
-            is_refused_elsewhere: self.is_key_refused_elsewhere,
-        };
-        self.warnings.extend(
-            control_plane_key::keep_after_recovery(&self.store, &used, self.backup.created_at, now)
-                .await?,
-        );
-        prepare::note_lost_storages(&self.store).await?;
-        let origin = Origin {
-            storage: self.storage_id(),
-            place: &self.storage.place,
-            secret: self.storage.secret.as_ref(),
-            local,
-        };
-        reconcile::settle(&self.store, storages, &origin, recovery::backup, now).await
-    }
-}
-
-/// Takes the files a copy consists of and nothing else, whoever wrote it.
-struct Files {
-    dir: PathBuf,
-}
-
-struct FileWriter(File);
-
-impl FileSink for FileWriter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.0.write_all(bytes)
-    }
-    fn finish(self: Box<Self>) -> io::Result<()> {
-        self.0.sync_all()
-    }
-}
-
-fn foreign(entry: &SnapshotEntry) -> io::Error {
-    io::Error::new(
-        io::ErrorKind::InvalidData,
-        format!(
-            "unexpected file \"{}\" in a backup of Mainstay itself",
-            sanitize(&entry.path.to_string_lossy())
-        ),
-    )
-}
-
-impl SnapshotSink for Files {
-    fn create_dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
-        Err(foreign(entry))
-    }
-    fn create_symlink(&self, entry: &SnapshotEntry, _: &Path) -> io::Result<()> {
-        Err(foreign(entry))
-    }
-    fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
-        let known = [INSTALLATION, KEY, DATABASE]
-            .into_iter()
-            .chain(CA)
-            .find(|name| entry.path == Path::new(name));
-        let path = self.dir.join(known.ok_or_else(|| foreign(entry))?);
-        Ok(Box::new(FileWriter(
-            OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?,
-        )))
-    }
-}
-
-/// Every key opens such a storage, so nothing proves who wrote what is there.
-fn refuse_unencrypted(spec: &StorageSpec) -> Result<()> {
-    match spec.place {
-        StorageLocation::Reflink { .. } => Err(Error::invalid(
-            "from",
-            "Mainstay never backs itself up to a reflink storage; use another storage",
-        )),
-        _ => Ok(()),
     }
 }
 
@@ -378,20 +218,11 @@ fn choose<'a>(
     }
 }
 
-fn remove(staging: &Path) -> Result<()> {
-    match std::fs::remove_dir_all(staging) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => {
-            Err(Error::from(e).context(staging.display()))
-        }
-        _ => Ok(()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use mainstay_drivers::storage::{CONTROL_PLANE_KIND, RepositoryContent};
-    use mainstay_model::{BackupId, ClusterId, ProjectId};
+    use mainstay_drivers::storage::{CONTROL_PLANE_KIND, StorageLocation};
+    use mainstay_model::{BackupId, ErrorKind, StorageId, Time};
 
     /// Each backup is given by its time, and by whether it is unchecked.
     fn repository(backups: &[(i64, bool)]) -> DiscoveredRepository {
@@ -449,16 +280,13 @@ mod tests {
         let spec: StorageSpec = serde_json::from_value(spec).unwrap();
         let older = repository(&[(1, false)]);
         let hint = format!("choose an older one with --backup {}", older.backups[0].backup);
-        let candidates = Candidates {
-            backups: vec![(spec, older.clone(), older.backups[0].clone())],
-            found: vec![older, repository(&[(2, true)])],
-            warnings: vec![],
-            is_named: false,
-        };
-        let kit = Kit { key: Secret::new("key"), made_at: None, storages: vec![] };
-        let opened = mainstay_testkit::FakeWorld::new();
+        let read = vec![(spec.clone(), vec![older]), (spec, vec![repository(&[(2, true)])])];
+        let key = Secret::new("key");
+        let mut candidates =
+            Candidates::rank(&Survey { read, unread: vec![] }, &key, None).unwrap();
+        let world = mainstay_testkit::FakeWorld::new();
         let fetched =
-            candidates.fetch(opened.storages.as_ref(), &kit, &dir.path().join("staging")).await;
+            candidates.fetch(world.storages.as_ref(), &key, &dir.path().join("staging")).await;
         let refusal = fetched.map(drop).unwrap_err();
         assert!(refusal.message.ends_with(&hint), "{refusal}");
     }

@@ -1,16 +1,25 @@
 //! Turns the storages of a kit into a database of Mainstay that knows what they hold.
 
-use crate::own_backup::{self, Kit, StagedSelfBackup};
-use mainstay_control::requests::restores::{
-    disaster::{
-        Options, prepare,
-        restore::{ClusterResult, RecoveryOutcome},
-    },
-    reconcile::findings::ReconcileReport,
+use crate::{
+    files,
+    own_backup::{Candidates, OwnBackup},
+    survey::{self, Kit, Survey},
 };
-use mainstay_drivers::storage::Storages;
-use mainstay_model::{OptionalExtension, Result, Time};
-use mainstay_store as store;
+use mainstay_agent::recovery;
+use mainstay_control::{
+    plan::backups::histories::{describe, provenance},
+    requests::restores::{
+        disaster::{Options, coverage, prepare},
+        reconcile::{self, Origin, findings::ReconcileReport},
+    },
+    services::backups::{
+        control_plane_key::{self, UsedKey},
+        own_history,
+    },
+};
+use mainstay_drivers::storage::{DiscoveredBackup, StorageSpec, Storages};
+use mainstay_model::{Error, ErrorCode, Result, StorageId, Time, error::sanitize};
+use mainstay_store::{self as store, Store};
 use std::path::Path;
 
 pub struct StageRequest<'a> {
@@ -27,58 +36,192 @@ pub struct StageRequest<'a> {
     pub now: Time,
 }
 
+/// A backup of Mainstay itself whose database is open in the staging directory.
+pub struct StagedSelfBackup {
+    pub store: Store,
+    pub backup: DiscoveredBackup,
+    pub storage: StorageSpec,
+    pub warnings: Vec<String>,
+    /// When the installation last wrote to a storage.
+    pub last_seen: Time,
+}
+
+impl StagedSelfBackup {
+    /// The ID that the storage of the backup has in the database.
+    pub fn storage_id(&self) -> Option<StorageId> {
+        storage_id(&self.backup)
+    }
+
+    /// A storage that the user has described has another name than in the database.
+    pub async fn storage_name(&self) -> String {
+        let known = async {
+            store::storages::get(&mut *self.store.read().await.ok()?, &self.storage_id()?)
+                .await
+                .ok()
+        };
+        known.await.map_or_else(|| self.storage.name.clone(), |row| row.name.to_string())
+    }
+
+    /// Says which Mainstay a recovery replaces.
+    pub fn replaces(&self) -> String {
+        let made = provenance(&self.backup.facts);
+        let which = match made.lineage.live() {
+            Some(live) => format!(
+                "the Mainstay on machine {}, which goes back to {}",
+                sanitize(&made.claim.machine),
+                describe(live)
+            ),
+            None => "the Mainstay that made these backups".into(),
+        };
+        format!(
+            "this replaces {which}. Its last sign of life is an upload at {}. If it still runs, it \
+             stops its backups and loses its hosts. To only try a recovery, use --all --rehearse",
+            self.last_seen
+        )
+    }
+}
+
+fn storage_id(backup: &DiscoveredBackup) -> Option<StorageId> {
+    backup.facts.names.get("storage").and_then(|id| StorageId::parse(id))
+}
+
 /// Fetches Mainstay's own backup, and compares its database with the storages. They are only read.
 pub async fn stage(
     storages: &dyn Storages,
     request: &StageRequest<'_>,
 ) -> Result<(StagedSelfBackup, ReconcileReport)> {
-    let candidates = own_backup::find(storages, request.kit, request.backup, request.now).await?;
-    let mut staged = candidates.fetch(storages, request.kit, request.dir).await?;
-    if request.is_rehearsal {
-        prepare::isolate(&staged.store).await?;
+    let StageRequest { kit, now, .. } = *request;
+    let mut survey = Survey::of_kit(storages, kit, now).await;
+    let (candidates, own, opened) = fetch_newest(storages, request, &mut survey).await?;
+    let made_at = own.backup.created_at;
+    let is_refused_elsewhere = check_key(storages, request, &survey, &own, &opened).await?;
+    own_history::begin_recovery(&opened, made_at, &candidates.passed_over(&own.backup), now)
+        .await?;
+    let mut warnings = candidates.warnings;
+    let used = UsedKey { key: &kit.key, kit_made_at: kit.made_at, is_refused_elsewhere };
+    warnings.extend(control_plane_key::keep_after_recovery(&opened, &used, made_at, now).await?);
+    if kit.storages.iter().all(|spec| spec.place != own.storage.place) {
+        warnings.push(format!(
+            "Mainstay's newest backup is in storage {}, which only an older backup has led to; keep \
+             a kit that names this storage",
+            own.storage.name
+        ));
     }
-    let report = staged.settle(storages, request.kit, request.local_storage, request.now).await?;
-    Ok((staged, report))
+    // A single storage is the backup's own, which the user may have described under another name.
+    if let Some(kit_made_at) = kit.made_at.filter(|at| *at > made_at && kit.storages.len() > 1) {
+        for spec in &kit.storages {
+            prepare::learn_storage(&opened, &own.project, spec, kit_made_at).await?;
+        }
+    }
+    warnings.extend(retired_storages(&survey, &own, &opened).await?);
+    if request.is_rehearsal {
+        prepare::isolate(&opened).await?;
+    }
+    prepare::note_lost_storages(&opened).await?;
+    let origin = Origin {
+        storage: storage_id(&own.backup),
+        place: &own.storage.place,
+        secret: own.storage.secret.as_ref(),
+        local: request.local_storage,
+    };
+    let report = reconcile::settle(&opened, storages, &origin, recovery::backup, now).await?;
+    let last_seen = coverage::last_upload(&opened).await?.map_or(made_at, |at| at.max(made_at));
+    let OwnBackup { backup, storage, .. } = own;
+    Ok((StagedSelfBackup { store: opened, backup, storage, warnings, last_seen }, report))
 }
 
-/// The repositories of clusters that were created after Mainstay's own backup. The key of their
-/// project opens them.
-pub async fn unknown_clusters(staged: &StagedSelfBackup) -> Result<Vec<ClusterResult>> {
-    let mut conn = staged.store.read().await?;
-    let mut unknown: Vec<ClusterResult> = vec![];
-    for found in
-        staged.found.iter().filter(|found| found.cluster.made_at() > staged.backup.created_at)
-    {
-        let Some(project) = store::projects::get(&mut conn, &found.project).await.optional()?
-        else {
-            continue;
-        };
-        let id = found.cluster.to_string();
-        if unknown.iter().any(|known| known.cluster == id)
-            || store::clusters::get(&mut conn, &found.cluster).await.optional()?.is_some()
-        {
-            continue;
+/// A kit may be older than a move to another storage. So the storages that a backup knows are
+/// searched for newer ones, until no new storage turns up.
+async fn fetch_newest(
+    storages: &dyn Storages,
+    request: &StageRequest<'_>,
+    survey: &mut Survey,
+) -> Result<(Candidates, OwnBackup, Store)> {
+    let key = &request.kit.key;
+    loop {
+        // The backup that the user names may be in a storage that only another one leads to.
+        let mut candidates = Candidates::rank(survey, key, request.backup).or_else(|e| {
+            let mut any = Candidates::rank(survey, key, None).map_err(|_| e.clone())?;
+            any.question = Some(e);
+            Ok::<_, Error>(any)
+        })?;
+        let own = candidates.fetch(storages, key, request.dir).await?;
+        let opened = files::open(request.dir).await?;
+        let read_before = survey.read.len();
+        for spec in prepare::offsite_specs(&opened, &own.project).await? {
+            let is_source = Some(&spec.id) == storage_id(&own.backup).as_ref();
+            let is_left_out = request.options.without_storages.contains(&spec.name);
+            // A user who reads a bucket as it was wants nothing later.
+            let is_past = own.storage.place.as_of().is_some();
+            if !is_source && !is_left_out && !is_past && !survey.has_tried(&spec) {
+                let listing =
+                    survey::list_editions(storages, &spec, &own.repository, key, request.now).await;
+                survey.add(spec, listing);
+            }
         }
-        let name = &project.name;
-        let reason = format!(
-            "cluster {id} was created after Mainstay's last own backup. When Mainstay runs, get it back with `mainstay project \
-             recovery-key {name} --with-storages --file project.kit` and `mainstay recover --key project.kit --project {name} --cluster {id}`"
-        );
-        let project = name.to_string();
-        let engine = String::new();
-        let endpoint = String::new();
-        let result = RecoveryOutcome::Failed;
-        let reason = Some(reason);
-        unknown.push(ClusterResult {
-            project,
-            cluster: id,
-            engine,
-            result,
-            data_as_of: None,
-            endpoint,
-            reason,
-            notes: vec![],
-        });
+        let is_complete = survey.read.len() == read_before;
+        if is_complete && candidates.question.is_none() {
+            return Ok((candidates, own, opened));
+        }
+        opened.close().await;
+        if let Some(question) = candidates.question.filter(|_| is_complete) {
+            return Err(question);
+        }
     }
-    Ok(unknown)
+}
+
+/// Returns whether a storage has own backups that the kit's key does not open. That is an error if
+/// they are newer, unless the user has named the backup.
+async fn check_key(
+    storages: &dyn Storages,
+    request: &StageRequest<'_>,
+    survey: &Survey,
+    own: &OwnBackup,
+    opened: &Store,
+) -> Result<bool> {
+    let mut refusing = survey.repositories();
+    refusing
+        .retain(|(_, found)| found.cluster == own.repository && !found.opens && !found.unchecked);
+    let Some(key) = control_plane_key::own_key(opened).await? else {
+        return Ok(!refusing.is_empty());
+    };
+    let mut is_key_replaced = false;
+    for (spec, _) in refusing {
+        let editions =
+            survey::list_editions(storages, spec, &own.repository, &key, request.now).await?;
+        let backups = editions.iter().flat_map(|edition| &edition.backups);
+        let of_started = backups.filter(|backup| !provenance(&backup.facts).is_attempt);
+        let newest = of_started.map(|backup| backup.created_at).max();
+        // A storage that was away has missed the change to this key.
+        is_key_replaced |= newest.is_none_or(|at| at >= own.backup.created_at);
+        if let Some(at) =
+            newest.filter(|at| *at > own.backup.created_at && request.backup.is_none())
+        {
+            let why = format!(
+                "the key of this kit was replaced, and does not open Mainstay's backup of {at} in \
+                 storage {}; use the newest kit. If that is lost, add --backup {} for the backup \
+                 of {}",
+                spec.name, own.backup.backup, own.backup.created_at
+            );
+            return Err(Error::conflict(ErrorCode::WrongKey, why));
+        }
+    }
+    Ok(is_key_replaced)
+}
+
+/// A sentence for each storage that was read, and that the database no longer has.
+async fn retired_storages(survey: &Survey, own: &OwnBackup, opened: &Store) -> Result<Vec<String>> {
+    let rows = store::storages::all(&mut *opened.read().await?).await?;
+    let is_known = |spec: &StorageSpec| {
+        spec.place == own.storage.place || rows.iter().any(|row| row.name.as_str() == spec.name)
+    };
+    let retired = survey.read.iter().map(|(spec, _)| spec).filter(|spec| !is_known(spec));
+    Ok(retired
+        .map(|spec| {
+            format!(
+                "storage {} was retired or removed, so its repositories are not used",
+                spec.name
+            )
+        })
+        .collect())
 }

@@ -88,6 +88,7 @@ pub const READ_ONLY: &[&str] = &[
     CheckEngine::NAME,
     CheckMigration::NAME,
     CheckExtract::NAME,
+    HasInactiveData::NAME,
     CheckFeatureLevel::NAME,
     CheckPooler::NAME,
     CheckSettings::NAME,

@@ -1,7 +1,8 @@
 //! Single facts about the installation: its id, its address block.
 
 use crate::error::error;
-use mainstay_model::Result;
+use mainstay_model::{Error, Result};
+use serde::{Serialize, de::DeserializeOwned};
 use sqlx::AnyConnection;
 
 pub async fn get(conn: &mut AnyConnection, key: &str) -> Result<Option<String>> {
@@ -32,4 +33,17 @@ pub async fn put(conn: &mut AnyConnection, key: &str, value: &str) -> Result<()>
 pub async fn keys(conn: &mut AnyConnection, prefix: &str) -> Result<Vec<String>> {
     let sql = "SELECT name FROM kv WHERE substr(name, 1, length($1)) = $1 ORDER BY name";
     sqlx::query_scalar(sql).bind(prefix).fetch_all(conn).await.map_err(error)
+}
+
+pub async fn get_json<T: DeserializeOwned>(
+    conn: &mut AnyConnection,
+    key: &str,
+) -> Result<Option<T>> {
+    let text = get(conn, key).await?;
+    text.map(|text| serde_json::from_str(&text).map_err(Error::internal)).transpose()
+}
+
+pub async fn put_json<T: Serialize>(conn: &mut AnyConnection, key: &str, value: &T) -> Result<()> {
+    let text = serde_json::to_string(value).map_err(Error::internal)?;
+    put(conn, key, &text).await
 }

@@ -1,10 +1,10 @@
-//! Records in a backup which builds ran its server, and which users Mainstay managed.
+//! Records in a backup its history, which builds ran its server, and which users Mainstay managed.
 
 use mainstay_drivers::{
     engine::NodePlan,
     storage::{Reflinker, SnapshotSource, SourceEntry},
 };
-use mainstay_model::{Result, backup::BackupMetadata, build, db_user::DbUser};
+use mainstay_model::{Result, backup::BackupMetadata, build, db_user::DbUser, history::Provenance};
 use std::{collections::BTreeMap, sync::Arc};
 
 struct AnnotatedSource {
@@ -12,12 +12,14 @@ struct AnnotatedSource {
     builds: Vec<String>,
     packages: BTreeMap<String, Vec<String>>,
     users: Vec<DbUser>,
+    provenance: Option<Box<Provenance>>,
 }
 
 pub(crate) fn with_plan(
     source: Box<dyn SnapshotSource>,
     plan: &NodePlan,
     packages: BTreeMap<String, Vec<String>>,
+    provenance: Option<Box<Provenance>>,
 ) -> Box<dyn SnapshotSource> {
     let users = plan.accounts.users.iter().map(|account| account.user.clone()).collect();
     Box::new(AnnotatedSource {
@@ -25,6 +27,7 @@ pub(crate) fn with_plan(
         builds: build::build_ids(&plan.version).into_iter().map(String::from).collect(),
         packages,
         users,
+        provenance,
     })
 }
 
@@ -37,6 +40,7 @@ impl SnapshotSource for AnnotatedSource {
             builds: self.builds.clone(),
             packages: self.packages.clone(),
             users: self.users.clone(),
+            provenance: self.provenance.clone(),
             ..self.source.finish()?
         })
     }

@@ -144,8 +144,9 @@ impl Agent {
         source: Box<dyn SnapshotSource>,
         act: &CallContext,
     ) -> Result<()> {
+        let packages = self.packages_of(&verb.plan.version);
         let source =
-            super::annotate::with_plan(source, &verb.plan, self.packages_of(&verb.plan.version));
+            super::annotate::with_plan(source, &verb.plan, packages, verb.provenance.clone());
         let Some(limits) = &verb.lag_limits else {
             return copies.read_once(&verb.label, source, &act.progress).await;
         };

@@ -7,9 +7,9 @@ use crate::{
 };
 use mainstay_drivers::storage::{
     BaseReuse, CONTROL_PLANE_KIND, ScrubDepth, SnapshotSource, SourceEntry, SourceEntryKind,
-    Storage,
+    Storage, is_damage,
 };
-use mainstay_model::{Error, Result, Time, backup::BackupMetadata};
+use mainstay_model::{Error, Result, Time, backup::BackupMetadata, history::Lineage};
 use mainstay_rpc::verbs::{StoreControlPlane, StoredControlPlane};
 use std::{
     fs::File,
@@ -25,6 +25,9 @@ pub const CA: [&str; 2] = ["ca.key", "ca.pem"];
 pub const INSTALLATION: &str = "installation.json";
 pub const KEY: &str = "key";
 pub const DATABASE: &str = "mainstay.db";
+/// The newest copy of each other history stays this long after a recovery, which may have been a
+/// mistake.
+const OTHER_HISTORY_DAYS: i64 = 30;
 
 impl Agent {
     pub(crate) async fn store_control_plane(
@@ -55,7 +58,7 @@ impl Agent {
             return Err(e);
         }
         // If old copies cannot be deleted, the new one is still good. The next run tries again.
-        let refusal = keep_newest(storage.as_ref(), verb.keep).await.unwrap_or_else(|e| {
+        let refusal = keep_newest(storage.as_ref(), &verb).await.unwrap_or_else(|e| {
             tracing::warn!(
                 inside = e.internal_detail,
                 "older backups of Mainstay's own database are still in storage {}: {e}",
@@ -84,6 +87,7 @@ impl Agent {
         let mut facts = BackupMetadata {
             engine: "mainstay".into(),
             engine_version: self.parts.version.clone(),
+            provenance: Some(Box::new(verb.provenance.clone())),
             ..BackupMetadata::default()
         };
         facts.names.insert("storage".into(), verb.repository.storage.id.to_string());
@@ -92,19 +96,39 @@ impl Agent {
 }
 
 /// Returns why older copies could not be deleted, if the storage refused it.
-async fn keep_newest(storage: &dyn Storage, keep: u64) -> Result<Option<String>> {
-    let mut all: Vec<String> = storage
-        .list()
-        .await?
-        .into_iter()
-        .filter(|s| s.label.kind == CONTROL_PLANE_KIND)
-        .map(|s| s.id)
-        .collect();
-    all.truncate(all.len().saturating_sub(keep as usize));
-    if all.is_empty() {
+async fn keep_newest(storage: &dyn Storage, verb: &StoreControlPlane) -> Result<Option<String>> {
+    let mut older = storage.list().await?;
+    older.retain(|s| s.label.kind == CONTROL_PLANE_KIND && s.label.backup != verb.label.backup);
+    older.truncate(older.len().saturating_sub(verb.keep.saturating_sub(1) as usize));
+    let own = &verb.provenance.lineage;
+    let keeps_others = own
+        .live()
+        .is_some_and(|live| verb.label.created_at < live.began_at.plus_days(OTHER_HISTORY_DAYS));
+    let mut kept = vec![own.clone()];
+    let mut expired = vec![];
+    for snapshot in older.into_iter().rev() {
+        let lineage = match keeps_others {
+            true => lineage_of(storage, &snapshot.id).await?,
+            false => None,
+        };
+        match lineage.filter(|lineage| !kept.contains(lineage)) {
+            Some(lineage) => kept.push(lineage),
+            None => expired.push(snapshot.id),
+        }
+    }
+    if expired.is_empty() {
         return Ok(None);
     }
-    Ok(deleted(delete(storage, &all, true).await)?.refusal)
+    Ok(deleted(delete(storage, &expired, true).await)?.refusal)
+}
+
+/// `None` if the copy is damaged.
+async fn lineage_of(storage: &dyn Storage, snapshot: &str) -> Result<Option<Lineage>> {
+    match storage.describe(snapshot).await {
+        Ok(described) => Ok(Some(described.facts.provenance.unwrap_or_default().lineage)),
+        Err(e) if is_damage(&e) => Ok(None),
+        Err(e) => Err(e),
+    }
 }
 
 struct Copy {

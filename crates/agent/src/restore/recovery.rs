@@ -69,7 +69,7 @@ pub fn reference(
 
 /// With `is_thorough`, the structure of each backup is checked. Otherwise that is done only if a
 /// file is known to be damaged or missing.
-async fn list_repository(
+pub async fn list_repository(
     storages: &dyn Storages,
     repository: &RepositoryRef,
     is_thorough: bool,

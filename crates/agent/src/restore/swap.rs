@@ -17,7 +17,7 @@ use crate::{
 };
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{Error, ErrorCode, NodeId, Result};
-use mainstay_rpc::verbs::{Done, RemoveInactiveData, SwapBack, SwapData};
+use mainstay_rpc::verbs::{Done, HasInactiveData, RemoveInactiveData, SwapBack, SwapData};
 
 /// The next step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -152,6 +152,19 @@ impl Agent {
             })
             .await?;
         Ok(Done {})
+    }
+
+    pub(crate) async fn has_inactive_data(
+        &self,
+        verb: HasInactiveData,
+        _: &CallContext,
+    ) -> Result<bool> {
+        let aside = Label::parse(&verb.aside)?;
+        if !self.volumes.root_path(&verb.plan.id).try_exists()? {
+            return Ok(false);
+        }
+        let root = self.volumes.own_root(&verb.plan)?;
+        Ok(root.stands(aside.as_str())? == DirectoryState::NonEmpty)
     }
 
     pub(crate) async fn remove_inactive_data(

@@ -54,6 +54,7 @@ async fn story(host: &mut Host, engine: &str, point: Option<&str>) -> Result<(No
     let repository = host.world.repository(&host.cluster);
     let label = host.world.label(&host.cluster);
     let capture = CaptureBackup {
+        provenance: None,
         plan: two.clone(),
         repositories: vec![repository.clone()],
         label,

@@ -31,6 +31,7 @@ fn part(host: &Host, plan: &NodePlan) -> CaptureBackup {
         Some(GroupBarrier { id: "gb_1".into(), members: 2, gather_ms: 2_000, hold_ms: 10_000 });
     let repositories = vec![host.world.repository(&plan.cluster)];
     CaptureBackup {
+        provenance: None,
         plan: plan.clone(),
         repositories,
         label: host.world.label(&plan.cluster),

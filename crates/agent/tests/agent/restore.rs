@@ -16,6 +16,7 @@ use std::{collections::BTreeMap, io::Read, path::Path};
 pub async fn backed_up(host: &Host, plan: &NodePlan) -> StoredSnapshot {
     let repositories = vec![host.world.repository(&plan.cluster)];
     let capture = CaptureBackup {
+        provenance: None,
         plan: plan.clone(),
         repositories,
         label: host.world.label(&plan.cluster),
@@ -64,6 +65,7 @@ async fn a_backup_counts_among_what_was_done_last() {
     let repositories = vec![host.world.repository(&one.cluster)];
     let label = host.world.label(&one.cluster);
     let capture = CaptureBackup {
+        provenance: None,
         plan: one,
         repositories,
         label,
@@ -346,6 +348,7 @@ async fn a_backup_is_made_once_and_a_failed_one_is_invisible() {
     let (one, _) = pair(&host, "ledger").await;
     let repository = host.world.repository(&host.cluster);
     let capture = CaptureBackup {
+        provenance: None,
         plan: one.clone(),
         repositories: vec![repository.clone()],
         label: host.world.label(&host.cluster),
@@ -500,7 +503,13 @@ async fn the_control_planes_copies_go_on_where_nobody_may_delete() {
         for name in ["key", "mainstay.db"] {
             std::fs::write(dir.join(name), name).unwrap();
         }
-        host.does(StoreControlPlane { repository: repository.clone(), label, keep }).await
+        host.does(StoreControlPlane {
+            repository: repository.clone(),
+            label,
+            provenance: Default::default(),
+            keep,
+        })
+        .await
     };
     let held = async || {
         host.client().call(&ListSnapshots { repository: repository.clone() }).await.unwrap().len()
@@ -530,6 +539,7 @@ async fn a_backup_gives_way_to_the_replica_it_reads_from() {
     let way =
         LagLimits { primary: one.clone(), lag_bytes: 0, lag_seconds: 60.0, wait_seconds: 600 };
     let capture = CaptureBackup {
+        provenance: None,
         plan: two.clone(),
         repositories: vec![host.world.repository(&host.cluster)],
         label: host.world.label(&host.cluster),

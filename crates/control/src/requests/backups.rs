@@ -2,6 +2,7 @@
 
 pub mod assertions;
 pub mod copy_to_storage;
+pub mod first_backup;
 pub mod groups;
 pub mod pitr;
 pub mod restore_tests;

@@ -29,7 +29,7 @@ use crate::{
     },
     plan::{backups::damage, nodes::slot_map},
     requests::{self, backups::schedules},
-    services::{self, hosts::engines, people::projects},
+    services::{self, hosts::engines, people::projects, restores::replaced_data},
 };
 use mainstay_model::{
     BackupId, ClusterName, Error, ErrorCode, ErrorKind, OperationId, OptionalExtension, ProjectId,
@@ -72,13 +72,16 @@ pub(crate) async fn start(
     project: &ProjectId,
     planned: PlannedRestore,
 ) -> Result<(Restore, OperationId)> {
-    let prepared = prepare(app, by, project, planned, None).await?;
-    let row = prepared.row.clone();
-    let mut tx = app.store.begin_write().await?;
-    let operation = prepared.write(app, &mut tx).await?;
-    store::commit(tx).await?;
-    app.runner.wake();
-    Ok((row, operation))
+    let submit = || async {
+        let prepared = prepare(app, by, project, planned.clone(), None).await?;
+        let row = prepared.row.clone();
+        let mut tx = app.store.begin_write().await?;
+        let operation = prepared.write(app, &mut tx).await?;
+        store::commit(tx).await?;
+        app.runner.wake();
+        Ok((row, operation))
+    };
+    requests::submit::after_own_work(app, submit).await
 }
 
 /// A restore that starts when it is written to the store.
@@ -421,6 +424,12 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
                 "nodes were added or removed since, and the previous data needs the previous nodes{backup}"
             )));
         }
+    }
+    // An abandoned restore may have ended before it set the data aside.
+    let has_switched =
+        restore.status != RestoreStatus::Failed && cluster.setup.interrupted_by.is_none();
+    if has_switched && replaced_data::is_gone(app, &cluster.id, &node, &aside).await? {
+        return Err(gone(&format!("the replaced data is not on the node's disk{backup}")));
     }
     let replaced_at = restore
         .previous_until

@@ -7,7 +7,7 @@ use crate::{
         clusters::delete::cluster::DeleteCluster,
         submit,
     },
-    services::{clusters, nodes::multi_primary},
+    services::{backups::histories::FirstBackup, clusters, nodes::multi_primary},
 };
 use mainstay_model::{Error, NodeId, OperationId, Result, cluster::Cluster};
 use mainstay_operations::{ExecutionStatus, LockMode, Operation, Submission};
@@ -54,16 +54,23 @@ pub(crate) async fn on_backup(app: &App, submit: Submission) -> Result<Operation
 
 /// Submits again for a while, if the cluster or the backup is locked by something that nobody
 /// requested.
-async fn after_own_work<F: Future<Output = Result<OperationId>>>(
+pub(crate) async fn after_own_work<T, F: Future<Output = Result<T>>>(
     app: &App,
     submit: impl Fn() -> F,
-) -> Result<OperationId> {
-    let deadline = Instant::now()
-        + if mainstay_store::dry_run::is_active() { Duration::ZERO } else { LOCK_TIMEOUT };
+) -> Result<T> {
+    if mainstay_store::dry_run::is_active() {
+        return submit().await;
+    }
+    let mut deadline = Instant::now() + LOCK_TIMEOUT;
+    let mut has_cancelled = false;
     loop {
         match submit().await {
             Err(refused) if Instant::now() < deadline && is_for_own_work(app, &refused).await => {
                 sleep(LOCK_TIMEOUT / 100).await
+            }
+            Err(refused) if !has_cancelled && cancel_first_backup(app, &refused).await? => {
+                has_cancelled = true;
+                deadline = Instant::now() + LOCK_TIMEOUT;
             }
             done => return done,
         }
@@ -116,4 +123,14 @@ async fn is_for_own_work(app: &App, refused: &Error) -> bool {
     [BackUp::KIND, BackUpWithStop::KIND, Verify::KIND].contains(&holder.kind.as_str())
         && nobody
         && holder.status != ExecutionStatus::Stuck
+}
+
+/// The backup after a restore must not keep a user from undoing that restore for hours. It is made
+/// again later. Returns whether that backup was the reason for the refusal.
+async fn cancel_first_backup(app: &App, refused: &Error) -> Result<bool> {
+    let Some(holder) = refused.operation.as_deref().and_then(OperationId::parse) else {
+        return Ok(false);
+    };
+    let is_first = FirstBackup::is_made_by(&mut *app.store.read().await?, &holder).await?;
+    Ok(is_first && app.runner.cancel(&holder, &Actor::mainstay().name).await.is_ok())
 }

@@ -1,14 +1,15 @@
 //! `recover`
 
 use super::nouns::Place;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use std::{net::IpAddr, path::PathBuf};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
 After the loss of a machine, --all brings back Mainstay and every lost cluster, each at its newest archived moment. It needs
 the control-plane kit, written by `mainstay backup control-plane --save-kit`. It shows a plan first; then run `mainstay up`.
-If it fails or is interrupted, the same command continues. It exits with 1 unless every cluster is back.
+If it fails or is interrupted, the same command continues. It exits with 0 only if nothing is missing or older than
+what was off-site, other than what you chose. It replaces a Mainstay that still runs, so try it with --rehearse.
 
 --all --rehearse proves that this works, and changes nothing: it reads only the off-site storages, restores one cluster at a
 time in a new directory below --data-dir (default: a temporary directory), checks it, and deletes it.
@@ -53,7 +54,8 @@ pub struct Recover {
     /// Name or ID of the cluster to restore
     #[arg(long, value_name = "NAME", conflicts_with = "control_plane")]
     pub cluster: Option<String>,
-    /// ID of the backup to restore; with --all, of Mainstay's own backup [default: the newest]
+    /// ID of the backup to restore; with --all, of Mainstay's own backup [default: the newest of
+    /// the live history]
     #[arg(long, value_name = "BACKUP")]
     pub backup: Option<String>,
     /// New name for the cluster [default: its old name]
@@ -97,6 +99,14 @@ pub struct All {
     /// data; may be repeated
     #[arg(long = "without-storage", value_name = "STORAGE", requires = "all")]
     pub without_storages: Vec<String>,
+    /// With --all: accept that this cluster comes back with older or replaced data, or not at all,
+    /// where the plan says that nothing better is left; may be repeated
+    #[arg(long, value_name = "CLUSTER", requires = "all", value_delimiter = ',')]
+    pub allow_data_loss: Vec<String>,
+    /// With --all: the time to which the members of groups are restored [default: together; you
+    /// must choose if a group without a schedule would lose a minute or more]
+    #[arg(long, value_name = "CHOICE", requires = "all", ignore_case = true)]
+    pub groups: Option<Groups>,
     /// With --all: keep hosts that do not answer, and restore no cluster that has a node on one of
     /// them
     #[arg(long, requires = "all", conflicts_with = "rehearse")]
@@ -114,4 +124,12 @@ pub struct All {
     pub engine_user: Option<String>,
     #[command(flatten)]
     pub etcd: super::process::EtcdFlags,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub enum Groups {
+    /// The newest time that all members have in common
+    Together,
+    /// The newest time of each member, although their data may not match
+    Newest,
 }

@@ -2,7 +2,10 @@
 
 use super::{kit::Key, recover_sources, rehearsal};
 use crate::{
-    args::{Common, named_dirs, recover::Recover},
+    args::{
+        Common, named_dirs,
+        recover::{Groups, Recover},
+    },
     exit::{Exit, Failure, Outcome},
     input,
     output::{
@@ -21,12 +24,15 @@ use crate::{
     },
     session,
 };
-use mainstay_control::requests::restores::disaster::{
-    Options, Watcher,
-    plan::{Action, ClusterPlan},
-    restore::{ClusterResult, RecoveryOutcome as Result},
+use mainstay_control::requests::restores::{
+    disaster::{
+        GroupChoice, Options, Watcher,
+        plan::{Action, ClusterPlan},
+        restore::{ClusterResult, RecoveryOutcome as Result},
+    },
+    reconcile::findings::MissingCluster,
 };
-use mainstay_model::{Time, control_plane_key, text::pluralize};
+use mainstay_model::{ErrorCode, Time, control_plane_key, text::pluralize};
 use mainstay_operations::OperationView;
 use mainstay_recovery::{Kit, advice};
 use parking_lot::Mutex;
@@ -54,6 +60,16 @@ pub(super) async fn run(common: Common, mut a: Recover, key: Key) -> Outcome {
         until,
         without_storages: a.all.without_storages.clone(),
         use_installed: common.no_install,
+        allow_data_loss: a
+            .all
+            .allow_data_loss
+            .iter()
+            .map(|name| name.trim().to_lowercase())
+            .collect(),
+        groups: a.all.groups.map(|groups| match groups {
+            Groups::Together => GroupChoice::Together,
+            Groups::Newest => GroupChoice::Newest,
+        }),
     };
     let config = Config {
         catalogue: catalogue(&a.source)?,
@@ -105,7 +121,13 @@ pub(super) async fn run(common: Common, mut a: Recover, key: Key) -> Outcome {
 async fn recover_all(common: &Common, request: all::Request) -> Outcome {
     let format = common.output.unwrap_or_default();
     let began = Instant::now();
-    let planned = all::plan(request).await?;
+    let planned = match all::plan(request.clone()).await {
+        Err(e) if e.code == ErrorCode::ChooseBackup => {
+            let backup = Some(session::choose(e).await?);
+            all::plan(all::Request { backup, ..request }).await?
+        }
+        planned => planned?,
+    };
     let plan = RecoverAllPlan::from(&planned);
     if common.dry_run {
         return output::show(&plan, format).map(|()| Exit::Done);
@@ -126,7 +148,8 @@ async fn recover_all(common: &Common, request: all::Request) -> Outcome {
     let report = Report::new(recovered, data_dir, began);
     output::show(&report, format)?;
     match report.clusters.iter().filter(|cluster| cluster.result == Result::Failed).count() {
-        0 => Ok(Exit::Done),
+        0 if report.unread.is_empty() => Ok(Exit::Done),
+        0 => Err(Failure::new(Exit::Failed, report.unread.join("; "))),
         failed => {
             let of = pluralize(report.clusters.len(), "cluster");
             Err(Failure::new(
@@ -220,7 +243,9 @@ impl From<&PlannedRecovery> for RecoverAllPlan {
                 .any(|plan| plan.best().is_some())
                 .then(|| "missing builds of engines are installed".into()),
         );
-        let mut warnings = planned.warnings.clone();
+        summary.extend(planned.coverage.notes.clone());
+        let mut warnings = [planned.warnings.clone(), planned.coverage.unread.clone()].concat();
+        let missing = planned.coverage.missing.iter().map(PlannedCluster::from);
         let keeps_data = planned.until().is_some()
             && planned
                 .clusters
@@ -231,7 +256,7 @@ impl From<&PlannedRecovery> for RecoverAllPlan {
         );
         RecoverAllPlan {
             summary,
-            clusters: planned.clusters.iter().map(PlannedCluster::from).collect(),
+            clusters: planned.clusters.iter().map(PlannedCluster::from).chain(missing).collect(),
             warnings,
         }
     }
@@ -255,6 +280,21 @@ impl From<&ClusterPlan> for PlannedCluster {
             storage: plan.storage().map(String::from),
             data_bytes: plan.best().and_then(|(_, backup)| backup.data_bytes),
             notes: reason.into_iter().chain(&plan.damage).chain(&plan.notes).cloned().collect(),
+        }
+    }
+}
+
+impl From<&MissingCluster> for PlannedCluster {
+    fn from(missing: &MissingCluster) -> PlannedCluster {
+        PlannedCluster {
+            project: missing.project.clone().unwrap_or_default(),
+            cluster: missing.label(),
+            engine: String::new(),
+            action: "cannot_restore",
+            data_as_of: None,
+            storage: Some(missing.storage.clone()),
+            data_bytes: None,
+            notes: vec![missing.reason()],
         }
     }
 }
@@ -295,6 +335,8 @@ pub(crate) struct Report {
     seconds: f64,
     clusters: Vec<ClusterResult>,
     warnings: Vec<String>,
+    unread: Vec<String>,
+    notes: Vec<String>,
     next: String,
 }
 
@@ -310,6 +352,8 @@ impl Report {
             seconds: began.elapsed().as_secs_f64(),
             clusters: recovered.clusters,
             warnings: recovered.warnings,
+            unread: recovered.unread,
+            notes: recovered.notes,
             next,
         }
     }
@@ -342,7 +386,8 @@ impl Show for Report {
                 .map(|sentence| format!("{}: {sentence}", cluster.cluster))
                 .collect::<Vec<_>>()
         };
-        let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
+        let warnings =
+            self.warnings.iter().chain(&self.unread).map(|warning| format!("warning: {warning}"));
         let end = [
             "For a cluster without recent writes, the time of its data is that of the last write that was archived.".into(),
             format!("The recovery took {}. The restored databases are running; Mainstay and its backups are not.", seconds(self.seconds)),
@@ -350,7 +395,9 @@ impl Show for Report {
         ];
         paragraphs(&[
             table(&self.clusters),
-            lines(self.clusters.iter().flat_map(sentences).chain(warnings)),
+            lines(
+                self.clusters.iter().flat_map(sentences).chain(self.notes.clone()).chain(warnings),
+            ),
             lines(end),
         ])
     }

@@ -20,6 +20,7 @@ use mainstay_control::{
     requests::restores::{
         disaster::{
             Options, Watcher,
+            coverage::{self, Coverage},
             plan::{self, ClusterPlan},
             prepare,
             restore::{self, ClusterResult},
@@ -33,7 +34,7 @@ use mainstay_drivers::storage::Storages;
 use mainstay_model::{
     Error, ErrorCode, Result, Time, amount::approximate_size, fleet::Host, node::Node,
 };
-use mainstay_recovery::{Kit, StageRequest, unknown_clusters};
+use mainstay_recovery::{Kit, StageRequest};
 use mainstay_storages::ReadOnly;
 use mainstay_store::{self as store, Store};
 use std::{net::IpAddr, path::PathBuf};
@@ -62,6 +63,7 @@ const PAUSED_TASKS: [&str; 19] = [
     "heartbeat",
 ];
 
+#[derive(Clone)]
 pub struct Request {
     pub kit: Kit,
     /// Whether the storage's login was given in place of the kit's.
@@ -89,13 +91,16 @@ pub struct PlannedRecovery {
     moves: Moves,
     lost_hosts: Vec<Host>,
     silent_hosts: Vec<Host>,
-    /// Clusters that are newer than Mainstay's own backup.
-    unknown: Vec<ClusterResult>,
+    pub coverage: Coverage,
 }
 
 pub struct RecoveryReport {
     pub clusters: Vec<ClusterResult>,
     pub warnings: Vec<String>,
+    /// A sentence for each storage that may have more. The recovery is then not complete.
+    pub unread: Vec<String>,
+    /// What the storages have besides the recovered clusters.
+    pub notes: Vec<String>,
     /// For `mainstay up`, so that new clusters get it too.
     pub endpoint_address: Option<IpAddr>,
 }
@@ -108,6 +113,7 @@ pub(crate) async fn plan(request: Request) -> Result<PlannedRecovery> {
     } else {
         staged(request, &opened.storages).await?
     };
+    planned.coverage = coverage::load(&planned.store, &planned.request.options).await?;
     planned.plan_clusters().await?;
     planned.plan_addresses().await?;
     Ok(planned)
@@ -139,17 +145,11 @@ async fn staged(request: Request, storages: &dyn Storages) -> Result<PlannedReco
         "passwords, database users, schedules and settings are those of that time".into(),
     ];
     steps.extend(prepare::retire_lost_storages(&staged.store, &local_storage(&dir), now()).await?);
-    let unknown = unknown_clusters(&staged).await?;
-    let warnings = staged
-        .warnings
-        .into_iter()
-        .chain(unknown.iter().filter_map(|cluster| cluster.reason.clone()))
-        .collect();
+    let warnings = [vec![staged.replaces()], staged.warnings].concat();
     Ok(PlannedRecovery {
         steps,
         warnings,
         staging: Some(staging),
-        unknown,
         ..PlannedRecovery::new(request, dir, staged.store, None)
     })
 }
@@ -190,7 +190,7 @@ impl PlannedRecovery {
         store: Store,
         lock: Option<data_dir::Lock>,
     ) -> PlannedRecovery {
-        let (steps, warnings, clusters, moves, lost_hosts, silent_hosts, unknown) =
+        let (steps, warnings, clusters, moves, lost_hosts, silent_hosts, coverage) =
             Default::default();
         PlannedRecovery {
             data_dir,
@@ -204,7 +204,7 @@ impl PlannedRecovery {
             moves,
             lost_hosts,
             silent_hosts,
-            unknown,
+            coverage,
         }
     }
 
@@ -328,8 +328,12 @@ impl PlannedRecovery {
             self.warnings.push("this backup has no CA, so other hosts do not trust this one; run `mainstay host token` for each".into());
         }
         drop(self.lock.take());
-        let mut config =
-            Config { endpoint_address: None, host_address: self.moves.host, ..self.request.config };
+        let mut config = Config {
+            is_recovering: true,
+            endpoint_address: None,
+            host_address: self.moves.host,
+            ..self.request.config
+        };
         config.tasks.disabled.extend(PAUSED_TASKS.map(String::from));
         let server = Server::start(config).await?;
         let restored = restore::all(
@@ -353,8 +357,9 @@ impl PlannedRecovery {
         }));
         warnings.extend(backed_up.err().map(|e| format!("Mainstay could not back itself up: {e}")));
         let stopped = server.stop().await;
-        let clusters = [restored?, self.unknown].concat();
+        let clusters = restored?;
+        let Coverage { unread, notes, .. } = self.coverage;
         let endpoint_address = self.moves.endpoints.first().map(|(_, to)| *to);
-        stopped.map(|()| RecoveryReport { clusters, warnings, endpoint_address })
+        stopped.map(|()| RecoveryReport { clusters, warnings, unread, notes, endpoint_address })
     }
 }

@@ -6,7 +6,8 @@ use super::{
 };
 use crate::server::{data_dir, now};
 use mainstay_control::requests::restores::{
-    disaster::Options, reconcile::findings::ReconcileReport,
+    disaster::{Options, coverage},
+    reconcile::findings::ReconcileReport,
 };
 use mainstay_drivers::storage::DiscoveredBackup;
 use mainstay_model::Result;
@@ -44,13 +45,16 @@ pub(crate) async fn rebuild(
         now: now(),
     };
     let (staged, settled) = mainstay_recovery::stage(&opened.storages, &request).await?;
+    let coverage = coverage::load(&staged.store, request.options).await?;
+    let mut warnings = [vec![staged.replaces()], staged.warnings].concat();
+    for missing in coverage.missing {
+        warnings.push(format!(
+            "cluster {} is newer than this backup; {}",
+            missing.label(),
+            missing.advice()
+        ));
+    }
     staged.store.close().await;
     let has_ca = !is_dry_run && staging::publish(staging)?;
-    Ok(RebuiltControlPlane {
-        data_dir,
-        backup: staged.backup,
-        settled,
-        has_ca,
-        warnings: staged.warnings,
-    })
+    Ok(RebuiltControlPlane { data_dir, backup: staged.backup, settled, has_ca, warnings })
 }

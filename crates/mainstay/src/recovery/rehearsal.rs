@@ -17,7 +17,7 @@ use mainstay_control::{
     App, AppDependencies,
     requests::restores::{
         control_plane_kit,
-        disaster::{Options, Watcher, rehearse},
+        disaster::{Options, Watcher, coverage, rehearse},
         rehearsals,
     },
     services::backups::self_backup,
@@ -122,12 +122,8 @@ async fn rehearse(
         "Mainstay's own data of {} comes from storage {storage}",
         staged.backup.created_at
     ));
-    let unknown = mainstay_recovery::unknown_clusters(&staged).await?;
-    report.warnings = staged
-        .warnings
-        .into_iter()
-        .chain(unknown.into_iter().filter_map(|cluster| cluster.reason))
-        .collect();
+    let coverage = coverage::load(&staged.store, &request.options).await?;
+    report.warnings = [staged.warnings, coverage.notes].concat();
     data_dir::prepare(dir)?;
     borrow_builds(&request.builds_from, dir)?;
     let config =
@@ -156,7 +152,11 @@ async fn rehearse(
     let _ = tokio::time::timeout(LINGER, runner).await;
     agent.end().await;
     staged.store.close().await;
-    clusters.map(|clusters| report.clusters = clusters)
+    report.clusters = clusters?;
+    if coverage.unread.is_empty() {
+        return Ok(());
+    }
+    Err(Error::unavailable(ErrorCode::StorageUnreachable, coverage.unread.join("; ")))
 }
 
 /// Packages that an installation has downloaded are not downloaded again. They are only linked, and

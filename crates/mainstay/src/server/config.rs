@@ -47,6 +47,8 @@ pub struct Config {
     /// The directory in which a test names the steps at which operations pause.
     pub pause_dir: Option<PathBuf>,
     pub tasks: tasks::Overrides,
+    /// Whether a recovery runs this server, and not a user who means to go on with it.
+    pub is_recovering: bool,
     /// A server without it runs no rehearsals.
     pub rehearsals: Option<StartRehearsals>,
     /// For a rehearsal, whose storages refuse every write.
@@ -79,6 +81,7 @@ impl Config {
             machine_timeout: None,
             pause_dir: None,
             tasks: tasks::Overrides::default(),
+            is_recovering: false,
             rehearsals: None,
             read_only: None,
         }

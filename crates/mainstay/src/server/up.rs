@@ -21,6 +21,7 @@ use mainstay_control::{
         people::{self, tokens},
         restores::stale_database,
     },
+    services::backups::own_history,
     tasks,
 };
 use mainstay_model::{Error, ErrorCode, Result, Secret};
@@ -156,6 +157,9 @@ async fn serve_as(
         ClaimStatus::Replaced => None,
         ClaimStatus::MustRestart => return Ok(RESTARTS),
     };
+    if runner.is_some() && !config.is_recovering {
+        own_history::note_started(&app).await?;
+    }
     let fatal = stop_without_data(&app, lock.lost(&data_dir), &shutdown);
     acme::start(&app, &config, tls.as_ref(), &data_dir, &shutdown);
     let rehearsals = start_tasks(

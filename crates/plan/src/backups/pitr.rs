@@ -12,6 +12,7 @@ use mainstay_model::{
     BackupId, Error, ErrorCode, Result, StorageId, Time,
     backup::{Backup, BackupStatus, Verification},
     cluster::{Cluster, DesiredState},
+    history::HistoryCause,
     wal::{WalArchiveState, WalChain, WalPart},
 };
 use serde::Serialize;
@@ -97,6 +98,18 @@ pub fn consistent_at(base: &Backup) -> Option<Time> {
     base.metadata.as_ref().and_then(|f| f.stopped_at).or(base.finished_at)
 }
 
+/// Whether the part's line had begun when the backup was made, and on the same machine. The
+/// machine that a recovery has replaced may go on with its line, at the same positions.
+fn is_made_during(base: &Backup, part: &WalPart) -> bool {
+    let provenance = base.metadata.as_ref().and_then(|facts| facts.provenance.as_ref());
+    let histories = provenance.map_or(&[][..], |made| made.lineage.histories());
+    let recovery = histories.iter().rfind(|history| history.cause == HistoryCause::Recovery);
+    // A line that was found in a storage has a rounded start.
+    let latest_start = part.chain_started_at.plus_seconds(1);
+    base.created_at >= part.chain_started_at
+        && recovery.is_none_or(|recovery| recovery.began_at <= latest_start)
+}
+
 impl Stretch<'_> {
     /// Whether the WAL continues from the end of this backup.
     pub fn continues(&self, base: &Backup) -> bool {
@@ -104,7 +117,7 @@ impl Stretch<'_> {
         let Some(first) = self.parts.first() else { return false };
         let fits = system(&stop.history) == system(&first.history)
             && (self.from..=self.to).contains(&stop.bytes);
-        fits && base.created_at >= first.chain_started_at && base.created_at <= self.until
+        fits && is_made_during(base, first) && base.created_at <= self.until
     }
 
     /// The same for the current line: the backup may end after the last stored WAL.
@@ -113,7 +126,7 @@ impl Stretch<'_> {
         let Some(first) = self.parts.first() else { return false };
         system(&stop.history) == system(&first.history)
             && self.from <= stop.bytes
-            && base.created_at >= first.chain_started_at
+            && is_made_during(base, first)
     }
 
     /// The parts from the end of the backup to `until`, and one more: writes of that last moment

@@ -1,26 +1,34 @@
 //! The newest times that a cluster, or all members of a group, can be restored to from some of
 //! their storages.
 //!
-//! The off-site restore point that Mainstay shows, a disaster recovery and its rehearsal all choose
-//! with these functions.
+//! The off-site restore point that Mainstay shows, a disaster recovery, its rehearsal and
+//! `cluster repair` all choose with these functions.
 
 #[cfg(test)]
 mod tests;
 
-use crate::backups::pitr;
+use crate::backups::{
+    histories::{self, Descent},
+    pitr,
+};
 use mainstay_model::{
     BackupId, ClusterId, ClusterName, StorageId, Time,
     backup::{Backup, BackupKind, DEFINITIONS_ONLY, Verification, WITH_MESSAGES},
     group::{GroupBackup, GroupBackupStatus},
+    history::{History, HistoryPoint, Lineage},
     wal::WalPart,
 };
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 /// A cluster's backups and parts of its WAL archive.
 #[derive(Debug, Clone, Default)]
 pub struct Inventory {
     pub backups: Vec<Backup>,
     pub parts: Vec<WalPart>,
+    pub lineage: Lineage,
 }
 
 /// One way to restore a cluster.
@@ -33,6 +41,8 @@ pub struct RestorePoint {
     pub storage: StorageId,
     /// Whether WAL is replayed until `at`.
     pub replays_wal: bool,
+    /// The number of the backup's history.
+    pub history: u32,
 }
 
 impl Inventory {
@@ -46,34 +56,103 @@ impl Inventory {
         self
     }
 
-    /// All restore points that are not after `until`, the best first. A safety backup has data that
-    /// a user chose to replace, so it comes last, unless WAL continues it.
+    /// The restore points with data of the history that was live at `until`, or of the live one.
+    /// The best comes first, and none is after `until`.
     pub fn restore_points(&self, until: Option<Time>) -> Vec<RestorePoint> {
-        let limit = until.unwrap_or(Time(i64::MAX));
+        self.points_in(&Descent::new(&self.lineage, until), Time(i64::MAX))
+    }
+
+    /// A restore of which nothing else is known may have replaced the data of a safety backup. So
+    /// that comes last in its history, unless WAL continues it.
+    fn points_in(&self, descent: &Descent, latest: Time) -> Vec<RestorePoint> {
         let stretches = pitr::stretches(&self.parts);
         let mut ranked = vec![];
         for backup in self.backups.iter().filter(|backup| backup.is_good()) {
+            let Some(history) = histories::number_of(&self.lineage, backup) else { continue };
+            let Some(limit) = descent.limit(history).map(|at| at.min(latest)) else { continue };
+            let is_ancestor = descent.is_ancestor(history);
+            let is_origin = is_ancestor && limit == backup.data_as_of();
             let end = stretches
                 .iter()
-                .filter(|stretch| stretch.continues(backup))
+                .filter(|stretch| !is_origin && stretch.continues(backup))
                 .map(|stretch| stretch.until.min(limit))
                 .max();
             let replayed =
                 end.filter(|end| pitr::consistent_at(backup).is_some_and(|start| start <= *end));
             let at = replayed.unwrap_or(backup.data_as_of());
-            let is_last_resort = backup.kind == BackupKind::PreRestore && replayed.is_none();
+            let is_preferred =
+                backup.kind != BackupKind::PreRestore || replayed.is_some() || is_ancestor;
             for copy in backup.copies.iter().filter(|copy| copy.is_good() && at <= limit) {
                 let point = RestorePoint {
                     at,
                     backup: backup.id.clone(),
                     storage: copy.storage.clone(),
                     replays_wal: replayed.is_some(),
+                    history,
                 };
-                ranked.push(((is_last_resort, Reverse(at), Reverse(backup.created_at)), point));
+                ranked.push((Reverse((history, is_preferred, at, backup.created_at)), point));
             }
         }
         ranked.sort_by_key(|(rank, _)| *rank);
         ranked.into_iter().map(|(_, point)| point).collect()
+    }
+
+    /// Whether the history that was live at `until`, or the live one, descends from this backup.
+    pub fn is_live(&self, backup: &Backup, until: Option<Time>) -> bool {
+        let descent = Descent::new(&self.lineage, until);
+        histories::number_of(&self.lineage, backup)
+            .is_some_and(|history| descent.contains(history, backup.data_as_of()))
+    }
+
+    /// The inventory as it was before the history with that number began.
+    fn before(&self, number: u32) -> Inventory {
+        let mut earlier = Inventory { lineage: self.lineage.before(number), ..self.clone() };
+        earlier.backups.retain(|backup| histories::number_of(&self.lineage, backup) < Some(number));
+        earlier
+    }
+
+    /// For a user who accepts replaced data: goes back to the last history that can be restored.
+    pub fn with_replaced_data(&self) -> Inventory {
+        let numbers = self.lineage.histories().iter().rev().map(|history| history.number);
+        let mut all = std::iter::once(self.clone()).chain(numbers.map(|n| self.before(n)));
+        all.find(|inventory| inventory.newest().is_some()).unwrap_or_else(|| self.clone())
+    }
+
+    /// The recent recoveries that left out more than `tolerance_seconds` of data, each with the
+    /// time of that data. It competes with the live history.
+    pub fn left_out(&self, tolerance_seconds: i64) -> Vec<(&History, Time)> {
+        let Some(newest) = self.newest() else { return vec![] };
+        let mut rivals = vec![];
+        for recovery in histories::on_probation(&self.lineage, newest.at) {
+            let Some(rival) = self.before(recovery.number).newest() else { continue };
+            let at = rival.at.plus_seconds(-tolerance_seconds);
+            if histories::lacks(recovery, HistoryPoint { history: rival.history, at }) {
+                rivals.push((recovery, rival.at));
+            }
+        }
+        rivals
+    }
+
+    /// A warning for a restore of this backup, if its data was replaced.
+    pub fn replaced(&self, backup: &Backup) -> Option<String> {
+        let history = histories::number_of(&self.lineage, backup)?;
+        let next = self.lineage.get(history.saturating_add(1))?;
+        let event = histories::describe(next);
+        let sentence = format!("backup {} has data that was replaced by {event}", backup.id);
+        (!self.is_live(backup, None)).then_some(sentence)
+    }
+
+    /// The end of the WAL that follows the point after a gap, or after a damaged part.
+    pub fn wal_after_gap(&self, point: &RestorePoint) -> Option<Time> {
+        let backup = self.backups.iter().find(|backup| backup.id == point.backup)?;
+        let stretches = pitr::stretches(&self.parts);
+        let line = stretches.iter().find(|stretch| stretch.continues(backup))?.line;
+        let parts = self.parts.iter().filter(|part| part.chain_id == line && part.damage.is_none());
+        let is_live = point.history == self.lineage.live_number();
+        parts
+            .map(|part| part.until)
+            .max()
+            .filter(|end| is_live && point.replays_wal && *end > point.at)
     }
 
     pub fn newest(&self) -> Option<RestorePoint> {
@@ -129,7 +208,9 @@ impl Inventory {
         let newest = self.newest().map_or(Time(i64::MIN), |point| point.at);
         let mut sentences = vec![];
         for backup in self.backups.iter().filter(|backup| {
-            backup.data_as_of() > newest && backup.verification == Verification::Suspicious
+            backup.data_as_of() > newest
+                && backup.verification == Verification::Suspicious
+                && self.is_live(backup, None)
         }) {
             sentences.push(format!(
                 "the newer backup {} from {} is suspicious, and is not used",
@@ -137,9 +218,9 @@ impl Inventory {
                 backup.data_as_of()
             ));
         }
-        if let Some(end) =
-            self.parts.iter().map(|part| part.until).max().filter(|end| *end > newest)
-        {
+        let began_at = self.lineage.live().map(|live| live.began_at);
+        let live_parts = self.parts.iter().filter(|part| Some(part.chain_started_at) >= began_at);
+        if let Some(end) = live_parts.map(|part| part.until).max().filter(|end| *end > newest) {
             sentences.push(format!(
                 "WAL until {end} is stored, but it has a gap or no good backup leads to it"
             ));
@@ -155,7 +236,10 @@ pub fn consistent(
     group_backups: &[GroupBackup],
     until: Option<Time>,
 ) -> Option<BTreeMap<ClusterId, Vec<RestorePoint>>> {
-    let by_wal = common_moment(members, until).and_then(|moment| at_moment(members, moment));
+    let by_wal = common_moments(members, until)
+        .into_iter()
+        .rev()
+        .find_map(|moment| at_moment(members, moment, until));
     let by_backup = group_backups.iter().filter_map(|whole| of_group_backup(members, whole, until));
     by_wal
         .into_iter()
@@ -163,28 +247,28 @@ pub fn consistent(
         .max_by_key(|points| points.values().map(|of_member| of_member[0].at).min())
 }
 
-/// It is a whole second, as some engines log no fractions.
-fn common_moment(members: &BTreeMap<ClusterId, Inventory>, until: Option<Time>) -> Option<Time> {
+/// They are whole seconds, as some engines log no fractions.
+fn common_moments(members: &BTreeMap<ClusterId, Inventory>, until: Option<Time>) -> BTreeSet<Time> {
     let windows: Vec<Vec<pitr::Span>> =
         members.values().map(|member| pitr::spans(&member.backups, &member.parts)).collect();
-    let ends =
-        windows.iter().flatten().map(|span| until.map_or(span.to, |until| span.to.min(until)));
-    let seconds = ends.map(|end| Time(end.micros() - end.micros().rem_euclid(1_000_000)));
+    let ends = members.values().flat_map(|member| member.restore_points(until));
+    let seconds = ends.map(|end| Time(end.at.micros() - end.at.micros().rem_euclid(1_000_000)));
     seconds
         .filter(|moment| {
             windows
                 .iter()
                 .all(|spans| spans.iter().any(|span| (span.from..=span.to).contains(moment)))
         })
-        .max()
+        .collect()
 }
 
 fn at_moment(
     members: &BTreeMap<ClusterId, Inventory>,
     moment: Time,
+    until: Option<Time>,
 ) -> Option<BTreeMap<ClusterId, Vec<RestorePoint>>> {
     let of_member = |(id, member): (&ClusterId, &Inventory)| {
-        let mut points = member.restore_points(Some(moment));
+        let mut points = member.points_in(&Descent::new(&member.lineage, until), moment);
         points.retain(|point| point.at == moment);
         (!points.is_empty()).then(|| (id.clone(), points))
     };
@@ -203,13 +287,15 @@ fn of_group_backup(
         let part = whole.parts.iter().find(|part| part.cluster == *id)?;
         let backup =
             member.backups.iter().find(|backup| backup.id == part.backup && backup.is_good())?;
-        let at = Some(backup.data_as_of()).filter(|at| until.is_none_or(|until| *at <= until))?;
+        let at = Some(backup.data_as_of()).filter(|_| member.is_live(backup, until))?;
+        let history = histories::number_of(&member.lineage, backup)?;
         let copies = backup.copies.iter().filter(|copy| copy.is_good());
         let points = copies.map(|copy| RestorePoint {
             at,
             backup: backup.id.clone(),
             storage: copy.storage.clone(),
             replays_wal: false,
+            history,
         });
         Some((id.clone(), points.collect()))
     };

@@ -5,6 +5,7 @@
 //! unknown, not 0. Backups before and after a restore are not compared, as the data was replaced:
 //! the one that was restored takes their place.
 
+use crate::backups::histories::{self, Descent};
 use mainstay_drivers::{
     storage::{CONTROL_PLANE_KIND, DiscoveredBackup, WAL_KIND},
     test_results::{TEST_RESULTS_KIND, TestVerdict},
@@ -28,14 +29,25 @@ pub fn suspicious(
     let previous = previous
         .filter(|p| p.metadata.as_ref().is_none_or(|was| was.contents == facts.contents))?;
     let was = previous.metadata.as_ref();
+    // The backup that was restored comes without its version, and may be of another cluster.
+    let is_restored = was.is_some_and(|was| was.engine_version.is_empty());
+    let since = facts.provenance.as_ref().filter(|_| !is_restored).and_then(|made| {
+        let history = histories::number_of(&made.lineage, previous);
+        made.lineage.live().filter(|live| history != Some(live.number)).map(|live| (live, history))
+    });
+    if let Some((live, history)) = since {
+        live.origin.filter(|origin| {
+            Some(origin.history) == history && previous.data_as_of() <= origin.at
+        })?;
+    }
     let smaller = previous
         .data_bytes
         .filter(|_| was.is_none_or(|was| are_sizes_comparable(facts, was)))
         .and_then(|before| fewer_bytes(data_bytes, before));
     let other = || {
-        let was = was.filter(|was| {
-            !was.engine_version.is_empty() && was.engine_version != facts.engine_version
-        })?;
+        // An upgrade or its undo explains another version.
+        let is_explained = is_restored || since.is_some();
+        let was = was.filter(|was| !is_explained && was.engine_version != facts.engine_version)?;
         Some(format!(
             "made by version {}, the previous one by {}",
             facts.engine_version, was.engine_version
@@ -127,6 +139,7 @@ pub fn doubts(found: &[DiscoveredBackup]) -> BTreeMap<BackupId, String> {
     let mut doubts = BTreeMap::new();
     let mut measure: Option<&DiscoveredBackup> = None;
     for backup in found.iter().filter(|b| is_a_clusters(b)) {
+        measure = measure.filter(|m| histories::lineage_of(m) == histories::lineage_of(backup));
         let smaller = |m: &DiscoveredBackup| {
             fewer_bytes(backup.data_bytes, m.data_bytes)
                 .filter(|_| are_sizes_comparable(&backup.facts, &m.facts))
@@ -171,7 +184,13 @@ pub enum DefaultBackup<'a> {
 /// `None` if no backup is complete.
 pub fn choose(found: &[DiscoveredBackup]) -> Option<DefaultBackup<'_>> {
     let mut doubts = doubts(found);
-    let whole: Vec<&DiscoveredBackup> = found.iter().filter(|b| is_a_clusters(b)).collect();
+    let mut whole: Vec<&DiscoveredBackup> = found.iter().filter(|b| is_a_clusters(b)).collect();
+    let lineage = histories::lineage_of(histories::candidates(&whole).first().copied()?);
+    let descent = Descent::new(lineage, None);
+    let history =
+        |b: &DiscoveredBackup| histories::number_in(lineage, Some(&b.facts), b.created_at);
+    whole.retain(|b| history(b).is_some_and(|n| descent.contains(n, histories::data_as_of(b))));
+    whole.sort_by_key(|b| history(b));
     let newest = *whole.last()?;
     // A safety backup contains the data that a restore replaced. A final backup counts only if it
     // is the latest one.
@@ -200,6 +219,12 @@ pub fn chosen<'a>(
     found: &'a [DiscoveredBackup],
     cluster: &str,
 ) -> Result<Option<&'a DiscoveredBackup>> {
+    let whole: Vec<&DiscoveredBackup> = found.iter().filter(|b| is_a_clusters(b)).collect();
+    let candidates = histories::candidates(&whole);
+    if candidates.len() > 1 {
+        let subject = format!("cluster {}", mainstay_model::error::sanitize(cluster));
+        return Err(histories::ask_to_choose(&subject, &candidates));
+    }
     let (newest, why, older) = match choose(found) {
         None => {
             found.iter().rev().try_for_each(DiscoveredBackup::refuse_unchecked)?;

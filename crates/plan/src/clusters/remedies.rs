@@ -72,6 +72,8 @@ pub struct RestorePoint {
     pub until: Option<Time>,
     /// The restored cluster has the writes up to this time.
     pub as_of: Time,
+    /// Whether a restore or an upgrade has replaced this data since.
+    pub is_replaced: bool,
 }
 
 /// Those that lose nothing come first. Otherwise the gentler step comes before the harsher one.

@@ -14,6 +14,7 @@ use mainstay_drivers::{
 use mainstay_model::{
     BackupId, ClusterId, Error, NodeId, StorageId,
     backup::{BackupMetadata, RestoreStep},
+    history::Provenance,
 };
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -45,6 +46,8 @@ verbs! {
         repositories: Vec<RepositoryRef>,
         /// The tags of the new snapshots: backup ID, cluster, kind and creation time.
         label: SnapshotLabel,
+        /// The history that the backup records in its metadata.
+        #[serde(default)] provenance: Option<Box<Provenance>>,
         /// The barrier that gives a group's backups one point in time; `None` outside a group.
         #[serde(rename = "party")] barrier: Option<GroupBarrier>,
         /// The earlier backup to read changes against; `None` reads all data.

@@ -6,7 +6,7 @@ use mainstay_drivers::{
     storage::{DiscoveredRepository, RepositoryRef, SnapshotLabel, StorageSpec},
     test_results::TestVerdicts,
 };
-use mainstay_model::{Secret, Time};
+use mainstay_model::{Secret, Time, history::Provenance};
 use serde::{Deserialize, Serialize};
 
 verbs! {
@@ -32,7 +32,7 @@ verbs! {
     /// Stores the control plane's backup from `control-plane/<backup id>` in this agent's data
     /// directory, and deletes all but the newest `keep` backups in the repository, if the storage
     /// allows it.
-    StoreControlPlane { repository: RepositoryRef, label: SnapshotLabel, keep: u64 } -> StoredControlPlane;
+    StoreControlPlane { repository: RepositoryRef, label: SnapshotLabel, provenance: Provenance, keep: u64 } -> StoredControlPlane;
     /// Stores the results of restore tests in the repository of the tested backups, replacing the
     /// earlier record. Idempotent for the same `label.backup`.
     StoreTestResults as "StoreTests" { repository: RepositoryRef, label: SnapshotLabel, engine: String, engine_version: String, tests: TestVerdicts } -> Done;

@@ -50,6 +50,8 @@ verbs! {
     /// and the staging directory `label` to `data`. Does nothing if `label` is gone and `aside`
     /// exists. With an empty `label`, it only renames `data`.
     SwapData { plan: NodePlan, label: String, aside: String } -> Done where on plan.id;
+    /// Returns whether the directory `aside` next to the node's data exists and has files.
+    HasInactiveData { plan: NodePlan, aside: String } -> bool where on plan.id;
     /// Undoes `SwapData`: renames `data` to `label`, and `aside` to `data`.
     SwapBack { plan: NodePlan, label: String, aside: String } -> Done where on plan.id;
     /// Removes a directory that `StageRestore` or `SwapData` left under the node's root. Never

@@ -23,7 +23,7 @@ use crate::{
         backups::{
             self,
             cold::{self, ColdCapture},
-            schedules,
+            histories, schedules,
         },
         clusters::{
             topology::{self, Topology},
@@ -307,10 +307,12 @@ async fn read_once(
     let barrier = s.barrier.clone();
     let is_replica = plan.id != topology.primary()?.id && shards.is_empty();
     let cold = s.cold.map(|how| cold::sources(topology, how)).transpose()?;
+    let provenance = histories::provenance(&mut *cx.app.store.read().await?, &s.cluster).await?;
     let verb = CaptureBackup {
         plan,
         repositories,
         label,
+        provenance: Some(Box::new(provenance.clone())),
         barrier,
         base,
         lag_limits,
@@ -319,6 +321,10 @@ async fn read_once(
         cold,
     };
     let mut results = or_cancelled(cx, ask_agent(cx, verb)).await?;
+    // The agent of an earlier release does not record it.
+    for stored in results.iter_mut().flatten() {
+        stored.facts.provenance.get_or_insert_with(|| Box::new(provenance.clone()));
+    }
     // Unlogged tables are always empty on a replica: only the primary knows whether they have rows.
     let unlogged = if is_replica {
         unlogged::find(&cx.app, topology).await.unwrap_or_default()

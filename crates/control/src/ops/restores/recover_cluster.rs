@@ -12,7 +12,7 @@ use crate::{
         backups::back_up,
         restores::restore_new::{self, RestoreNew},
     },
-    plan::backups::suspicious,
+    plan::backups::{histories, suspicious},
     services::{
         backups::{self, offsite, wal_catalogue},
         restores::recovery_keys,
@@ -224,6 +224,8 @@ async fn catalogue(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<
             .iter_mut()
             .filter(|backup| backup.id == s.new.backup)
             .for_each(wal_catalogue::accept_unverified);
+        let chosen = found.backups.iter().find(|backup| backup.backup == s.new.backup);
+        inventory.lineage = chosen.map(histories::lineage_of).cloned().unwrap_or_default();
         let points = inventory.restore_points(None);
         s.new.until = points
             .iter()

@@ -10,6 +10,7 @@ use crate::{
         restores::replicas::Coverages,
     },
     services::{
+        backups::histories::{self, Replacement},
         clusters::{
             routes::{self, RoutingMode},
             topology::{self, Topology},
@@ -72,20 +73,31 @@ pub async fn start_restored(cx: &StepContext<App>, plan: NodePlan) -> Result<()>
     call_agent(cx, EnsureAccounts { plan }).await.map(drop)
 }
 
+/// Begins the history of the data that this operation has put in place. It can be repeated.
+pub async fn begin_history(
+    cx: &StepContext<App>,
+    tx: &mut Tx,
+    cluster: &ClusterId,
+    replacement: Replacement<'_>,
+) -> Result<()> {
+    histories::begin(tx, cluster, &cx.operation, replacement, cx.app.now()).await
+}
+
 /// Lets clients at the primary whose data was just replaced. That data counts from now on, also in
 /// a cluster that was closed.
-pub async fn serve_replaced_data(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
+pub async fn serve_replaced_data(
+    cx: &StepContext<App>,
+    cluster: &ClusterId,
+    replacement: Replacement<'_>,
+) -> Result<()> {
     let mut topology = topology::load(&cx.app, cluster).await?;
+    let mut tx = cx.app.store.begin_write().await?;
+    begin_history(cx, &mut tx, cluster, replacement).await?;
     if topology.cluster.setup.interrupted_by.take().is_some() {
-        let mut tx = cx.app.store.begin_write().await?;
         end_interruption(&mut tx, cluster).await?;
-        set_phase(
-            &mut tx,
-            cluster,
-            Some((ClusterStatus::Restoring, "the replicas are being rebuilt")),
-        )
-        .await?;
-        store::commit(tx).await?;
+        let phase = (ClusterStatus::Restoring, "the replicas are being rebuilt");
+        set_phase(&mut tx, cluster, Some(phase)).await?;
     }
+    store::commit(tx).await?;
     routes::set_mode(cx, &topology, &RoutingMode::PrimaryOnly).await
 }

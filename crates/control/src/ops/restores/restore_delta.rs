@@ -394,6 +394,7 @@ async fn record(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()>
         }
         store::restores::update(tx, &row).await?;
     }
+    replace_steps::begin_history(cx, tx, &s.base.cluster, s.base.replacement()).await?;
     wal_catalogue::end_chain(
         tx,
         &s.base.cluster,

@@ -21,7 +21,7 @@ use crate::{
     },
     plan,
     services::{
-        backups::{self, cold, wal_catalogue},
+        backups::{self, cold, histories::Replacement, wal_catalogue},
         clusters::{
             masking, preconditions,
             routes::{self, RoutingMode},
@@ -128,6 +128,11 @@ impl State {
         }
     }
 
+    pub(super) fn replacement(&self) -> Replacement<'_> {
+        let was_serving = self.safety.is_some() || self.refresh;
+        Replacement::Restore { backup: &self.backup, until: self.until, was_serving }
+    }
+
     fn receivers(&self) -> Vec<NodeId> {
         shard_steps::receivers(&self.node, &self.shards).into_iter().map(|(node, _)| node).collect()
     }
@@ -196,7 +201,7 @@ impl Operation for RestoreInPlace {
             }
             Effect::Start => replace_steps::start_restored(cx, topology.plan_of(&s.node)?).await,
             Effect::Serve => {
-                replace_steps::serve_replaced_data(cx, &s.cluster).await?;
+                replace_steps::serve_replaced_data(cx, &s.cluster, s.replacement()).await?;
                 s.away_until.get_or_insert(cx.app.now());
                 Ok(())
             }
@@ -374,6 +379,9 @@ async fn abandon(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()
     }
     if !cx.may_have_run(Steps::Swap) {
         return Ok(());
+    }
+    if cx.has_passed(Steps::Start) {
+        replace_steps::begin_history(cx, tx, &s.cluster, s.replacement()).await?;
     }
     if s.voters.is_empty() && cx.has_passed(Steps::Start) && !cx.has_passed(Steps::Reseed) {
         s.coverages.fence_unrebuilt(cx, tx, &s.cluster).await?;

@@ -13,7 +13,7 @@ use crate::{
         submit::label,
     },
     services::{
-        backups::wal_catalogue,
+        backups::{histories::Replacement, wal_catalogue},
         clusters::{
             preconditions, routes,
             topology::{self, Topology},
@@ -49,6 +49,10 @@ pub struct State {
 }
 
 impl State {
+    fn replacement(&self) -> Replacement<'_> {
+        Replacement::Undo { aside: &self.aside }
+    }
+
     fn plans(&self, topology: &Topology) -> Result<Vec<NodePlan>> {
         std::iter::once(&self.node).chain(&self.voters).map(|node| topology.plan_of(node)).collect()
     }
@@ -118,7 +122,7 @@ impl Operation for UndoRestore {
                 if topology.cluster.is_sharded() {
                     shard_steps::settled(cx, &s.cluster).await?;
                 }
-                replace_steps::serve_replaced_data(cx, &s.cluster).await
+                replace_steps::serve_replaced_data(cx, &s.cluster, s.replacement()).await
             }
             Effect::Reseed if s.voters.is_empty() => {
                 replicas::reseed_by_delta(cx, &topology, OldData::Keep, &s.coverages)
@@ -209,6 +213,7 @@ impl Operation for UndoRestore {
             )
             .await;
         }
+        replace_steps::begin_history(cx, tx, &s.cluster, s.replacement()).await?;
         if s.voters.is_empty() && !cx.has_passed(Steps::Reseed) {
             s.coverages.fence_unrebuilt(cx, tx, &s.cluster).await?;
         }

@@ -4,8 +4,11 @@
 use crate::{
     Actor, App,
     ops::{
-        clusters::start_stop::{restart_node::RestartNode, start::StartCluster},
-        clusters::{delete::cluster::DeleteCluster, upgrade::undo::UndoUpgrade},
+        clusters::{
+            delete::cluster::DeleteCluster,
+            start_stop::{restart_node::RestartNode, start::StartCluster},
+            upgrade::undo::UndoUpgrade,
+        },
         hosts::with_machines::WithMachines,
         restores::{
             extract::Extract, fresh_backup::RefreshLatest, restore_delta::DeltaRestore,
@@ -23,26 +26,26 @@ use crate::{
         restores::{self, RestoreRequest},
     },
     services::{
-        backups::wal_catalogue,
+        backups::offsite,
         clusters::topology::{Topology, cached_clusters},
         nodes::{destroy, shards},
     },
 };
 use futures::future::join_all;
 use mainstay_model::{
-    Error, ErrorCode, ErrorKind, OperationId, OptionalExtension, Result, Time,
+    Error, ErrorCode, ErrorKind, OperationId, Result, Time,
     cluster::{Cluster, ClusterStatus, DesiredState},
     node::{Node, NodeStatus},
     remedy::{Remedy, RemedyAction, RemedyLoss},
 };
 use mainstay_operations::{ExecutionStatus, LockMode, Operation};
 use mainstay_store::{self as store, Paging, dry_run::until_effect, restores::RestoreFilter};
-use std::time::Duration;
+use std::{cmp::Reverse, time::Duration};
 
 /// A request whose checks take longer is offered all the same: slow is not refused.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many backups are tried until one can be restored.
-const BACKUPS: i64 = 3;
+const BACKUPS: usize = 3;
 
 /// Operations whose completion discards what clients have written.
 const REPLACING: [&str; 9] = [
@@ -324,31 +327,34 @@ async fn silent_host(app: &App, node: &Node) -> Result<Option<SilentHost>> {
     Ok(Some(SilentHost { name: known.host.name, has_other_clusters }))
 }
 
+/// The end of the WAL archive and the newest backups. Replaced data is offered only if there is no
+/// other.
 async fn restore_points(app: &App, view: &ClusterView) -> Result<Vec<RestorePoint>> {
-    let mut backups = vec![];
-    for source in std::iter::once(&view.cluster.id).chain(&view.cluster.setup.recovered_from) {
-        backups.extend(
-            store::backups::newest_good(&mut *app.store.read().await?, source, BACKUPS).await?,
-        );
-    }
-    let mut points: Vec<_> = backups
-        .iter()
-        .map(|backup| RestorePoint {
-            backup: backup.id.clone(),
-            until: None,
-            as_of: backup.data_as_of(),
+    let conn = &mut *app.store.read().await?;
+    let live = offsite::inventory(conn, &view.cluster.id).await?;
+    let mut inventory = live.with_replaced_data();
+    let is_replaced = inventory.lineage != live.lineage;
+    let replayed = inventory.newest().filter(|point| point.replays_wal);
+    inventory.parts.clear();
+    let mut plain = inventory.restore_points(None);
+    // A running Mainstay knows of every restore, so it need not doubt a safety backup.
+    plain.sort_by_key(|point| Reverse((point.history, point.at)));
+    plain.dedup_by_key(|point| point.backup.clone());
+    let replayed = replayed.filter(|end| plain.first().is_none_or(|newest| newest.at < end.at));
+    let own = replayed.into_iter().chain(plain.into_iter().take(BACKUPS));
+    let mut points: Vec<_> = own
+        .map(|point| RestorePoint {
+            until: point.replays_wal.then_some(point.at),
+            as_of: point.at,
+            backup: point.backup,
+            is_replaced,
         })
         .collect();
-    let end = view
-        .log
-        .window()
-        .map(|window| window.to)
-        .filter(|end| points.first().is_none_or(|newest| newest.as_of < *end));
-    if let Some(end) = end
-        && let Ok(Some(chosen)) =
-            wal_catalogue::choose_for_restore(app, &view.cluster.id, None, end).await.optional()
-    {
-        points.insert(0, RestorePoint { backup: chosen.base.id, until: Some(end), as_of: end });
+    if let Some(source) = &view.cluster.setup.recovered_from {
+        for backup in store::backups::newest_good(conn, source, BACKUPS as i64).await? {
+            let as_of = backup.data_as_of();
+            points.push(RestorePoint { backup: backup.id, until: None, as_of, is_replaced: false });
+        }
     }
     Ok(points)
 }

@@ -79,7 +79,7 @@ pub async fn add(
 }
 
 /// The row of an automatic backup into all storages of the cluster.
-pub(crate) async fn first_backup(
+async fn first_backup(
     app: &App,
     tx: &mut Tx,
     cluster: &Cluster,

@@ -13,6 +13,7 @@ use crate::{
             topology::{self, Topology},
         },
         hosts::{builds, engines},
+        restores::replaced_data,
     },
 };
 use mainstay_drivers::upgrade::{MinorUpgradePlan, UpgradePlan, compare_versions, same_series};
@@ -398,6 +399,18 @@ pub async fn undoable(app: &App, cluster: &Cluster) -> Result<PreviousVersion> {
             ErrorCode::PrimaryChanged,
             "another node was promoted after the upgrade; promote the upgraded node first",
         ));
+    }
+    // An abandoned undo may have moved the data back already.
+    let is_settled = cluster.setup.interrupted_by.is_none();
+    if is_settled
+        && replaced_data::is_gone(app, &cluster.id, &previous.node, &previous.label).await?
+    {
+        let sentence = format!(
+            "the upgrade of {} cannot be undone: the data of version {} is not on the node's disk; \
+             restore a backup of that version to a new cluster",
+            cluster.name, previous.release.version
+        );
+        return Err(Error::conflict(ErrorCode::NothingToUndo, sentence));
     }
     refuse_missing(app, &cluster.engine, &previous.release.version).await?;
     Ok(previous)

@@ -6,6 +6,7 @@ use crate::{
     plan::hosts::claims::{Start, decide, outrank},
     requests::{people::tokens, restores::reconcile::RECOVERED_AT},
     services::{
+        backups::{histories::FirstBackup, own_history},
         hosts::{
             self,
             claims::{self, Record},
@@ -155,6 +156,10 @@ pub async fn take_over(app: &App, first: &Host, confirm: Option<&str>) -> Result
     }
     let claim = outrank(&highest, app.now(), &app.first_host_description().await?.host_name);
     let mut tx = app.store.begin_write().await?;
+    own_history::note_take_over(&mut tx, record.claim.number, claim.number, app.now()).await?;
+    for cluster in store::clusters::all_alive(&mut tx).await? {
+        FirstBackup::default().save(&mut tx, &cluster.id).await?;
+    }
     claims::write(&mut tx, &Record { claim, moved_from: None, replaced: None, ..record }).await?;
     // The other control plane has rebuilt etcd without this machine.
     leaders::change_in(&mut tx, |stored| stored.is_rebuilding |= stored.coordination.has_etcd())

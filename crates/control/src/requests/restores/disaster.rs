@@ -5,7 +5,9 @@
 //! Mainstay starts and takes over its hosts and storages. No progress is stored: what is still to
 //! do follows from which nodes have data.
 
+pub mod coverage;
 mod engine;
+mod objections;
 pub mod plan;
 pub mod prepare;
 pub mod rehearse;
@@ -26,6 +28,25 @@ pub struct Options {
     pub without_storages: Vec<String>,
     /// Whether installed builds are used, and none is installed.
     pub use_installed: bool,
+    /// Names or IDs of clusters that may come back with less than was off-site, or not at all.
+    pub allow_data_loss: Vec<String>,
+    /// Without it, the user is asked if a group that has no schedule would go far back.
+    pub groups: Option<GroupChoice>,
+}
+
+/// The time at which the members of a group come back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GroupChoice {
+    /// All come back at the newest time that they have in common.
+    Together,
+    /// Each comes back at its own newest time.
+    Newest,
+}
+
+impl Options {
+    fn allows_loss(&self, id: &ClusterId, name: &str) -> bool {
+        self.allow_data_loss.iter().any(|allowed| allowed == id.as_str() || allowed == name)
+    }
 }
 
 /// Shows what the recovery is doing.

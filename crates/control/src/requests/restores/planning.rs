@@ -111,6 +111,7 @@ pub async fn plan(
         planned.plan.warnings.extend(
             inventory.newer_than(planned.plan.recovery_point, &planned.backup.cluster_name),
         );
+        planned.plan.warnings.extend(inventory.replaced(&planned.backup));
         planned.plan.warnings.extend(inventory.older_with_messages(&planned.backup));
     }
     if request.accept_differences {

@@ -10,6 +10,8 @@
 
 pub mod adopt;
 pub mod findings;
+mod lineages;
+pub(crate) mod repositories;
 mod wal_parts;
 
 pub use adopt::Believe;
@@ -21,7 +23,7 @@ use crate::{
         people::tokens,
         restores::reconcile::findings::{Gaps, Lying, ReconcileReport, Seen},
     },
-    services::{journal::StoreDatabase, storages},
+    services::{backups::histories, journal::StoreDatabase, storages},
 };
 use mainstay_drivers::storage::{STORAGE_EMPTY, StorageLocation, StorageSpec, Storages};
 use mainstay_model::{
@@ -77,7 +79,10 @@ pub async fn settle(
     revoke_the_file(&mut tx, now).await?;
     end_backups(&mut tx, now).await?;
     end_restores(&mut tx, now).await?;
+    histories::infer_once(&mut tx).await?;
     for cluster in store::clusters::all_alive(&mut tx).await? {
+        let lineage = histories::lineage(&mut tx, &cluster.id).await?;
+        histories::set_recovered(&mut tx, &cluster.id, lineage).await?;
         settled.clusters.push(cluster.name.to_string());
         release(&mut tx, cluster).await?;
     }
@@ -96,11 +101,9 @@ pub async fn settle(
     store::kv::put(&mut tx, RECOVERED_AT, &now.to_string()).await?;
     store::commit(tx).await?;
     let rows = store::storages::all(&mut *opened.read().await?).await?;
-    let seen = look_for_copies(opened, storages, &rows, origin.local, &mut settled).await?;
-    adopt::all(opened, storages, &seen, believe, now, &mut settled).await?;
-    wal_parts::all(opened, storages, &seen, &mut settled).await?;
     settled.clusters.sort();
-    settled.gaps.save(opened).await.map(|()| settled)
+    search(opened, storages, &rows, origin.local, believe, now, &mut settled).await?;
+    Ok(settled)
 }
 
 /// Searches the storages that could not be read when the database was recovered.
@@ -121,9 +124,24 @@ pub async fn search_again(
     if rows.is_empty() {
         return Ok(());
     }
-    let seen = look_for_copies(opened, storages, &rows, local, &mut settled).await?;
-    adopt::all(opened, storages, &seen, believe, now, &mut settled).await?;
-    wal_parts::all(opened, storages, &seen, &mut settled).await?;
+    search(opened, storages, &rows, local, believe, now, &mut settled).await
+}
+
+/// Corrects the records by these storages, and saves what is left open.
+async fn search(
+    opened: &Store,
+    storages: &dyn Storages,
+    rows: &[StorageRow],
+    local: &Path,
+    believe: Believe,
+    now: Time,
+    settled: &mut ReconcileReport,
+) -> Result<()> {
+    let promises = lineages::promises(opened).await?;
+    let seen = look_for_copies(opened, storages, rows, local, settled).await?;
+    adopt::all(opened, storages, &seen, believe, now, settled).await?;
+    wal_parts::all(opened, storages, &seen, settled).await?;
+    lineages::note_broken(opened, promises, &mut settled.gaps).await?;
     settled.gaps.save(opened).await
 }
 
@@ -266,7 +284,11 @@ async fn look_for_copies(
     for row in rows {
         let spec = storages::spec(opened, row).await?;
         match content(storages, &spec, location::is_offsite(row)).await {
-            Ok(found) => {
+            Ok(listed) => {
+                repositories::account(opened, storages, row, &listed, &mut settled.gaps).await?;
+                let of_edition = listed.into_iter().filter(|(.., edition)| *edition == row.edition);
+                let found: Lying =
+                    of_edition.map(|(project, cluster, _)| (project, cluster)).collect();
                 if found.is_empty()
                     && matches!(&spec.place, StorageLocation::Local { path } if path == local)
                 {
@@ -295,20 +317,18 @@ async fn look_for_copies(
 }
 
 /// A missing directory is empty, unless it is off-site; a storage that does not respond is unknown.
-async fn content(storages: &dyn Storages, spec: &StorageSpec, is_offsite: bool) -> Result<Lying> {
+async fn content(
+    storages: &dyn Storages,
+    spec: &StorageSpec,
+    is_offsite: bool,
+) -> Result<Vec<repositories::Listed>> {
     match spec.place.directory().filter(|path| !path.exists()) {
         Some(path) if is_offsite => Err(Error::unavailable(
             STORAGE_EMPTY,
             format!("{} does not exist; mount it", path.display()),
         )),
-        Some(_) => Ok(Lying::new()),
-        None => {
-            let there = storages.discover(spec).await?.into_iter();
-            Ok(there
-                .filter(|(_, _, edition)| *edition == spec.edition)
-                .map(|(project, cluster, _)| (project, cluster))
-                .collect())
-        }
+        Some(_) => Ok(vec![]),
+        None => storages.discover(spec).await,
     }
 }
 

@@ -1,6 +1,9 @@
 //! Lists a backup that a storage has and Mainstay's records lack.
 
-use crate::{plan::backups::suspicious, services::backups};
+use crate::{
+    plan::backups::{histories::lineage_of, suspicious},
+    services::backups::{self, histories},
+};
 use mainstay_drivers::{storage::DiscoveredBackup, test_results::TestVerdict};
 use mainstay_model::{
     OptionalExtension, Result, Time,
@@ -31,6 +34,10 @@ pub(crate) async fn adopt(
     found: &DiscoveredBackup,
     now: Time,
 ) -> Result<Adoption> {
+    if !histories::lineage(tx, &cluster.id).await?.descends_from(lineage_of(found)) {
+        let why = "it belongs to another history, such as that of a trial recovery";
+        return Ok(Adoption::Declined(why.into()));
+    }
     let fresh = backups::adopted(found.created_at, cluster, kind, found, row);
     let (mut backup, known) = match store::backups::get(tx, &found.backup).await.optional()? {
         Some(known) => (known, true),

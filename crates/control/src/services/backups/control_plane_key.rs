@@ -141,3 +141,8 @@ pub async fn was_recovered_with(opened: &Store, key: &Secret) -> Result<bool> {
     let current = store::secrets::get(&mut conn, opened.sealer(), OWNER, KEY).await?;
     Ok(used.is_some_and(|used| used == *key || current.as_ref() == Some(key)))
 }
+
+/// The key with which the Mainstay of this database opens its own backups.
+pub async fn own_key(recovered: &Store) -> Result<Option<Secret>> {
+    store::secrets::get(&mut *recovered.read().await?, recovered.sealer(), OWNER, OWN_KEY).await
+}

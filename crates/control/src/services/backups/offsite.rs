@@ -5,6 +5,7 @@ use crate::{
     App,
     plan::{
         backups::{
+            histories::number_of,
             offsite::{Assessment, Obstacle, Offsite, OffsitePoint},
             overdue::Intervals,
             restore_points::{self, Inventory, RestorePoint},
@@ -12,7 +13,10 @@ use crate::{
         storages::{health, location},
     },
     services::{
-        backups::{cluster_storages, control_plane_key, groups::LOOKS_BACK, self_backup},
+        backups::{
+            cluster_storages, control_plane_key, groups::LOOKS_BACK, histories,
+            own_history::OwnHistory, self_backup,
+        },
         restores::{kits, recovery_keys},
     },
 };
@@ -21,6 +25,7 @@ use mainstay_model::{
     backup::{Backup, BackupKind},
     cluster::Cluster,
     group::{Group, GroupBackup},
+    history::Lineage,
     schedule::{Schedule, ScheduleOwner, Timing},
 };
 use mainstay_operations::Tx;
@@ -97,7 +102,10 @@ impl RecoveryScope {
             return Ok(Err(Obstacle::NoStorage));
         }
         let conn = &mut *app.store.read().await?;
-        if self.knows(cluster.created_at) {
+        let lineage = histories::lineage(conn, &cluster.id).await?;
+        let own = newest(conn, cluster, last_good, &self.reachable).await?;
+        let own = own.filter(|point| self.finds_history(&lineage, point));
+        if let Some(own) = own.filter(|_| self.knows(cluster.created_at)) {
             let group = self.groups.iter().find(|group| group.members.contains(&cluster.id));
             if let Some(group) = group.filter(|group| {
                 matches!(self.kit, Kit::ControlPlane { .. }) && self.knows(group.created_at)
@@ -105,9 +113,7 @@ impl RecoveryScope {
             {
                 return Ok(Ok(self.shown(point, Some(group))));
             }
-            if let Some(point) = newest(conn, cluster, last_good, &self.reachable).await? {
-                return Ok(Ok(self.shown(point, None)));
-            }
+            return Ok(Ok(self.shown(own, None)));
         }
         let is_own_backup_unreachable =
             matches!(self.kit, Kit::ControlPlane { is_unreachable: true, .. });
@@ -120,6 +126,9 @@ impl RecoveryScope {
         Ok(Err(match (newest(conn, cluster, last_good, &all).await?, self.kit) {
             (None, _) => Obstacle::NoBackup,
             (Some(_), Kit::ControlPlane { .. }) => Obstacle::OwnBackupMissing,
+            (Some(point), Kit::Project) if !self.finds_history(&lineage, &point) => {
+                Obstacle::NoBackup
+            }
             (Some(_), Kit::Project) => Obstacle::KitNotSaved,
         }))
     }
@@ -133,6 +142,15 @@ impl RecoveryScope {
             }
             Kit::Project => true,
         }
+    }
+
+    /// Whether a recovery learns of the live history, from the point's backup or from Mainstay's
+    /// own. Otherwise it would take replaced data for the newest.
+    fn finds_history(&self, lineage: &Lineage, point: &RestorePoint) -> bool {
+        lineage.live().is_none_or(|live| {
+            point.history == live.number
+                || matches!(self.kit, Kit::ControlPlane { .. }) && self.knows(live.began_at)
+        })
     }
 
     async fn of_member(
@@ -176,6 +194,7 @@ async fn kit(app: &App) -> Result<Kit> {
     let saved_at = control_plane_key::saved_at(app).await?;
     let mut rows = self_backup::all_storages(app).await?;
     rows.retain(location::is_offsite);
+    let leads_since = OwnHistory::load(&mut *app.store.read().await?).await?.leads_since;
     let mut backups = vec![];
     let mut is_any_reached = false;
     for row in &rows {
@@ -184,7 +203,8 @@ async fn kit(app: &App) -> Result<Kit> {
             let last = self_backup::standing(app, row).await?.last;
             backups.push(
                 last.filter(|last| last.repository.is_some() && !is_unreachable(row))
-                    .map(|last| last.at),
+                    .map(|last| last.at)
+                    .filter(|at| Some(*at) >= leads_since),
             );
             is_any_reached |= !is_unreachable(row);
         }
@@ -227,6 +247,7 @@ pub(crate) async fn inventory(conn: &mut Tx, cluster: &ClusterId) -> Result<Inve
     Ok(Inventory {
         backups: store::backups::of_cluster(conn, cluster).await?,
         parts: store::wal::parts(conn, cluster).await?,
+        lineage: histories::lineage(conn, cluster).await?,
     })
 }
 
@@ -252,8 +273,13 @@ async fn newest(
                 backups.extend(store::backups::last_good_in(conn, &cluster.id, storage).await?);
             }
         }
-        if backups.iter().all(|backup| backup.kind != BackupKind::PreRestore) {
-            return Ok(Inventory { backups, parts: vec![] }.within(storages).newest());
+        let lineage = histories::lineage(conn, &cluster.id).await?;
+        let is_usual = |backup: &Backup| {
+            backup.kind != BackupKind::PreRestore
+                && number_of(&lineage, backup) == Some(lineage.live_number())
+        };
+        if backups.iter().all(is_usual) {
+            return Ok(Inventory { backups, parts: vec![], lineage }.within(storages).newest());
         }
     }
     Ok(inventory(conn, &cluster.id).await?.within(storages).newest())

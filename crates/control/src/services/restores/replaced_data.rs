@@ -4,13 +4,18 @@
 use crate::{
     App,
     app::failover_state::ReplacedNodeData,
-    services::nodes::{destroy, leaders},
+    services::{
+        clusters::topology,
+        nodes::{destroy, leaders},
+    },
 };
 use mainstay_model::{
-    ClusterId, NodeId, Result, Time,
+    ClusterId, NodeId, OptionalExtension, Result, Time,
     cluster::{Cluster, PreviousVersion},
     restore::Restore,
 };
+use mainstay_operations::Tx;
+use mainstay_rpc::verbs::HasInactiveData;
 use mainstay_store as store;
 
 /// How the directory of the data before a restore or an upgrade is named. That of an undo has
@@ -47,6 +52,37 @@ pub(crate) async fn of_cluster(app: &App, cluster: &Cluster) -> Result<Vec<Repla
             .map(ReplacedData::RebuiltNode),
     );
     Ok(all)
+}
+
+/// Whether the node's host says that this replaced data is not there. A host that cannot tell, such
+/// as one with an earlier release, leaves the answer to the undo itself.
+pub(crate) async fn is_gone(
+    app: &App,
+    cluster: &ClusterId,
+    node: &NodeId,
+    aside: &str,
+) -> Result<bool> {
+    let plan = topology::load(app, cluster).await?.plan_of(node)?;
+    let answer = app.agent.call(&HasInactiveData { plan, aside: aside.into() }).await;
+    Ok(matches!(answer, Ok(false)))
+}
+
+/// Forgets the replaced data that was lost with a machine, so that no undo is offered.
+pub(crate) async fn forget_lost(app: &App, cluster: &Cluster) -> Result<()> {
+    for data in of_cluster(app, cluster).await? {
+        let Some(label) = data.label() else { continue };
+        let mut is_lost = true;
+        for node in data.nodes() {
+            // A node that was removed has taken its data with it.
+            is_lost &= is_gone(app, &cluster.id, &node, label).await.optional()?.unwrap_or(true);
+        }
+        if is_lost {
+            let mut tx = app.store.begin_write().await?;
+            data.forget(&mut tx).await?;
+            store::commit(tx).await?;
+        }
+    }
+    Ok(())
 }
 
 impl ReplacedData {
@@ -102,6 +138,11 @@ impl ReplacedData {
             }
         }
         let mut tx = app.store.begin_write().await?;
+        self.forget(&mut tx).await?;
+        store::commit(tx).await.map(|()| true)
+    }
+
+    async fn forget(&self, tx: &mut Tx) -> Result<()> {
         match self {
             ReplacedData::Restore(restore) => {
                 let row = Restore {
@@ -109,20 +150,18 @@ impl ReplacedData {
                     previous_until: None,
                     ..Restore::clone(restore)
                 };
-                store::restores::update(&mut tx, &row).await?;
+                store::restores::update(tx, &row).await?;
             }
             ReplacedData::Upgrade(cluster, old) => {
-                let mut row = store::clusters::get(&mut tx, cluster).await?;
+                let mut row = store::clusters::get(tx, cluster).await?;
                 row.setup.previous_version = row.setup.previous_version.filter(|now| *now != **old);
-                store::clusters::update(&mut tx, &row).await?;
+                store::clusters::update(tx, &row).await?;
             }
             ReplacedData::RebuiltNode(aside) => {
-                leaders::change_in(&mut tx, |stored| {
-                    stored.replaced_data.retain(|other| other != aside)
-                })
-                .await?
+                leaders::change_in(tx, |stored| stored.replaced_data.retain(|other| other != aside))
+                    .await?
             }
         }
-        store::commit(tx).await.map(|()| true)
+        Ok(())
     }
 }

@@ -9,9 +9,13 @@
 use crate::{
     App,
     plan::storages::location,
-    services::backups::{
-        control_plane_key,
-        self_backup::{self, KEEP, LastSelfBackup, SelfBackupStatus},
+    services::{
+        backups::{
+            control_plane_key,
+            own_history::{self, OwnHistory},
+            self_backup::{self, KEEP, LastSelfBackup, SelfBackupStatus},
+        },
+        restores::kits,
     },
     tasks::supervisor::activate,
 };
@@ -19,6 +23,7 @@ use mainstay_drivers::storage::{CONTROL_PLANE_KIND, SnapshotLabel};
 use mainstay_model::{
     BackupId, Error, OperationId, Result, Time,
     alert::{AlertCondition, AlertKind},
+    history::Provenance,
 };
 use mainstay_operations::{ExecutionStatus, OperationFilter};
 use mainstay_rpc::verbs::{StoreControlPlane, StoredControlPlane};
@@ -42,15 +47,29 @@ const AT_LAST_SECONDS: f64 = 600.0;
 /// The same if there is no copy yet.
 const FIRST_SECONDS: f64 = 60.0;
 const DAY_SECONDS: f64 = 86_400.0;
-/// After a failure.
+/// After a failure, unless the change is urgent or the storage has passed a check since.
 const AGAIN_SECONDS: f64 = 300.0;
 /// A copy that is this late causes an alert: two attempts have failed by then.
 const LATE_SECONDS: f64 = 3_600.0;
 /// How many of the latest operations are compared to notice a change.
 const RECENT: usize = 50;
-/// A recovery without these changes would lack a cluster or could not log in to it, so they wait
-/// for no pause.
-const URGENT: [&str; 12] = [
+/// A recovery without these changes would lack a cluster, bring it back in another state, or could
+/// not log in to it. So they wait for no pause.
+const URGENT: &[&str] = &[
+    "delete_cluster",
+    "delete_cluster_and_machines",
+    "purge_cluster",
+    "stop_cluster",
+    "start_cluster",
+    "restore_in_place",
+    "restore_delta",
+    "undo_restore",
+    "undo_upgrade",
+    "update_cluster",
+    "convert_to_shards",
+    "reshard",
+    "migrate",
+    "back_up_group",
     "create_cluster",
     "create_cluster_on_machines",
     "restore_new",
@@ -66,6 +85,7 @@ const URGENT: [&str; 12] = [
 ];
 /// The least time between two copies for urgent changes.
 const URGENT_SECONDS: f64 = 10.0;
+const URGENT_LATE_SECONDS: f64 = 60.0;
 
 /// The copies in one storage.
 #[derive(Debug, Clone, PartialEq)]
@@ -91,6 +111,10 @@ pub struct ObservedChanges {
 pub async fn run(app: Arc<App>, is_automatic: bool, shutdown: CancellationToken) {
     let Some(dir) = app.options.self_backup_dir.clone() else { return };
     let mut seen: Option<ObservedChanges> = None;
+    if is_automatic {
+        // After a recovery or take-over, the storages must learn at once which history is live.
+        activate(&app, NAME, check(&app, &dir, &mut seen, false)).await;
+    }
     loop {
         let asked = tokio::select! {
             () = shutdown.cancelled() => return,
@@ -119,16 +143,20 @@ pub async fn check(
     let waited = now.seconds_since(last.since);
     let ready = asked || quiet || waited >= AT_LAST_SECONDS;
     let urgent_at = last_urgent_change(app).await?;
+    let leads_since = OwnHistory::load(&mut *app.store.read().await?).await?.leads_since;
+    let leads_since = leads_since.filter(|at| *at <= now);
     let mut due = Vec::new();
     for row in taking(app).await? {
         let standing = self_backup::standing(app, &row).await?;
         let copied_at = standing.last.as_ref().map(|last| last.at);
-        let is_urgent = urgent_at > copied_at
-            && copied_at.is_none_or(|at| now.seconds_since(at) >= URGENT_SECONDS);
-        let is_time = ready
-            || is_urgent && location::is_offsite(&row)
-            || standing.last.is_none() && waited >= FIRST_SECONDS;
-        if asked || (is_time && is_due(&standing, &last.mark, now)) {
+        let is_rested = |at: Time| now.seconds_since(at).abs() >= URGENT_SECONDS;
+        let has_returned = standing.error.is_some()
+            && row.last_check.as_ref().is_some_and(|c| c.ok && Some(c.at) > standing.tried_at);
+        let is_urgent = location::is_offsite(&row)
+            && (leads_since > standing.tried_at
+                || urgent_at > copied_at && standing.tried_at.is_none_or(is_rested));
+        let is_time = ready || standing.last.is_none() && waited >= FIRST_SECONDS;
+        if asked || is_urgent || has_returned || (is_time && is_due(&standing, &last.mark, now)) {
             due.push((row, standing));
         }
     }
@@ -138,6 +166,8 @@ pub async fn check(
         }
         return Ok(());
     }
+    // A storage that has failed may keep the others waiting again.
+    due.sort_by_key(|(_, standing)| standing.error.is_some());
     copy(app, dir, &last.mark.clone(), due).await
 }
 
@@ -161,16 +191,24 @@ async fn mark(app: &App) -> Result<String> {
     Ok(format!("{acts}/{ended}/{}", newest.as_ref().map_or("", OperationId::as_str)))
 }
 
-/// When an [`URGENT`] operation last succeeded, or a kit was saved.
+/// When an [`URGENT`] operation last succeeded, a history began, a kit was saved, or the way to a
+/// storage changed.
 async fn last_urgent_change(app: &App) -> Result<Option<Time>> {
     let recent = app.runner.list(OperationFilter::default(), None, RECENT).await?.items;
     let urgent = recent.iter().filter(|operation| {
         operation.status == ExecutionStatus::Succeeded && URGENT.contains(&operation.kind.as_str())
     });
-    Ok(urgent
-        .filter_map(|operation| operation.finished_at)
-        .chain(control_plane_key::saved_at(app).await?)
-        .max())
+    let mut times: Vec<Time> = urgent.filter_map(|operation| operation.finished_at).collect();
+    times.extend(control_plane_key::saved_at(app).await?);
+    let conn = &mut *app.store.read().await?;
+    let own = OwnHistory::load(conn).await?;
+    times.extend(own.urgent_at.into_iter().chain(own.leads_since));
+    let storages = store::storages::all(conn).await?;
+    for row in storages.iter().filter(|row| location::is_offsite(row)) {
+        times.push(kits::changed_at(conn, row, &storages).await?);
+    }
+    // No copy would ever be later than a time that a wrong clock has recorded.
+    Ok(times.into_iter().filter(|at| *at <= app.now()).max())
 }
 
 /// The storages that get new copies.
@@ -194,10 +232,11 @@ async fn copy(
     for cluster in crate::services::clusters::topology::cached_clusters(app).await?.clusters() {
         crate::services::storages::repositories::own_key(app, &cluster.id).await?;
     }
+    let provenance = own_history::provenance(&mut *app.store.read().await?).await?;
     let laid = lay(app, dir, &id).await;
     for (row, mut standing) in due {
         let stored = match &laid {
-            Ok(_) => put(app, &row, &id, made_at).await,
+            Ok(_) => put(app, &row, &id, made_at, provenance.clone()).await,
             Err(e) => Err(e.clone()),
         };
         standing.tried_at = Some(made_at);
@@ -284,6 +323,7 @@ async fn put(
     row: &StorageRow,
     id: &BackupId,
     made_at: Time,
+    provenance: Provenance,
 ) -> Result<StoredControlPlane> {
     let repository = self_backup::repository(app, row).await?;
     let label = SnapshotLabel {
@@ -294,7 +334,7 @@ async fn put(
         description: "Mainstay's own database and its key".into(),
         created_at: made_at,
     };
-    let verb = StoreControlPlane { repository, label, keep: KEEP };
+    let verb = StoreControlPlane { repository, label, provenance, keep: KEEP };
     // The copy's own ID takes the place of an operation's, so that a repeated request stores it
     // only once.
     app.agent.perform(id.as_str(), app.now().micros(), &verb, |_| {}).await
@@ -304,10 +344,12 @@ async fn put(
 pub async fn list(app: &App) -> Result<Vec<CopyView>> {
     let mark = mark(app).await?;
     let now = app.now();
+    let urgent_at = last_urgent_change(app).await?;
     let mut all = Vec::new();
     for row in taking(app).await? {
         let standing = self_backup::standing(app, &row).await?;
-        let late = is_late(&standing, &mark, row.created_at, now);
+        let late = is_late(&standing, &mark, row.created_at, now)
+            || lacks_urgent_change(&row, &standing, urgent_at, now);
         let SelfBackupStatus { last, tried_at, error, .. } = standing;
         all.push(CopyView { storage_name: row.name.to_string(), last, late, tried_at, error });
     }
@@ -321,10 +363,13 @@ pub(crate) async fn late(app: &App) -> Result<Vec<AlertCondition>> {
     }
     let mark = mark(app).await?;
     let now = app.now();
+    let urgent_at = last_urgent_change(app).await?;
     let mut all = Vec::new();
     for row in taking(app).await? {
         let standing = self_backup::standing(app, &row).await?;
-        if is_late(&standing, &mark, row.created_at, now) {
+        if is_late(&standing, &mark, row.created_at, now)
+            || lacks_urgent_change(&row, &standing, urgent_at, now)
+        {
             all.push(condition(&row, &standing));
         }
     }
@@ -377,6 +422,19 @@ fn is_late(standing: &SelfBackupStatus, mark: &str, added: Time, now: Time) -> b
     let age = now.seconds_since(newest);
     let covered = standing.last.as_ref().is_some_and(|l| l.covers == mark);
     age >= DAY_SECONDS + LATE_SECONDS || (!covered && age >= LATE_SECONDS)
+}
+
+/// Whether an off-site storage has failed to take an urgent change for a while.
+fn lacks_urgent_change(
+    row: &StorageRow,
+    standing: &SelfBackupStatus,
+    urgent_at: Option<Time>,
+    now: Time,
+) -> bool {
+    location::is_offsite(row)
+        && standing.error.is_some()
+        && urgent_at > standing.last.as_ref().map(|last| last.at)
+        && urgent_at.is_some_and(|at| now.seconds_since(at) >= URGENT_LATE_SECONDS)
 }
 
 #[cfg(test)]

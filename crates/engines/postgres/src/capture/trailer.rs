@@ -163,6 +163,7 @@ impl BackupTrailer {
             users: vec![],
             shards: vec![],
             slots: None,
+            provenance: None,
             contents: None,
             engine: node.plan.engine.clone(),
             engine_version: begun.version.clone(),

@@ -7,7 +7,7 @@ fn far(stop: u64) -> Backup {
 }
 
 fn offsite(backups: &[Backup], parts: &[WalPart]) -> Inventory {
-    Inventory { backups: backups.to_vec(), parts: parts.to_vec() }
+    Inventory { backups: backups.to_vec(), parts: parts.to_vec(), ..Inventory::default() }
         .within(std::slice::from_ref(&*FAR))
 }
 

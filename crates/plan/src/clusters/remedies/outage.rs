@@ -189,10 +189,12 @@ fn from_elsewhere(facts: &RemedyFacts, reason: &str) -> Vec<Remedy> {
 }
 
 fn restore(facts: &RemedyFacts, point: &RestorePoint, reason: &str) -> Remedy {
-    let RestorePoint { backup, until, as_of } = point;
+    let RestorePoint { backup, until, as_of, is_replaced } = point;
     let option = until.map(|until| format!(" --until {until}")).unwrap_or_default();
     let command = format!("restore run {backup} --to {}{option}", facts.cluster.name);
-    let title = if until.is_some() {
+    let title = if *is_replaced {
+        format!("Restore backup {backup}, although its data was replaced since")
+    } else if until.is_some() {
         "Restore to the end of the WAL archive".into()
     } else {
         format!("Restore backup {backup}")

@@ -99,6 +99,7 @@ impl Case {
                 backup: BackupId::new(),
                 until: None,
                 as_of: at(0),
+                is_replaced: false,
             }],
             abandoned_restore: None,
             settle_seconds: 60.0,

@@ -8,7 +8,10 @@ use crate::{
     app::call_agent,
     ops::{clusters::create_cluster, nodes::node_steps, submit::label},
     services::{
-        backups::wal_catalogue,
+        backups::{
+            histories::{self, Replacement},
+            wal_catalogue,
+        },
         clusters::{
             routes,
             topology::{self, Topology},
@@ -85,7 +88,12 @@ impl Operation for StartEmpty {
                 )
                 .await
             }
-            Db::Finish => node_steps::set_phase(tx, &s.cluster, None).await,
+            Db::Finish => {
+                let now = cx.app.now();
+                histories::begin(tx, &s.cluster, &cx.operation, Replacement::Unrelated, now)
+                    .await?;
+                node_steps::set_phase(tx, &s.cluster, None).await
+            }
         }
     }
 

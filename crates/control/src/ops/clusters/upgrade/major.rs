@@ -19,10 +19,9 @@ use crate::{
         submit::{child, label},
     },
     services::{
+        backups::histories::Replacement,
         clusters::{
-            preconditions,
-            routes::{self, RoutingMode},
-            running,
+            preconditions, routes, running,
             topology::{self, Topology},
         },
         nodes::destroy::{self, Coverage},
@@ -125,7 +124,7 @@ impl Operation for UpgradeCluster {
             }
             Effect::Start => replace_steps::start_restored(cx, topology.plan_of(&s.node)?).await,
             Effect::Serve => {
-                routes::set_mode(cx, &topology, &RoutingMode::PrimaryOnly).await?;
+                replace_steps::serve_replaced_data(cx, &s.cluster, Replacement::Upgrade).await?;
                 s.away_until.get_or_insert(cx.app.now());
                 Ok(())
             }
@@ -238,6 +237,7 @@ async fn abandon(cx: &StepContext<App>, tx: &mut Tx, s: &State, is_recorded: boo
         s.coverages.fence_unrebuilt(cx, tx, &s.cluster).await?;
     }
     if is_recorded {
+        replace_steps::begin_history(cx, tx, &s.cluster, Replacement::Upgrade).await?;
         keep(cx, tx, &s.cluster, replaced(cx, s)).await
     } else if cx.may_have_run(Steps::Swap) {
         let coverage = Coverage::Unknown("an upgrade was abandoned halfway".into());

@@ -15,6 +15,7 @@ use crate::{
         submit::label,
     },
     services::{
+        backups::histories::Replacement,
         clusters::{preconditions, routes, topology},
         nodes::destroy::{self, Coverage},
     },
@@ -45,6 +46,12 @@ pub struct State {
     pub returning: Vec<DbUser>,
     #[serde(default)]
     pub coverages: Coverages,
+}
+
+impl State {
+    fn replacement(&self) -> Replacement<'_> {
+        Replacement::Undo { aside: &self.old.label }
+    }
 }
 
 const FORWARD: &str = "past the point of no return";
@@ -95,7 +102,9 @@ impl Operation for UndoUpgrade {
                     .map(drop)
             }
             Effect::Start => replace_steps::start_restored(cx, plan).await,
-            Effect::Serve => replace_steps::serve_replaced_data(cx, &s.cluster).await,
+            Effect::Serve => {
+                replace_steps::serve_replaced_data(cx, &s.cluster, s.replacement()).await
+            }
             Effect::Reseed => replicas::reseed(cx, &topology, &s.coverages).await,
             Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
             Effect::OpenEndpoint => routes::route_by_role(cx, &s.cluster).await,
@@ -184,6 +193,7 @@ impl Operation for UndoUpgrade {
             )
             .await;
         }
+        replace_steps::begin_history(cx, tx, &s.cluster, s.replacement()).await?;
         if !cx.has_passed(Steps::Reseed) {
             s.coverages.fence_unrebuilt(cx, tx, &s.cluster).await?;
         }

@@ -25,7 +25,10 @@ use crate::{
         },
     },
     services::{
-        backups::wal_catalogue,
+        backups::{
+            histories::{self, Replacement},
+            wal_catalogue,
+        },
         clusters::{
             preconditions,
             routes::{self, RoutingMode},
@@ -414,6 +417,7 @@ async fn record(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
     if s.reinstates {
         let node = store::nodes::get(tx, &s.node).await?;
         store::nodes::update(tx, &Node { phase: None, ..node }).await?;
+        histories::begin(tx, &s.cluster, &cx.operation, Replacement::Unrelated, now).await?;
         wal_catalogue::end_chain(
             tx,
             &s.cluster,

@@ -1,9 +1,10 @@
 //! Decides for each cluster of a recovered database what a disaster recovery does with it.
 
-use super::Options;
+use super::{GroupChoice, Options, coverage, objections};
 use crate::{
     plan::backups::{
         damage::emptied_by_restore,
+        histories::describe,
         restore_points::{self, Inventory, RestorePoint},
     },
     requests::restores::reconcile::{RECOVERED_AT, findings::Gaps},
@@ -29,7 +30,7 @@ pub enum Action {
     Skip(String),
     /// It has no backup, or none that is old enough.
     NoBackup(String),
-    /// A storage that may have newer data could not be read.
+    /// A storage that may have newer data could not be read, or the user has to choose.
     Wait(String),
 }
 
@@ -67,6 +68,20 @@ impl ClusterPlan {
             .map(|copy| copy.storage_name.as_str())
     }
 
+    /// Explains why the data is not that of the newest backup in the storage.
+    fn origin_note(&self, until: Option<Time>) -> Option<String> {
+        let (point, _) = self.best()?;
+        let live = self.inventory.lineage.live().filter(|live| live.number != point.history)?;
+        let event = describe(live);
+        Some(match until.is_some_and(|until| until < live.began_at) {
+            true => format!("it gets the data that it had at that time, before {event}"),
+            false => format!(
+                "no good backup was stored after {event}, so it gets the data that it went back to \
+                 then; data that was replaced is not used"
+            ),
+        })
+    }
+
     pub fn is_lost(&self) -> bool {
         matches!(self.action, Action::Restore(_) | Action::NoBackup(_) | Action::Wait(_))
     }
@@ -78,7 +93,12 @@ pub async fn plan(
     options: &Options,
     is_lost: &(dyn Fn(&Node) -> bool + Sync),
 ) -> Result<Vec<ClusterPlan>> {
+    coverage::refuse_ambiguous(opened, options).await?;
     let conn = &mut *opened.read().await?;
+    let mut groups = vec![];
+    for project in store::projects::list(conn).await? {
+        groups.extend(store::groups::list(conn, &project.id).await?);
+    }
     let mut known = RecoveryContext {
         gaps: Gaps::load(conn).await?,
         storages: store::storages::all(conn).await?,
@@ -125,10 +145,12 @@ pub async fn plan(
             inventory,
         });
     }
-    for project in store::projects::list(conn).await? {
-        for group in store::groups::list(conn, &project.id).await? {
-            align(conn, &group, &mut all, options.until).await?;
-        }
+    for plan in &mut all {
+        let is_member = groups.iter().any(|group| group.members.contains(&plan.cluster.id));
+        known.require_consent(plan, is_member);
+    }
+    for group in &groups {
+        align(conn, group, &mut all, options).await?;
     }
     all.iter_mut().filter(|plan| plan.is_lost()).for_each(|plan| known.explain(plan));
     all.sort_by_key(|plan| {
@@ -178,12 +200,56 @@ impl RecoveryContext<'_> {
         }))
     }
 
+    /// Holds the cluster back if it would get other data than the newest of its live history,
+    /// unless the user has allowed that.
+    fn require_consent(&self, plan: &mut ClusterPlan, is_member: bool) {
+        let until = self.options.until;
+        let name = &plan.cluster.name;
+        let is_allowed = self.options.allows_loss(&plan.cluster.id, name.as_str());
+        let (inventory, points) = match &plan.action {
+            Action::Restore(points) => (plan.inventory.clone(), points.clone()),
+            Action::NoBackup(why) => {
+                let left = plan.inventory.with_replaced_data();
+                let points = left.restore_points(until);
+                if points.is_empty() && is_allowed {
+                    plan.action = Action::Skip(why.clone());
+                }
+                (left, points)
+            }
+            _ => return,
+        };
+        let Some(best) = points.first() else { return };
+        // The members of a group always leave some seconds out.
+        let tolerance = if is_member { NOTABLE_SECONDS as i64 } else { 0 };
+        let mut reasons =
+            objections::shortfalls(&plan.cluster, &inventory, best, &self.gaps, until);
+        reasons.extend(objections::replaced(&plan.inventory, &inventory, best));
+        reasons.extend(objections::rivals(&inventory, tolerance, until));
+        if reasons.is_empty() {
+            return;
+        }
+        if is_allowed {
+            plan.notes.push("it lacks other or newer data, as --allow-data-loss permits".into());
+            (plan.inventory, plan.action) = (inventory, Action::Restore(points));
+            return;
+        }
+        plan.action = Action::Wait(format!(
+            "{}. To restore the data of {} all the same, repeat this command with \
+             --allow-data-loss {name}",
+            reasons.join("; "),
+            best.at
+        ));
+    }
+
     fn explain(&self, plan: &mut ClusterPlan) {
         let since = plan.best().map(|(_, backup)| backup.created_at);
         let damage = self.gaps.damage.iter().filter(|damage| {
             damage.cluster == plan.cluster.id && (damage.at.is_none() || damage.at >= since)
         });
-        plan.damage = damage.map(|damage| damage.sentence.clone()).collect();
+        if !matches!(plan.action, Action::Wait(_)) {
+            plan.damage = damage.map(|damage| damage.sentence.clone()).collect();
+        }
+        plan.notes.extend(plan.origin_note(self.options.until));
         plan.notes.extend(
             plan.best().and_then(|(_, backup)| emptied_by_restore(backup.metadata.as_ref()?)),
         );
@@ -223,11 +289,12 @@ fn of_lost(
     if !points.is_empty() {
         return Action::Restore(points);
     }
+    let good = inventory.backups.iter().filter(|backup| backup.is_good());
     let oldest =
-        inventory.backups.iter().filter(|backup| backup.is_good()).map(Backup::data_as_of).min();
+        good.map(Backup::data_as_of).filter(|at| until.is_some_and(|until| *at > until)).min();
     Action::NoBackup(match (oldest, inventory.backups.first()) {
         (Some(at), _) => format!(
-            "its oldest backup is from {at}; repeat this command with a later --until, or without it"
+            "it has no backup of the data that it had then, and the next one is from {at}; repeat this command with a later --until, or without it"
         ),
         (None, Some(Backup { id, .. })) => {
             format!(
@@ -263,10 +330,18 @@ async fn align(
     conn: &mut Tx,
     group: &Group,
     all: &mut [ClusterPlan],
-    until: Option<Time>,
+    options: &Options,
 ) -> Result<()> {
+    let until = options.until;
+    let name = &group.name;
     let mut members: Vec<&mut ClusterPlan> =
         all.iter_mut().filter(|plan| group.members.contains(&plan.cluster.id)).collect();
+    if options.groups == Some(GroupChoice::Newest) {
+        for plan in members.iter_mut().filter(|plan| plan.best().is_some()) {
+            plan.notes.push(format!("it may not match the other members of group {name}"));
+        }
+        return Ok(());
+    }
     let inventories: BTreeMap<_, _> =
         members.iter().map(|plan| (plan.cluster.id.clone(), plan.inventory.clone())).collect();
     let waiting = members
@@ -294,15 +369,34 @@ async fn align(
         _ => true,
     };
     let is_whole = members.iter().all(fits);
+    // A schedule shows that the group is meant to come back from its backups, and bounds their age.
+    let is_scheduled = store::schedules::of(conn, group.id.as_str())
+        .await?
+        .iter()
+        .any(|schedule| schedule.enabled);
+    let must_choose = options.groups.is_none() && !is_scheduled && restored.is_none();
+    let held_back = members.iter().filter(|_| must_choose).find_map(|plan| {
+        let together = common.as_ref()?.get(&plan.cluster.id)?.first()?.at;
+        let own = plan.best()?.0.at;
+        (own.seconds_since(together) >= NOTABLE_SECONDS).then(|| format!(
+            "the members of group {name} match only at {together}, and {} has data until {own}. \
+             Repeat this command with --groups together, or with --groups newest. A group with a \
+             schedule comes back together without this question",
+            plan.cluster.name
+        ))
+    });
     for plan in &mut members {
         let Action::Restore(own) = &plan.action else { continue };
-        let name = &group.name;
+        if let Some(question) = &held_back {
+            plan.action = Action::Wait(question.clone());
+            continue;
+        }
         match (&waiting, common.as_ref().and_then(|all| all.get(&plan.cluster.id)).filter(|_| is_whole)) {
             (Some(member), _) => plan.action = Action::Wait(format!("it comes back together with {member}, as both are in group {name}")),
             (None, Some(points)) => {
                 let newer = own.first().filter(|own| own.at.seconds_since(points[0].at) >= NOTABLE_SECONDS);
                 plan.notes
-                    .extend(newer.map(|own| format!("its data until {} is left out, to match the other members of group {name}", own.at)));
+                    .extend(newer.map(|own| format!("its data until {} is left out, to match the other members of group {name}; --groups newest restores it", own.at)));
                 plan.action = Action::Restore(points.clone());
             }
             (None, None) => plan.notes.push(match (&running, restored) {

@@ -8,8 +8,8 @@ use crate::{
         storages::{self, DEFAULT, retire},
     },
 };
-use mainstay_drivers::storage::StorageLocation;
-use mainstay_model::{OptionalExtension, Result, StorageId, Time, cluster::Cluster};
+use mainstay_drivers::storage::{StorageLocation, StorageSpec};
+use mainstay_model::{OptionalExtension, ProjectId, Result, StorageId, Time, cluster::Cluster};
 use mainstay_operations::Tx;
 use mainstay_store::{self as store, Store, storages::StorageRow};
 use std::{collections::BTreeSet, net::IpAddr, path::Path};
@@ -165,6 +165,42 @@ pub async fn isolate(opened: &Store) -> Result<()> {
     }
     for host in store::hosts::all(&mut tx).await? {
         store::hosts::delete(&mut tx, &host.id).await?;
+    }
+    store::commit(tx).await
+}
+
+/// The off-site storages of this project, with one edition of each.
+pub async fn offsite_specs(opened: &Store, project: &ProjectId) -> Result<Vec<StorageSpec>> {
+    let rows = store::storages::list(&mut *opened.read().await?, project).await?;
+    let mut specs = vec![];
+    for row in rows.iter().filter(|row| location::is_offsite(row) && location::takes_backups(row)) {
+        specs.push(storages::spec(opened, row).await?);
+    }
+    Ok(specs)
+}
+
+/// Gives the database a storage, or its login, as a kit has it that is newer than the database.
+pub async fn learn_storage(
+    opened: &Store,
+    project: &ProjectId,
+    spec: &StorageSpec,
+    now: Time,
+) -> Result<()> {
+    let mut tx = opened.begin_write().await?;
+    let new = StorageRow {
+        offsite: Some(true),
+        ..storages::row(project, &spec.name, &spec.place, None, now)?
+    };
+    let rows = store::storages::list(&mut tx, project).await?;
+    let known = rows.into_iter().find(|row| row.name == new.name);
+    let id = match known {
+        Some(known) if known.place == new.place => known.id,
+        Some(_) => return Ok(()),
+        None => store::storages::insert(&mut tx, &new).await.map(|()| new.id.clone())?,
+    };
+    if let Some(secret) = &spec.secret {
+        store::secrets::put(&mut tx, opened.sealer(), id.as_str(), storages::SECRET, secret)
+            .await?;
     }
     store::commit(tx).await
 }

@@ -2,7 +2,7 @@
 //! and checks it there.
 
 use super::{
-    Options, Watcher, engine, finish,
+    Options, Watcher, coverage, engine, finish,
     plan::{self, Action, ClusterPlan},
 };
 use crate::{
@@ -70,6 +70,11 @@ pub async fn all(
         }
         results.push(result);
     }
+    for missing in coverage::load(&app.store, options).await?.missing {
+        let project = missing.project.clone().unwrap_or_default();
+        let result = blank_failure(project, missing.label(), String::new());
+        results.push(RehearsedCluster { reason: Some(missing.reason()), ..result });
+    }
     results.sort_by(|a, b| (&a.project, &a.cluster).cmp(&(&b.project, &b.cluster)));
     Ok(results)
 }
@@ -84,9 +89,10 @@ fn not_tried(plan: &ClusterPlan) -> RehearsedCluster {
         Action::Skip(_) if plan.cluster.setup.attached => {
             (RehearsalResult::Skipped, Some("Mainstay does not run this cluster".into()))
         }
-        Action::Skip(_) => {
+        Action::Skip(_) if plan.cluster.setup.copy.is_some() => {
             (RehearsalResult::Skipped, Some("it is a copy without backups of its own".into()))
         }
+        Action::Skip(_) => (RehearsalResult::Skipped, Some(no_backup())),
         Action::NoBackup(_) => (RehearsalResult::Failed, Some(no_backup())),
         Action::Wait(why) => (RehearsalResult::Failed, Some(why.clone())),
         Action::Restore(_) | Action::Done(_) | Action::Leave => (RehearsalResult::Failed, None),
@@ -102,10 +108,14 @@ fn not_tried(plan: &ClusterPlan) -> RehearsedCluster {
 }
 
 pub(crate) fn failed(project: String, cluster: &Cluster) -> RehearsedCluster {
+    blank_failure(project, cluster.name.to_string(), cluster.engine.clone())
+}
+
+fn blank_failure(project: String, cluster: String, engine: String) -> RehearsedCluster {
     RehearsedCluster {
         project,
-        cluster: cluster.name.to_string(),
-        engine: cluster.engine.clone(),
+        cluster,
+        engine,
         result: RehearsalResult::Failed,
         reason: None,
         backup: None,

@@ -1,18 +1,19 @@
 //! Brings back every lost cluster of a recovered Mainstay, side by side where there is room.
 
 use super::{
-    Options, Watcher, engine, finish,
+    Options, Watcher, coverage, engine, finish,
     plan::{self, Action, ClusterPlan},
     side_by_side::{self, StepNotes},
     survivors, wait_until_free,
 };
 use crate::{
     Actor, App,
-    ops::{backups::child_backup, restores::restore_in_place::RestoreInPlace},
+    ops::restores::restore_in_place::RestoreInPlace,
     plan::backups::restore_points::RestorePoint,
     requests::{
         self,
-        restores::{self, RestoreRequest},
+        backups::first_backup,
+        restores::{self, RestoreRequest, reconcile::findings::MissingCluster},
     },
     services::{
         backups::{
@@ -21,6 +22,7 @@ use crate::{
         },
         clusters::topology,
         monitoring::probe,
+        restores::replaced_data,
     },
 };
 use futures::{StreamExt, stream::FuturesUnordered};
@@ -66,6 +68,21 @@ pub struct ClusterResult {
     /// Why it failed or was skipped.
     pub reason: Option<String>,
     pub notes: Vec<String>,
+}
+
+impl From<&MissingCluster> for ClusterResult {
+    fn from(missing: &MissingCluster) -> ClusterResult {
+        ClusterResult {
+            project: missing.project.clone().unwrap_or_default(),
+            cluster: missing.label(),
+            engine: String::new(),
+            result: RecoveryOutcome::Failed,
+            data_as_of: None,
+            endpoint: String::new(),
+            reason: Some(missing.reason()),
+            notes: vec![],
+        }
+    }
 }
 
 struct Recovery<'a> {
@@ -114,6 +131,12 @@ pub async fn all(
     for plan in &others {
         results.push(recovery.recover(plan).await);
     }
+    for cluster in &clusters {
+        replaced_data::forget_lost(app, cluster).await?;
+    }
+    coverage::remember_choices(&app.store, options).await?;
+    results
+        .extend(coverage::load(&app.store, options).await?.missing.iter().map(ClusterResult::from));
     results.sort_by(|a, b| (&a.project, &a.cluster).cmp(&(&b.project, &b.cluster)));
     Ok(results)
 }
@@ -222,6 +245,9 @@ impl<'a> Recovery<'a> {
                 .into_iter()
                 .find(|new| new.cluster.id == plan.cluster.id)
                 .ok_or(e.clone())?;
+            if let Action::Wait(why) = &plan.action {
+                return Err(e.with_hint(why));
+            }
             let left =
                 if let Action::Restore(points) = &plan.action { points.as_slice() } else { &[] };
             match left.iter().find(|next| !tried.contains(next)) {
@@ -294,22 +320,9 @@ impl<'a> Recovery<'a> {
                 .await
                 .map_err(|e| e.context("it was stopped before the loss, and runs now"));
         }
-        if cluster.pitr.is_none() {
-            let mut tx = app.store.begin_write().await?;
-            let backup = requests::clusters::storages::first_backup(
-                app,
-                &mut tx,
-                &cluster,
-                "first backup after a recovery".into(),
-            )
-            .await?;
-            child_backup::begin(app, &mut tx, &cluster, &backup, &by.name)
-                .await
-                .map_err(|e| e.context("no new backup was started"))?;
-            store::commit(tx).await?;
-            app.runner.wake();
-        }
-        Ok(())
+        first_backup::start_if_due(app, &cluster.id)
+            .await
+            .map_err(|e| e.context("no new backup was started"))
     }
 }
 

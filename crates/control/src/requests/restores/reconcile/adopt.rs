@@ -1,7 +1,10 @@
 //! Adds backups that were made or finished after the backup of Mainstay's database.
 
 use crate::{
-    requests::restores::reconcile::findings::{ReconcileReport, Seen, open, path},
+    requests::restores::reconcile::{
+        findings::{ReconcileReport, Seen, open, path},
+        lineages,
+    },
     services::{
         backups::adoption::{self, Adoption},
         storages::undeletable,
@@ -41,6 +44,7 @@ pub(crate) async fn all(
             path(&mut *opened.read().await?, &cluster.project, &cluster.id).await?,
             cluster.id.clone(),
         );
+        let mut by_storage = vec![];
         for (id, _) in seen.iter().filter(|(_, lying)| lying.contains(&at)) {
             let row = store::storages::get(&mut *opened.read().await?, id).await?;
             let found = match open(opened, storages, &cluster.id, &row).await {
@@ -51,11 +55,15 @@ pub(crate) async fn all(
                 Err(e) => Err(e),
             };
             match found {
-                Ok(found) => {
-                    settled.found_backups += take(opened, cluster, &row, found, now).await?
-                }
+                Ok(found) => by_storage.push((row, found)),
                 Err(e) => settled.note_unread(&row, Some(cluster), e),
             }
+        }
+        let all: Vec<_> =
+            by_storage.iter().flat_map(|(_, found)| found).map(|(_, backup)| backup).collect();
+        lineages::extend(opened, cluster, &all, now, &mut settled.gaps).await?;
+        for (row, found) in by_storage {
+            settled.found_backups += take(opened, cluster, &row, found, now).await?;
         }
     }
     Ok(())

@@ -6,7 +6,8 @@ use mainstay_drivers::{
     storage::{RepositoryKeys, RepositoryRef, Storage, Storages},
 };
 use mainstay_model::{
-    ClusterId, Error, OptionalExtension, ProjectId, Result, StorageId, Time, cluster::Cluster,
+    ClusterId, ClusterName, Error, OptionalExtension, ProjectId, Result, StorageId, Time,
+    cluster::Cluster,
 };
 use mainstay_store::{self as store, Store, storages::StorageRow};
 use serde::{Deserialize, Serialize};
@@ -39,7 +40,16 @@ pub struct ReconcileReport {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gaps {
     pub unread: Vec<UnreadStorage>,
-    pub damage: Vec<Damage>,
+    /// Backups and parts of WAL archives that are in a storage, and cannot be used.
+    pub damage: Vec<Shortfall>,
+    /// Data that is out of reach for another reason.
+    #[serde(default)]
+    pub shortfalls: Vec<Shortfall>,
+    #[serde(default)]
+    pub missing: Vec<MissingCluster>,
+    /// What the storages have, and a recovery rightly leaves out.
+    #[serde(default)]
+    pub notes: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,18 +60,66 @@ pub struct UnreadStorage {
     pub why: String,
 }
 
-/// A backup or a part of a WAL archive that is in a storage, and cannot be used.
+/// Data of a cluster that was stored, and that a recovery cannot use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Damage {
+pub struct Shortfall {
     pub cluster: ClusterId,
     /// When it was stored, if that can be read.
     pub at: Option<Time>,
     pub sentence: String,
 }
 
+/// A cluster that has a repository, and that Mainstay's own backup lacks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissingCluster {
+    pub id: ClusterId,
+    /// `None` if its repository could not be read.
+    pub name: Option<ClusterName>,
+    /// The name of its project. `None` if the backup lacks that too.
+    pub project: Option<String>,
+    pub storage: String,
+}
+
+impl MissingCluster {
+    pub fn label(&self) -> String {
+        self.name.as_ref().map_or(self.id.to_string(), ToString::to_string)
+    }
+
+    pub fn advice(&self) -> String {
+        let id = &self.id;
+        match &self.project {
+            Some(name) => format!(
+                "when Mainstay runs, get it back with `mainstay project recovery-key {name} \
+                 --with-storages --file project.kit` and `mainstay recover --key project.kit \
+                 --project {name} --cluster {id}`"
+            ),
+            None => format!(
+                "with the kit of its project, `mainstay recover --key KIT --cluster {id}` gets it back"
+            ),
+        }
+    }
+
+    pub fn reason(&self) -> String {
+        format!(
+            "storage {} has a repository of it, but Mainstay's own backup does not know it. If \
+             there is a newer kit, start again with that. Otherwise, {}. To go on without it, add \
+             --allow-data-loss {}",
+            self.storage,
+            self.advice(),
+            self.id
+        )
+    }
+}
+
 const GAPS: &str = "recovery_gaps";
 
 impl Gaps {
+    pub(crate) fn note(&mut self, sentence: String) {
+        if !self.notes.contains(&sentence) {
+            self.notes.push(sentence);
+        }
+    }
+
     pub(crate) async fn load(conn: &mut AnyConnection) -> Result<Gaps> {
         store::kv::get(conn, GAPS).await?.map_or(Ok(Gaps::default()), |json| {
             serde_json::from_str(&json).map_err(Error::internal)
@@ -103,7 +161,7 @@ impl ReconcileReport {
             row.name,
             why.replace(char::is_control, " ")
         );
-        self.gaps.damage.push(Damage { cluster: cluster.clone(), at, sentence });
+        self.gaps.damage.push(Shortfall { cluster: cluster.clone(), at, sentence });
     }
 }
 

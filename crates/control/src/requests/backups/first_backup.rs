@@ -1,0 +1,137 @@
+//! Gets the first backup of a new history off-site. Until then, a recovery finds only the data that
+//! the history began with, or none.
+
+use crate::{
+    Actor, App,
+    ops::backups::child_backup,
+    plan::{self, storages::location},
+    services::backups::{
+        self, DEFAULT_RETENTION_DAYS, cluster_storages, copy_queue,
+        histories::{self, FirstBackup},
+    },
+};
+use mainstay_model::{
+    ClusterId, ErrorKind, OptionalExtension, Result, StorageId, Time,
+    backup::{Backup, BackupKind, BackupStatus},
+    cluster::{Cluster, DesiredState},
+    history::{HistoryCause, Provenance},
+};
+use mainstay_operations::Tx;
+use mainstay_store::{self as store, storages::StorageRow};
+
+/// The delay after a failed attempt doubles up to about an hour.
+const RETRY_SECONDS: i64 = 15;
+const MAX_DOUBLINGS: u32 = 8;
+
+pub async fn start_all(app: &App) -> Result<()> {
+    let clusters = FirstBackup::clusters(&mut *app.store.read().await?).await?;
+    let mut result = Ok(());
+    for cluster in &clusters {
+        result = result.and(start_if_due(app, cluster).await);
+    }
+    result
+}
+
+pub(crate) async fn start_if_due(app: &App, cluster: &ClusterId) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    let Some(due) = FirstBackup::load(&mut tx, cluster).await? else { return Ok(()) };
+    let row = store::clusters::get(&mut tx, cluster).await.optional()?;
+    let row = row.filter(|row| row.deleted_at.is_none() && !row.setup.attached);
+    let is_done = match row {
+        None => true,
+        Some(row) => match advance(app, &mut tx, &row, due).await {
+            // Another operation has locked the cluster.
+            Err(e) if e.kind == ErrorKind::Conflict => return Ok(()),
+            result => result?,
+        },
+    };
+    if is_done {
+        FirstBackup::clear(&mut tx, cluster).await?;
+    }
+    store::commit(tx).await?;
+    app.runner.wake();
+    Ok(())
+}
+
+/// Returns whether nothing is left to do.
+async fn advance(app: &App, tx: &mut Tx, cluster: &Cluster, due: FirstBackup) -> Result<bool> {
+    if cluster.desired_state != DesiredState::Running || cluster.phase.is_some() {
+        return Ok(false);
+    }
+    let provenance = histories::provenance(tx, &cluster.id).await?;
+    let made = store::backups::of_cluster(tx, &cluster.id).await?;
+    let offsite = offsite_storages(tx, cluster, &made).await?;
+    let history = provenance.lineage.live().filter(|live| live.began_at >= provenance.claim.at);
+    let is_recovered = history.is_some_and(|live| live.cause == HistoryCause::Recovery);
+    if !is_recovered && (offsite.is_empty() || cluster.setup.copy.is_some()) {
+        return Ok(true);
+    }
+    if let Some(first) = made.iter().find(|backup| has_provenance(backup, &provenance)) {
+        // A copy that has failed is retried like any other.
+        let lacks = |id: &StorageId| first.copies.iter().all(|copy| copy.storage != *id);
+        let missing: Vec<_> = offsite.into_iter().map(|row| row.id).filter(lacks).collect();
+        return copy_queue::push(tx, &first.id, &missing).await.map(|()| true);
+    }
+    let is_running = made.iter().any(|backup| backup.status == BackupStatus::Running);
+    // The WAL archive of a new history asks for its base backup by itself.
+    let awaits_base = cluster.pitr.is_some() && history.is_some();
+    if is_running || awaits_base || !may_retry(&due, &offsite, app.now()) {
+        return Ok(false);
+    }
+    let mut storages = cluster_storages::ids(tx, cluster).await?;
+    for row in offsite {
+        if !storages.contains(&row.id) {
+            storages.push(row.id);
+        }
+    }
+    let description = match history.map(|live| live.cause) {
+        Some(HistoryCause::Recovery) => "first backup after a recovery",
+        Some(_) => "first backup after the data was replaced",
+        None => "first backup after a take-over",
+    };
+    let copies = backups::copies_in(tx, &storages).await?;
+    let days = Some(DEFAULT_RETENTION_DAYS);
+    let backup =
+        backups::row(app, cluster, BackupKind::Scheduled, description.into(), days, copies);
+    let operation = child_backup::begin(app, tx, cluster, &backup, &Actor::mainstay().name).await?;
+    let tried = FirstBackup { attempts: due.attempts + 1, last: Some((operation, app.now())) };
+    tried.save(tx, &cluster.id).await.map(|()| false)
+}
+
+fn has_provenance(backup: &Backup, wanted: &Provenance) -> bool {
+    let made = backup.metadata.as_ref().map(plan::backups::histories::provenance);
+    backup.is_restorable()
+        && backup.kind != BackupKind::PreRestore
+        && made.is_some_and(|made| made.lineage == wanted.lineage && made.claim == wanted.claim)
+}
+
+fn may_retry(due: &FirstBackup, offsite: &[StorageRow], now: Time) -> bool {
+    let Some((_, tried_at)) = due.last else { return true };
+    let mut checks = offsite.iter().filter_map(|row| row.last_check.as_ref());
+    let has_passed_check = checks.any(|check| check.ok && check.at > tried_at);
+    let doublings = if has_passed_check { 0 } else { due.attempts.min(MAX_DOUBLINGS) };
+    now >= tried_at.plus_seconds(RETRY_SECONDS << doublings)
+}
+
+/// The off-site storages of the cluster and its schedules. If it has none, those of its newest
+/// off-site backup, where a recovery would find only replaced data.
+async fn offsite_storages(
+    conn: &mut Tx,
+    cluster: &Cluster,
+    newest_first: &[Backup],
+) -> Result<Vec<StorageRow>> {
+    let mut rows = store::storages::list(conn, &cluster.project).await?;
+    rows.retain(|row| location::is_offsite(row) && location::takes_backups(row));
+    let mut usual = cluster_storages::ids(conn, cluster).await?;
+    for schedule in store::schedules::of_cluster(conn, &cluster.id).await? {
+        usual.extend(schedule.storages.into_iter().filter(|_| schedule.enabled));
+    }
+    let used = newest_first.iter().map(|backup| {
+        let good = backup.copies.iter().filter(|copy| copy.is_good());
+        good.map(|copy| copy.storage.clone()).collect()
+    });
+    let mut candidates = std::iter::once(usual).chain(used);
+    let chosen = candidates.find(|ids| rows.iter().any(|row| ids.contains(&row.id)));
+    rows.retain(|row| chosen.as_ref().is_some_and(|ids| ids.contains(&row.id)));
+    Ok(rows)
+}

@@ -1,0 +1,69 @@
+//! Finds the reasons why a cluster's best restore point needs the user's consent.
+
+use crate::{
+    plan::backups::{
+        histories::describe,
+        restore_points::{Inventory, RestorePoint},
+    },
+    requests::restores::reconcile::findings::Gaps,
+};
+use mainstay_model::{Time, cluster::Cluster};
+
+/// Says why the point is, or may be, older than the data that was off-site.
+pub(super) fn shortfalls(
+    cluster: &Cluster,
+    inventory: &Inventory,
+    best: &RestorePoint,
+    gaps: &Gaps,
+    until: Option<Time>,
+) -> Vec<String> {
+    if until == Some(best.at) {
+        return vec![];
+    }
+    // Missing WAL also matters for the times before its end.
+    let limit = until.filter(|_| cluster.pitr.is_none());
+    let matters = |at: Option<Time>| {
+        at.is_none_or(|at| at > best.at && limit.is_none_or(|limit| at <= limit))
+    };
+    let all = gaps.shortfalls.iter().chain(&gaps.damage);
+    let own = all.filter(|gap| gap.cluster == cluster.id && matters(gap.at));
+    let mut sentences: Vec<String> = own.map(|gap| gap.sentence.clone()).collect();
+    if let Some(end) = inventory.wal_after_gap(best) {
+        sentences.push(format!("WAL until {end} is stored, but it has a gap"));
+    }
+    sentences
+}
+
+/// Names the data that an earlier recovery left out, and how to choose it.
+pub(super) fn rivals(
+    inventory: &Inventory,
+    tolerance_seconds: i64,
+    until: Option<Time>,
+) -> Vec<String> {
+    let mut left_out = inventory.left_out(tolerance_seconds);
+    left_out.retain(|(recovery, _)| until.is_none_or(|until| until >= recovery.began_at));
+    let mut sentences = vec![];
+    for (recovery, at) in left_out {
+        let just_before = Time(recovery.began_at.micros() - 1);
+        sentences.push(format!(
+            "two histories compete: {} may have been a trial, and left out the data until {at}. To \
+             get that data in place of what was written after that recovery, repeat this command \
+             with --until {}",
+            describe(recovery),
+            just_before.format_for_flag()
+        ));
+    }
+    sentences
+}
+
+/// Says why only replaced data is left. `left` has that data.
+pub(super) fn replaced(live: &Inventory, left: &Inventory, best: &RestorePoint) -> Option<String> {
+    let next = live.lineage.get(left.lineage.live_number() + 1)?;
+    let backup = left.backups.iter().find(|backup| backup.id == best.backup)?;
+    Some(format!(
+        "no storage has a good backup of its live data. Only data from before {} is left, with \
+         version {}",
+        describe(next),
+        backup.engine_version
+    ))
+}

@@ -1,0 +1,101 @@
+//! Learns from a cluster's backups which histories began after the backup of Mainstay's database,
+//! and notices data that this database knew of and the storages no longer have.
+
+use crate::{
+    plan::{
+        backups::{
+            histories::{describe, lineage_of, provenance, tips},
+            restore_points::RestorePoint,
+        },
+        storages::location,
+    },
+    requests::restores::reconcile::findings::{Gaps, Shortfall},
+    services::backups::{histories, offsite, own_history, wal_catalogue},
+};
+use mainstay_drivers::storage::DiscoveredBackup;
+use mainstay_model::{ClusterId, Result, StorageId, Time, cluster::Cluster};
+use mainstay_store::{self as store, Store};
+
+/// Extends the cluster's lineage to the last history that the backups show. Histories of mere
+/// attempts and of overruled control planes do not count.
+pub(super) async fn extend(
+    opened: &Store,
+    cluster: &Cluster,
+    found: &[&DiscoveredBackup],
+    now: Time,
+    gaps: &mut Gaps,
+) -> Result<()> {
+    let mut tx = opened.begin_write().await?;
+    let own = own_history::provenance(&mut tx).await?;
+    let known = histories::lineage(&mut tx, &cluster.id).await?;
+    let mut later = found.to_vec();
+    later.retain(|backup| {
+        let made = provenance(&backup.facts);
+        made.lineage.live_number() > known.live_number()
+            && made.lineage.descends_from(&known)
+            && !made.is_attempt
+            && !own.overrules(&made.claim)
+    });
+    let mut tips = tips(&later);
+    tips.sort_by_key(|tip| provenance(&tip.facts).claim.number);
+    let live = tips.pop().map_or(&known, lineage_of);
+    if *live != known {
+        histories::set_recovered(&mut tx, &cluster.id, live.clone()).await?;
+        wal_catalogue::end_chain(&mut tx, &cluster.id, now, "the data was replaced").await?;
+    }
+    for rival in tips {
+        let sentence = format!(
+            "backup {} from {} belongs to a competing history; `mainstay recover --cluster` \
+             restores it with --backup",
+            rival.backup, rival.created_at
+        );
+        gaps.shortfalls.push(Shortfall { cluster: cluster.id.clone(), at: None, sentence });
+    }
+    let foreign = found.iter().filter(|backup| !live.descends_from(lineage_of(backup)));
+    if let Some(newest) = foreign.max_by_key(|backup| backup.created_at)
+        && let Some(history) = lineage_of(newest).live()
+    {
+        gaps.note(format!(
+            "backup {} of {} is not used: it has the data after {}, and Mainstay did not go on with \
+             that history",
+            newest.backup,
+            cluster.name,
+            describe(history)
+        ));
+    }
+    store::commit(tx).await
+}
+
+/// The off-site restore points by the database's records.
+pub(super) async fn promises(opened: &Store) -> Result<Vec<(ClusterId, RestorePoint)>> {
+    let conn = &mut *opened.read().await?;
+    let rows = store::storages::all(conn).await?;
+    let offsite: Vec<StorageId> =
+        rows.into_iter().filter(location::is_offsite).map(|row| row.id).collect();
+    let mut all = vec![];
+    for cluster in store::clusters::all_alive(conn).await? {
+        let point = offsite::inventory(conn, &cluster.id).await?.within(&offsite).newest();
+        all.extend(point.map(|point| (cluster.id, point)));
+    }
+    Ok(all)
+}
+
+/// Call it when the records have been corrected by the storages.
+pub(super) async fn note_broken(
+    opened: &Store,
+    promises: Vec<(ClusterId, RestorePoint)>,
+    gaps: &mut Gaps,
+) -> Result<()> {
+    let conn = &mut *opened.read().await?;
+    for (cluster, promised) in promises {
+        let left = offsite::inventory(conn, &cluster).await?.newest();
+        if left.is_none_or(|left| (left.history, left.at) < (promised.history, promised.at)) {
+            let sentence = format!(
+                "its data until {} was off-site, and the storages no longer have it",
+                promised.at
+            );
+            gaps.shortfalls.push(Shortfall { cluster, at: Some(promised.at), sentence });
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,202 @@
+//! Stores the lineage of each cluster, and which clusters need the first backup of a history.
+
+use crate::{plan::backups::histories, services::backups::own_history};
+use mainstay_model::{
+    BackupId, ClusterId, OperationId, OptionalExtension, Result, Time,
+    cluster::Cluster,
+    history::{HistoryCause, HistoryPoint, Lineage, Provenance},
+    restore::RestoreStatus,
+};
+use mainstay_operations::Tx;
+use mainstay_store::{self as store, Paging, restores::RestoreFilter};
+use serde::{Deserialize, Serialize};
+
+const FIRST_BACKUP_PREFIX: &str = "first_backup_due/";
+const INFERRED: &str = "histories_inferred";
+
+#[derive(Default, Serialize, Deserialize)]
+struct Record {
+    lineage: Lineage,
+    /// Whether Mainstay's own database was recovered since the live history began.
+    may_be_lost: bool,
+}
+
+fn key(cluster: &ClusterId) -> String {
+    format!("lineage/{cluster}")
+}
+
+async fn read(conn: &mut Tx, cluster: &ClusterId) -> Result<Record> {
+    Ok(store::kv::get_json(conn, &key(cluster)).await?.unwrap_or_default())
+}
+
+pub(crate) async fn lineage(conn: &mut Tx, cluster: &ClusterId) -> Result<Lineage> {
+    Ok(read(conn, cluster).await?.lineage)
+}
+
+/// What a backup of the cluster records if it is made now.
+pub(crate) async fn provenance(conn: &mut Tx, cluster: &ClusterId) -> Result<Provenance> {
+    let lineage = lineage(conn, cluster).await?;
+    Ok(Provenance { lineage, ..own_history::provenance(conn).await? })
+}
+
+/// Sets the lineage that a recovery of Mainstay's own database has found.
+pub(crate) async fn set_recovered(
+    tx: &mut Tx,
+    cluster: &ClusterId,
+    lineage: Lineage,
+) -> Result<()> {
+    store::kv::put_json(tx, &key(cluster), &Record { lineage, may_be_lost: true }).await
+}
+
+pub(crate) async fn forget(tx: &mut Tx, cluster: &ClusterId) -> Result<()> {
+    store::kv::delete(tx, &key(cluster)).await
+}
+
+/// How an operation has replaced a cluster's data.
+#[derive(Clone, Copy)]
+pub enum Replacement<'a> {
+    /// `was_serving` says whether the cluster had data that could be read before.
+    Restore {
+        backup: &'a BackupId,
+        until: Option<Time>,
+        was_serving: bool,
+    },
+    /// `aside` names the directory that returns. It ends with the operation that set it aside.
+    Undo {
+        aside: &'a str,
+    },
+    Upgrade,
+    /// No backup is known to have the new data.
+    Unrelated,
+}
+
+/// Begins the history of the operation, unless it has begun. Call it before clients can write.
+pub(crate) async fn begin(
+    tx: &mut Tx,
+    cluster: &ClusterId,
+    operation: &OperationId,
+    replacement: Replacement<'_>,
+    now: Time,
+) -> Result<()> {
+    let Record { mut lineage, may_be_lost } = read(tx, cluster).await?;
+    let (cause, origin) = match replacement {
+        Replacement::Restore { backup, until, was_serving } => {
+            let is_recovery = may_be_lost && !was_serving;
+            let cause = if is_recovery { HistoryCause::Recovery } else { HistoryCause::Restore };
+            (cause, restored_point(tx, cluster, &lineage, backup, until).await?)
+        }
+        Replacement::Undo { aside } => {
+            let undone = lineage.histories().iter().find(|history| aside.ends_with(&history.id));
+            let origin = undone.map(|undone| HistoryPoint {
+                history: undone.number.saturating_sub(1),
+                at: undone.began_at,
+            });
+            (HistoryCause::Undo, origin)
+        }
+        Replacement::Upgrade => {
+            (HistoryCause::Upgrade, Some(HistoryPoint { history: lineage.live_number(), at: now }))
+        }
+        Replacement::Unrelated => (HistoryCause::Other, None),
+    };
+    if lineage.begin(operation.as_str(), cause, now, origin) {
+        store::kv::put_json(tx, &key(cluster), &Record { lineage, may_be_lost: false }).await?;
+        FirstBackup::default().save(tx, cluster).await?;
+        own_history::note_urgent_change(tx, now).await?;
+    }
+    Ok(())
+}
+
+async fn restored_point(
+    conn: &mut Tx,
+    cluster: &ClusterId,
+    lineage: &Lineage,
+    backup: &BackupId,
+    until: Option<Time>,
+) -> Result<Option<HistoryPoint>> {
+    let backup = store::backups::get(conn, backup).await.optional()?;
+    let Some(backup) = backup.filter(|backup| backup.cluster == *cluster) else { return Ok(None) };
+    let at = until.unwrap_or(backup.data_as_of());
+    Ok(histories::number_of(lineage, &backup).map(|history| HistoryPoint { history, at }))
+}
+
+/// Earlier releases recorded restores and upgrades, but no histories. This derives them, once.
+pub(crate) async fn infer_once(tx: &mut Tx) -> Result<()> {
+    if store::kv::get(tx, INFERRED).await?.is_some() {
+        return Ok(());
+    }
+    for cluster in store::clusters::all_alive(tx).await? {
+        let lineage = infer(tx, &cluster).await?;
+        if lineage.live().is_some() {
+            let record = Record { lineage, may_be_lost: false };
+            store::kv::put_json(tx, &key(&cluster.id), &record).await?;
+        }
+    }
+    store::kv::put(tx, INFERRED, "yes").await
+}
+
+async fn infer(conn: &mut Tx, cluster: &Cluster) -> Result<Lineage> {
+    let filter = RestoreFilter {
+        target: Some(cluster.id.clone()),
+        status: Some(RestoreStatus::Completed),
+        ..RestoreFilter::default()
+    };
+    let restores = store::restores::list(conn, &filter, &Paging::default()).await?.items;
+    let in_place = restores.iter().filter(|restore| restore.in_place);
+    let mut events: Vec<_> =
+        in_place.filter_map(|restore| Some((restore.finished_at?, Some(restore)))).collect();
+    events.extend(cluster.setup.previous_version.as_ref().map(|previous| (previous.since, None)));
+    events.sort_by_key(|(at, _)| *at);
+    let mut lineage = Lineage::default();
+    for (at, restore) in events {
+        let Some(restore) = restore else {
+            lineage.begin("upgrade", HistoryCause::Upgrade, at, None);
+            continue;
+        };
+        let origin =
+            restored_point(conn, &cluster.id, &lineage, &restore.backup, restore.until).await?;
+        lineage.begin(restore.id.as_str(), HistoryCause::Restore, at, origin);
+    }
+    Ok(lineage)
+}
+
+/// A backup that is due because a history has begun, or because this control plane has taken over.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct FirstBackup {
+    pub attempts: u32,
+    /// The operation of the last attempt, and when it began.
+    pub last: Option<(OperationId, Time)>,
+}
+
+impl FirstBackup {
+    fn key(cluster: &ClusterId) -> String {
+        format!("{FIRST_BACKUP_PREFIX}{cluster}")
+    }
+
+    pub async fn clusters(conn: &mut Tx) -> Result<Vec<ClusterId>> {
+        let keys = store::kv::keys(conn, FIRST_BACKUP_PREFIX).await?;
+        let ids = keys.iter().map(|key| key.trim_start_matches(FIRST_BACKUP_PREFIX));
+        Ok(ids.filter_map(ClusterId::parse).collect())
+    }
+
+    pub async fn load(conn: &mut Tx, cluster: &ClusterId) -> Result<Option<FirstBackup>> {
+        store::kv::get_json(conn, &Self::key(cluster)).await
+    }
+
+    pub async fn save(&self, tx: &mut Tx, cluster: &ClusterId) -> Result<()> {
+        store::kv::put_json(tx, &Self::key(cluster), self).await
+    }
+
+    pub async fn clear(tx: &mut Tx, cluster: &ClusterId) -> Result<()> {
+        store::kv::delete(tx, &Self::key(cluster)).await
+    }
+
+    pub async fn is_made_by(conn: &mut Tx, operation: &OperationId) -> Result<bool> {
+        for cluster in Self::clusters(conn).await? {
+            let last = Self::load(conn, &cluster).await?.and_then(|due| due.last);
+            if last.is_some_and(|(id, _)| id == *operation) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}

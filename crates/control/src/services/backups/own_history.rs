@@ -1,0 +1,101 @@
+//! Stores the lineage of Mainstay's own database, and which other control planes a user has decided
+//! against.
+
+use crate::{App, services::hosts::claims};
+use mainstay_model::{
+    OperationId, Result, Time,
+    history::{HistoryCause, HistoryPoint, Lineage, MAX_HISTORIES, Provenance},
+};
+use mainstay_operations::Tx;
+use mainstay_store::{self as store, Store};
+use serde::{Deserialize, Serialize};
+use std::ops::RangeInclusive;
+
+const KEY: &str = "own_history";
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct OwnHistory {
+    pub lineage: Lineage,
+    overruled: Vec<RangeInclusive<i64>>,
+    is_attempt: bool,
+    /// When this control plane began to lead after a recovery or take-over. An own backup from
+    /// before does not lead a recovery to this history.
+    pub leads_since: Option<Time>,
+    /// The time of the last change that must go off-site at once, and ends no operation.
+    pub urgent_at: Option<Time>,
+}
+
+impl OwnHistory {
+    pub async fn load(conn: &mut Tx) -> Result<OwnHistory> {
+        Ok(store::kv::get_json(conn, KEY).await?.unwrap_or_default())
+    }
+
+    /// The time of the own backup that the last recovery has used.
+    pub fn recovered_from(&self) -> Option<Time> {
+        Some(self.lineage.live()?.origin?.at)
+    }
+
+    fn overrule(&mut self, claims: RangeInclusive<i64>) {
+        if !claims.is_empty() && !self.overruled.contains(&claims) {
+            self.overruled.push(claims);
+            self.overruled.drain(..self.overruled.len().saturating_sub(MAX_HISTORIES));
+        }
+    }
+}
+
+async fn change(tx: &mut Tx, change: impl FnOnce(&mut OwnHistory)) -> Result<()> {
+    let mut own = OwnHistory::load(tx).await?;
+    change(&mut own);
+    store::kv::put_json(tx, KEY, &own).await
+}
+
+/// What a backup of Mainstay's own database records if it is made now.
+pub(crate) async fn provenance(conn: &mut Tx) -> Result<Provenance> {
+    let OwnHistory { lineage, overruled, is_attempt, .. } = OwnHistory::load(conn).await?;
+    let claim = claims::read(conn).await?.unwrap_or_default().claim;
+    Ok(Provenance { lineage, claim, overruled, is_attempt })
+}
+
+/// Begins a history in a database that comes from the backup of that time. `passed_over` are the
+/// claims of the control planes whose histories the recovery does not follow.
+pub async fn begin_recovery(
+    recovered: &Store,
+    backup_at: Time,
+    passed_over: &[i64],
+    now: Time,
+) -> Result<()> {
+    let mut tx = recovered.begin_write().await?;
+    change(&mut tx, |own| {
+        let origin = HistoryPoint { history: own.lineage.live_number(), at: backup_at };
+        own.lineage.begin(OperationId::new().as_str(), HistoryCause::Recovery, now, Some(origin));
+        passed_over.iter().for_each(|claim| own.overrule(*claim..=*claim));
+        own.is_attempt = true;
+    })
+    .await?;
+    store::commit(tx).await
+}
+
+/// Call it when a user has started Mainstay. Until then, a recovery is only an attempt, which a
+/// later one ignores.
+pub async fn note_started(app: &App) -> Result<()> {
+    if !OwnHistory::load(&mut *app.store.read().await?).await?.is_attempt {
+        return Ok(());
+    }
+    let mut tx = app.store.begin_write().await?;
+    change(&mut tx, |own| (own.is_attempt, own.leads_since) = (false, Some(app.now()))).await?;
+    store::commit(tx).await
+}
+
+/// Overrules the control planes that have led between this one's former claim and its new one.
+pub(crate) async fn note_take_over(tx: &mut Tx, former: i64, new: i64, now: Time) -> Result<()> {
+    change(tx, |own| {
+        own.overrule(former.saturating_add(1)..=new.saturating_sub(1));
+        own.leads_since = Some(now);
+    })
+    .await
+}
+
+pub(crate) async fn note_urgent_change(tx: &mut Tx, now: Time) -> Result<()> {
+    change(tx, |own| own.urgent_at = Some(now)).await
+}

@@ -1,0 +1,194 @@
+//! Decides which backups have data of the live history, and which histories compete.
+
+#[cfg(test)]
+mod tests;
+
+use mainstay_drivers::storage::DiscoveredBackup;
+use mainstay_model::{
+    Error, ErrorCode, Time,
+    backup::{Backup, BackupMetadata},
+    error::sanitize,
+    history::{History, HistoryCause, HistoryPoint, Lineage, Provenance},
+};
+use std::{cmp::Reverse, sync::LazyLock};
+
+/// A recovery that left newer data out may have been a trial or a mistake. Once its history has
+/// lasted this long, it was meant.
+pub const PROBATION_SECONDS: f64 = 86_400.0;
+
+/// A backup of an earlier release counts as one of the first history, by the first control plane.
+pub fn provenance(facts: &BackupMetadata) -> &Provenance {
+    static FIRST: LazyLock<Provenance> = LazyLock::new(Provenance::default);
+    facts.provenance.as_deref().unwrap_or(&FIRST)
+}
+
+/// The number of the backup's history. `None` if it is not in this lineage. For a backup of an
+/// earlier release, the time decides.
+pub fn number_in(lineage: &Lineage, facts: Option<&BackupMetadata>, made_at: Time) -> Option<u32> {
+    match facts.and_then(|facts| facts.provenance.as_ref()) {
+        Some(made) => lineage.descends_from(&made.lineage).then(|| made.lineage.live_number()),
+        None => Some(lineage.number_at(made_at)),
+    }
+}
+
+pub fn number_of(lineage: &Lineage, backup: &Backup) -> Option<u32> {
+    number_in(lineage, backup.metadata.as_ref(), backup.created_at)
+}
+
+/// The data that a history descends from: its own, then that of its origin until it branched off,
+/// and so on. It ends at an upgrade, as the data before that needs another version.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Descent(Vec<HistoryPoint>);
+
+impl Descent {
+    /// The descent of the history that was live at `until`, or of the live one.
+    pub fn new(lineage: &Lineage, until: Option<Time>) -> Descent {
+        let at = until.unwrap_or(Time(i64::MAX));
+        let newest = HistoryPoint { history: lineage.number_at(at), at };
+        let origin = |point: &HistoryPoint| {
+            let history = lineage.get(point.history)?;
+            let is_usable = history.cause != HistoryCause::Upgrade;
+            history.origin.filter(|origin| is_usable && origin.history < history.number)
+        };
+        let mut points: Vec<_> = std::iter::successors(Some(newest), origin).collect();
+        if lineage.get(newest.history).is_none() {
+            // Among histories that are no longer remembered, only the time can decide.
+            let forgotten = (0..newest.history).rev().take(MAX_FORGOTTEN);
+            points.extend(forgotten.map(|history| HistoryPoint { history, at }));
+        }
+        Descent(points)
+    }
+
+    /// The time until which the data of this history counts. `None` if none of it does.
+    pub fn limit(&self, history: u32) -> Option<Time> {
+        self.0.iter().find(|point| point.history == history).map(|point| point.at)
+    }
+
+    pub fn contains(&self, history: u32, at: Time) -> bool {
+        self.limit(history).is_some_and(|limit| at <= limit)
+    }
+
+    /// Whether the history is one that the newest history only descends from.
+    pub fn is_ancestor(&self, history: u32) -> bool {
+        self.0.first().is_some_and(|newest| newest.history != history)
+    }
+}
+
+const MAX_FORGOTTEN: usize = 1000;
+
+/// Names the event that began the history, such as `the restore at TIME`.
+pub fn describe(history: &History) -> String {
+    let event = match history.cause {
+        HistoryCause::Restore => "restore",
+        HistoryCause::Undo => "undo",
+        HistoryCause::Upgrade => "upgrade",
+        HistoryCause::Recovery => "recovery",
+        HistoryCause::Other => "replacement of the data",
+    };
+    format!("the {event} at {}", history.began_at)
+}
+
+// ---- found in a storage ----
+
+pub fn lineage_of(backup: &DiscoveredBackup) -> &Lineage {
+    &provenance(&backup.facts).lineage
+}
+
+pub fn data_as_of(backup: &DiscoveredBackup) -> Time {
+    backup.facts.as_of.unwrap_or(backup.created_at)
+}
+
+/// Leaves out the backups of control planes that a later one has overruled.
+fn without_overruled<'a>(found: &[&'a DiscoveredBackup]) -> Vec<&'a DiscoveredBackup> {
+    let mut sorted = found.to_vec();
+    sorted.sort_by_key(|backup| Reverse(provenance(&backup.facts).claim.number));
+    let mut verdicts = Provenance::default();
+    sorted.retain(|backup| {
+        let made = provenance(&backup.facts);
+        let stands = !verdicts.overrules(&made.claim);
+        for numbers in made.overruled.iter().filter(|_| stands && !made.is_attempt) {
+            if !verdicts.overruled.contains(numbers) {
+                verdicts.overruled.push(numbers.clone());
+            }
+        }
+        stands
+    });
+    sorted
+}
+
+/// The newest backup of each history that no other one has followed.
+pub fn tips<'a>(found: &[&'a DiscoveredBackup]) -> Vec<&'a DiscoveredBackup> {
+    let mut sorted = without_overruled(found);
+    sorted.sort_by_key(|backup| Reverse((lineage_of(backup).live_number(), backup.created_at)));
+    let mut tips: Vec<&DiscoveredBackup> = vec![];
+    for backup in sorted {
+        if !tips.iter().any(|tip| lineage_of(tip).descends_from(lineage_of(backup))) {
+            tips.push(backup);
+        }
+    }
+    tips
+}
+
+/// The newest backup of each history that may be the live one, that of the latest control plane
+/// first. If there are several, the user has to choose.
+pub fn candidates<'a>(found: &[&'a DiscoveredBackup]) -> Vec<&'a DiscoveredBackup> {
+    let standing = without_overruled(found);
+    let mut all = tips(found);
+    for tip in all.clone() {
+        for recovery in on_probation(lineage_of(tip), tip.created_at) {
+            let is_left_out = |backup: &&DiscoveredBackup| {
+                let number = number_in(lineage_of(tip), Some(&backup.facts), backup.created_at);
+                number.is_some_and(|history| {
+                    let point = HistoryPoint { history, at: data_as_of(backup) };
+                    history.saturating_add(1) == recovery.number && lacks(recovery, point)
+                })
+            };
+            let left_out = standing.iter().copied().filter(is_left_out);
+            let rival = left_out.max_by_key(|backup| backup.created_at);
+            let rival = rival.filter(|rival| all.iter().all(|known| known.backup != rival.backup));
+            all.extend(rival);
+        }
+    }
+    all.sort_by_key(|backup| Reverse(provenance(&backup.facts).claim.number));
+    all
+}
+
+/// The recoveries that may have been trials, if the lineage's newest data is of that time. The
+/// latest comes first.
+pub fn on_probation(lineage: &Lineage, newest: Time) -> impl Iterator<Item = &History> {
+    lineage.histories().iter().rev().filter(move |history| {
+        history.cause == HistoryCause::Recovery
+            && newest < history.began_at.plus_seconds(PROBATION_SECONDS as i64)
+    })
+}
+
+/// Whether the history began with older data than this.
+pub fn lacks(history: &History, data: HistoryPoint) -> bool {
+    history.origin.is_none_or(|origin| (origin.history, origin.at) < (data.history, data.at))
+}
+
+/// The refusal that asks the user to choose among the [`candidates`].
+pub fn ask_to_choose(subject: &str, candidates: &[&DiscoveredBackup]) -> Error {
+    let option = |backup: &&DiscoveredBackup| {
+        let made = provenance(&backup.facts);
+        let history = match made.lineage.live() {
+            Some(history) => format!("the history since {}", describe(history)),
+            None => "the original history".into(),
+        };
+        let machine = match made.claim.is_original() {
+            true => String::new(),
+            false => format!(" on machine {}", sanitize(&made.claim.machine)),
+        };
+        let made_at = backup.created_at;
+        format!("--backup {} for {history}, last backed up at {made_at}{machine}", backup.backup)
+    };
+    let options: Vec<String> = candidates.iter().map(option).collect();
+    let why = format!(
+        "{subject} has {} histories, and each may have changes that another lacks, for example \
+         after a trial recovery. Nothing was changed. Choose {}",
+        options.len(),
+        options.join("; or ")
+    );
+    let choices = candidates.iter().map(|backup| backup.backup.to_string()).collect();
+    Error { choices, ..Error::conflict(ErrorCode::ChooseBackup, why) }
+}

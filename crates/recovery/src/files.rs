@@ -1,0 +1,92 @@
+//! Writes the files of Mainstay's own backup into a directory, and opens its database.
+
+use mainstay_agent::{CA, DATABASE, INSTALLATION, KEY};
+use mainstay_drivers::{
+    progress::Progress,
+    storage::{FileSink, RepositoryRef, SnapshotEntry, SnapshotSink, Storages},
+};
+use mainstay_model::{Error, Result, error::sanitize};
+use mainstay_store::{Sealer, Store};
+use std::{
+    fs::{DirBuilder, File, OpenOptions},
+    io::{self, Write},
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+/// Replaces the directory by the files of the snapshot.
+pub(crate) async fn download(
+    storages: &dyn Storages,
+    repository: &RepositoryRef,
+    snapshot: &str,
+    dir: &Path,
+) -> Result<()> {
+    remove(dir)?;
+    DirBuilder::new().mode(0o700).create(dir)?;
+    let files = Arc::new(Files { dir: dir.into() });
+    let storage = storages.open(repository, false).await?;
+    storage.get(snapshot, files, &Progress::default()).await.map(drop)
+}
+
+fn remove(staging: &Path) -> Result<()> {
+    match std::fs::remove_dir_all(staging) {
+        Err(e) if e.kind() != io::ErrorKind::NotFound => {
+            Err(Error::from(e).context(staging.display()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Opens the database in this directory, which checks that the key beside it is its own.
+pub async fn open(dir: &Path) -> Result<Store> {
+    let key: [u8; 32] = std::fs::read(dir.join(KEY))?
+        .try_into()
+        .map_err(|_| Error::integrity("the key of Mainstay's database is damaged"))?;
+    Store::open(&mainstay_store::sqlite_url(&dir.join(DATABASE))?, Sealer::from_key(key)).await
+}
+
+/// Takes the files a copy consists of and nothing else, whoever wrote it.
+struct Files {
+    dir: PathBuf,
+}
+
+struct FileWriter(File);
+
+impl FileSink for FileWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.0.write_all(bytes)
+    }
+    fn finish(self: Box<Self>) -> io::Result<()> {
+        self.0.sync_all()
+    }
+}
+
+fn foreign(entry: &SnapshotEntry) -> io::Error {
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!(
+            "unexpected file \"{}\" in a backup of Mainstay itself",
+            sanitize(&entry.path.to_string_lossy())
+        ),
+    )
+}
+
+impl SnapshotSink for Files {
+    fn create_dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
+        Err(foreign(entry))
+    }
+    fn create_symlink(&self, entry: &SnapshotEntry, _: &Path) -> io::Result<()> {
+        Err(foreign(entry))
+    }
+    fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
+        let known = [INSTALLATION, KEY, DATABASE]
+            .into_iter()
+            .chain(CA)
+            .find(|name| entry.path == Path::new(name));
+        let path = self.dir.join(known.ok_or_else(|| foreign(entry))?);
+        Ok(Box::new(FileWriter(
+            OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?,
+        )))
+    }
+}
