@@ -33,7 +33,7 @@ fetch() {
   app-clients) app_clients ;;
   released) released 23d561c ;;
   third-release) released 8d7ff56 ;;
-  last-release) released f383125 ;;
+  last-release) released bf7dae2 ;;
   linters) python linter-requirements.txt ;;
   minio) conda minio-server=2025.01.20.14.49.07 ;;
   opentofu) conda opentofu=1.11.5 ;;
@@ -145,8 +145,11 @@ app_clients() {
 
 # Mainstay itself as it was released, without its dashboard. It needs a clone with that commit.
 released() {
+  # `last-release` names another commit after each release, so a file says which one was built.
+  [[ -e $dir/usr/lib/mainstay/$1 ]] || rm -rf "${dir:?}/usr"
   begin usr/lib/mainstay git cargo
   mkdir -p "$work/mainstay"
+  touch "$work/mainstay/$1"
   git -C "$here/.." archive "$1" | tar -x -C "$work"
   say "building Mainstay of $1"
   (cd "$work" && CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 cargo build -q --locked --target-dir "${CARGO_TARGET_DIR:-target}" -p mainstay)

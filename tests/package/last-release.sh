@@ -9,7 +9,7 @@ package=$(realpath -m "${1:?FILE is missing}")
 program=${MAINSTAY_LAST_RELEASE:+$(realpath "$MAINSTAY_LAST_RELEASE")}
 cd "$(dirname "$0")/../.."
 # The commit of `last-release` in scripts/fetch.sh.
-commit=f383125
+commit=bf7dae2
 
 if [ -z "$program" ]; then
   scripts/fetch.sh last-release .deps/last-release
@@ -17,12 +17,15 @@ if [ -z "$program" ]; then
 fi
 source=$(mktemp -d)
 trap 'rm -rf "$source"' EXIT
-git archive "$commit" packaging scripts docs LICENSE | tar -x -C "$source"
+git archive "$commit" packaging scripts LICENSE | tar -x -C "$source"
 # The list of components needs all sources of that release, and plays no part in an upgrade.
 cat >"$source/scripts/components.py" <<'END'
 #!/bin/sh
 touch "$2/mainstay.cdx.json" "$2/THIRD-PARTY-LICENSES.txt"
 END
+# Neither does the manual.
+mkdir -p "$source/web/manual/dist"
+touch "$source"/web/manual/dist/{index,404}.html
 strip -o "$source/mainstay" "$program"
 env -u MAINSTAY_VERSION MAINSTAY_BINARY="$source/mainstay" DIST="$source/dist" DPKG_DEB_COMPRESSOR_TYPE=none \
   "$source/scripts/package.sh" >/dev/null
