@@ -11,7 +11,7 @@ use crate::{
         locks::cancelled,
         volumes::Label,
     },
-    restore::{markers::Stage, partial::is_partial, stage_restore::isolated},
+    restore::{disk_watch::Purpose, markers::Stage, partial::is_partial, stage_restore::isolated},
 };
 use mainstay_drivers::{
     engine::{Exposure, Node, NodePlan},
@@ -37,12 +37,12 @@ impl Agent {
         drop(self.enter(&verb.plan, act, Entry::Known).await?);
         let _held = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
         let until = Instant::now() + Duration::from_secs(verb.seconds);
-        let stayed = going_on(
+        let work = Box::pin(going_on(
             &act.progress,
             "the backup is open",
             self.stay_open(&verb.plan, &label, until, act),
-        )
-        .await;
+        ));
+        let stayed = self.watch_disk(&verb.plan.id, Purpose::Additional, &act.progress, work).await;
         let ended = self.end_isolated(&isolated(&verb.plan.id, &label), StopMode::Kill).await;
         stayed?;
         ended.map(|()| Done {})

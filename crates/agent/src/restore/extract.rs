@@ -14,7 +14,7 @@ use crate::{
         ready::{AwaitedInstance, is_ready},
         volumes::Label,
     },
-    restore::stage_restore::isolated,
+    restore::{disk_watch::Purpose, stage_restore::isolated},
 };
 use mainstay_drivers::{
     engine::{Exposure, Node, NodePlan},
@@ -62,7 +62,8 @@ impl Agent {
             ));
         }
         let target = self.running_node(&verb.target).await?;
-        let copied = self.copy_out(&verb, &label, &target, act).await;
+        let work = Box::pin(self.copy_out(&verb, &label, &target, act));
+        let copied = self.watch_disk(&verb.plan.id, Purpose::Additional, &act.progress, work).await;
         // The isolated instance always ends here.
         let ended = self.end_isolated(&isolated(&verb.plan.id, &label), StopMode::Kill).await;
         let copied = copied?;

@@ -4,6 +4,7 @@ pub mod browse;
 pub mod checks;
 mod clones;
 pub mod delta;
+mod disk_watch;
 pub mod extract;
 pub mod markers;
 mod minor_upgrade;

@@ -12,6 +12,7 @@ use crate::{
         volumes::Label,
     },
     restore::{
+        disk_watch::Purpose,
         markers::Stage,
         shard_parts::ShardParts,
         sinks::DirectorySink,
@@ -84,7 +85,8 @@ impl Agent {
             }
             None => self.make_room(plan, &label).await?,
         }
-        let outcome = self.restore_subset(&verb, &label, act).await;
+        let work = Box::pin(self.restore_subset(&verb, &label, act));
+        let outcome = self.watch_disk(&plan.id, Purpose::Additional, &act.progress, work).await;
         if matches!(outcome, Ok(RestoredFiles::Partial { .. })) {
             return outcome;
         }
@@ -200,7 +202,8 @@ impl Agent {
             // Replaying writes about as much into the placeholders as the WAL has, until they are
             // full.
             let replayed_bytes = log_bytes.min(omitted.values().sum());
-            self.require_space(bytes, log_bytes.saturating_add(replayed_bytes)).await?;
+            self.require_space(beside.verb, bytes, log_bytes.saturating_add(replayed_bytes))
+                .await?;
             self.fetch_files(partial, beside, std::mem::take(&mut wanted)).await?;
         }
     }

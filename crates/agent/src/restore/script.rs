@@ -11,6 +11,7 @@ use crate::{
         volumes::Label,
     },
     restore::{
+        disk_watch::Purpose,
         markers::{Marker, Stage},
         stage_restore::isolated,
     },
@@ -72,7 +73,8 @@ impl Agent {
             stage: Stage::Checked,
         };
         self.markers.put(&verb.plan.id, &label, begun.clone()).await?;
-        let ran = self.run_script(&node, &instance, &masking, act).await;
+        let work = Box::pin(self.run_script(&node, &instance, &masking, act));
+        let ran = self.watch_disk(&verb.plan.id, Purpose::Additional, &act.progress, work).await;
         // The isolated instance always ends here.
         let ended = self.end_isolated(&instance, StopMode::Kill).await;
         self.clear_isolated_files(&verb.plan.id, &label).await?;

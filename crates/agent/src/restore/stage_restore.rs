@@ -14,6 +14,7 @@ use crate::{
     restore::{
         checks::drill_limit,
         delta::comparison::Comparison,
+        disk_watch::Purpose,
         markers::{Marker, Stage},
         shard_parts::ShardParts,
         sinks::DirectorySink,
@@ -164,6 +165,17 @@ impl Agent {
         start: Start,
         act: &CallContext,
     ) -> Result<StagedData> {
+        let work = Box::pin(self.fetch_and_check(verb, label, start, act));
+        self.watch_disk(&verb.plan.id, Purpose::of_restore(verb), &act.progress, work).await
+    }
+
+    async fn fetch_and_check(
+        &self,
+        verb: &StageRestore,
+        label: &Label,
+        start: Start,
+        act: &CallContext,
+    ) -> Result<StagedData> {
         let begun = Instant::now();
         let mut beside = self.beside(verb, label, act).await?;
         if let Start::Existing(Some(ahead)) = &start {
@@ -175,15 +187,12 @@ impl Agent {
         {
             refuse_other_engine(&verb.plan, &facts)?;
         }
-        let log_bytes = verb.replay.as_ref().map_or(0, |r| r.bytes);
         let parts = ShardParts::of(&facts, verb.slots.as_ref())?;
         let FetchedFiles { sink, bytes, delta } =
             match self.fetch_delta(&beside, storage.as_ref(), start).await? {
                 Some(fetched) => fetched,
                 None => {
-                    let bytes = self
-                        .refuse_without_space(storage.as_ref(), &verb.snapshot, &parts, log_bytes)
-                        .await?;
+                    let bytes = self.refuse_without_space(storage.as_ref(), verb, &parts).await?;
                     let fetching = Box::pin(self.fetch(&beside, storage.as_ref(), &parts, bytes));
                     FetchedFiles {
                         sink: self.with_wal_ahead(&beside, fetching).await?,
@@ -272,44 +281,25 @@ impl Agent {
         })
     }
 
-    /// The size of the snapshot's files. An error unless there is a tenth more free space.
+    /// The size of the snapshot's files. An error unless they and the WAL fit on the disk.
     async fn refuse_without_space(
         &self,
         storage: &dyn Storage,
-        snapshot: &str,
+        verb: &StageRestore,
         parts: &ShardParts,
-        log_bytes: u64,
     ) -> Result<u64> {
         let size = |kind: &SnapshotEntryKind| {
             if let SnapshotEntryKind::File { size } = kind { *size } else { 0 }
         };
         let bytes: u64 = storage
-            .entries(snapshot)
+            .entries(&verb.snapshot)
             .await?
             .iter()
             .filter(|e| parts.has(&e.path))
             .map(|e| size(&e.kind))
             .sum();
-        self.require_space(bytes, log_bytes).await.map(|()| bytes)
-    }
-
-    pub(super) async fn require_space(&self, bytes: u64, log_bytes: u64) -> Result<()> {
-        let needed = bytes.saturating_add(bytes / 10).saturating_add(log_bytes);
-        let free = self.parts.runtime.host_resources(&self.parts.data_dir).await?.disk_free_bytes;
-        if free >= needed {
-            return Ok(());
-        }
-        let place = self.parts.data_dir.display();
-        let sentence = format!(
-            "restoring next to the current data needs {} ({needed} bytes), but {place} has only {} ({free} bytes) free",
-            mib(needed),
-            mib(free)
-        );
-        Err(Error::new(
-            ErrorKind::NoSpace,
-            ErrorCode::NoSpace,
-            format!("{sentence}; free {} there", mib(needed - free)),
-        ))
+        let log_bytes = verb.replay.as_ref().map_or(0, |replay| replay.bytes);
+        self.require_space(verb, bytes, log_bytes).await.map(|()| bytes)
     }
 
     async fn fetch(
@@ -510,8 +500,4 @@ pub(super) fn good(checks: Vec<Check>) -> Result<Vec<Check>> {
         true => ensure_checks_passed(&checks).map(|()| checks),
         false => Ok(checks),
     }
-}
-
-pub(super) fn mib(bytes: u64) -> String {
-    format!("{:.1} MiB", bytes as f64 / (1 << 20) as f64)
 }

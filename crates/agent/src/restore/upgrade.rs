@@ -12,8 +12,9 @@ use crate::{
         volumes::{DirectoryState, Label},
     },
     restore::{
+        disk_watch::{Purpose, mib},
         markers::{Marker, Stage},
-        stage_restore::{isolated, mib},
+        stage_restore::isolated,
     },
 };
 use mainstay_drivers::{
@@ -118,7 +119,10 @@ impl Agent {
             return Ok(reply);
         }
         self.make_room(&verb.plan, &label).await?;
-        let outcome = self.upgrade(&verb, &label, act).await;
+        let purpose =
+            if verb.restore_test.is_some() { Purpose::Test } else { Purpose::Replacement };
+        let work = Box::pin(self.upgrade(&verb, &label, act));
+        let outcome = self.watch_disk(&verb.plan.id, purpose, &act.progress, work).await;
         if outcome.is_err()
             && let Err(e) = self.clear_beside(&verb.plan, &label).await
         {

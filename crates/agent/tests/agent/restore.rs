@@ -235,6 +235,36 @@ async fn lost_data_is_restored_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restore_test_stops_before_the_margin_and_a_recovery_goes_on() {
+    let host = Host::new().await;
+    let (one, _) = pair(&host, "ledger").await;
+    let stored = backed_up(&host, &one).await;
+    let before = host.world.snapshot();
+    let faults = &host.world.faults;
+    let test = || StageRestore {
+        restore_test: Some(RestoreTestOptions { assertions: vec![] }),
+        ..beside(&host, &one, &stored)
+    };
+
+    // The disk fills while the isolated instance runs. Its margin is 2 GiB.
+    faults.hold("engine.check");
+    let filling = async {
+        faults.reached("engine.check").await;
+        host.world.runtime.set_disk_free(2 << 30);
+    };
+    let both = async { tokio::join!(host.fails(test()), filling).0 };
+    let limit = std::time::Duration::from_secs(15);
+    let e = tokio::time::timeout(limit, both).await.expect("the test was not stopped");
+    assert_eq!(e.kind, ErrorKind::NoSpace, "{e}");
+    assert!(host.isolated().is_empty());
+    assert_eq!(host.world.snapshot(), before);
+    faults.clear();
+
+    assert_eq!(host.fails(test()).await.kind, ErrorKind::NoSpace);
+    host.does(beside(&host, &one, &stored)).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_restore_that_fails_leaves_nothing_and_touches_nothing() {
     let host = Host::new().await;
     let (one, _) = pair(&host, "ledger").await;

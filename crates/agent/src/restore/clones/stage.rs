@@ -9,6 +9,7 @@ use crate::{
         volumes::Label,
     },
     restore::{
+        disk_watch::Purpose,
         markers::Stage,
         shard_parts::ShardParts,
         sinks::DirectorySink,
@@ -61,20 +62,33 @@ impl Agent {
         // What a failed call leaves is deleted here by the next one, or together with the node.
         self.make_room(plan, &label).await?;
         self.make_room(plan, &kept_label).await?;
-        let begun = Instant::now();
         let beside = self.beside(&restore, &label, act).await?;
-        self.mark(&beside, Stage::Fetching).await?;
-        let sink = Arc::new(self.clone_sink(&beside)?);
-        let cloned = self.clone_source(&beside, &source, &reference, sink.clone()).await?;
+        let work = Box::pin(self.clone_and_check(&beside, &source, &reference, &kept_label));
+        self.watch_disk(&plan.id, Purpose::Additional, &act.progress, work).await
+    }
+
+    async fn clone_and_check(
+        &self,
+        beside: &StagedRestore<'_>,
+        source: &NodePlan,
+        reference: &BackupMetadata,
+        kept_label: &Label,
+    ) -> Result<StagedData> {
+        let begun = Instant::now();
+        let plan = &beside.verb.plan;
+        let progress = &beside.act.progress;
+        self.mark(beside, Stage::Fetching).await?;
+        let sink = Arc::new(self.clone_sink(beside)?);
+        let cloned = self.clone_source(beside, source, reference, sink.clone()).await?;
         let facts = cloned.facts.clone();
         let bytes = cloned.files.iter().map(file_size).sum();
-        self.keep_unverified(&beside, &kept_label, cloned).await?;
+        self.keep_unverified(beside, kept_label, cloned).await?;
 
         let clones = self.live_clones(&plan.engine)?;
         let preparing = clones.prepare_clone(&beside.node, &facts);
-        let mut checks = good(going_on(&act.progress, "checking the WAL", preparing).await?)?;
+        let mut checks = good(going_on(progress, "checking the WAL", preparing).await?)?;
         let parts = ShardParts::of(&facts, None)?;
-        let started = match self.check_running(&beside, &parts).await {
+        let started = match self.check_running(beside, &parts).await {
             Err(e) => Err(self.broke_off(&plan.engine, &beside.instance, e).await),
             ran => ran,
         };
@@ -87,7 +101,7 @@ impl Agent {
         clones.finish_clone(&beside.node).await?;
         // This syncs the whole file system, and so the kept files too.
         blocking(move || Ok(sink.sync()?)).await?;
-        self.clear_isolated_files(&plan.id, &label).await?;
+        self.clear_isolated_files(&plan.id, beside.label).await?;
         let reply = StagedData {
             checks,
             facts,
@@ -98,7 +112,7 @@ impl Agent {
             answers: ran.answers,
             delta: Some(DeltaBytes { kept_bytes: bytes, ..DeltaBytes::default() }),
         };
-        self.mark(&beside, Stage::Ready { reply: Box::new(reply.clone()) }).await?;
+        self.mark(beside, Stage::Ready { reply: Box::new(reply.clone()) }).await?;
         Ok(reply)
     }
 

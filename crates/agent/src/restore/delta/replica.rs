@@ -5,6 +5,7 @@ use crate::{
     agent::{Agent, CallContext},
     host::files::blocking,
     node::{heartbeat::going_on, lifecycle::Entry, registry::Record, volumes::DATA},
+    restore::disk_watch::Purpose,
 };
 use mainstay_drivers::{delta::ReplicasFromBackups, engine::NodePlan, files};
 use mainstay_model::{Error, ErrorCode, Result, backup::ensure_checks_passed, restore::DeltaBytes};
@@ -45,10 +46,9 @@ impl Agent {
         let layout = self.arrange(&node, storage.as_ref(), snapshot, None, &act.progress).await?;
         let comparer =
             Arc::new(Comparer { layout, engine: engine.clone(), progress: act.progress.clone() });
-        let delta = Differences::find(comparer, storage.as_ref(), snapshot, ahead)
-            .await?
-            .fetch(storage.as_ref(), snapshot)
-            .await?;
+        let differences = Differences::find(comparer, storage.as_ref(), snapshot, ahead).await?;
+        let fetching = Box::pin(differences.fetch(storage.as_ref(), snapshot));
+        let delta = self.watch_disk(&plan.id, Purpose::Overwrite, &act.progress, fetching).await?;
         let preparing = engine.as_deref().map_or_else(
             || backups.prepare_restore(&node, &facts),
             |engine| engine.prepare_restore(&facts),

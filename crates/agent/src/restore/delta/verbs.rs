@@ -165,6 +165,7 @@ impl Agent {
         let differences = Differences::find(comparer, storage, &verb.snapshot, ahead).await?;
         if is_clone {
             self.require_space(
+                verb,
                 differences.bytes(),
                 verb.replay.as_ref().map_or(0, |replay| replay.bytes),
             )

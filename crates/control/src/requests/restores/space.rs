@@ -9,8 +9,8 @@ use mainstay_drivers::disk_limits::DiskSpace;
 use mainstay_model::{Error, ErrorCode, ErrorKind, HostId, Result, cluster::Cluster};
 use mainstay_rpc::verbs::DescribeAgent;
 
-/// A restore may use the margin that the databases need, as it may be their only way back. A copy
-/// for tests may not.
+/// A restore in place may use the margin that the databases need, as it may be their only way back.
+/// A copy for tests may not. For a new cluster the agent decides, which knows what runs on its host.
 pub(super) async fn check(
     app: &App,
     target: Option<&Cluster>,
@@ -35,7 +35,11 @@ pub(super) async fn check(
         return Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, sentence)
             .with_hint(format!("free {} first", mib(left.margin() - left.free_bytes))));
     }
-    plan.warnings.push(format!("{sentence}, so logs that replicas need may be deleted"));
+    let result = match target {
+        Some(_) => "logs that replicas need may be deleted",
+        None => "the restore fails if other databases run on the host",
+    };
+    plan.warnings.push(format!("{sentence}, so {result}"));
     Ok(())
 }
 

@@ -1,0 +1,212 @@
+//! Keeps restores from filling the disk. How much a replay or a script writes is not known
+//! beforehand, so the free space is checked before a download, and watched until the work ends.
+
+use crate::{agent::Agent, node::registry::DesiredRunState};
+use mainstay_drivers::{disk_limits::DiskSpace, files, progress::Progress};
+use mainstay_model::{Error, ErrorCode, ErrorKind, NodeId, Result};
+use mainstay_rpc::verbs::{OVERWRITE_LABEL, StageRestore};
+use std::{path::PathBuf, time::Duration};
+use tokio::time::{sleep, timeout};
+
+/// Enough for Mainstay to record a failure. The plan of a delta restore leaves twice as much.
+const LEAST_FREE_BYTES: u64 = 32 << 20;
+/// The disk is checked again before a writer of this speed could reach the limit.
+const FASTEST_BYTES_PER_MS: u64 = 4 << 20;
+const SHORTEST_PAUSE_MS: u64 = 20;
+const LONGEST_PAUSE_MS: u64 = 500;
+/// How long cancelled work may take to end. Some tools of engines end only when they are dropped.
+const ENDS_WITHIN: Duration = Duration::from_millis(300);
+/// The control plane gives this port to a node that exists only to read a backup.
+const TEMPORARY_NODE_PORT: u16 = 1;
+
+/// What the data is for. That decides how much of the disk it may take.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// A restore test or a rehearsal. The agent of a rehearsal does not know the nodes that share
+    /// its disk, so the margin is always kept.
+    Test,
+    /// A new cluster, a copy, an extract or an opened backup.
+    Additional,
+    /// The data replaces that of its own cluster, and may be the only way to get the cluster back.
+    Replacement,
+    /// The old data is overwritten, so a stop leaves the node without any.
+    Overwrite,
+}
+
+impl Purpose {
+    pub(super) fn of_restore(verb: &StageRestore) -> Purpose {
+        if verb.restore_test.is_some() {
+            Purpose::Test
+        } else if verb.label == OVERWRITE_LABEL {
+            Purpose::Overwrite
+        } else if verb.repository.cluster == verb.plan.cluster
+            && verb.plan.port != TEMPORARY_NODE_PORT
+        {
+            Purpose::Replacement
+        } else {
+            Purpose::Additional
+        }
+    }
+
+    /// The bytes that must stay free, for work that begins with this `space`.
+    fn kept_bytes(self, space: DiskSpace, has_running_nodes: bool) -> u64 {
+        // More than the margin, as the work goes on for a moment after the limit is reached.
+        let above_margin = space.margin() + space.margin() / 4;
+        // A disk that is almost full already must not rule out a recovery.
+        let quarter_of_free = space.free_bytes / 4;
+        match self {
+            Purpose::Test => above_margin,
+            Purpose::Additional if has_running_nodes => above_margin,
+            Purpose::Replacement if has_running_nodes => quarter_of_free.min(space.margin() / 2),
+            _ => quarter_of_free.min(LEAST_FREE_BYTES),
+        }
+    }
+}
+
+/// The limit for one piece of work.
+struct DiskLimit {
+    purpose: Purpose,
+    dir: PathBuf,
+    kept_bytes: u64,
+}
+
+impl DiskLimit {
+    fn error(&self, free: u64) -> Error {
+        let result = match self.purpose {
+            Purpose::Test => "the data could not be checked, as there is no space for the test",
+            _ => "the work was stopped, as there is no space for it",
+        };
+        let sentence = format!(
+            "{result}: {} had only {} ({free} bytes) free, and {} must stay free; free space there or enlarge the disk, and try again",
+            self.dir.display(),
+            mib(free),
+            mib(self.kept_bytes)
+        );
+        Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, sentence)
+    }
+}
+
+impl Agent {
+    /// An error unless the files and the WAL fit, with a tenth of the files or the space that must
+    /// stay free, whichever is more.
+    pub(super) async fn require_space(
+        &self,
+        verb: &StageRestore,
+        bytes: u64,
+        log_bytes: u64,
+    ) -> Result<()> {
+        let (limit, free) = self.disk_limit(&verb.plan.id, Purpose::of_restore(verb)).await?;
+        let spare = limit.kept_bytes.max(bytes / 10);
+        let needed = bytes.saturating_add(log_bytes).saturating_add(spare);
+        if free >= needed {
+            return Ok(());
+        }
+        let sentence = format!(
+            "restoring next to the current data needs {} ({needed} bytes), of which {} stay free, but {} has only {} ({free} bytes) free; free {} there",
+            mib(needed),
+            mib(spare),
+            limit.dir.display(),
+            mib(free),
+            mib(needed - free)
+        );
+        Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, sentence))
+    }
+
+    /// Runs `work`, and stops it and the node's isolated instances when too little space is left.
+    /// The caller deletes the files.
+    pub(super) async fn watch_disk<T>(
+        &self,
+        node: &NodeId,
+        purpose: Purpose,
+        progress: &Progress,
+        mut work: impl Future<Output = Result<T>> + Unpin,
+    ) -> Result<T> {
+        let (limit, free) = self.disk_limit(node, purpose).await?;
+        let free = tokio::select! {
+            biased;
+            done = &mut work => return self.blame_disk(&limit, done).await,
+            free = self.until_limit(&limit, free) => free,
+        };
+        progress.cancel();
+        // The work may hold a lock that the stop needs, so both go on together.
+        let _ = tokio::join!(timeout(ENDS_WITHIN, work), self.end_isolated_of(Some(node)));
+        // The work may have started an instance meanwhile.
+        if let Err(e) = self.end_isolated_of(Some(node)).await {
+            tracing::warn!(%node, "an instance that fills the disk could not be stopped: {e}");
+        }
+        Err(limit.error(free))
+    }
+
+    /// The limit, and the bytes that are free now.
+    async fn disk_limit(&self, node: &NodeId, purpose: Purpose) -> Result<(DiskLimit, u64)> {
+        let root = self.volumes.root_path(node);
+        let dir = if files::is_dir(&root) { root } else { self.parts.data_dir.clone() };
+        let space = DiskSpace::from(&self.parts.runtime.host_resources(&dir).await?);
+        let has_running_nodes = self
+            .registry
+            .all()
+            .iter()
+            .any(|record| record.initialised && record.wanted == DesiredRunState::Running);
+        let kept_bytes = purpose.kept_bytes(space, has_running_nodes);
+        Ok((DiskLimit { purpose, dir, kept_bytes }, space.free_bytes))
+    }
+
+    /// Returns the free bytes when they are below the limit.
+    async fn until_limit(&self, limit: &DiskLimit, mut free: u64) -> u64 {
+        loop {
+            let pause_ms = free.saturating_sub(limit.kept_bytes) / FASTEST_BYTES_PER_MS;
+            sleep(Duration::from_millis(pause_ms.clamp(SHORTEST_PAUSE_MS, LONGEST_PAUSE_MS))).await;
+            let Ok(host) = self.parts.runtime.host_resources(&limit.dir).await else { continue };
+            free = host.disk_free_bytes;
+            if free < limit.kept_bytes {
+                return free;
+            }
+        }
+    }
+
+    /// An engine that ran out of space between two checks fails as it does with damaged data.
+    async fn blame_disk<T>(&self, limit: &DiskLimit, done: Result<T>) -> Result<T> {
+        let failure = match done {
+            Err(e) if e.kind != ErrorKind::NoSpace && e.code != ErrorCode::Cancelled => e,
+            done => return done,
+        };
+        match self.parts.runtime.host_resources(&limit.dir).await {
+            Ok(host) if host.disk_free_bytes < limit.kept_bytes => {
+                Err(limit.error(host.disk_free_bytes).with_internal_detail(failure))
+            }
+            _ => Err(failure),
+        }
+    }
+}
+
+pub(super) fn mib(bytes: u64) -> String {
+    format!("{:.1} MiB", bytes as f64 / (1 << 20) as f64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_recovery_or_an_idle_host_may_use_the_margin() {
+        // The margin of this disk is 2048 MiB.
+        for (purpose, has_running_nodes, free, kept) in [
+            (Purpose::Test, false, 9000, 2560),
+            (Purpose::Test, true, 10, 2560),
+            (Purpose::Additional, true, 9000, 2560),
+            (Purpose::Additional, false, 9000, 32),
+            (Purpose::Replacement, true, 9000, 1024),
+            (Purpose::Replacement, true, 100, 25),
+            (Purpose::Replacement, false, 9000, 32),
+            (Purpose::Overwrite, true, 9000, 32),
+            (Purpose::Overwrite, true, 0, 0),
+        ] {
+            let space = DiskSpace { total_bytes: 100 << 30, free_bytes: free << 20 };
+            assert_eq!(
+                purpose.kept_bytes(space, has_running_nodes) >> 20,
+                kept,
+                "{purpose:?} {has_running_nodes} {free}"
+            );
+        }
+    }
+}
