@@ -416,13 +416,19 @@ impl Volumes {
     pub fn remnants(&self) -> Vec<PathBuf> {
         let entries = std::fs::read_dir(self.data_dir.join("tmp")).into_iter().flatten().flatten();
         entries
-            .filter(|e| e.file_name().as_encoded_bytes().starts_with(REMOVED.as_bytes()))
+            .filter(|e| e.file_name().to_str().is_some_and(is_remnant))
             .map(|e| e.path())
             .collect()
     }
 }
 
 const REMOVED: &str = "removed-";
+
+/// Whether [`Root::discard`] gave this name. `tmp` may have been a directory of the user before.
+fn is_remnant(name: &str) -> bool {
+    name.strip_prefix(REMOVED)
+        .is_some_and(|id| id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
 
 impl Root {
     pub fn path(&self) -> &Path {

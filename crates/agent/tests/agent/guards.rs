@@ -320,15 +320,15 @@ async fn files_belong_to_the_engines_user_and_shut_parents_are_named() {
 async fn interrupted_removals_are_finished_at_the_next_start() {
     let mut host = Host::new().await;
     host.kill().await;
-    let remnant = host.world.data_dir().join("tmp/removed-0123");
+    let remnant = host.world.data_dir().join("tmp/removed-0123456789abcdef");
     std::fs::create_dir_all(remnant.join("deep")).unwrap();
-    std::fs::create_dir_all(host.world.data_dir().join("tmp/upload")).unwrap();
+    std::fs::create_dir_all(host.world.data_dir().join("tmp/removed-2024")).unwrap();
     host.open().await.unwrap();
     for _ in 0..500 {
         tokio::time::sleep(std::time::Duration::from_millis(2)).await;
         if !remnant.exists() {
             assert!(
-                host.world.data_dir().join("tmp/upload").exists(),
+                host.world.data_dir().join("tmp/removed-2024").exists(),
                 "what is not the agent's is left alone"
             );
             return;

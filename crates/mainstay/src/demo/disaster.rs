@@ -31,7 +31,7 @@ const OFFSITE_WITHIN: Duration = Duration::from_secs(120);
 /// Adds the off-site storage and saves the kit. A directory beside the data directory stands in for
 /// a bucket.
 pub(super) async fn prepare(s: &Session, place: &DemoWorkspace) -> Outcome<Kit> {
-    let path = Some(place.dir().join("offsite").to_string_lossy().into_owned());
+    let path = Some(place.offsite_dir().to_string_lossy().into_owned());
     let storage = AddStorage {
         name: "offsite".into(),
         kind: "local".into(),

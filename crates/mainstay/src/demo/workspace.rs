@@ -24,10 +24,11 @@ use tokio_util::sync::CancellationToken;
 
 /// How long the server may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+const LOG: &str = "demo.log";
 
 pub struct DemoWorkspace {
     dir: PathBuf,
-    /// The demo made it, so the demo removes it; one that was there is emptied again.
+    /// Whether the demo made the directory. It then removes it, unless the user has added files.
     made: bool,
     server: Mutex<Option<(CancellationToken, JoinHandle<Result<()>>)>>,
 }
@@ -39,7 +40,7 @@ pub struct Server {
 }
 
 impl DemoWorkspace {
-    /// Only an empty or new directory: it will be removed with all that is in it.
+    /// Only an empty or new directory, so that the names that the demo deletes are its own.
     pub fn choose(wanted: Option<PathBuf>) -> Result<DemoWorkspace> {
         let random =
             || std::env::temp_dir().join(format!("mainstay-demo-{:08x}", rand::random::<u32>()));
@@ -47,13 +48,13 @@ impl DemoWorkspace {
         let made = !dir.exists();
         if !made && std::fs::read_dir(&dir)?.next().is_some() {
             let why = format!(
-                "{} is not empty, and the demo deletes everything in its directory; use an empty or new directory",
+                "{} is not empty, and the demo needs a directory of its own; use an empty or new directory",
                 dir.display()
             );
             return Err(Error::invalid("data_dir", why));
         }
         let dir = data_dir::prepare(&dir)?;
-        server::log_to_file("info", std::fs::File::create(dir.join("demo.log"))?)?;
+        server::log_to_file("info", std::fs::File::create(dir.join(LOG))?)?;
         Ok(DemoWorkspace { dir, made, server: Mutex::new(None) })
     }
 
@@ -64,6 +65,11 @@ impl DemoWorkspace {
     /// The data directory, which stands for the machine's disk.
     pub fn data_dir(&self) -> PathBuf {
         self.dir.join("data")
+    }
+
+    /// The directory that stands for a bucket.
+    pub fn offsite_dir(&self) -> PathBuf {
+        self.dir.join("offsite")
     }
 
     /// The same server as `mainstay up`, on a free port.
@@ -130,17 +136,15 @@ impl DemoWorkspace {
 
     pub async fn clean_up(self) -> Result<()> {
         self.lose_machine().await?;
-        if self.made {
-            std::fs::remove_dir_all(&self.dir)?;
-        } else {
-            for entry in std::fs::read_dir(&self.dir)? {
-                let path = entry?.path();
-                if path.is_dir() {
-                    std::fs::remove_dir_all(path)?
-                } else {
-                    std::fs::remove_file(path)?
-                }
-            }
+        if self.offsite_dir().exists() {
+            std::fs::remove_dir_all(self.offsite_dir())?;
+        }
+        if self.dir.join(LOG).exists() {
+            std::fs::remove_file(self.dir.join(LOG))?;
+        }
+        // The user may have saved files here while the demo ran.
+        if self.made && std::fs::read_dir(&self.dir)?.next().is_none() {
+            std::fs::remove_dir(&self.dir)?;
         }
         Ok(())
     }
@@ -152,4 +156,28 @@ pub(crate) async fn told_to_stop() {
     let mut signals: Vec<_> = kinds.into_iter().filter_map(|k| signal(k).ok()).collect();
     let waits = signals.iter_mut().map(|s| Box::pin(s.recv()));
     futures::future::select_all(waits).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn files_that_the_user_added_are_kept() {
+        let parent = tempfile::tempdir().unwrap();
+        let dir = parent.path().join("demo");
+        let workspace = || DemoWorkspace { dir: dir.clone(), made: true, server: Mutex::new(None) };
+        for name in ["data/nodes", "offsite/project", "dumps"] {
+            std::fs::create_dir_all(dir.join(name)).unwrap();
+        }
+        std::fs::write(dir.join(LOG), "").unwrap();
+        workspace().clean_up().await.unwrap();
+        let left: Vec<_> =
+            std::fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        assert_eq!(left, ["dumps"]);
+
+        std::fs::remove_dir(dir.join("dumps")).unwrap();
+        workspace().clean_up().await.unwrap();
+        assert!(!dir.exists());
+    }
 }
