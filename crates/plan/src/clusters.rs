@@ -2,6 +2,7 @@
 
 pub mod certificates;
 pub mod collations;
+pub mod lost_endpoint;
 pub mod migration;
 pub mod migration_source;
 pub mod plans_file;

@@ -281,7 +281,10 @@ async fn view_with(
         &shared.kept,
         moment,
     );
-    let notes = notes(app, &cluster, &nodes, shared, overview.has_enabled_schedule);
+    let mut notes = notes(app, &cluster, &nodes, shared, overview.has_enabled_schedule);
+    if let Ok(Some(lost)) = clusters::lost_endpoint::find(app, &cluster, &shared.project).await {
+        notes.insert(0, lost.warning());
+    }
     let pending = |description| {
         clusters::updates::pending(app, description, &cluster, nodes.iter().map(|n| &n.node))
     };

@@ -2,6 +2,7 @@
 
 pub mod certificates;
 pub mod gateways;
+pub mod lost_endpoint;
 pub(crate) mod masking;
 pub mod plans;
 pub mod pooling;

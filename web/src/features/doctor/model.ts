@@ -18,6 +18,7 @@ const MAINTENANCE: Place = { label: 'View maintenance', to: '{cluster}/settings'
 const HOSTS: Place = { label: 'View hosts', to: '{project}/hosts' };
 
 const PLACES: Record<Finding['code'], Place> = {
+  endpoint_address_lost: { label: 'View cluster', to: '{cluster}' },
   no_offsite_storage: { label: 'Add storage', to: '{project}/storages', opens: true },
   backups_only_local: { label: 'View recovery status', to: '{cluster}' },
   no_schedule: BACKUPS,

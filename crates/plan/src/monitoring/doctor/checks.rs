@@ -37,6 +37,12 @@ impl Test {
 
 pub const CHECKS: &[Check] = &[
     Check {
+        code: "endpoint_address_lost",
+        title: "No host has the address of the endpoint",
+        remedy: "Move the endpoint, and give its new address to the clients.",
+        test: Test::Cluster(clusters::endpoint_address_lost),
+    },
+    Check {
         code: "no_offsite_storage",
         title: "No off-site backup storage",
         remedy: "Add a storage on another machine, so that backups survive the loss of this one.",

@@ -39,6 +39,13 @@ fn schedule_arguments(f: &ClusterFacts, schedule: &ScheduleFacts) -> String {
     }
 }
 
+pub fn endpoint_address_lost(f: &ClusterFacts) -> Option<Gap> {
+    match &f.lost_endpoint {
+        Ok(lost) => lost.as_ref().map(|lost| Gap::new(&lost.problem).run(&lost.command)),
+        Err(why) => Some(Gap::unknown(format!("its address could not be checked: {why}"))),
+    }
+}
+
 pub fn no_schedule(f: &ClusterFacts) -> Option<Gap> {
     if !needs_backups(f) || f.schedules.iter().any(|schedule| schedule.is_enabled) {
         return None;

@@ -1,6 +1,9 @@
 //! The inputs of the checks of `mainstay doctor`, and the result of a check.
 
-use crate::{backups::offsite::Assessment, clusters::updates::AwaitingUpdates};
+use crate::{
+    backups::offsite::Assessment,
+    clusters::{lost_endpoint::LostEndpoint, updates::AwaitingUpdates},
+};
 use mainstay_model::{Time, cluster::Cluster, gateway::GatewayState, project};
 use std::cmp::Ordering;
 
@@ -26,6 +29,8 @@ pub struct ClusterFacts<'a> {
     pub last_backup: Option<String>,
     pub is_restore_tested: bool,
     pub host_loss: HostLoss,
+    /// The error says why the address of the endpoint could not be checked.
+    pub lost_endpoint: Result<Option<LostEndpoint>, String>,
     /// Whether a node with a plan has not been asked about its limits.
     pub has_unchecked_limits: bool,
     /// Why a node is not held to its plan.

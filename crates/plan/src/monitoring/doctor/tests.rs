@@ -1,4 +1,5 @@
 use crate::backups::offsite::{Assessment, Obstacle, OffsitePoint};
+use crate::clusters::lost_endpoint::LostEndpoint;
 use crate::monitoring::doctor::{
     OBJECTS_SHOWN, State, acceptance_key,
     checks::CHECKS,
@@ -45,6 +46,7 @@ fn ready(cluster: &Cluster) -> ClusterFacts<'_> {
         last_backup: Some("bk_1".into()),
         is_restore_tested: true,
         host_loss: HostLoss::Survives,
+        lost_endpoint: Ok(None),
         has_unchecked_limits: false,
         limit_problem: None,
         certificates: vec![("shop-1", NodeCertificate::ValidUntil(NOW.plus_days(29)))],
@@ -201,6 +203,34 @@ fn attached(cluster: &mut Cluster) {
 fn with_https(cluster: &mut Cluster) {
     cluster.setup.require_tls = true;
     cluster.settings.insert("url".into(), "https://login.test".into());
+}
+
+fn lose_endpoint(facts: &mut ClusterFacts) {
+    facts.lost_endpoint = Ok(Some(LostEndpoint::new(facts.cluster, facts.project, None)));
+}
+
+fn with_node_endpoint(cluster: &mut Cluster) {
+    cluster.setup.node_endpoints.insert("shop-1".into(), cluster.read_write.clone());
+}
+
+#[test]
+fn a_lost_endpoint_gets_commands_that_are_not_refused() {
+    check_clusters(&[
+        (|_| {}, lose_endpoint, "endpoint_address_lost: cluster move-endpoint shop"),
+        (
+            with_node_endpoint,
+            lose_endpoint,
+            "endpoint_address_lost: cluster stop shop && mainstay cluster move-endpoint shop && mainstay cluster start shop",
+        ),
+        (|_| {}, |f| f.lost_endpoint = Err("no answer".into()), "endpoint_address_lost?"),
+    ]);
+    let mut cluster = cluster("shop");
+    on_network(&mut cluster);
+    for (default, needs_restart) in [("", true), ("10.0.0.5", true), ("10.0.0.6", false)] {
+        let lost = LostEndpoint::new(&cluster, "lab", default.parse().ok());
+        assert_eq!(lost.command, "mainstay cluster move-endpoint shop --project lab");
+        assert_eq!(lost.problem.contains("--endpoint-address"), needs_restart, "{default}");
+    }
 }
 
 #[test]

@@ -14,7 +14,7 @@ use crate::{
     requests::monitoring::doctor::upgrade,
     services::{
         backups::offsite,
-        clusters::updates,
+        clusters::{lost_endpoint, updates},
         nodes::leaders::{self, StoredFailover},
     },
 };
@@ -66,6 +66,7 @@ pub(super) async fn gather<'a>(
         let has_plan =
             topology.nodes.iter().any(|node| cluster.setup.plan_for_node(&node.id).is_some());
         let upgrade = upgrade::gather(app, cache, topology, sharing.contains(&cluster.id)).await;
+        let lost_endpoint = lost_endpoint::find(app, cluster, &project.name).await;
         all.push(ClusterFacts {
             cluster,
             project: &project.name,
@@ -75,6 +76,7 @@ pub(super) async fn gather<'a>(
             last_backup: backups.get(&cluster.id).map(ToString::to_string),
             is_restore_tested: tested.contains_key(&cluster.id),
             host_loss,
+            lost_endpoint: lost_endpoint.map_err(|e| e.message),
             has_unchecked_limits: has_plan && limits.is_none(),
             limit_problem: limits.flatten(),
             certificates: certificates(app, topology, engine),
