@@ -94,8 +94,8 @@ def scripts() -> Iterator[Test]:
     engines = ":".join(str(ROOT / ".deps" / name) for name in ("valkey", "mariadb"))
     env = {"BIN": str(ROOT / "target/debug/mainstay"), "MAINSTAY_ENGINE_DIRS": engines}
     yield Test("released::interface", [str(released / "interface.py")], outputs.script, env=env)
-    for archive in sorted(released.glob("*.tar.zst")):
-        commit = archive.name.removesuffix(".tar.zst")
+    for archive in sorted(released.glob("*.zst")):
+        commit = archive.name.split(".")[0]
         command = [str(released / "check.py"), commit] if os.geteuid() == 0 else ["echo", "SKIPPED only root can unpack the stored data"]
         yield Test(f"released::data@{commit}", command, outputs.script, env=env)
     for file in sorted((ROOT / "scripts").glob("test_*.py")):

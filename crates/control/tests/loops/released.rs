@@ -4,9 +4,10 @@
 use mainstay_control::ops;
 
 /// A line has the kind of an operation, its version, and the names of its steps.
-const RELEASED: [&str; 2] = [
+const RELEASED: [&str; 3] = [
     include_str!("../../../../tests/released/8d7ff56.steps.txt"),
     include_str!("../../../../tests/released/f383125.steps.txt"),
+    include_str!("../../../../tests/released/bf7dae2.steps.txt"),
 ];
 
 #[test]
