@@ -304,11 +304,22 @@ async fn lay(app: &App, dir: &Path, id: &BackupId) -> Result<()> {
     copied
 }
 
+/// The directory may have been the user's before, so only the copies in it are deleted.
 async fn clear(dir: &Path) -> Result<()> {
     let dir: PathBuf = dir.into();
-    blocking(move || match std::fs::remove_dir_all(&dir) {
-        Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(e),
-        _ => Ok(()),
+    blocking(move || {
+        let entries = match std::fs::read_dir(&dir) {
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+            entries => entries?,
+        };
+        for entry in entries {
+            let entry = entry?;
+            if entry.file_name().to_str().and_then(BackupId::parse).is_some() {
+                std::fs::remove_dir_all(entry.path())?;
+            }
+        }
+        let _ = std::fs::remove_dir(&dir);
+        Ok(())
     })
     .await
 }
