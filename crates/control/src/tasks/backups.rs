@@ -1,6 +1,7 @@
 //! Background tasks for backups: creation, verification, retention and point-in-time recovery.
 
 pub mod archive_wal;
+pub mod catch_up;
 pub mod damage;
 pub mod expire;
 pub mod object_lock;

@@ -286,6 +286,9 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.every("retry_copies", backups::retry_copies::period(app), |app| async move {
         backups::retry_copies::all(&app).await
     });
+    tasks.with_state("catch_up", Duration::from_secs(5), |app, behind| {
+        Box::pin(backups::catch_up::all(app, behind))
+    });
     tasks.every("first_backups", Duration::from_secs(2), |app| async move {
         crate::requests::backups::first_backup::start_all(&app).await
     });

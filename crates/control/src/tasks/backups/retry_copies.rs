@@ -1,49 +1,87 @@
-//! Retries copies of backups that failed.
+//! Retries copies of backups that failed. An off-site copy gets its first attempt as soon as its
+//! storage works.
 
 use crate::{
     App,
-    plan::backups::preflight,
+    plan::{backups::preflight, storages::location},
     requests::{self, storages},
     services,
 };
 use mainstay_model::{
-    ErrorKind, Result, Time,
+    ErrorKind, Result, StorageId, Time,
     backup::{Backup, BackupStatus, StoredCopy},
 };
-use mainstay_store::{self as store, Paging};
+use mainstay_store::{self as store, Paging, storages::StorageRow};
 use std::{sync::Arc, time::Duration};
 
 const TRIES: u32 = 5;
 /// How often this task runs, unless the first retry is due sooner.
-const LOOK_SECONDS: i64 = 300;
+const LOOK_SECONDS: i64 = 20;
+/// How often an off-site storage that fails is checked while a copy waits for it.
+const CHECK_SECONDS: f64 = 15.0;
 
 pub(crate) fn period(app: &App) -> Duration {
     Duration::from_secs((app.options.copy_retry_seconds / 3).clamp(1, LOOK_SECONDS) as u64)
 }
 
 pub async fn all(app: &Arc<App>) -> Result<()> {
+    for backup in &partial_backups(app).await? {
+        retry_copies_of(app, backup).await?;
+    }
+    Ok(())
+}
+
+/// After an outage of the storage, as the attempts may have failed because of that.
+pub(super) async fn forget_attempts(app: &App, storage: &StorageId) -> Result<()> {
+    for backup in &partial_backups(app).await? {
+        if backup.copies.iter().any(|copy| copy.storage == *storage && copy.tried_at.is_some()) {
+            change_copy(app, backup, storage, |copy| (copy.tries, copy.tried_at) = (0, None))
+                .await?;
+        }
+    }
+    Ok(())
+}
+
+async fn change_copy(
+    app: &App,
+    backup: &Backup,
+    storage: &StorageId,
+    change: impl FnOnce(&mut StoredCopy),
+) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    let mut fresh = store::backups::get(&mut tx, &backup.id).await?;
+    if let Some(copy) = fresh.copies.iter_mut().find(|copy| copy.storage == *storage) {
+        change(copy);
+    }
+    store::backups::update(&mut tx, &fresh).await?;
+    store::commit(tx).await
+}
+
+async fn partial_backups(app: &App) -> Result<Vec<Backup>> {
+    let mut backups = vec![];
     let filter =
         store::backups::BackupFilter { status: Some(BackupStatus::Partial), ..Default::default() };
     let mut paging = Paging::default();
     loop {
         let page = store::backups::list(&mut *app.store.read().await?, &filter, &paging).await?;
-        for backup in &page.items {
-            retry_copies_of(app, backup).await?;
-        }
+        backups.extend(page.items);
         match page.next {
             Some(next) => paging.cursor = Some(next),
-            None => return Ok(()),
+            None => return Ok(backups),
         }
     }
 }
 
 async fn retry_copies_of(app: &Arc<App>, backup: &Backup) -> Result<()> {
     let ended = backup.finished_at.unwrap_or(backup.created_at);
-    let due: Vec<&StoredCopy> = backup
-        .copies
-        .iter()
-        .filter(|c| is_due(c, ended, app.now(), app.options.copy_retry_seconds))
-        .collect();
+    let mut ready = store::storages::all(&mut *app.store.read().await?).await?;
+    ready.retain(|row| is_worth_trying(row, app.now()));
+    let first_seconds = |copy: &StoredCopy| {
+        let is_prompt = copy.tried_at.is_none() && ready.iter().any(|row| row.id == copy.storage);
+        if is_prompt { 0 } else { app.options.copy_retry_seconds }
+    };
+    let due: Vec<&StoredCopy> =
+        backup.copies.iter().filter(|c| is_due(c, ended, app.now(), first_seconds(c))).collect();
     if due.is_empty() {
         return Ok(());
     }
@@ -66,6 +104,13 @@ async fn retry_copies_of(app: &Arc<App>, backup: &Backup) -> Result<()> {
     Ok(())
 }
 
+/// Whether the storage is off-site, and has not just failed its check.
+fn is_worth_trying(row: &StorageRow, now: Time) -> bool {
+    let check = row.last_check.as_ref();
+    location::is_offsite(row)
+        && check.is_none_or(|check| check.ok || now.seconds_since(check.at) >= CHECK_SECONDS)
+}
+
 fn is_due(copy: &StoredCopy, ended: Time, now: Time, first_seconds: i64) -> bool {
     let wait = first_seconds * 4_i64.pow(copy.tries.min(TRIES));
     let wanted = copy.expires_at.is_none_or(|t| t > now);
@@ -85,11 +130,19 @@ fn is_superseded(copy: &StoredCopy, backup: &Backup, others: &[Backup]) -> bool 
 /// this copy.
 async fn complete(app: &Arc<App>, backup: &Backup, copy: &StoredCopy, needed: u64) -> Result<()> {
     let row = store::storages::get(&mut *app.store.read().await?, &copy.storage).await?;
-    if !crate::plan::storages::location::takes_backups(&row) {
+    if !location::takes_backups(&row) {
         return Ok(());
     }
     let report = storages::check(app, &row).await?;
-    if storages::is_broken(&report) || report.free_bytes.is_some_and(|free| free < needed) {
+    if storages::is_broken(&report) {
+        return Ok(());
+    }
+    if report.free_bytes.is_some_and(|free| free < needed) {
+        if location::is_offsite(&row) {
+            // Otherwise the storage would be checked again at once.
+            let now = app.now();
+            change_copy(app, backup, &row.id, |copy| copy.tried_at = Some(now)).await?;
+        }
         return Ok(());
     }
     let mut tx = app.store.begin_write().await?;

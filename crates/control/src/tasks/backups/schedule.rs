@@ -206,6 +206,31 @@ async fn begin(app: &App, tx: &mut Tx, schedule: &Schedule, run: &mut ScheduleRu
     Ok(())
 }
 
+/// Starts the schedule's last run again if its backup has failed. Returns `false` if that has to
+/// wait. A schedule that stops nodes keeps to its times.
+pub(super) async fn repeat_failed_run(app: &App, id: &ScheduleId) -> Result<bool> {
+    let mut tx = app.store.begin_write().await?;
+    let schedule = store::schedules::get(&mut tx, id).await.optional()?;
+    let Some(schedule) = schedule.filter(|schedule| schedule.enabled && !schedule.stop_nodes)
+    else {
+        return Ok(true);
+    };
+    let Some(mut run) = store::schedules::last_started(&mut tx, id).await? else { return Ok(true) };
+    if schedules::backup_status(&mut tx, &run).await? != Some(BackupStatus::Failed)
+        || obstacle(app, &mut tx, &schedule).await?.is_some()
+    {
+        return Ok(true);
+    }
+    match begin(app, &mut tx, &schedule, &mut run).await {
+        Err(e) if e.kind == ErrorKind::Conflict => return Ok(false),
+        begun => begun?,
+    }
+    store::schedules::set_run(&mut tx, &run).await?;
+    store::commit(tx).await?;
+    app.runner.wake();
+    Ok(true)
+}
+
 /// Why a run is skipped or has to wait.
 async fn obstacle(app: &App, tx: &mut Tx, schedule: &Schedule) -> Result<Option<Obstacle>> {
     if let Some(why) = absent(app, tx, &schedule.owner).await? {
