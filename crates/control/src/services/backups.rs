@@ -10,12 +10,14 @@ pub mod damage;
 pub mod group_backups;
 pub mod groups;
 pub mod histories;
+pub(crate) mod last_writes;
 pub mod new_backup;
 pub mod offsite;
 pub mod own_history;
 pub mod restore_tests;
 pub mod schedules;
 pub mod self_backup;
+pub(crate) mod spool_limit;
 pub mod wal_archiver;
 pub mod wal_catalogue;
 

@@ -118,10 +118,10 @@ pub struct Up {
     pub engine_dirs: Vec<PathBuf>,
     #[command(flatten)]
     pub source: super::engine::Source,
-    /// Disk space per cluster for buffering WAL while a backup storage is unreachable
+    /// Disk space per cluster for buffering WAL while a backup storage fails
     ///
-    /// When this space is full, the oldest WAL is deleted, and the WAL archive in that storage has
-    /// a gap.
+    /// Beyond it, WAL that only failing storages lack is deleted, and their WAL archive has a gap.
+    /// WAL for a storage that works is deleted only if the disk is almost full.
     #[arg(long, value_name = "SIZE", default_value = "4GB", value_parser = spool)]
     pub log_spool: u64,
     /// URL at which browsers and scripts reach Mainstay, if different from --listen

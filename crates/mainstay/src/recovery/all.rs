@@ -41,7 +41,7 @@ use std::{net::IpAddr, path::PathBuf};
 
 /// These tasks would delete what the recovery may need, compete with it, or raise alerts about
 /// clusters that it is about to restore.
-const PAUSED_TASKS: [&str; 19] = [
+const PAUSED_TASKS: [&str; 20] = [
     "schedule",
     "drill",
     "expire",
@@ -51,6 +51,7 @@ const PAUSED_TASKS: [&str; 19] = [
     "scrub",
     "undeletable",
     "retry_copies",
+    "catch_up",
     "refresh",
     "maintenance",
     "maintenance_window",

@@ -1,8 +1,10 @@
 //! Computes a cluster's off-site restore point, and whether it is as recent as the cluster's
 //! settings promise.
 
+use crate::backups::restore_points::Inventory;
 use mainstay_model::{
-    Time,
+    BackupId, StorageId, Time,
+    backup::Backup,
     cluster::{Cluster, DesiredState},
 };
 
@@ -11,6 +13,8 @@ pub const WAL_MAX_AGE_SECONDS: f64 = 300.0;
 /// A new cluster or storage has this long for its first upload, and for Mainstay's own backup,
 /// before an alert is raised.
 const GRACE_SECONDS: f64 = 900.0;
+/// The last writes of a stopped cluster have this long to get off-site before an alert is raised.
+const STOP_GRACE_SECONDS: f64 = 60.0;
 
 /// Why a cluster has no off-site restore point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,6 +86,87 @@ pub fn sentence(offsite: &Offsite) -> String {
     }
 }
 
+/// Where the writes of a stopped cluster end.
+#[derive(Debug, Clone, Copy)]
+pub struct Stop {
+    pub at: Time,
+    /// The time of the WAL that has all writes, if that was received. It is by the clock of the
+    /// primary's host, like the times in the WAL archive.
+    pub wal_until: Option<Time>,
+}
+
+/// A stop whose last writes are not off-site.
+#[derive(Debug, Clone, PartialEq)]
+pub struct UnsavedStop {
+    pub at: Time,
+    pub remedy: StopRemedy,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum StopRemedy {
+    /// The WAL waits for its storage.
+    CheckStorage,
+    /// This backup has the last writes.
+    Copy(BackupId),
+    /// This backup has them, but is suspicious.
+    Test(BackupId),
+    BackUp,
+}
+
+impl Stop {
+    /// `None` if the storages `offsite` have the last writes. `archives` are those of them that the
+    /// WAL is archived to.
+    pub fn unsaved(
+        self,
+        inventory: &Inventory,
+        offsite: &[StorageId],
+        archives: &[StorageId],
+    ) -> Option<UnsavedStop> {
+        let has_all = |backup: &&Backup| backup.is_restorable() && backup.created_at >= self.at;
+        let there = inventory.clone().within(offsite);
+        let replayed = there.newest().filter(|point| point.replays_wal).map(|point| point.at);
+        if there.backups.iter().filter(has_all).any(Backup::is_good)
+            || self.wal_until.is_some_and(|until| replayed >= Some(until))
+        {
+            return None;
+        }
+        let awaits_wal = |storage: &StorageId| {
+            let parts = inventory.parts.iter().filter(|part| part.storage == *storage);
+            parts.map(|part| part.until).max() < self.wal_until
+        };
+        let best = inventory.backups.iter().filter(has_all).max_by_key(|backup| backup.is_good());
+        let remedy = match best {
+            Some(backup) if backup.is_good() => StopRemedy::Copy(backup.id.clone()),
+            Some(backup) => StopRemedy::Test(backup.id.clone()),
+            None if archives.iter().any(awaits_wal) => StopRemedy::CheckStorage,
+            None => StopRemedy::BackUp,
+        };
+        Some(UnsavedStop { at: self.at, remedy })
+    }
+}
+
+impl UnsavedStop {
+    /// Why the writes are not off-site, and the arguments of a command that works on the stopped
+    /// cluster. `storage` is the name of an off-site storage.
+    pub fn advice(&self, cluster: &Cluster, storage: &str) -> (&'static str, String) {
+        match &self.remedy {
+            StopRemedy::CheckStorage => {
+                ("the WAL is uploaded when the storage works", format!("storage check {storage}"))
+            }
+            StopRemedy::Copy(backup) => (
+                "their backup is not copied yet",
+                format!("backup copy {backup} --storage {storage}"),
+            ),
+            StopRemedy::Test(backup) => {
+                ("their backup is suspicious", format!("backup test {backup}"))
+            }
+            StopRemedy::BackUp => {
+                ("a second stop makes their backup", format!("cluster stop {}", cluster.name))
+            }
+        }
+    }
+}
+
 /// The off-site restore point of a cluster, and what its settings promise.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Assessment {
@@ -94,6 +179,7 @@ pub struct Assessment {
     /// off-site.
     pub interval_seconds: Option<f64>,
     pub archives_offsite: bool,
+    pub unsaved_stop: Option<UnsavedStop>,
 }
 
 impl Assessment {
@@ -108,8 +194,8 @@ impl Assessment {
         self.interval_seconds.map(|seconds| 2.0 * seconds)
     }
 
-    /// The restore point, if it is older than the settings promise. The data of a stopped cluster
-    /// does not change.
+    /// The restore point, if it is older than the settings promise. For a stopped cluster,
+    /// `unsaved_stop` counts instead.
     pub fn outdated(&self, cluster: &Cluster, now: Time) -> Option<&OffsitePoint> {
         let limit =
             self.max_age_seconds().filter(|_| cluster.desired_state == DesiredState::Running)?;
@@ -119,6 +205,15 @@ impl Assessment {
     /// The sentence of the alert. A cluster that is not meant to have off-site backups gets only a
     /// finding of `doctor`.
     pub fn alert(&self, cluster: &Cluster, now: Time) -> Option<String> {
+        if let Some(stop) = &self.unsaved_stop {
+            let (why, command) = stop.advice(cluster, &self.storage);
+            let sentence = format!(
+                "the loss of this machine would lose the last writes to cluster {} before its stop \
+                 at {}: {why}; run `mainstay {command}`",
+                cluster.name, stop.at
+            );
+            return (now.seconds_since(stop.at) > STOP_GRACE_SECONDS).then_some(sentence);
+        }
         let limit =
             self.max_age_seconds().filter(|_| cluster.desired_state == DesiredState::Running)?;
         let age = now.seconds_since(cluster.created_at.max(self.storage_added_at));

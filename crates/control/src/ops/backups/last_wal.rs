@@ -1,12 +1,17 @@
-//! Archives the last WAL of data that is about to be replaced, so that its recovery window ends
-//! when clients were paused. The regular archiving runs only every few seconds, and not at all
-//! while a cluster is restored or upgraded.
+//! Archives the last WAL before data is replaced, a cluster is stopped, or archiving is turned off,
+//! so that the recovery window has the last writes. The regular archiving runs only every few
+//! seconds, and not at all while a cluster is restored or upgraded.
 
 use crate::{
     App,
     ops::nodes::node_steps,
     services::{
-        backups::{cluster_storages, wal_archiver},
+        backups::{
+            cluster_storages,
+            last_writes::{LastWrites, WalEnd},
+            offsite::needs_stored_time,
+            wal_archiver,
+        },
         clusters::topology::Topology,
         storages::repositories,
     },
@@ -14,6 +19,7 @@ use crate::{
 use mainstay_drivers::storage::{SnapshotLabel, WAL_KIND};
 use mainstay_model::{
     BackupId, Error, ErrorCode, Result, StorageId, Time,
+    cluster::Cluster,
     node::WalPosition,
     wal::{WalChain, WalPart},
 };
@@ -23,10 +29,11 @@ use mainstay_store as store;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// Clients wait meanwhile.
+/// Clients or the user wait meanwhile.
 const LIMIT: Duration = Duration::from_secs(10);
 /// For an off-site storage that the cluster uses by default.
 const OFFSITE_LIMIT: Duration = Duration::from_secs(3);
+const PAUSE: Duration = Duration::from_millis(200);
 
 /// Stops all nodes of a cluster whose clients are paused. A failure to archive stops nothing: the
 /// replaced data is kept anyway.
@@ -42,24 +49,97 @@ pub(crate) async fn archive_and_stop(cx: &StepContext<App>, topology: &Topology)
 }
 
 async fn archive(app: &App, topology: &Topology, deadline: Instant) -> Result<()> {
+    let Some(end) = receive(app, &topology.cluster, deadline).await? else { return Ok(()) };
+    store_end(app, topology, &end, deadline, OFFSITE_LIMIT).await
+}
+
+/// For a cluster whose endpoint is closed. The end of its WAL is recorded first, so that the
+/// regular archiving can store it in a storage that fails now.
+pub(crate) async fn archive_at_stop(app: &App, topology: &Topology) -> Result<()> {
+    let cluster = &topology.cluster;
+    let Some(end) = receive_all(app, cluster).await? else { return Ok(()) };
+    let mut tx = app.store.begin_write().await?;
+    if let Some(last) = LastWrites::load(&mut tx, &cluster.id).await? {
+        let last = LastWrites { wal: Some(end.clone()), is_archived: false, ..last };
+        last.save(&mut tx, &cluster.id).await?;
+    }
+    store::commit(tx).await?;
+    store_end(app, topology, &end, Instant::now() + LIMIT, LIMIT).await
+}
+
+/// Before point-in-time recovery is turned off, which deletes the spool. A failure stops nothing.
+pub(crate) async fn archive_before_release(app: &App, topology: &Topology) -> Result<()> {
+    let cluster = &topology.cluster;
+    let archive = store::wal::archive_state(&mut *app.store.read().await?, &cluster.id).await?;
+    // Without archived WAL, there is no recovery window to complete.
+    if archive.is_none_or(|archive| archive.stored.is_none()) {
+        return Ok(());
+    }
+    let archived = match receive_all(app, cluster).await {
+        Ok(Some(end)) => store_end(app, topology, &end, Instant::now() + LIMIT, LIMIT).await,
+        other => other.map(drop),
+    };
+    if let Err(e) = archived {
+        tracing::warn!(
+            inside = e.internal_detail,
+            "the recovery window of {} ends before point-in-time recovery was turned off: {e}",
+            cluster.name
+        );
+    }
+    Ok(())
+}
+
+/// Waits for a receiver that is behind.
+async fn receive_all(app: &App, cluster: &Cluster) -> Result<Option<WalEnd>> {
+    let deadline = Instant::now() + LIMIT;
+    loop {
+        match receive(app, cluster, deadline).await {
+            Err(e) if e.code == ErrorCode::LogMissing && Instant::now() + PAUSE < deadline => {
+                sleep(PAUSE).await
+            }
+            received => return received,
+        }
+    }
+}
+
+/// Gets all WAL of the primary into the spool. `None` if the cluster archives no WAL.
+async fn receive(app: &App, cluster: &Cluster, deadline: Instant) -> Result<Option<WalEnd>> {
+    let archive = store::wal::archive_state(&mut *app.store.read().await?, &cluster.id).await?;
+    if cluster.pitr.is_none() || archive.is_none_or(|archive| archive.chain.is_none()) {
+        return Ok(None);
+    }
+    let (chain, kept) = timeout_at(deadline, wal_archiver::ensure_archiving(app, cluster))
+        .await
+        .map_err(|_| too_late())??;
+    if let Some(why) = kept.broken {
+        return Err(Error::conflict(ErrorCode::LineEnded, why));
+    }
+    let behind =
+        || Error::unavailable(ErrorCode::LogMissing, "WAL archiving is behind or not connected");
+    let until = kept.at.ok_or_else(behind)?;
+    Ok(Some(WalEnd { chain, position: kept.position, until }))
+}
+
+/// Stores the WAL in all storages that are not known to fail.
+async fn store_end(
+    app: &App,
+    topology: &Topology,
+    end: &WalEnd,
+    deadline: Instant,
+    offsite_limit: Duration,
+) -> Result<()> {
     let cluster = &topology.cluster;
     let Some(keeping) = &cluster.pitr else { return Ok(()) };
     let archive = store::wal::archive_state(&mut *app.store.read().await?, &cluster.id).await?;
-    let Some(archive) = archive.filter(|archive| archive.chain.is_some()) else { return Ok(()) };
-    let (line, kept) = timeout_at(deadline, wal_archiver::ensure_archiving(app, cluster))
-        .await
-        .map_err(|_| too_late())??;
-    let behind =
-        || Error::unavailable(ErrorCode::LogMissing, "WAL archiving is behind or not connected");
-    let until = kept.at.filter(|_| kept.broken.is_none()).ok_or_else(behind)?;
+    let archive = archive.unwrap_or_default();
     let works = |storage: &&StorageId| {
         archive.storages.get(*storage).is_none_or(|place| place.last_error.is_none())
     };
-    let end = End { app, topology, line: &line, position: &kept.position, until };
+    let end = End { app, topology, line: &end.chain, position: &end.position, until: end.until };
     let offsite = cluster_storages::offsite(&mut *app.store.read().await?, cluster).await?;
     let deadline_of = |storage| {
         if offsite.contains(storage) {
-            deadline.min(Instant::now() + OFFSITE_LIMIT)
+            deadline.min(Instant::now() + offsite_limit)
         } else {
             deadline
         }
@@ -76,7 +156,7 @@ fn too_late() -> Error {
     Error::timed_out("the last WAL was not archived in time")
 }
 
-/// Where the WAL of the replaced data ends.
+/// Where the WAL ends.
 struct End<'a> {
     app: &'a App,
     topology: &'a Topology,
@@ -114,8 +194,13 @@ impl End<'_> {
         let last = parts
             .into_iter()
             .filter(|part| part.storage == *storage && part.chain_id == self.line.id)
-            .max_by_key(|part| part.to);
+            .max_by_key(|part| (part.to, part.until));
+        let needs_time = needs_stored_time(self.app, &self.topology.cluster, storage).await?;
         let (part, end) = match last {
+            // A part has at least one piece.
+            Some(last) if last.to >= self.position.bytes && needs_time => {
+                (self.upload(storage, last.to.saturating_sub(1)).await?.0, None)
+            }
             Some(last) if last.to >= self.position.bytes => {
                 (WalPart { until: self.until.max(last.until), ..last }, None)
             }

@@ -3,7 +3,7 @@
 
 use crate::{
     App,
-    ops::backups::child_backup,
+    ops::backups::{child_backup, last_wal},
     services::{
         backups::{self, wal_archiver, wal_catalogue},
         clusters::topology,
@@ -34,6 +34,7 @@ pub struct State {
 }
 
 steps! {
+    LastWal = effect("last_wal", "Archive the last WAL", no_undo("archived WAL stays")).added(),
     Record = db("record", "Save the settings", undo),
     Apply = effect("apply", "Start or stop WAL archiving", undo),
     Base = effect("base", "Make the base backup", no_undo("a good backup stays")),
@@ -51,6 +52,10 @@ impl Operation for SetPitr {
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
+            Effect::LastWal => {
+                let topology = topology::load(&cx.app, &s.cluster).await?;
+                last_wal::archive_before_release(&cx.app, &topology).await
+            }
             Effect::Apply => apply(cx, s, s.keeping.is_some()).await,
             Effect::Base => base(cx, s).await,
         }
@@ -85,6 +90,10 @@ impl Operation for SetPitr {
         s: &mut State,
     ) -> Result<()> {
         record(cx, tx, s, s.before.clone()).await.map(drop)
+    }
+
+    fn needs_step(&self, step: Steps, s: &State) -> bool {
+        !matches!(step, Steps::LastWal) || s.keeping.is_none()
     }
 
     fn output(&self, s: &State) -> impl Serialize {

@@ -2,6 +2,7 @@
 
 pub mod restart;
 pub mod restart_node;
+mod save_writes;
 pub mod start;
 pub mod start_empty;
 pub mod stop;

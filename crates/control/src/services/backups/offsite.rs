@@ -14,7 +14,7 @@ use crate::{
     },
     services::{
         backups::{
-            cluster_storages, control_plane_key, groups::LOOKS_BACK, histories,
+            cluster_storages, control_plane_key, groups::LOOKS_BACK, histories, last_writes,
             own_history::OwnHistory, self_backup,
         },
         restores::{kits, recovery_keys},
@@ -316,7 +316,9 @@ pub(crate) async fn assess(
                 .find(|row| cluster.setup.storages.contains(&row.id))
                 .unwrap_or(first);
             let timings = timings.get(&cluster.id).map_or(&[][..], Vec::as_slice);
+            let unsaved_stop = last_writes::unsaved(&mut *app.store.read().await?, cluster).await?;
             let assessment = Assessment {
+                unsaved_stop,
                 offsite: reach.restore_point(app, cluster, None).await?,
                 storage: storage.name.to_string(),
                 storage_added_at: storage.created_at,

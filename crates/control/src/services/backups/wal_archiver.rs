@@ -212,7 +212,8 @@ async fn ensure_receiver(
         others,
         chain: line.id.clone(),
         trim_before,
-        limit_bytes: app.options.wal_spool_bytes,
+        // The limit applies only while a storage fails; see `spool_limit`.
+        limit_bytes: u64::MAX,
     };
     Ok((line, app.agent.call(&verb).await?))
 }

@@ -130,6 +130,15 @@ pub async fn choose_for_restore(
         let engine = store::clusters::get(&mut *app.store.read().await?, cluster).await?.engine;
         require_pitr(app, &engine).await?;
     }
+    if is_kept && chosen.as_ref().is_err_and(|e| e.code == ErrorCode::NoWindow) {
+        let next = pitr::awaited(&all.bases, &all.parts, line);
+        let next = next.map(|next| format!("; {next}")).unwrap_or_default();
+        let why = format!(
+            "{until} cannot be restored: point-in-time recovery is on, but no good backup from \
+             before that time has a WAL archive that continues it{next}"
+        );
+        return Err(Error::invalid("until", why).with_code(ErrorCode::NoWindow));
+    }
     chosen?;
     let mut failure = None;
     for storage in nearest_first(app, &all.parts).await? {

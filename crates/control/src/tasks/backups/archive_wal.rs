@@ -10,7 +10,9 @@ use crate::{
     requests::backups::pitr,
     services::{
         backups::{
-            cluster_storages, copy_queue, offsite, wal_archiver,
+            cluster_storages, copy_queue,
+            last_writes::LastWrites,
+            offsite, spool_limit, wal_archiver,
             wal_catalogue::{self, WalCatalogue, close_chain},
         },
         clusters::topology::{self, cached_clusters},
@@ -102,6 +104,9 @@ async fn update_cluster(app: &Arc<App>, id: &ClusterId) -> Result<()> {
         return forget(app, id, vec![]).await;
     };
     let Some(keeping) = cluster.pitr.clone() else { return release(app, &cluster).await };
+    if cluster.desired_state == DesiredState::Stopped && cluster.phase.is_none() {
+        return update_stopped(app, &cluster, &keeping).await;
+    }
     // While the final backup is made, the last writes are still archived.
     if cluster.desired_state != DesiredState::Running
         || cluster.phase.is_some_and(|phase| phase != ClusterStatus::Deleting)
@@ -116,6 +121,41 @@ async fn update_cluster(app: &Arc<App>, id: &ClusterId) -> Result<()> {
         }
     }
     base(app, &cluster, &keeping).await
+}
+
+/// Stores the WAL that a storage did not take when the cluster was stopped. The spool still has it.
+async fn update_stopped(app: &Arc<App>, cluster: &Cluster, keeping: &PitrConfig) -> Result<()> {
+    let last = LastWrites::load(&mut *app.store.read().await?, &cluster.id).await?;
+    let Some(last) = last.filter(|last| !last.is_archived) else { return Ok(()) };
+    let Some(end) = &last.wal else { return Ok(()) };
+    let parts = store::wal::parts(&mut *app.store.read().await?, &cluster.id).await?;
+    let lacks = |storage: &&StorageId| {
+        !parts.iter().any(|part| {
+            part.storage == **storage && part.chain_id == end.chain.id && part.until >= end.until
+        })
+    };
+    let lacking: Vec<&StorageId> = keeping.storages.iter().filter(lacks).collect();
+    if lacking.is_empty() {
+        base(app, cluster, keeping).await?;
+        // Otherwise the WAL would be stored again after it has expired.
+        let mut tx = app.store.begin_write().await?;
+        if LastWrites::load(&mut tx, &cluster.id).await?.as_ref() == Some(&last) {
+            let archived = LastWrites { is_archived: true, ..last.clone() };
+            archived.save(&mut tx, &cluster.id).await?;
+        }
+        return store::commit(tx).await;
+    }
+    let kept = SpoolStatus {
+        position: end.position.clone(),
+        at: Some(end.until),
+        broken: None,
+        spool_bytes: 0,
+    };
+    for storage in lacking {
+        let reached = WalProgress { bytes: end.position.bytes, at: end.until };
+        begin_store(app, cluster, &end.chain, storage, &kept, reached).await?;
+    }
+    Ok(())
 }
 
 async fn release(app: &App, cluster: &Cluster) -> Result<()> {
@@ -252,6 +292,15 @@ async fn begin_store(
             if let Err(e) = place_trouble(&app, &cluster.id, &storage, Some(e.message)).await {
                 tracing::warn!(inside = e.internal_detail, "and that could not be recorded: {e}");
             }
+            if kept.spool_bytes > app.options.wal_spool_bytes
+                && let Err(e) = spool_limit::enforce(&app, &cluster.id).await
+            {
+                tracing::warn!(
+                    inside = e.internal_detail,
+                    "the WAL buffer of {} stays larger than its limit: {e}",
+                    cluster.name
+                );
+            }
         }
         app.wal_uploads.end(&cluster.id, &storage);
     });
@@ -271,11 +320,16 @@ async fn store_one(
     let (mut from, grows) = wal_archiver::next_part(&parts, storage, line, app.now());
     // The spool still has the part that grows, so a damaged one is stored again.
     let is_sound = grows.is_none_or(|part| part.damage.is_none());
-    if let Some(last) = parts.iter().filter(ours).find(|p| p.to >= reached.bytes && is_sound) {
+    let complete = parts.iter().filter(ours).filter(|p| p.to >= reached.bytes && is_sound);
+    let complete = complete.max_by_key(|p| p.until);
+    if let Some(last) = complete {
         if !offsite::needs_stored_time(app, cluster, storage).await? {
             return advance(app, cluster, last, reached.at).await;
         }
-        if reached.at.seconds_since(last.until) < offsite::STORED_TIME_SECONDS {
+        // No later upload brings the time of a stop.
+        if cluster.desired_state == DesiredState::Running
+            && reached.at.seconds_since(last.until) < offsite::STORED_TIME_SECONDS
+        {
             return place_trouble(app, &cluster.id, storage, None).await;
         }
         // A part has at least one piece.
@@ -383,6 +437,12 @@ async fn record(
     {
         archive.stored = Some(end);
     }
+    let parts = store::wal::parts(&mut tx, &part.cluster).await?;
+    let earlier = parts.iter().filter(|p| p.storage == part.storage && p.chain_id == part.chain_id);
+    if earlier.map(|p| p.to).max().is_some_and(|to| to < part.from) {
+        // The window after a gap needs a new base backup, however recent the last one is.
+        archive.base_asked_at = None;
+    }
     let place = archive.storages.entry(part.storage.clone()).or_default();
     place.garbage.retain(|g| !removed.contains(g));
     (place.pending, place.last_error) = (None, None);
@@ -454,7 +514,8 @@ async fn base(app: &App, cluster: &Cluster, keeping: &PitrConfig) -> Result<()> 
     if running || !may_ask(all.archive.as_ref(), app.now()) {
         return Ok(());
     }
-    let is_needed = keeping.storages.iter().any(lacks);
+    let is_needed =
+        cluster.desired_state == DesiredState::Running && keeping.storages.iter().any(lacks);
     let mut listed = cluster_storages::offsite(&mut *app.store.read().await?, cluster).await?;
     listed.retain(|storage| keeping.storages.contains(storage) && !unwell(storage));
     let to_copy: Vec<_> = listed

@@ -3,7 +3,11 @@
 use crate::{
     App,
     ops::backups::child_backup,
-    services::{backups::histories, clusters::topology::cached_clusters, storages::repositories},
+    services::{
+        backups::{histories, last_writes::LastWrites},
+        clusters::topology::cached_clusters,
+        storages::repositories,
+    },
     tasks::backups::store_test_results,
 };
 use mainstay_model::{ClusterId, OperationId, OptionalExtension, Result, cluster::CopyConfig};
@@ -50,6 +54,7 @@ async fn prune_copies(app: &App) -> Result<()> {
         let mut tx = app.store.begin_write().await?;
         store::secrets::delete_owner(&mut tx, &repositories::keys_owner(&cluster.id)).await?;
         histories::forget(&mut tx, &cluster.id).await?;
+        LastWrites::clear(&mut tx, &cluster.id).await?;
         store::clusters::remove_deleted(&mut tx, &cluster.id).await?;
         store::commit(tx).await?;
     }

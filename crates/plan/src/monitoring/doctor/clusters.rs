@@ -65,6 +65,12 @@ pub fn no_schedule(f: &ClusterFacts) -> Option<Gap> {
 pub fn backups_only_local(f: &ClusterFacts) -> Option<Gap> {
     let assessment = f.offsite.as_ref()?;
     let name = &f.cluster.name;
+    if let Some(stop) = &assessment.unsaved_stop {
+        let (why, command) = stop.advice(f.cluster, &assessment.storage);
+        let detail =
+            format!("the last writes before the stop at {} are not off-site: {why}", stop.at);
+        return Some(Gap::new(detail).run_in(f.project, &command));
+    }
     let use_storage = format!("storage use {} --cluster {name}", assessment.storage);
     let point = match &assessment.offsite {
         Ok(point) => point,

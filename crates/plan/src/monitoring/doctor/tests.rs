@@ -1,4 +1,4 @@
-use crate::backups::offsite::{Assessment, Obstacle, OffsitePoint};
+use crate::backups::offsite::{Assessment, Obstacle, OffsitePoint, StopRemedy, UnsavedStop};
 use crate::clusters::lost_endpoint::LostEndpoint;
 use crate::monitoring::doctor::{
     OBJECTS_SHOWN, State, acceptance_key,
@@ -112,6 +112,7 @@ fn offsite(at: Time) -> Assessment {
         storage_added_at: NOW.plus_days(-9),
         interval_seconds: Some(86_400.0),
         archives_offsite: false,
+        unsaved_stop: None,
     }
 }
 
@@ -136,6 +137,17 @@ fn the_alert_about_the_off_site_restore_point_waits_for_the_first_upload() {
     ));
     assert!(is_raised(blocked(Obstacle::NoBackup).unwrap(), &old));
     assert!(!is_raised(blocked(Obstacle::NoBackup).unwrap(), &cluster("new")));
+}
+
+#[test]
+fn last_writes_that_stay_on_the_machine_after_a_stop_raise_the_alert() {
+    let stopped = Cluster { desired_state: DesiredState::Stopped, ..cluster("shop") };
+    let alert = |seconds: i64| {
+        let stop = UnsavedStop { at: NOW.plus_seconds(-seconds), remedy: StopRemedy::BackUp };
+        Assessment { unsaved_stop: Some(stop), ..offsite(NOW.plus_days(-1)) }.alert(&stopped, NOW)
+    };
+    assert_eq!(alert(10), None);
+    assert!(alert(90).unwrap().contains("`mainstay cluster stop shop`"));
 }
 
 fn no_backups(facts: &mut ClusterFacts) {

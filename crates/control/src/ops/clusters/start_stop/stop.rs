@@ -1,13 +1,20 @@
-//! Stop a cluster: close the endpoint, stop the replicas, stop the primary last.
+//! Stop a cluster: close the endpoint, save the last writes, stop the replicas, stop the primary
+//! last.
 
 pub use super::State;
 use crate::{
     App,
-    ops::nodes::{cold_start, node_steps},
-    services::clusters::{
-        preconditions,
-        routes::{self, RoutingMode},
-        topology,
+    ops::{
+        clusters::start_stop::save_writes,
+        nodes::{cold_start, node_steps},
+    },
+    services::{
+        backups::last_writes::LastWrites,
+        clusters::{
+            preconditions,
+            routes::{self, RoutingMode},
+            topology,
+        },
     },
 };
 use mainstay_model::{Result, cluster::DesiredState, output};
@@ -17,8 +24,26 @@ use serde::Serialize;
 steps! {
     Want = db("want", "Record that the cluster should be stopped", undo).disrupts(),
     CloseEndpoint = effect("close_endpoint", "Close the endpoint", undo),
+    SaveWrites = effect("save_writes", "Archive or back up the last writes", undo).added(),
     StopReplicas = effect("stop_replicas", "Stop the replicas", undo),
     StopPrimary = effect("stop_primary", "Stop the primary", undo),
+    ColdBackup = effect("cold_backup", "Back up the stopped nodes, if the engine needs that", no_undo("a good backup stays")).added(),
+}
+
+/// A cluster can be stopped whatever its storages do. The alert `offsite_behind` reports last
+/// writes that were not saved.
+fn go_on(cx: &StepContext<App>, saved: Result<()>) -> Result<()> {
+    match saved {
+        Err(e) if !cx.is_cancelled() => {
+            tracing::warn!(
+                inside = e.internal_detail,
+                "operation {} stops its cluster without a backup of the last writes: {e}",
+                cx.operation
+            );
+            Ok(())
+        }
+        saved => saved,
+    }
 }
 
 pub struct StopCluster;
@@ -36,7 +61,14 @@ impl Operation for StopCluster {
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         let topology = topology::load(&cx.app, &s.cluster).await?;
+        let was_stopped = s.wanted_before == Some(DesiredState::Stopped);
         match step {
+            Effect::SaveWrites => {
+                go_on(cx, save_writes::from_running(cx, &topology, was_stopped).await)
+            }
+            Effect::ColdBackup => {
+                go_on(cx, save_writes::from_stopped(cx, &topology, was_stopped).await)
+            }
             Effect::CloseEndpoint => routes::set_mode(cx, &topology, &RoutingMode::Closed).await,
             Effect::StopReplicas => node_steps::stop_nodes(cx, topology.replicas()).await,
             Effect::StopPrimary => node_steps::stop_nodes(cx, topology.primaries()).await,
@@ -50,16 +82,23 @@ impl Operation for StopCluster {
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
-        s.set_wanted(tx, DesiredState::Stopped).await
+        s.set_wanted(tx, DesiredState::Stopped).await?;
+        if s.wanted_before == Some(DesiredState::Stopped) {
+            return Ok(());
+        }
+        LastWrites::clear(tx, &s.cluster).await
     }
 
     /// A cluster that was stopped before stays stopped.
     async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        if s.wanted_before == Some(DesiredState::Stopped) {
-            return Ok(());
-        }
+        let was_stopped = s.wanted_before == Some(DesiredState::Stopped);
         let topology = topology::load(&cx.app, &s.cluster).await?;
         match step {
+            UndoEffect::SaveWrites if was_stopped => {
+                node_steps::stop_nodes(cx, topology.replicas_first()).await
+            }
+            _ if was_stopped => Ok(()),
+            UndoEffect::SaveWrites => Ok(()),
             UndoEffect::CloseEndpoint => routes::route_by_role(cx, &s.cluster).await,
             UndoEffect::StopReplicas => cold_start::start_replicas_if_possible(cx, &topology).await,
             UndoEffect::StopPrimary => cold_start::start_primary(cx, &topology).await,

@@ -1,0 +1,53 @@
+//! Keeps a spool within `--log-spool` while a storage fails.
+//!
+//! The limit applies only after an upload has failed. WAL that piled up for another reason, for
+//! example while Mainstay was stopped, is deleted only if the disk is almost full.
+
+use crate::{
+    App,
+    services::{backups::wal_archiver, clusters::topology},
+};
+use mainstay_model::{ClusterId, Result, StorageId, cluster::DesiredState};
+use mainstay_rpc::verbs::SpoolWal;
+use mainstay_store as store;
+
+/// A storage that fails for a shorter time, as after a boot, costs no WAL.
+const GRACE_SECONDS: f64 = 20.0;
+
+/// Deletes WAL from a spool that is too large, but none that a working storage lacks.
+pub(crate) async fn enforce(app: &App, cluster: &ClusterId) -> Result<()> {
+    let _turn = app.archive_locks.acquire(cluster).await;
+    let topology = topology::load(app, cluster).await?;
+    let Some(pitr) = &topology.cluster.pitr else { return Ok(()) };
+    let archive = store::wal::archive_state(&mut *app.store.read().await?, cluster).await?;
+    let Some(archive) = archive else { return Ok(()) };
+    let Some(chain) = &archive.chain else { return Ok(()) };
+    let primary = topology.primary()?;
+    let is_receiving = topology.cluster.desired_state == DesiredState::Running
+        && topology.cluster.phase.is_none()
+        && archive.resuming.is_none()
+        && archive.node.as_ref() == Some(&primary.id);
+    if !is_receiving {
+        return Ok(());
+    }
+    let parts = store::wal::parts(&mut *app.store.read().await?, cluster).await?;
+    let now = app.now();
+    let works = |storage: &&StorageId| {
+        let failure = archive.storages.get(*storage).and_then(|place| place.last_error.as_ref());
+        failure.is_none_or(|failure| now.seconds_since(failure.since) < GRACE_SECONDS)
+    };
+    let needed_from = pitr
+        .storages
+        .iter()
+        .filter(works)
+        .map(|storage| wal_archiver::next_part(&parts, storage, chain, now).0)
+        .min();
+    let verb = SpoolWal {
+        plan: topology.primary_plan()?,
+        others: vec![],
+        chain: chain.id.clone(),
+        trim_before: needed_from.unwrap_or(0),
+        limit_bytes: if needed_from.is_some() { u64::MAX } else { app.options.wal_spool_bytes },
+    };
+    app.agent.call(&verb).await.map(drop)
+}
