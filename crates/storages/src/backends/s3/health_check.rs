@@ -406,7 +406,7 @@ fn lifecycle(s3: &S3, rules: &Result<Rules, String>) -> Check {
         Ok(Rules { harmful, .. }) if !harmful.is_empty() => {
             let rules = harmful.join(", ");
             let why = format!(
-                "lifecycle rules of the bucket would delete backups: {rules}; exclude {below} from them, or choose another prefix"
+                "lifecycle rules of the bucket would delete or archive backups: {rules}; exclude {below} from them, or choose another prefix"
             );
             Check::new(name, false, why)
         }

@@ -108,23 +108,28 @@ fn amazon(rule: Node, prefix: &str) -> Verdict {
         "ID" | "Status" | "Filter" | "Prefix" => Ok(None),
         // These affect only deleted objects and unfinished uploads.
         "NoncurrentVersionExpiration"
-        | "NoncurrentVersionTransition"
         | "AbortIncompleteMultipartUpload"
         | "DelMarkerExpiration" => Ok(None),
         "Expiration" => expiration(node),
-        "Transition" => match text(node, "StorageClass").as_str() {
-            class @ ("GLACIER" | "DEEP_ARCHIVE") => Ok(Some(format!("archives to {class}"))),
-            "STANDARD_IA" | "ONEZONE_IA" | "GLACIER_IR" => Ok(None),
-            "INTELLIGENT_TIERING" => {
-                Err("it moves objects to INTELLIGENT_TIERING, whose archive tiers must be off"
-                    .into())
-            }
-            other => Err(format!("it moves objects to \"{}\"", sanitize(other))),
-        },
+        "Transition" => transition(node, "objects"),
+        // Deleted backups are recovered from these.
+        "NoncurrentVersionTransition" => transition(node, "old versions"),
         other => Err(format!("\"{}\" is unknown", sanitize(other))),
     };
     worst(elements(rule).map(act))
         .map(|does| does.map(|does| format!("prefix \"{}\", {does}", sanitize(of))))
+}
+
+/// An object in an archive cannot be read until it was restored, which takes hours.
+fn transition(node: Node, what: &str) -> Verdict {
+    match text(node, "StorageClass").as_str() {
+        class @ ("GLACIER" | "DEEP_ARCHIVE") => Ok(Some(format!("archives {what} to {class}"))),
+        "STANDARD_IA" | "ONEZONE_IA" | "GLACIER_IR" => Ok(None),
+        "INTELLIGENT_TIERING" => {
+            Err(format!("it moves {what} to INTELLIGENT_TIERING, whose archive tiers must be off"))
+        }
+        other => Err(format!("it moves {what} to \"{}\"", sanitize(other))),
+    }
 }
 
 fn expiration(node: Node) -> Verdict {
@@ -258,6 +263,25 @@ mod tests {
         assert!(!rule("Enabled", "logs/", ""));
         assert!(!rule("Enabled", "backups/prj_1/", ""));
         assert!(!rule("Enabled", "", "<NewerNoncurrentVersions>2</NewerNoncurrentVersions>"));
+    }
+
+    #[test]
+    fn old_versions_must_stay_readable() {
+        for (class, expected) in [
+            ("GLACIER", (1, 0)),
+            ("DEEP_ARCHIVE", (1, 0)),
+            ("INTELLIGENT_TIERING", (0, 1)),
+            ("ColdArchive", (0, 1)),
+            ("GLACIER_IR", (0, 0)),
+            ("STANDARD_IA", (0, 0)),
+        ] {
+            let act = format!(
+                "<NoncurrentVersionTransition><StorageClass>{class}</StorageClass></NoncurrentVersionTransition>"
+            );
+            let rules = read(&amazons("old", "Enabled", "", &act));
+            assert_eq!((rules.harmful.len(), rules.unknown.len()), expected, "{class}: {rules:?}");
+            assert_eq!(read(&amazons("old", "Enabled", "logs/", &act)), Rules::default());
+        }
     }
 
     #[test]
