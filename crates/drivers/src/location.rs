@@ -101,13 +101,49 @@ pub struct SftpLocation {
 
 /// The parent directory of Borg repositories, one for each cluster. The `borg` program writes them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(from = "StoredBorgLocation", into = "StoredBorgLocation")]
 pub struct BorgLocation {
     /// The parent directory of the repositories: `ssh://user@host[:port]/path`, or an absolute
-    /// local path.
+    /// local path. Over SSH, `/./path` is relative to the login directory.
     pub repository: String,
     /// The host's public key as `known_hosts` has it, for `ssh://`.
-    #[serde(default)]
     pub host_key: Option<String>,
+}
+
+/// Versions up to 0.3 took `/./path` for `/path`. An address that they stored is read without the
+/// dot, so that it still leads to its backups.
+#[derive(Serialize, Deserialize)]
+struct StoredBorgLocation {
+    repository: String,
+    #[serde(default)]
+    host_key: Option<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_relative: bool,
+}
+
+/// Splits `ssh://login/./path` into its login and its path. `None` for any other address.
+fn split_relative(repository: &str) -> Option<(&str, &str)> {
+    let (login, path) = repository.strip_prefix("ssh://")?.split_once('/')?;
+    Some((login, path.strip_prefix("./")?))
+}
+
+impl From<BorgLocation> for StoredBorgLocation {
+    fn from(place: BorgLocation) -> Self {
+        let is_relative = split_relative(&place.repository).is_some();
+        StoredBorgLocation { repository: place.repository, host_key: place.host_key, is_relative }
+    }
+}
+
+impl From<StoredBorgLocation> for BorgLocation {
+    fn from(stored: StoredBorgLocation) -> Self {
+        let mut repository = stored.repository;
+        while !stored.is_relative
+            && let Some((login, path)) = split_relative(&repository)
+        {
+            repository = format!("ssh://{login}/{path}");
+        }
+        BorgLocation { repository, host_key: stored.host_key }
+    }
 }
 
 /// The `kind` of storages that keep backups as reflinks (copy-on-write clones of files). They are

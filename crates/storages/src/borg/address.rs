@@ -39,7 +39,7 @@ impl Address {
     fn ssh(rest: &str, host_key: Option<&str>) -> Result<Address> {
         let (authority, path) =
             rest.split_once('/').ok_or_else(|| refused("the address has no path"))?;
-        let path = plain_path(&format!("/{path}"))?;
+        let path = remote_path(path)?;
         let (user, at) =
             authority.rsplit_once('@').ok_or_else(|| refused("the address has no user"))?;
         let (host, port) = host_name::parse_with_port("repository", at)?;
@@ -49,7 +49,7 @@ impl Address {
             return Err(refused("the user name has invalid characters"));
         }
         let shown = if host.contains(':') { format!("[{host}]") } else { host.clone() };
-        let base = format!("ssh://{user}@{shown}:{port}{}", path.display());
+        let base = format!("ssh://{user}@{shown}:{port}{path}");
         Ok(Address::Ssh { base, user: user.to_owned(), host, port, host_key: plain_key(host_key)? })
     }
 
@@ -95,12 +95,22 @@ impl Address {
     }
 }
 
+/// `text` follows the slash after the host. Borg takes `/./path` as relative to the login
+/// directory.
+fn remote_path(text: &str) -> Result<String> {
+    if text == "." {
+        return Ok("/.".into());
+    }
+    let (start, rest) = text.strip_prefix("./").map_or(("", text), |rest| ("/.", rest));
+    Ok(format!("{start}{}", plain_path(&format!("/{rest}"))?.display()))
+}
+
 fn plain_path(text: &str) -> Result<PathBuf> {
     let path = Path::new(text);
     let plain = path.components().all(|c| matches!(c, Component::RootDir | Component::Normal(_)));
     match path.is_absolute() && plain && path != Path::new("/") && !text.contains("::") {
         true => Ok(path.components().collect()),
-        false => Err(refused("the path must be absolute and below /, without ., .. and ::")),
+        false => Err(refused("the path must be absolute and below /, without .. and ::")),
     }
 }
 
@@ -160,6 +170,32 @@ mod tests {
             "[h]:2222 ssh-ed25519 AAAA\n"
         );
         assert_eq!(parse("ssh://u@[::1]:23/srv").unwrap().url("c"), "ssh://u@[::1]:23/srv/c");
+    }
+
+    #[test]
+    fn a_dot_after_the_host_means_the_login_directory() {
+        let url = |repository: &str| parse(repository).unwrap().url("c");
+        assert_eq!(url("ssh://u@h:23/./backups/"), "ssh://u@h:23/./backups/c");
+        assert_eq!(url("ssh://u@h:23/./"), "ssh://u@h:23/./c");
+        assert_eq!(url("ssh://u@h:23/srv/./borg"), "ssh://u@h:23/srv/borg/c");
+        assert_eq!(url("/./srv"), "/srv/c");
+        assert!(parse("ssh://u@h/./../other").is_err());
+    }
+
+    #[test]
+    fn a_stored_address_keeps_its_meaning() {
+        use mainstay_drivers::storage::StorageLocation;
+        let place = |repository: &str| {
+            StorageLocation::Borg(BorgLocation { repository: repository.into(), host_key: None })
+        };
+        for repository in ["ssh://u@h/./srv", "ssh://u@h/././srv", "ssh://u@h/srv"] {
+            let old = serde_json::json!({ "kind": "borg", "repository": repository });
+            let read: StorageLocation = serde_json::from_value(old).unwrap();
+            assert_eq!(read, place("ssh://u@h/srv"));
+            let new = serde_json::to_value(place(repository)).unwrap();
+            let read: StorageLocation = serde_json::from_value(new).unwrap();
+            assert_eq!(read, place(repository));
+        }
     }
 
     #[test]

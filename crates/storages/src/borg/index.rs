@@ -10,6 +10,9 @@ use mainstay_model::{
 };
 
 const NAME: &str = "mainstay-index";
+/// The recovery kits of those versions have the address as it was typed.
+const WITHOUT_DOT: &str =
+    ". If Mainstay 0.3 or earlier added this storage, write / for /./ in its address";
 
 pub struct Index(UnencryptedRepo);
 
@@ -33,8 +36,9 @@ impl Index {
                 ErrorCode::NotListable,
                 format!(
                     "there is no list of repositories at {}: it has no backups, or only backups of an old Mainstay version; list the \
-                     directory on the Borg server and restore with borg yourself",
-                    self.0.url
+                     directory on the Borg server and restore with borg yourself{}",
+                    self.0.url,
+                    if self.0.url.contains("/./") { WITHOUT_DOT } else { "" }
                 ),
             )),
             Err(e) => Err(e),
