@@ -508,11 +508,12 @@ impl Storages for OpenStorages {
         let shared = self.shared(&site_name(objects.as_ref(), &repository.storage.place));
         let mut open = shared.open.lock().await;
         let held = shared.site.alone().await;
-        open.clear();
+        let opened = std::mem::take(&mut *open);
         shared.owners.lock().clear();
         self.pool
             .run(PoolLane::Ask, move |_| {
                 let _held = held;
+                opened.values().for_each(|restic| restic.release_wal_lock());
                 objects.destroy()
             })
             .await

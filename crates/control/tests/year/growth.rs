@@ -86,7 +86,8 @@ pub async fn sample(scene: &mut Scene, before: Option<&Sample>) -> Sample {
     let soon = |name, value, slack| Figure { name, value, slack, is_soon_steady: true };
     let later = |name, value, slack| Figure { name, value, slack, is_soon_steady: false };
     let figures = vec![
-        soon("req/upload", uploads[uploads.len() / 2], 0),
+        // The lock expires by the real clock, so on a slow machine each upload takes a new one.
+        soon("req/upload", uploads[uploads.len() / 2], 3),
         soon("mean", uploads.iter().sum::<u64>().div_ceil(uploads.len() as u64), 2),
         soon("requests", requests - before.map_or(0, |sample| sample.requests), 500),
         soon("S3 objects", on_s3.len() as u64, 20),

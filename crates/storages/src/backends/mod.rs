@@ -123,6 +123,10 @@ pub trait Objects: SideFiles {
     fn is_far(&self) -> bool {
         false
     }
+    /// Whether a deleted object may leave a marker, which slows listings down.
+    fn may_keep_versions(&self) -> bool {
+        false
+    }
     /// Whether it shows the objects of an earlier time.
     fn is_past(&self) -> bool {
         false

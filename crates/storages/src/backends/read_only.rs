@@ -107,6 +107,9 @@ impl Objects for ReadOnlyObjects {
     fn moved(&self) -> u64 {
         self.inner.moved()
     }
+    fn may_keep_versions(&self) -> bool {
+        self.inner.may_keep_versions()
+    }
     fn is_far(&self) -> bool {
         self.inner.is_far()
     }

@@ -46,6 +46,7 @@ mod upkeep;
 mod verify;
 mod wal_archive;
 mod wal_cache;
+mod wal_lock;
 mod window;
 
 pub use lock_file::Owner;
@@ -83,6 +84,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::sync::OwnedRwLockWriteGuard;
+use wal_lock::WalLock;
 
 /// A regular prune is left out this soon after another.
 const PRUNE_INTERVAL: SignedDuration = SignedDuration::from_hours(20);
@@ -93,12 +95,20 @@ pub struct Restic {
     pool: Pool,
     timeout: Duration,
     cache: Arc<ReadCache>,
+    wal_lock: Arc<WalLock>,
 }
 
 impl Restic {
     pub(crate) fn open(opening: OpenParameters, way: OpenMode, pool: Pool) -> Result<Restic> {
         let timeout = opening.timeout;
-        Ok(Restic { repo: opening.run(way)?, pool, timeout, cache: Arc::default() })
+        // The prune of another process waits longer than this for the lock.
+        let wal_lock = Arc::new(WalLock::new(timeout / 2));
+        Ok(Restic { repo: opening.run(way)?, pool, timeout, cache: Arc::default(), wal_lock })
+    }
+
+    /// Deletes the lock that is kept between uploads of the archive. It blocks.
+    pub(crate) fn release_wal_lock(&self) {
+        self.wal_lock.release();
     }
 
     /// Whether what it was opened from lies there still, and no other repository in its place:
@@ -205,9 +215,10 @@ impl Storage for Restic {
         let progress = progress.clone();
         let site = &self.repo.site;
         if label.kind == WAL_KIND {
+            let wal_lock = self.wal_lock.clone();
             let stored = self
                 .write(PoolLane::Write, (), move |repo, abandoned| {
-                    wal_archive::put(repo, &label, source, &progress, abandoned)
+                    wal_archive::put(repo, &label, source, &progress, abandoned, &wal_lock)
                 })
                 .await?;
             if site.archive.lock().index_files.len() >= merge::UPLOADS {

@@ -180,6 +180,11 @@ impl Lock {
         let state = self.shared.state.lock();
         state.lapsed || is_old(state.written)
     }
+
+    /// Whether it has a file that other processes see.
+    pub fn is_written(&self) -> bool {
+        self.keeper.is_some()
+    }
 }
 
 fn is_old(written: Timestamp) -> bool {

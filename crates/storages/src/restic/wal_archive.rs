@@ -16,6 +16,7 @@ use super::{
     snapshots, traffic,
     trees::FileChunks,
     wal_cache::LastPart,
+    wal_lock::WalLock,
 };
 use crate::source::{Tally, admit_label};
 use mainstay_drivers::{
@@ -40,13 +41,14 @@ pub fn put(
     source: Box<dyn SnapshotSource>,
     progress: &Progress,
     abandoned: Arc<AtomicBool>,
+    wal_lock: &Arc<WalLock>,
 ) -> Result<StoredSnapshot> {
     admit_label(label)?;
     if let Some(stored) = already(repo, label)? {
         return Ok(stored);
     }
     let tally = Tally::new(progress, abandoned);
-    let lock = put::locked(repo, progress, &tally)?;
+    let lock = wal_lock.for_upload(repo, || put::locked(repo, progress, &tally))?;
     let uploader = Uploader::new(repo, &tally);
     let attempt = || {
         let mut packs = reusable_packs(repo)?;

@@ -211,6 +211,10 @@ impl Objects for S3 {
         self.client.place.as_of.is_some()
     }
 
+    fn may_keep_versions(&self) -> bool {
+        true
+    }
+
     fn is_far(&self) -> bool {
         true
     }

@@ -44,6 +44,46 @@ impl Log {
     }
 }
 
+fn lock_files(server: &S3Server) -> usize {
+    server.left().iter().filter(|name| name.contains("/locks/")).count()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn uploads_to_a_bucket_share_one_lock() {
+    let server = S3Server::start().await;
+    let storages = OpenStorages::new();
+    let reference = server.reference("", PAGES);
+    let storage = storages.open(&reference, true).await.unwrap();
+    let mut log = Log::new(&storage);
+    log.upload().await;
+    server.seen();
+    for _ in 0..5 {
+        log.upload().await;
+    }
+    let seen = server.seen();
+    assert!(seen.iter().all(|request| !request.what.contains("locks")), "{seen:#?}");
+    storage.prune().await.unwrap();
+    assert_eq!(lock_files(&server), 1);
+
+    storages.remove(&reference).await.unwrap();
+    assert_eq!(lock_files(&server), 0);
+    Log::new(&storages.open(&reference, true).await.unwrap()).upload().await;
+    assert_eq!(lock_files(&server), 1, "a new repository needs a new lock");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_lock_goes_when_uploads_stop() {
+    let server = S3Server::start().await;
+    let storages = OpenStorages::new().with_timeout(Duration::from_secs(6));
+    let storage = storages.open(&server.reference("", PAGES), true).await.unwrap();
+    let mut log = Log::new(&storage);
+    for _ in 0..2 {
+        log.upload().await;
+        assert_eq!(lock_files(&server), 1);
+        eventually("the lock is released", async || lock_files(&server) == 0).await;
+    }
+}
+
 /// In a soak it is upload 5,000 that is compared with upload 5.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_late_upload_needs_as_few_requests_as_an_early_one() {
@@ -62,7 +102,8 @@ async fn a_late_upload_needs_as_few_requests_as_an_early_one() {
         let seen = server.seen();
         if number % 30 == 0 {
             eventually("the index files are merged", async || {
-                saw(index_files()) < 12 && server.left().iter().all(|n| !n.contains("/locks/"))
+                // The lock of the uploads stays.
+                saw(index_files()) < 12 && lock_files(&server) <= 1 && server.seen().is_empty()
             })
             .await;
         } else if number > 2 {
@@ -73,11 +114,11 @@ async fn a_late_upload_needs_as_few_requests_as_an_early_one() {
                         && !request.what.contains("locks")),
                 "{seen:#?}"
             );
-            requests.push(seen.len());
+            requests.push(seen.iter().filter(|request| !request.what.contains("locks")).count());
         }
     }
     assert!(requests.iter().all(|count| *count <= requests[2]), "{requests:?}");
-    assert!(requests[2] <= 14, "{requests:?}");
+    assert!(requests[2] <= 11, "{requests:?}");
     log.assert_restores(&OpenStorages::new().open(&reference, false).await.unwrap()).await;
 }
 
