@@ -1,7 +1,7 @@
 //! Keeps a control plane that was replaced out of the storages. Before a repository is opened, the
 //! claims in its storage are listed.
 
-use crate::OpenStorages;
+use crate::{OpenStorages, repository::unlimited};
 use async_trait::async_trait;
 use mainstay_drivers::{
     claims::StorageClaims,
@@ -13,7 +13,7 @@ use mainstay_drivers::{
     traffic::MeterReading,
 };
 use mainstay_model::{
-    ClusterId, Result, StorageId, Time,
+    ClusterId, Error, Result, StorageId, Time,
     claim::{LeadershipClaim, ReplacementCause},
 };
 use parking_lot::Mutex;
@@ -21,7 +21,7 @@ use sha2::{Digest, Sha256};
 use std::{
     collections::HashMap,
     sync::Arc,
-    time::{Duration, SystemTime},
+    time::{Duration, Instant, SystemTime},
 };
 
 /// A listing allows the use of its storage for so long. Any recovery takes longer.
@@ -36,7 +36,18 @@ pub struct ClaimGuard {
     inner: OpenStorages,
     own: Mutex<Option<OwnClaim>>,
     checks: Mutex<HashMap<StorageId, Checks>>,
+    /// Held while a storage's claims are listed, so that callers share one listing.
+    listings: Mutex<HashMap<StorageId, Arc<ListingTurn>>>,
     replaced: Mutex<Option<ReplacementCause>>,
+}
+
+type ListingTurn = tokio::sync::Mutex<Option<FailedListing>>;
+
+/// Those who waited for it get its error, or each would wait for a timeout of its own.
+struct FailedListing {
+    spec: StorageSpec,
+    ended_at: Instant,
+    error: Error,
 }
 
 #[derive(Clone)]
@@ -87,6 +98,7 @@ impl ClaimGuard {
             inner,
             own: Mutex::default(),
             checks: Mutex::default(),
+            listings: Mutex::default(),
             replaced: Mutex::default(),
         }
     }
@@ -106,11 +118,36 @@ impl ClaimGuard {
     /// An error if the storage has a higher claim, or if that is unknown.
     async fn admit(&self, spec: &StorageSpec, max_age: Duration) -> Result<()> {
         self.refuse_if_replaced()?;
-        let Some(own) = self.own.lock().clone() else { return Ok(()) };
         // Nothing can be written to a bucket as of an earlier time.
         if spec.place.as_of().is_some() || is_within(self.checks(spec).passed_at, max_age) {
             return Ok(());
         }
+        let arrived_at = Instant::now();
+        let turn = self.listings.lock().entry(spec.id.clone()).or_default().clone();
+        let mut failed = turn.lock().await;
+        self.refuse_if_replaced()?;
+        // The age of a listing counts as of the arrival, or a slow one would serve nobody else.
+        if is_within(self.checks(spec).passed_at, max_age.saturating_add(arrived_at.elapsed())) {
+            return Ok(());
+        }
+        if let Some(failed) = failed.as_ref()
+            && failed.ended_at > arrived_at
+            && failed.spec == unlimited(spec)
+        {
+            return Err(failed.error.clone());
+        }
+        let outcome = self.compare_claims(spec).await;
+        *failed = outcome.clone().err().map(|error| FailedListing {
+            spec: unlimited(spec),
+            ended_at: Instant::now(),
+            error,
+        });
+        outcome
+    }
+
+    /// Lists the storage's claims, and adds the own one if it is the highest.
+    async fn compare_claims(&self, spec: &StorageSpec) -> Result<()> {
+        let Some(own) = self.own.lock().clone() else { return Ok(()) };
         let started_at = Some(SystemTime::now());
         self.note(spec, |checks| checks.started_at = started_at);
         let highest = own.highest(&self.inner.list_claim_files(spec).await?).unwrap_or_default();

@@ -2,6 +2,7 @@
 
 use super::{
     address::Address,
+    connections::{Connection, Connections, RunKind},
     run_directory::{RunDirectory, private_dir, trouble as io_trouble},
 };
 use crate::{
@@ -77,6 +78,7 @@ pub struct Borg {
     host_keys: Mutex<HashMap<(String, u16, String), String>>,
     /// When the program that tested itself was installed.
     tested: Mutex<Option<SystemTime>>,
+    connections: Connections,
     pub(super) is_read_only: bool,
 }
 
@@ -91,6 +93,7 @@ impl Borg {
             host_id: Mutex::default(),
             host_keys: Mutex::default(),
             tested: Mutex::default(),
+            connections: Connections::default(),
             is_read_only: false,
         }
     }
@@ -224,7 +227,18 @@ impl Borg {
         Ok(String::from_utf8_lossy(&out.stdout).trim().to_owned())
     }
 
+    /// Waits until the server has a place for another run.
+    pub(super) async fn connect(&self, room: &RunDirectory, kind: RunKind) -> Result<Connection> {
+        self.connections.open(room.login.as_deref(), kind).await
+    }
+
+    /// For a short run.
     pub async fn exec(&self, call: Call) -> Result<ToolOutput> {
+        let connection = self.connect(&call.room, RunKind::Short).await?;
+        self.exec_on(connection, call).await
+    }
+
+    pub(super) async fn exec_on(&self, _connection: Connection, call: Call) -> Result<ToolOutput> {
         if self.is_read_only && !call.args.first().is_some_and(|verb| reads(verb)) {
             return Err(crate::backends::read_only::refusal());
         }

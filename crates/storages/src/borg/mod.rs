@@ -19,6 +19,7 @@ mod archives;
 mod check;
 mod child;
 mod claims;
+mod connections;
 mod error_output;
 mod full_disk;
 mod index;

@@ -3,6 +3,7 @@
 use super::{
     address::Address,
     child::{Borg, Call, Input, LOCK_TIMEOUT, LONG, QUICK, reads, words},
+    connections::RunKind,
     error_output,
     pipe::{Over, PipeSession},
     run_directory::RunDirectory,
@@ -26,6 +27,7 @@ use std::{
 use tokio::sync::{OnceCell, RwLock};
 
 const SETTLE: Duration = Duration::from_secs(5);
+const TICK: Duration = Duration::from_millis(100);
 
 /// What all users of one repository in this process share. Borg's own lock keeps other processes
 /// away; this one keeps our own from waiting on it.
@@ -175,14 +177,30 @@ impl Repo {
     ) -> Result<(T, ToolOutput)> {
         let verb = args[0].clone();
         let line = PipeSession::new(over);
+        let kind = match lane {
+            PoolLane::Write if !self.is_log => RunKind::LongWrite,
+            PoolLane::Read | PoolLane::Quiet => RunKind::LongRead,
+            _ => RunKind::Short,
+        };
+        let given_up = async {
+            while !line.is_over() {
+                tokio::time::sleep(TICK).await;
+            }
+        };
+        // Before the worker takes its place in the pool, which a run with a connection may need.
+        let connection = tokio::select! {
+            biased;
+            connection = self.borg.connect(room, kind) => connection?,
+            () = given_up => return Err(cancelled()),
+        };
         let talking = line.clone();
         let worker = self.pool.run(lane, move |_| work(&talking));
-        let child =
-            self.borg.exec(Call { background: lane.is_last(), ..self.call(room, args, LONG) });
+        let call = Call { background: lane.is_last(), ..self.call(room, args, LONG) };
+        let child = self.borg.exec_on(connection, call);
         tokio::pin!(worker, child);
         let mut worked = None;
         let mut ran = None;
-        let mut tick = tokio::time::interval(Duration::from_millis(100));
+        let mut tick = tokio::time::interval(TICK);
         while worked.is_none() || ran.is_none() {
             tokio::select! {
                 biased;

@@ -2,6 +2,7 @@
 //! beside this folder.
 
 mod borg;
+mod claims;
 #[path = "../common/mod.rs"]
 mod common;
 mod conformance;

@@ -1,0 +1,134 @@
+//! Limits the runs of Borg on each server. Every run is an SSH connection. A Hetzner Storage Box
+//! allows ten for each account, and sshd refuses some logins when ten are under way.
+//!
+//! A run holds its place only while its process lives. But runs can depend on each other, as the
+//! two ends of a copy do. So if no run could start for a long time, one starts beyond the limit.
+
+use mainstay_model::{Error, Result};
+use parking_lot::Mutex;
+use std::{
+    collections::HashMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+const MAX_RUNS: usize = 8;
+/// Further long runs do not count, so that WAL and claims always have places left. The write queue
+/// limits how many backups there are.
+const MAX_COUNTED_LONG_RUNS: usize = 6;
+/// The pool reads no more backups at once, so further ones would wait with an open connection.
+const MAX_LONG_READS: usize = 2;
+const STALL: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum RunKind {
+    Short,
+    /// It writes a backup, or reads it back.
+    LongWrite,
+    LongRead,
+}
+
+/// The servers, by the arguments with which ssh logs in.
+#[derive(Default)]
+pub struct Connections(Mutex<HashMap<Vec<String>, Arc<Server>>>);
+
+/// The right to run Borg, until it is dropped.
+pub struct Connection {
+    _permits: Vec<OwnedSemaphorePermit>,
+}
+
+struct Server {
+    runs: Arc<Semaphore>,
+    long_runs: Arc<Semaphore>,
+    long_reads: Arc<Semaphore>,
+    last_start: Mutex<Instant>,
+    stall: Duration,
+}
+
+impl Connections {
+    /// Waits for a place. A repository on this host has no `login`, and no limit.
+    pub async fn open(&self, login: Option<&[String]>, kind: RunKind) -> Result<Connection> {
+        let Some(login) = login else { return Ok(Connection { _permits: vec![] }) };
+        let new = || Arc::new(Server::new(STALL));
+        let server = self.0.lock().entry(login.to_vec()).or_insert_with(new).clone();
+        server.open(kind).await
+    }
+}
+
+impl Server {
+    fn new(stall: Duration) -> Server {
+        Server {
+            runs: Arc::new(Semaphore::new(MAX_RUNS)),
+            long_runs: Arc::new(Semaphore::new(MAX_COUNTED_LONG_RUNS)),
+            long_reads: Arc::new(Semaphore::new(MAX_LONG_READS)),
+            last_start: Mutex::new(Instant::now()),
+            stall,
+        }
+    }
+
+    async fn open(&self, kind: RunKind) -> Result<Connection> {
+        let mut permits = vec![];
+        if kind == RunKind::LongRead {
+            permits.push(self.long_reads.clone().acquire_owned().await.map_err(Error::internal)?);
+        }
+        let place = self.wait_for_place().await?;
+        if kind == RunKind::Short {
+            permits.extend(place);
+        } else if let Ok(counted) = self.long_runs.clone().try_acquire_owned() {
+            permits.push(counted);
+            permits.extend(place);
+        }
+        Ok(Connection { _permits: permits })
+    }
+
+    /// `None` for a run beyond the limit.
+    async fn wait_for_place(&self) -> Result<Option<OwnedSemaphorePermit>> {
+        let mut acquire = std::pin::pin!(self.runs.clone().acquire_owned());
+        loop {
+            let place = tokio::time::timeout(self.stall, &mut acquire).await.ok();
+            let mut last_start = self.last_start.lock();
+            if place.is_some() || last_start.elapsed() >= self.stall {
+                *last_start = Instant::now();
+                return place.transpose().map_err(Error::internal);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+
+    /// Those of `count` runs that start without waiting.
+    fn start(server: &Server, kind: RunKind, count: usize) -> Vec<Connection> {
+        (0..count).filter_map(|_| server.open(kind).now_or_never()?.ok()).collect()
+    }
+
+    #[tokio::test]
+    async fn runs_wait_for_a_place() {
+        let server = Server::new(STALL);
+        let reads = start(&server, RunKind::LongRead, 5);
+        let mut short = start(&server, RunKind::Short, 10);
+        assert_eq!((reads.len(), short.len()), (2, 6));
+        assert!(start(&server, RunKind::LongWrite, 1).is_empty());
+        short.pop();
+        assert_eq!(start(&server, RunKind::Short, 3).len(), 1);
+    }
+
+    #[tokio::test]
+    async fn backups_leave_places_for_short_runs() {
+        let server = Server::new(STALL);
+        let backups = start(&server, RunKind::LongWrite, 9);
+        assert_eq!((backups.len(), start(&server, RunKind::Short, 5).len()), (9, 2));
+    }
+
+    #[tokio::test]
+    async fn runs_that_wait_for_each_other_go_on() {
+        let server = Server::new(Duration::from_millis(50));
+        let _waiting = start(&server, RunKind::Short, MAX_RUNS);
+        let other_end = server.open(RunKind::LongWrite);
+        assert!(tokio::time::timeout(STALL, other_end).await.unwrap().is_ok());
+    }
+}
