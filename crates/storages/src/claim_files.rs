@@ -9,7 +9,7 @@ use crate::{
 };
 use bytes::Bytes;
 use mainstay_drivers::storage::{StorageLocation, StorageSpec};
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, Result, claim::LeadershipClaim};
 use std::{
     fs::{self, OpenOptions},
     io::{ErrorKind, Write},
@@ -49,6 +49,21 @@ impl OpenStorages {
             }
             StorageLocation::Borg(place) => self.borg(&spec.place)?.list_claims(spec, place).await,
             StorageLocation::Local { .. } | StorageLocation::Reflink { .. } => Ok(vec![]),
+        }
+    }
+
+    /// Borg's locks do not expire, so it must know if this Mainstay has replaced another one.
+    /// `is_written` if the storage has the claim.
+    pub(crate) fn note_own_claim(
+        &self,
+        spec: &StorageSpec,
+        claim: &LeadershipClaim,
+        is_written: bool,
+    ) {
+        if let (StorageLocation::Borg(place), Some(borg)) = (&spec.place, &self.borg)
+            && !claim.is_original()
+        {
+            borg.note_takeover(place, claim.at, is_written);
         }
     }
 

@@ -151,6 +151,7 @@ impl ClaimGuard {
         let started_at = Some(SystemTime::now());
         self.note(spec, |checks| checks.started_at = started_at);
         let highest = own.highest(&self.inner.list_claim_files(spec).await?).unwrap_or_default();
+        self.inner.note_own_claim(spec, &own.claim, highest == own.claim);
         if highest > own.claim {
             self.refuse_all(ReplacementCause::By {
                 claim: highest,
@@ -171,6 +172,7 @@ impl ClaimGuard {
             return;
         }
         let Err(e) = self.inner.add_claim_file(spec, own.file_name(&own.claim)).await else {
+            self.inner.note_own_claim(spec, &own.claim, true);
             return;
         };
         self.note(spec, |checks| checks.write_failed_at = Some(SystemTime::now()));

@@ -4,6 +4,7 @@ use super::{
     address::Address,
     connections::{Connection, Connections, RunKind},
     run_directory::{RunDirectory, private_dir, trouble as io_trouble},
+    takeover::{GRACE, Takeovers},
 };
 use crate::{
     backends::sftp,
@@ -79,6 +80,8 @@ pub struct Borg {
     /// When the program that tested itself was installed.
     tested: Mutex<Option<SystemTime>>,
     connections: Connections,
+    pub(super) takeovers: Takeovers,
+    turns: Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>,
     pub(super) is_read_only: bool,
 }
 
@@ -94,6 +97,8 @@ impl Borg {
             host_keys: Mutex::default(),
             tested: Mutex::default(),
             connections: Connections::default(),
+            takeovers: Takeovers::new(GRACE),
+            turns: Mutex::default(),
             is_read_only: false,
         }
     }
@@ -105,6 +110,21 @@ impl Borg {
     /// With another program than the host's, or none.
     pub fn with_program(self, program: Option<PathBuf>) -> Self {
         Borg { program, ..self }
+    }
+
+    /// With another time than three minutes before the lock of a replaced Mainstay is broken.
+    pub fn with_lock_grace(self, grace: Duration) -> Self {
+        Borg { takeovers: Takeovers::new(grace), ..self }
+    }
+
+    /// Whoever holds it may run Borg on the unencrypted repository at `url`.
+    pub(super) fn turn(&self, url: &str) -> Arc<tokio::sync::Mutex<()>> {
+        self.turns.lock().entry(url.to_owned()).or_default().clone()
+    }
+
+    /// Whether reads of this repository neither take its lock nor wait for it.
+    pub(super) fn bypasses_lock(&self, address: &Address, url: &str) -> bool {
+        self.is_read_only || self.takeovers.is_pending(address, url)
     }
 
     pub fn is_here(&self) -> bool {

@@ -4,7 +4,7 @@
 use super::{Repositories, address::Address, unencrypted::UnencryptedRepo};
 use crate::claim_files::DIRECTORY;
 use mainstay_drivers::storage::{BorgLocation, StorageSpec};
-use mainstay_model::{ErrorCode, ErrorKind, Result};
+use mainstay_model::{ErrorCode, ErrorKind, Result, Time};
 use std::sync::Arc;
 
 impl Repositories {
@@ -18,6 +18,12 @@ impl Repositories {
             login: spec.secret.clone(),
             url,
         })
+    }
+
+    pub fn note_takeover(&self, place: &BorgLocation, at: Time, is_claimed: bool) {
+        if let Ok(address) = Address::parse(place) {
+            self.borg.takeovers.note(&address, &address.url(DIRECTORY), at, is_claimed);
+        }
     }
 
     pub async fn list_claims(
@@ -41,8 +47,13 @@ impl Repositories {
     ) -> Result<()> {
         let claims = self.claims(spec, place)?;
         claims.make().await?;
+        // Restores wait for this, so a lock is not waited for. The caller tries again later.
         claims
-            .run(&["create", "--files-cache=disabled"], &[claims.archive(name), ".".into()], "")
+            .run_once(
+                &["create", "--files-cache=disabled"],
+                &[claims.archive(name), ".".into()],
+                "",
+            )
             .await
             .map(drop)
     }

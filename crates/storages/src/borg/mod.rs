@@ -30,6 +30,7 @@ mod put;
 mod read;
 mod repo;
 mod run_directory;
+mod takeover;
 mod unencrypted;
 mod upkeep;
 mod wal_archive;

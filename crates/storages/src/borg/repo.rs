@@ -116,7 +116,7 @@ impl Repo {
     }
 
     pub fn call(&self, room: &Arc<RunDirectory>, mut args: Vec<String>, timeout: Duration) -> Call {
-        if (self.is_full() || self.borg.is_read_only)
+        if (self.is_full() || self.borg.bypasses_lock(&self.address, &self.url))
             && args.first().is_some_and(|verb| reads(verb))
         {
             args.insert(1, "--bypass-lock".into());
@@ -162,8 +162,10 @@ impl Repo {
     ) -> Result<ToolOutput> {
         let room = self.room().await?;
         let out = self.borg.exec(self.call(&room, words(head, tail), timeout)).await?;
-        error_output::judge(head[0], &self.url, &out)?;
-        Ok(out)
+        let outcome = error_output::judge(head[0], &self.url, &out);
+        // Writers hold the gate, so no other run of this process has the lock.
+        self.plain().clear_old_lock(head[0], &outcome).await?;
+        outcome.map(|()| out)
     }
 
     /// Runs Borg while `work`, on a thread, talks with it through pipes of `room`; both must come
@@ -176,6 +178,10 @@ impl Repo {
         work: impl FnOnce(&PipeSession) -> Result<T> + Send + 'static,
     ) -> Result<(T, ToolOutput)> {
         let verb = args[0].clone();
+        // A source can be read only once, so a run that can be repeated meets the lock first.
+        if !reads(&verb) && self.borg.takeovers.is_pending(&self.address, &self.url) {
+            self.run(&["with-lock"], &[self.url.clone(), "true".into()], QUICK).await?;
+        }
         let line = PipeSession::new(over);
         let kind = match lane {
             PoolLane::Write if !self.is_log => RunKind::LongWrite,

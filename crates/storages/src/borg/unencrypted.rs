@@ -4,7 +4,7 @@
 use super::{
     address::Address,
     archives::{BorgArchive, LIST, all_of},
-    child::{Borg, Call, Input, LOCK_TIMEOUT, QUICK, words},
+    child::{Borg, Call, Input, LOCK_TIMEOUT, QUICK, reads, words},
     error_output,
 };
 use crate::pool::Pool;
@@ -22,6 +22,10 @@ pub struct UnencryptedRepo {
     pub url: String,
 }
 
+fn is_locked(outcome: &Result<()>) -> bool {
+    outcome.as_ref().is_err_and(|e| e.code == error_output::LOCKED)
+}
+
 impl UnencryptedRepo {
     /// Runs the command, and retries while another process uses the repository.
     pub async fn run(&self, head: &[&str], tail: &[String], stdin: &str) -> Result<ToolOutput> {
@@ -34,7 +38,49 @@ impl UnencryptedRepo {
         }
     }
 
-    async fn run_once(&self, head: &[&str], tail: &[String], stdin: &str) -> Result<ToolOutput> {
+    /// A read does not wait long for a lock: a recovery begins with these repositories, and the
+    /// lost machine may have locked them.
+    pub async fn run_once(
+        &self,
+        head: &[&str],
+        tail: &[String],
+        stdin: &str,
+    ) -> Result<ToolOutput> {
+        let turn = self.borg.turn(&self.url);
+        let _alone = turn.lock().await;
+        let verb = head[0];
+        if !reads(verb) || !self.borg.bypasses_lock(&self.address, &self.url) {
+            let out = self.exec(head, tail, stdin).await?;
+            let outcome = error_output::judge(verb, &self.url, &out);
+            self.clear_old_lock(verb, &outcome).await?;
+            if !reads(verb) || !is_locked(&outcome) {
+                return outcome.map(|()| out);
+            }
+        }
+        let head = [head, &["--bypass-lock"][..]].concat();
+        let out = self.exec(&head, tail, stdin).await?;
+        error_output::judge(verb, &self.url, &out).map(|()| out)
+    }
+
+    /// After a run with this outcome, breaks the lock of a replaced Mainstay if that is due. It
+    /// needs no passphrase, so it serves any repository. No run of this process may have the lock.
+    pub async fn clear_old_lock(&self, verb: &str, outcome: &Result<()>) -> Result<()> {
+        if reads(verb) {
+            return Ok(());
+        }
+        let takeovers = &self.borg.takeovers;
+        if is_locked(outcome) && takeovers.note_locked(&self.address, &self.url, Instant::now()) {
+            let out = self.exec(&["break-lock"], std::slice::from_ref(&self.url), "").await?;
+            error_output::judge("break-lock", &self.url, &out)?;
+            tracing::warn!("the lock that the replaced Mainstay left on {} was broken", self.url);
+        } else if outcome.is_err() {
+            return Ok(());
+        }
+        takeovers.note_cleared(&self.address, &self.url);
+        Ok(())
+    }
+
+    async fn exec(&self, head: &[&str], tail: &[String], stdin: &str) -> Result<ToolOutput> {
         let room = self.borg.room(&self.pool, &self.address, self.login.clone()).await?;
         let call = Call {
             room,
@@ -43,8 +89,7 @@ impl UnencryptedRepo {
             timeout: QUICK,
             background: false,
         };
-        let out = self.borg.exec(call).await?;
-        error_output::judge(head[0], &self.url, &out).map(|()| out)
+        self.borg.exec(call).await
     }
 
     /// One that is there is done.

@@ -1,5 +1,6 @@
 //! Borg repositories against Borg itself, against damage, and against interruption.
 
+mod takeover;
 mod wal_archive;
 
 use crate::common::{borg::*, *};

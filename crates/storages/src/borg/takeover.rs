@@ -1,0 +1,150 @@
+//! Gets past the locks of a Mainstay that this one has replaced. If a machine is lost during a run,
+//! `borg serve` holds its lock until sshd notices, which can take hours. In a directory, the lock of
+//! another host stays for ever.
+//!
+//! Borg does not say whose lock it is, and breaking that of a running writer damages the
+//! repository. So reads only bypass a lock, and a write breaks it only if all this holds:
+//!
+//! - This Mainstay took over within the last day, and has not had the repository's lock since.
+//! - Its claim is in the storage, so the other one stops if it still runs.
+//! - The lock has stayed for longer than the other one needs to see the claim and stop.
+
+use super::address::Address;
+use mainstay_model::Time;
+use parking_lot::Mutex;
+use std::{
+    collections::HashMap,
+    time::{Duration, Instant},
+};
+
+/// A busy Mainstay looks for claims every 75 seconds at most, and its ssh gives up on a silent
+/// server after a minute.
+pub const GRACE: Duration = Duration::from_secs(3 * 60);
+/// A lock that is met again after a longer time may be another one.
+const MAX_GAP: Duration = Duration::from_secs(15 * 60);
+const WINDOW_SECONDS: f64 = 24.0 * 3600.0;
+
+pub struct Takeovers {
+    grace: Duration,
+    /// By the address of the storage.
+    storages: Mutex<HashMap<String, Takeover>>,
+}
+
+struct Takeover {
+    at: Time,
+    /// The address of the repository with the claims.
+    claims: String,
+    is_claimed: bool,
+    /// By the address of the repository.
+    locks: HashMap<String, LockState>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum LockState {
+    Met {
+        first: Instant,
+        last: Instant,
+    },
+    /// Any lock from now on belongs to a process that runs.
+    Cleared,
+}
+
+impl Takeover {
+    fn is_pending(&self, url: &str) -> bool {
+        let age = Time::from(jiff::Timestamp::now()).seconds_since(self.at);
+        age < WINDOW_SECONDS && self.locks.get(url) != Some(&LockState::Cleared)
+    }
+}
+
+impl Takeovers {
+    pub fn new(grace: Duration) -> Takeovers {
+        Takeovers { grace, storages: Mutex::default() }
+    }
+
+    /// This Mainstay took over `at` that time. `is_claimed` if the storage has its claim.
+    pub fn note(&self, address: &Address, claims: &str, at: Time, is_claimed: bool) {
+        let new = || Takeover { at, claims: claims.to_owned(), is_claimed, locks: HashMap::new() };
+        let mut storages = self.storages.lock();
+        let takeover = storages.entry(address.url("")).or_insert_with(new);
+        if takeover.at != at {
+            *takeover = new();
+        }
+        takeover.is_claimed |= is_claimed;
+    }
+
+    /// Whether the repository may still have a lock of the replaced Mainstay.
+    pub fn is_pending(&self, address: &Address, url: &str) -> bool {
+        self.storages.lock().get(&address.url("")).is_some_and(|takeover| takeover.is_pending(url))
+    }
+
+    pub fn note_cleared(&self, address: &Address, url: &str) {
+        if let Some(takeover) = self.storages.lock().get_mut(&address.url("")) {
+            takeover.locks.insert(url.to_owned(), LockState::Cleared);
+        }
+    }
+
+    /// Notes that a write has met a lock, and returns whether to break it.
+    pub fn note_locked(&self, address: &Address, url: &str, now: Instant) -> bool {
+        let mut storages = self.storages.lock();
+        let Some(takeover) = storages.get_mut(&address.url("")) else { return false };
+        // The lock of the claims keeps the claim itself out. A run there takes only seconds.
+        let has_claims = url == takeover.claims;
+        let is_fenced = takeover.is_claimed || has_claims;
+        if !is_fenced || !takeover.is_pending(url) {
+            return false;
+        }
+        let first = match takeover.locks.get(url) {
+            Some(&LockState::Met { first, last }) if now.duration_since(last) < MAX_GAP => first,
+            _ => now,
+        };
+        takeover.locks.insert(url.to_owned(), LockState::Met { first, last: now });
+        now.duration_since(first) >= if has_claims { self.grace / 6 } else { self.grace }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const URL: &str = "/srv/p/c";
+    const CLAIMS: &str = "/srv/claims";
+
+    fn address() -> Address {
+        Address::Local("/srv".into())
+    }
+
+    fn taken_over(days_ago: i64, is_claimed: bool) -> Takeovers {
+        let takeovers = Takeovers::new(GRACE);
+        let at = Time::from(jiff::Timestamp::now()).plus_days(-days_ago);
+        takeovers.note(&address(), CLAIMS, at, is_claimed);
+        takeovers
+    }
+
+    /// Whether a lock is broken when it is met again `after` that time.
+    fn breaks(takeovers: &Takeovers, url: &str, after: Duration) -> bool {
+        let start = Instant::now();
+        assert!(!takeovers.note_locked(&address(), url, start));
+        takeovers.note_locked(&address(), url, start + after)
+    }
+
+    #[test]
+    fn only_a_lock_that_outlasts_the_claim_is_broken() {
+        assert!(breaks(&taken_over(0, true), URL, GRACE));
+        assert!(!breaks(&taken_over(0, true), URL, GRACE / 2));
+        assert!(!breaks(&taken_over(0, true), URL, MAX_GAP));
+        assert!(!breaks(&taken_over(0, false), URL, GRACE));
+        assert!(breaks(&taken_over(0, false), CLAIMS, GRACE));
+        assert!(!breaks(&taken_over(2, true), URL, GRACE));
+        assert!(!breaks(&Takeovers::new(GRACE), URL, GRACE));
+    }
+
+    #[test]
+    fn a_lock_after_the_first_write_is_respected() {
+        let takeovers = taken_over(0, true);
+        assert!(takeovers.is_pending(&address(), URL));
+        takeovers.note_cleared(&address(), URL);
+        assert!(!takeovers.is_pending(&address(), URL));
+        assert!(!breaks(&takeovers, URL, GRACE));
+        assert!(breaks(&takeovers, "/srv/p/c.log", GRACE));
+    }
+}
