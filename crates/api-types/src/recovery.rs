@@ -268,6 +268,9 @@ pub const KIT_FORMAT: &str = "mainstay-recovery-kit/1";
 pub struct RecoveryKit {
     /// Format of the recovery kit: `mainstay-recovery-kit/1`.
     pub format: String,
+    /// Version of Mainstay that created the recovery kit. Kits from before 0.4.0 do not have it.
+    #[serde(default)]
+    pub version: Option<String>,
     /// Name of the project.
     pub project: String,
     /// When the recovery kit was created. Later changes are not included.

@@ -14,6 +14,7 @@ use mainstay_store::storages::StorageRow;
 pub fn of(project: &Project, kit: recovery_kit::Kit) -> dto::RecoveryKit {
     dto::RecoveryKit {
         format: dto::KIT_FORMAT.into(),
+        version: Some(env!("CARGO_PKG_VERSION").into()),
         project: project.name.to_string(),
         made_at: kit.made_at,
         read_me: read_me(),

@@ -43,8 +43,14 @@ fn of_kit(text: &str) -> Result<Key, String> {
         }
         None => return Err("has no field \"format\"".into()),
     }
-    let kit: RecoveryKit = serde_json::from_value(whole)
+    let mut kit: RecoveryKit = serde_json::from_value(whole)
         .map_err(|_| "is damaged: a field is missing or has the wrong type".to_string())?;
+    if kit.version.is_none() {
+        // Those versions took `/./path` on a Borg server for `/path`.
+        for address in kit.storages.iter_mut().filter_map(|storage| storage.repository.as_mut()) {
+            *address = address.split('/').filter(|part| *part != ".").collect::<Vec<_>>().join("/");
+        }
+    }
     let engine =
         |c: mainstay_api_types::KitCommands| Some((c.cluster, c.engine?, c.engine_version?));
     let engines = kit.by_hand.into_iter().filter_map(engine).collect();
@@ -199,6 +205,16 @@ mod tests {
             newest(&looked, &KitTarget::Cluster("shop"), None).ok()
         };
         assert_eq!([beside(7), beside(8), beside(9)], [Some(0), Some(1), Some(1)]);
+    }
+
+    #[test]
+    fn the_borg_address_of_an_earlier_kit_keeps_its_meaning() {
+        for (version, expected) in [(None, "ssh://u@h/srv"), (Some("0.4.0"), "ssh://u@h/./srv")] {
+            let kit = serde_json::json!({ "format": KIT_FORMAT, "version": version, "project": "p", "made_at": "2026-01-01T00:00:00Z", "read_me": [], "key": "k",
+                "storages": [{ "name": "far", "kind": "borg", "repository": "ssh://u@h/./srv" }], "borg": [], "by_hand": [] });
+            let read = of_kit(&kit.to_string()).unwrap();
+            assert_eq!(read.storages[0].repository.as_deref(), Some(expected));
+        }
     }
 
     #[test]

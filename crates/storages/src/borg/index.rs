@@ -10,7 +10,6 @@ use mainstay_model::{
 };
 
 const NAME: &str = "mainstay-index";
-/// The recovery kits of those versions have the address as it was typed.
 const WITHOUT_DOT: &str =
     ". If Mainstay 0.3 or earlier added this storage, write / for /./ in its address";
 
