@@ -263,6 +263,7 @@ table! {
     EnsureKeys => ensure_keys,
     GetRepositoryUsage => get_repository_usage,
     DiscoverStorage => discover_storage,
+    DescribeSnapshots => describe_snapshots,
     FindDeletions => find_deletions,
     UndeleteObjects => undelete_objects,
     AdoptRepository => adopt_repository,

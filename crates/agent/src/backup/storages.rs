@@ -1,12 +1,19 @@
-//! Verbs for a whole storage: report its traffic, find deleted objects, and undelete them.
+//! Verbs for a whole storage: report its traffic, describe snapshots that Mainstay does not know,
+//! find deleted objects, and undelete them.
 
-use crate::agent::{Agent, CallContext};
+use crate::{
+    agent::{Agent, CallContext},
+    restore::recovery,
+};
 use mainstay_drivers::{
     object_versions::{ForeignDeletion, UndeleteReport},
+    storage::{DiscoveredBackup, WAL_KIND, is_damage},
+    test_results::{self, TEST_RESULTS_KIND},
     traffic::MeterReading,
+    wal_archive::DiscoveredWalPart,
 };
 use mainstay_model::{Error, Result};
-use mainstay_rpc::verbs::{FindDeletions, GetStorageTraffic, UndeleteObjects};
+use mainstay_rpc::verbs::{DescribeSnapshots, FindDeletions, GetStorageTraffic, UndeleteObjects};
 
 impl Agent {
     pub(crate) async fn get_storage_traffic(
@@ -15,6 +22,38 @@ impl Agent {
         _: &CallContext,
     ) -> Result<Vec<MeterReading>> {
         Ok(self.parts.storages.traffic())
+    }
+
+    pub(crate) async fn describe_snapshots(
+        &self,
+        verb: DescribeSnapshots,
+        _: &CallContext,
+    ) -> Result<(Vec<DiscoveredBackup>, Vec<DiscoveredWalPart>)> {
+        let storage = self.opened(&verb.repository).await?;
+        let cluster = &verb.repository.cluster;
+        let mut tests =
+            test_results::load_test_results(storage.as_ref(), &verb.snapshots, cluster).await?;
+        let mut backups = vec![];
+        let mut parts = vec![];
+        for snapshot in &verb.snapshots {
+            if snapshot.label.kind == TEST_RESULTS_KIND {
+                continue;
+            }
+            let described = storage.describe(&snapshot.id).await;
+            if snapshot.label.kind != WAL_KIND {
+                let found = recovery::backup(snapshot, described, cluster, (self.parts.clock)());
+                backups.push(DiscoveredBackup { tested: tests.remove(&found.backup), ..found });
+                continue;
+            }
+            match described {
+                Ok(part) => {
+                    parts.extend(DiscoveredWalPart::from_snapshot(snapshot, &part, cluster))
+                }
+                Err(e) if is_damage(&e) => {}
+                Err(e) => return Err(e),
+            }
+        }
+        Ok((backups, parts))
     }
 
     pub(crate) async fn find_deletions(

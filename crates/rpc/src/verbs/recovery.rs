@@ -3,8 +3,11 @@
 use super::{Done, StoredControlPlane, Verb};
 use mainstay_drivers::{
     object_versions::{ExpectedRepository, ForeignDeletion, UndeleteReport},
-    storage::{DiscoveredRepository, RepositoryRef, SnapshotLabel, StorageSpec},
+    storage::{
+        DiscoveredBackup, DiscoveredRepository, RepositoryRef, Snapshot, SnapshotLabel, StorageSpec,
+    },
     test_results::TestVerdicts,
+    wal_archive::DiscoveredWalPart,
 };
 use mainstay_model::{Secret, Time, history::Provenance};
 use serde::{Deserialize, Serialize};
@@ -12,6 +15,10 @@ use serde::{Deserialize, Serialize};
 verbs! {
     /// Lists the repositories and backups in the storage, using only a recovery key.
     DiscoverStorage { storage: StorageSpec, recovery: Secret } -> Vec<DiscoveredRepository>;
+    /// Reads what these listed snapshots say about themselves. Invalid parts of the WAL archive are
+    /// left out. Results of restore tests among them are added to the backups. For the first host
+    /// only.
+    DescribeSnapshots { repository: RepositoryRef, snapshots: Vec<Snapshot> } -> (Vec<DiscoveredBackup>, Vec<DiscoveredWalPart>);
     /// Searches a versioned bucket for objects that something other than Mainstay has deleted or
     /// overwritten: in the `expected` repositories, or with `None` in all. The reply is `None` if
     /// the storage keeps no versions.
