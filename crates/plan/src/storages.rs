@@ -1,5 +1,6 @@
 //! Decisions about backup storages.
 
+pub mod comparison;
 pub mod deletions;
 pub mod drift;
 pub mod health;
