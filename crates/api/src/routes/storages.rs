@@ -423,7 +423,7 @@ pub(crate) async fn check(
     Path(id): Path<String>,
 ) -> Answer {
     let row = get(&s, &c, &id).await?;
-    let report = requests::storages::check(&s.app, &row).await?;
+    let report = requests::storages::check_with_contents(&s.app, &row).await?;
     let shown = dto::StorageCheck {
         storage: row.name.to_string(),
         ok: !report.rows.iter().any(Check::failed),

@@ -1,5 +1,6 @@
 //! Backup storages: add, change, check and remove them.
 
+pub mod contents;
 pub mod deleted;
 pub mod health;
 pub mod locations;
@@ -14,11 +15,11 @@ pub use repair::repair;
 
 use crate::{
     Actor, App,
-    plan::storages::location,
+    plan::storages::{comparison::has_returned, location},
     services::{
         backups::{damage, self_backup},
         people::projects,
-        storages::{self, DEFAULT, SECRET, undeletable},
+        storages::{self, DEFAULT, SECRET, comparison, undeletable},
     },
 };
 use mainstay_drivers::storage::{
@@ -461,14 +462,35 @@ pub async fn check(app: &App, row: &StorageRow) -> Result<StorageReport> {
     };
     let mut tx = app.store.begin_write().await?;
     if let Some(now) = store::storages::get(&mut tx, &row.id).await.optional()? {
+        if has_returned(now.last_check.as_ref(), &report.rows) {
+            comparison::make_due(&mut tx, &row.id).await?;
+        }
         store::storages::update(
             &mut tx,
             &StorageRow { last_check: Some(seen(app, &report)), ..now },
         )
         .await?;
+        if looked.is_ok() {
+            // A comparison may have changed the records during the check.
+            damage::update_health(&mut tx, &row.id).await?;
+        }
     }
     store::commit(tx).await?;
     looked
+}
+
+/// What `storage check` does: [`check`], and a comparison of the storage with the records.
+pub async fn check_with_contents(app: &App, row: &StorageRow) -> Result<StorageReport> {
+    let mut report = check(app, row).await?;
+    let row = store::storages::get(&mut *app.store.read().await?, &row.id).await?;
+    if contents::is_comparable(&row) {
+        let findings = contents::compare(app, &row).await?;
+        report.rows.retain(|check| check.name != damage::ROW);
+        report.rows.push(findings.row());
+        let damaged = damage::row(&mut *app.store.read().await?, &row).await?;
+        report.rows.extend(damaged);
+    }
+    Ok(report)
 }
 
 async fn row_left_behind(app: &App, row: &StorageRow) -> Result<Option<Check>> {

@@ -1,5 +1,6 @@
 //! Finds backup storages and reads their rows.
 
+pub(crate) mod comparison;
 pub mod read_budget;
 pub mod repositories;
 pub(crate) mod retire;

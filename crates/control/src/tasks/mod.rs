@@ -242,6 +242,9 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.with_state("check_storages", Duration::from_secs(15), |app, examined| {
         Box::pin(storages::check_storages::all(app, examined))
     });
+    tasks.every("compare_storages", Duration::from_secs(15), |app| async move {
+        storages::compare_storages::all(&app).await
+    });
     tasks.every("lock", Duration::from_secs(600), |app| async move {
         backups::object_lock::lock_all(&app).await
     });

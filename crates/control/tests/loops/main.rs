@@ -52,6 +52,7 @@ mod shared_damage;
 mod soak;
 mod staging;
 mod start_empty;
+mod storage_contents;
 mod storage_health;
 mod storage_space;
 mod undelete_storage;

@@ -41,7 +41,7 @@ use std::{net::IpAddr, path::PathBuf};
 
 /// These tasks would delete what the recovery may need, compete with it, or raise alerts about
 /// clusters that it is about to restore.
-const PAUSED_TASKS: [&str; 20] = [
+const PAUSED_TASKS: [&str; 21] = [
     "schedule",
     "drill",
     "expire",
@@ -58,6 +58,7 @@ const PAUSED_TASKS: [&str; 20] = [
     "unused_machines",
     "self_backup",
     "check_storages",
+    "compare_storages",
     "overdue",
     "health",
     "offsite_alerts",

@@ -4,7 +4,7 @@
 use crate::{
     App,
     plan::storages::location,
-    requests::restores::disaster,
+    requests::{restores::disaster, storages::contents},
     services::{
         backups::{offsite, self_backup},
         monitoring::alerts,
@@ -156,8 +156,24 @@ async fn add_what_is_missing(app: &App, report: &mut Rehearsal) -> Result<()> {
     Ok(())
 }
 
+/// The off-site restore points must not promise what the rehearsal could not find.
+async fn compare_offsite_storages(app: &App) -> Result<()> {
+    let mut rows = store::storages::all(&mut *app.store.read().await?).await?;
+    rows.retain(|row| location::is_offsite(row) && contents::is_comparable(row));
+    for row in &rows {
+        contents::compare(app, row).await?;
+    }
+    Ok(())
+}
+
 /// Stores the report, and raises or clears the alert.
 pub async fn record(app: &App, mut report: Rehearsal) -> Result<()> {
+    if let Err(e) = compare_offsite_storages(app).await {
+        tracing::warn!(
+            inside = e.internal_detail,
+            "the storages could not be compared after the rehearsal: {e}"
+        );
+    }
     if report.error.is_none() {
         add_what_is_missing(app, &mut report).await?;
     }

@@ -29,7 +29,7 @@ pub struct SnapshotHealth {
     pub backup: BackupId,
     pub storage: StorageId,
     pub snapshot: String,
-    at: Time,
+    pub(crate) at: Time,
     /// `None` if it is good.
     pub damage: Option<String>,
     /// The cluster, if `backup` is the ID of a part of its archive.

@@ -259,7 +259,11 @@ pub(crate) async fn sync_parts(
     Ok(news)
 }
 
-fn part_from_listing(cluster: &ClusterId, storage: &StorageId, f: DiscoveredWalPart) -> WalPart {
+pub(crate) fn part_from_listing(
+    cluster: &ClusterId,
+    storage: &StorageId,
+    f: DiscoveredWalPart,
+) -> WalPart {
     WalPart {
         id: f.part,
         cluster: cluster.clone(),

@@ -1,0 +1,396 @@
+//! Corrects the records of backups and WAL archives by listings of their storages.
+//!
+//! A listing downloads no data of a backup, so it does not count against the read budget. An error
+//! means that the content is unknown, and withdraws nothing.
+
+use crate::{
+    App,
+    plan::{
+        backups::histories::provenance,
+        storages::{
+            comparison::{self, Differences, Entry, Memory, Records},
+            location,
+        },
+    },
+    services::{
+        backups::{
+            adoption::{self, Adoption},
+            damage::{self, SnapshotHealth},
+            own_history,
+            self_backup::{self, LastSelfBackup, SelfBackupStatus},
+            wal_catalogue,
+        },
+        storages::repositories,
+    },
+};
+use mainstay_drivers::{
+    storage::{
+        DiscoveredBackup, RepositoryRef, STORAGE_EMPTY, ScrubDepth, Snapshot, StorageLocation,
+    },
+    test_results::TEST_RESULTS_KIND,
+    wal_archive::DiscoveredWalPart,
+};
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, ErrorKind, Result, StorageId, Time, cluster::Cluster, wal::WalPart,
+};
+use mainstay_operations::Tx;
+use mainstay_rpc::verbs::{DescribeSnapshots, ListSnapshots, ScrubRepository};
+use mainstay_store::{self as store, storages::StorageRow};
+use serde::{Deserialize, Serialize};
+use std::{cmp::Reverse, collections::HashSet};
+
+const KEY_PREFIX: &str = "comparison/";
+const WHY_MISSING: &str = "its snapshot is missing in the storage";
+
+/// When a storage was last compared, and when that is due again.
+#[derive(Serialize, Deserialize)]
+struct Turn {
+    at: Time,
+    next_at: Time,
+}
+
+fn turn_key(storage: &StorageId) -> String {
+    format!("{KEY_PREFIX}{storage}/turn")
+}
+
+fn own_backup_key(storage: &StorageId) -> String {
+    format!("{KEY_PREFIX}{storage}/missing_own_backup")
+}
+
+fn memory_key(storage: &StorageId, cluster: &ClusterId) -> String {
+    format!("{KEY_PREFIX}{storage}/{cluster}")
+}
+
+/// Also if the clock was set back.
+pub(crate) async fn is_due(app: &App, storage: &StorageId) -> Result<bool> {
+    let turn: Option<Turn> =
+        store::kv::get_json(&mut *app.store.read().await?, &turn_key(storage)).await?;
+    Ok(turn.is_none_or(|turn| !(turn.at..turn.next_at).contains(&app.now())))
+}
+
+pub(crate) async fn make_due(tx: &mut Tx, storage: &StorageId) -> Result<()> {
+    store::kv::delete(tx, &turn_key(storage)).await
+}
+
+pub(crate) async fn set_next(app: &App, storage: &StorageId, seconds: i64) -> Result<()> {
+    let turn = Turn { at: app.now(), next_at: app.now().plus_seconds(seconds) };
+    let mut tx = app.store.begin_write().await?;
+    store::kv::put_json(&mut tx, &turn_key(storage), &turn).await?;
+    store::commit(tx).await
+}
+
+/// Deletes what is remembered of removed storages and clusters.
+pub(crate) async fn forget_unused(app: &App) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    let storages = store::storages::all(&mut tx).await?;
+    let clusters: HashSet<ClusterId> = store::clusters::ids(&mut tx).await?.into_iter().collect();
+    for key in store::kv::keys(&mut tx, KEY_PREFIX).await? {
+        let is_used = key[KEY_PREFIX.len()..].split_once('/').is_some_and(|(storage, rest)| {
+            storages.iter().any(|row| row.id.as_str() == storage)
+                && ClusterId::parse(rest).is_none_or(|cluster| clusters.contains(&cluster))
+        });
+        if !is_used {
+            store::kv::delete(&mut tx, &key).await?;
+        }
+    }
+    store::commit(tx).await
+}
+
+/// A repository that does not exist is empty. But if a directory has no repository at all and is
+/// expected to, it may only not be mounted, which is an error.
+async fn list(app: &App, repository: &RepositoryRef, is_expected: bool) -> Result<Vec<Snapshot>> {
+    let mut repository = repository.clone();
+    repository.storage.holds_backups = is_expected;
+    let is_bucket = matches!(repository.storage.place, StorageLocation::S3(_));
+    match app.agent.call(&ListSnapshots { repository }).await {
+        Err(e) if e.kind == ErrorKind::NotFound => Ok(vec![]),
+        Err(e) if is_bucket && e.code == STORAGE_EMPTY => Ok(vec![]),
+        listed => listed,
+    }
+}
+
+/// Withdraws Mainstay's own last backup if it is missing, so that a new one is made. Returns whether
+/// the storage still lacks one for that reason.
+pub(crate) async fn compare_own_backup(app: &App, row: &StorageRow) -> Result<bool> {
+    let key = own_backup_key(&row.id);
+    let recorded = self_backup::standing(app, row).await?.last;
+    let withdrawn: Option<LastSelfBackup> =
+        store::kv::get_json(&mut *app.store.read().await?, &key).await?;
+    let Some(last) = recorded.clone().or(withdrawn) else { return Ok(false) };
+    let repository = match last.repository {
+        Some(_) => Some(self_backup::repository(app, row).await?),
+        None => self_backup::earlier_repository(app, row).await?,
+    };
+    // After a change of the control-plane key, the next backup is due anyway.
+    let is_current =
+        |at: &RepositoryRef| last.repository.as_ref().is_none_or(|id| *id == at.cluster);
+    let Some(repository) = repository.filter(is_current) else { return Ok(false) };
+    let listed = list(app, &repository, true).await?;
+    let is_missing = listed.iter().all(|snapshot| snapshot.id != last.snapshot);
+    let mut tx = app.store.begin_write().await?;
+    let standing_key = self_backup::standing_key(row);
+    let mut standing: SelfBackupStatus =
+        store::kv::get_json(&mut tx, &standing_key).await?.unwrap_or_default();
+    if standing.last != recorded {
+        return Ok(false);
+    }
+    if is_missing {
+        store::kv::put_json(&mut tx, &key, &last).await?;
+    } else {
+        store::kv::delete(&mut tx, &key).await?;
+    }
+    standing.last = (!is_missing).then_some(last);
+    if standing.last != recorded {
+        store::kv::put_json(&mut tx, &standing_key, &standing).await?;
+    }
+    store::commit(tx).await?;
+    // An earlier edition gets no new one, so its loss is reported once.
+    Ok(is_missing && (recorded.is_some() || location::takes_backups(row)))
+}
+
+/// The comparison of one cluster's repository in one storage.
+pub(crate) struct Comparison<'a> {
+    pub app: &'a App,
+    pub row: &'a StorageRow,
+    pub cluster: &'a Cluster,
+    pub wal_needed_from: Option<Time>,
+    pub recovered_at: Option<Time>,
+    /// Whether snapshots without a record may get one.
+    pub adopts: bool,
+}
+
+/// What was read of the snapshots that the records lack, or have withdrawn.
+struct Inspection {
+    backups: Vec<DiscoveredBackup>,
+    parts: Vec<DiscoveredWalPart>,
+    damaged: HashSet<String>,
+}
+
+impl Comparison<'_> {
+    pub async fn load(&self, conn: &mut Tx) -> Result<(Records, Memory)> {
+        let id = &self.cluster.id;
+        let records = Records {
+            storage: self.row.id.clone(),
+            backups: store::backups::of_cluster(conn, id).await?,
+            parts: store::wal::parts(conn, id).await?,
+            archive: store::wal::archive_state(conn, id).await?.unwrap_or_default(),
+            undeletable: store::undeletable_objects::of_cluster(conn, id).await?,
+            wal_needed_from: self.wal_needed_from,
+            recovered_at: self.recovered_at,
+        };
+        let memory: Option<Memory> =
+            store::kv::get_json(conn, &memory_key(&self.row.id, id)).await?;
+        Ok((records, memory.unwrap_or_default()))
+    }
+
+    async fn save(&self, tx: &mut Tx, memory: &Memory) -> Result<()> {
+        let key = memory_key(&self.row.id, &self.cluster.id);
+        if *memory == Memory::default() {
+            return store::kv::delete(tx, &key).await;
+        }
+        store::kv::put_json(tx, &key, memory).await
+    }
+
+    /// Returns what is missing, and the number of records that were added or are good again.
+    pub async fn run(&self) -> Result<(Vec<Entry>, usize)> {
+        let app = self.app;
+        let began_at = app.now();
+        let (before, _) = self.load(&mut *app.store.read().await?).await?;
+        let is_expected = !before.entries().is_empty();
+        if !is_expected && !self.adopts {
+            return Ok((vec![], 0));
+        }
+        let repository = repositories::repository(app, self.cluster, &self.row.id).await?;
+        let mut listed = list(app, &repository, is_expected).await?;
+        listed.retain(|snapshot| snapshot.label.cluster == self.cluster.id);
+
+        let mut tx = app.store.begin_write().await?;
+        let (after, mut memory) = self.load(&mut tx).await?;
+        let mut found = comparison::compare(&before, &after, &listed, &mut memory, app.now());
+        // Another installation made the repository, and may still write there.
+        if !self.adopts || repository.project != self.cluster.project {
+            found.unrecorded.clear();
+        }
+        let lost: Vec<Entry> = found.missing.iter().filter(|e| e.is_good).cloned().collect();
+        self.set_damage(&mut tx, &after, &lost, Some(WHY_MISSING)).await?;
+        if !listed.is_empty() && found.unrecorded.is_empty() && memory.postponed.is_empty() {
+            memory.complete_at = Some(began_at);
+        }
+        self.save(&mut tx, &memory).await?;
+        store::commit(tx).await?;
+        if found.returned.is_empty() && found.unrecorded.is_empty() {
+            return Ok((found.missing, 0));
+        }
+
+        let read = self.inspect(repository, &listed, &found).await?;
+        let mut tx = app.store.begin_write().await?;
+        let (mut records, mut memory) = self.load(&mut tx).await?;
+        let fresh = comparison::compare(&before, &records, &listed, &mut memory, app.now());
+        found.returned.retain(|entry| fresh.returned.contains(entry));
+        found.unrecorded.retain(|snapshot| fresh.unrecorded.contains(snapshot));
+        let gained = self.record(&mut tx, &mut records, &mut memory, &found, &read).await?;
+        let missing = self.without_replaced(&mut tx, &records, fresh.missing).await?;
+        self.save(&mut tx, &memory).await?;
+        damage::update_health(&mut tx, &self.row.id).await?;
+        store::commit(tx).await?;
+        let unchecked = read.backups.iter().find(|backup| backup.unchecked);
+        if let Some(why) = unchecked.and_then(|backup| backup.error.clone()) {
+            return Err(Error::unavailable(ErrorCode::StorageUnreachable, why));
+        }
+        Ok((missing, gained))
+    }
+
+    /// With `None`, the entries are good again.
+    async fn set_damage(
+        &self,
+        tx: &mut Tx,
+        records: &Records,
+        entries: &[Entry],
+        why: Option<&str>,
+    ) -> Result<()> {
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let ids: HashSet<&str> = entries.iter().map(|entry| entry.id.as_str()).collect();
+        let damage = why.map(String::from);
+        for part in &records.parts {
+            if ids.contains(part.id.as_str()) {
+                store::wal::put_part(tx, &WalPart { damage: damage.clone(), ..part.clone() })
+                    .await?;
+            }
+        }
+        let mut copies = vec![];
+        for entry in entries {
+            if !entry.is_part {
+                copies.push(SnapshotHealth {
+                    backup: entry.id.clone(),
+                    storage: self.row.id.clone(),
+                    snapshot: entry.snapshot.clone(),
+                    at: self.app.now(),
+                    damage: damage.clone(),
+                    part_of: None,
+                });
+            }
+        }
+        damage::record(tx, &copies).await?;
+        damage::update_health(tx, &self.row.id).await
+    }
+
+    /// Reads what unrecorded snapshots say about themselves, and checks that the files are there.
+    async fn inspect(
+        &self,
+        repository: RepositoryRef,
+        listed: &[Snapshot],
+        found: &Differences,
+    ) -> Result<Inspection> {
+        let mut described = (vec![], vec![]);
+        if !found.unrecorded.is_empty() {
+            let mut snapshots = found.unrecorded.clone();
+            snapshots.extend(listed.iter().filter(|s| s.label.kind == TEST_RESULTS_KIND).cloned());
+            let verb = DescribeSnapshots { repository: repository.clone(), snapshots };
+            described = self.app.agent.call(&verb).await?;
+        }
+        let (backups, parts): (Vec<DiscoveredBackup>, Vec<DiscoveredWalPart>) = described;
+        let mut snapshots: Vec<String> =
+            found.returned.iter().map(|e| e.snapshot.clone()).collect();
+        snapshots.extend(backups.iter().filter(|b| b.error.is_none()).map(|b| b.snapshot.clone()));
+        snapshots.extend(parts.iter().map(|part| part.snapshot.clone()));
+        let mut damaged = HashSet::new();
+        if !snapshots.is_empty() {
+            let verb = ScrubRepository { repository, snapshots, depth: ScrubDepth::Structure };
+            let scrubbed = self.app.agent.call(&verb).await?;
+            damaged.extend(scrubbed.damaged.into_keys());
+        }
+        Ok(Inspection { backups, parts, damaged })
+    }
+
+    /// Returns the number of records that were added or are good again.
+    async fn record(
+        &self,
+        tx: &mut Tx,
+        records: &mut Records,
+        memory: &mut Memory,
+        found: &Differences,
+        read: &Inspection,
+    ) -> Result<usize> {
+        let now = self.app.now();
+        let mut returned = found.returned.clone();
+        returned.retain(|entry| !read.damaged.contains(&entry.snapshot));
+        self.set_damage(tx, records, &returned, None).await?;
+        for entry in &returned {
+            memory.missing.remove(&entry.snapshot);
+        }
+        records.parts = store::wal::parts(tx, &self.cluster.id).await?;
+        let mut gained = returned.len();
+
+        // Each of them ends up recorded, declined or unchecked, or else it is damaged.
+        let mut open: HashSet<String> = found.unrecorded.iter().map(|s| s.id.clone()).collect();
+        let own = own_history::provenance(tx).await?;
+        for backup in &read.backups {
+            if backup.unchecked {
+                open.remove(&backup.snapshot);
+            }
+            let is_sound = backup.error.is_none() && !read.damaged.contains(&backup.snapshot);
+            let Some(kind) = comparison::backup_kind(&backup.kind) else { continue };
+            if !is_sound || !open.remove(&backup.snapshot) {
+                continue;
+            }
+            let claim = &provenance(&backup.facts).claim;
+            let is_foreign = comparison::is_foreign(&own, claim);
+            if is_foreign {
+                memory.foreign_since = Some(memory.foreign_since.unwrap_or(claim.at).min(claim.at));
+            }
+            let is_declined = is_foreign
+                || records.has_deleted(backup, &own, memory)
+                || matches!(
+                    adoption::adopt(tx, self.cluster, self.row, kind, backup, now).await?,
+                    Adoption::Declined(_)
+                );
+            if is_declined {
+                memory.declined.insert(backup.snapshot.clone());
+            } else {
+                gained += 1;
+            }
+        }
+        // A part comes before the shorter ones that it has replaced.
+        let mut parts = read.parts.clone();
+        parts.sort_by_key(|part| Reverse((part.to, part.until)));
+        for part in parts {
+            if read.damaged.contains(&part.snapshot) || !open.remove(&part.snapshot) {
+                continue;
+            }
+            if !records.takes_part(&part, memory) {
+                memory.declined.insert(part.snapshot);
+                continue;
+            }
+            let part = wal_catalogue::part_from_listing(&self.cluster.id, &self.row.id, part);
+            store::wal::put_part(tx, &part).await?;
+            records.parts.push(part);
+            gained += 1;
+        }
+        for snapshot in open.iter().chain(&read.damaged) {
+            memory.postponed.insert(snapshot.clone(), now);
+        }
+        Ok(gained)
+    }
+
+    /// Forgets the missing parts whose WAL is in a longer part. Returns the other entries.
+    async fn without_replaced(
+        &self,
+        tx: &mut Tx,
+        records: &Records,
+        missing: Vec<Entry>,
+    ) -> Result<Vec<Entry>> {
+        let mut rest = vec![];
+        for entry in missing {
+            let part = records.parts.iter().find(|part| part.id == entry.id);
+            if part.is_some_and(|p| p.damage.is_some() && records.covers(&p.chain_id, p.from, p.to))
+            {
+                store::wal::remove_part(tx, &entry.id).await?;
+            } else {
+                rest.push(entry);
+            }
+        }
+        Ok(rest)
+    }
+}

@@ -1,0 +1,50 @@
+//! Compares the records with each storage four times a day, and when it has returned.
+
+use crate::{
+    App,
+    plan::storages::{comparison::PERIOD_SECONDS, location},
+    requests::storages::{self, contents},
+    services::{backups::own_history, storages::comparison},
+};
+use mainstay_model::Result;
+use mainstay_store::{self as store, storages::StorageRow};
+
+pub async fn all(app: &App) -> Result<()> {
+    let rows = store::storages::all(&mut *app.store.read().await?).await?;
+    for row in &rows {
+        if !contents::is_comparable(row) || !comparison::is_due(app, &row.id).await? {
+            continue;
+        }
+        // A recovery or rehearsal searches the storages by itself.
+        if own_history::provenance(&mut *app.store.read().await?).await?.is_attempt {
+            return Ok(());
+        }
+        if let Err(e) = compare_and_refill(app, row).await {
+            tracing::warn!(
+                inside = e.internal_detail,
+                "the comparison with storage {} will be repeated: {e}",
+                row.name
+            );
+        }
+        comparison::forget_unused(app).await?;
+    }
+    Ok(())
+}
+
+async fn compare_and_refill(app: &App, row: &StorageRow) -> Result<()> {
+    let findings = contents::compare(app, row).await?;
+    let result = findings.row();
+    if !result.ok {
+        tracing::warn!("storage {}: {}", row.name, result.detail);
+    }
+    if !findings.has_gaps() {
+        return Ok(());
+    }
+    // Nothing is written to a versioned bucket whose deletions can still be undone.
+    let may_write =
+        location::takes_backups(row) && !storages::is_broken(&storages::check(app, row).await?);
+    if may_write && contents::refill(app, row, &findings).await? {
+        return Ok(());
+    }
+    comparison::set_next(app, &row.id, PERIOD_SECONDS).await
+}
