@@ -16,7 +16,7 @@ use crate::{
         nodes::shard_steps,
     },
     plan::{
-        backups::{base_backup, damage, preflight, suspicious},
+        backups::{base_backup, damage, histories::number_of, preflight, suspicious},
         nodes::candidate,
     },
     services::{
@@ -296,8 +296,12 @@ async fn read_once(
     for storage in storages {
         repositories.push(repositories::repository(&cx.app, &topology.cluster, storage).await?);
     }
-    let made = store::backups::of_cluster(&mut *cx.app.store.read().await?, &s.cluster).await?;
+    let mut made = store::backups::of_cluster(&mut *cx.app.store.read().await?, &s.cluster).await?;
     let expected = storages.iter().map(|storage| preflight::expected(&made, storage)).collect();
+    let provenance = histories::provenance(&mut *cx.app.store.read().await?, &s.cluster).await?;
+    // Two restores of one backup reach the same positions with other data.
+    let lineage = &provenance.lineage;
+    made.retain(|earlier| number_of(lineage, earlier) == Some(lineage.live_number()));
     let shards = shard_steps::sources(topology)?;
     let lag_limits = if shards.is_empty() { giving_way(cx, topology, &plan)? } else { None };
     let is_full = s.full || s.cold.is_some();
@@ -307,7 +311,6 @@ async fn read_once(
     let barrier = s.barrier.clone();
     let is_replica = plan.id != topology.primary()?.id && shards.is_empty();
     let cold = s.cold.map(|how| cold::sources(topology, how)).transpose()?;
-    let provenance = histories::provenance(&mut *cx.app.store.read().await?, &s.cluster).await?;
     let verb = CaptureBackup {
         plan,
         repositories,
