@@ -528,6 +528,7 @@ pub async fn remove(app: &App, row: &StorageRow) -> Result<()> {
             "the storage \"local\" cannot be removed: backups go there by default",
         ));
     }
+    self_backup::record_successors(app, row).await?;
     let mut tx = app.store.begin_write().await?;
     let filter =
         store::backups::BackupFilter { storage: Some(row.id.clone()), ..Default::default() };

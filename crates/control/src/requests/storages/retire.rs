@@ -2,7 +2,10 @@
 
 use crate::{
     App, app,
-    services::storages::{DEFAULT, retire},
+    services::{
+        backups::self_backup,
+        storages::{DEFAULT, retire},
+    },
 };
 use mainstay_model::{
     Error, ErrorCode, Result,
@@ -67,9 +70,11 @@ async fn check(conn: &mut Tx, row: &StorageRow) -> Result<Vec<Backup>> {
 
 /// Whatever wrote to the storage writes to `local` from now on.
 pub async fn run(app: &App, row: &StorageRow, confirm: Option<&str>) -> Result<()> {
+    check(&mut *app.store.read().await?, row).await?;
+    app::require_confirmation(confirm, row.name.as_str())?;
+    self_backup::record_successors(app, row).await?;
     let mut tx = app.store.begin_write().await?;
     check(&mut tx, row).await?;
-    app::require_confirmation(confirm, row.name.as_str())?;
     let local = store::storages::by_name(&mut tx, &row.project, DEFAULT).await?;
     retire::forget_contents(&mut tx, row).await?;
     retire::redirect(&mut tx, row, &local.id).await?;

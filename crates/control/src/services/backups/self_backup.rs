@@ -17,10 +17,14 @@ use mainstay_drivers::{
 use mainstay_model::{ClusterId, ProjectId, Result, Time};
 use mainstay_store::{self as store, storages::StorageRow};
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// How many copies each storage keeps.
 pub(crate) const KEEP: u64 = 14;
 pub(crate) const EARLIER_REPOSITORY: &str = "control_plane_repository";
+const SUCCESSORS_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL: Duration = Duration::from_millis(50);
 
 /// The copies in one storage.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -73,6 +77,33 @@ pub(crate) fn standing_key(row: &StorageRow) -> String {
 pub(crate) async fn standing(app: &App, row: &StorageRow) -> Result<SelfBackupStatus> {
     let kept = store::kv::get(&mut *app.store.read().await?, &standing_key(row)).await?;
     Ok(kept.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
+}
+
+/// Call it before a storage is forgotten. A kit that names only this storage finds the later ones
+/// through the last copy there, so that copy must know them. If the attempt fails, the storage is
+/// forgotten all the same.
+pub(crate) async fn record_successors(app: &App, row: &StorageRow) -> Result<()> {
+    if app.options.self_backup_dir.is_none() || store::dry_run::is_active() {
+        return Ok(());
+    }
+    let mut rows = all_storages(app).await?;
+    rows.retain(|other| location::is_offsite(other) && location::takes_backups(other));
+    let Some(at) = rows.iter().position(|other| other.id == row.id) else { return Ok(()) };
+    rows.remove(at);
+    let added_at = rows.iter().map(|other| other.created_at).max();
+    let asked_at = app.now();
+    let is_outdated = |status: SelfBackupStatus| {
+        status.tried_at < Some(asked_at)
+            && status.last.is_some_and(|last| Some(last.at) <= added_at)
+    };
+    if is_outdated(standing(app, row).await?) {
+        app.signals.control_plane_changed.notify_one();
+    }
+    let deadline = Instant::now() + SUCCESSORS_TIMEOUT;
+    while is_outdated(standing(app, row).await?) && Instant::now() < deadline {
+        sleep(POLL).await;
+    }
+    Ok(())
 }
 
 /// Why the storage refused to delete older copies.
