@@ -37,7 +37,10 @@ use mainstay_operations::Tx;
 use mainstay_rpc::verbs::{DescribeSnapshots, ListSnapshots, ScrubRepository};
 use mainstay_store::{self as store, storages::StorageRow};
 use serde::{Deserialize, Serialize};
-use std::{cmp::Reverse, collections::HashSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeSet, HashSet},
+};
 
 const KEY_PREFIX: &str = "comparison/";
 const WHY_MISSING: &str = "its snapshot is missing in the storage";
@@ -77,6 +80,17 @@ pub(crate) async fn set_next(app: &App, storage: &StorageId, seconds: i64) -> Re
     let mut tx = app.store.begin_write().await?;
     store::kv::put_json(&mut tx, &turn_key(storage), &turn).await?;
     store::commit(tx).await
+}
+
+/// The snapshots that a comparison has read, and has decided not to list.
+pub(crate) async fn foreign_snapshots(
+    app: &App,
+    storage: &StorageId,
+    cluster: &ClusterId,
+) -> Result<BTreeSet<String>> {
+    let memory: Option<Memory> =
+        store::kv::get_json(&mut *app.store.read().await?, &memory_key(storage, cluster)).await?;
+    Ok(memory.unwrap_or_default().declined)
 }
 
 /// Deletes what is remembered of removed storages and clusters.

@@ -18,7 +18,7 @@ use crate::{
     },
     services::{
         backups,
-        storages::{repositories, undeletable},
+        storages::{comparison, repositories, undeletable},
     },
 };
 use mainstay_drivers::{storage::WAL_KIND, test_results::TEST_RESULTS_KIND};
@@ -185,9 +185,12 @@ async fn survey(app: &App, catalogue: &Catalogue) -> Result<StorageSurvey> {
                 continue;
             }
         };
-        let backups = listed
-            .into_iter()
-            .filter(|s| !matches!(s.label.kind.as_str(), WAL_KIND | TEST_RESULTS_KIND));
+        // A trial recovery leaves snapshots, which must not suspend deletions for ever.
+        let foreign = comparison::foreign_snapshots(app, &storage, &catalogue.cluster.id).await?;
+        let backups = listed.into_iter().filter(|s| {
+            !matches!(s.label.kind.as_str(), WAL_KIND | TEST_RESULTS_KIND)
+                && !foreign.contains(&s.id)
+        });
         let found: Vec<Held> = backups.map(|s| (s.id, s.label.backup)).collect();
         let known = known(app, &catalogue.cluster.id).await?;
         survey.note(storage, &name, drift(&expected, &found, &known));
