@@ -26,6 +26,11 @@ fn made_at(body: &str) -> Time {
     Time::from_micros((number >> 80) as i64 * 1000)
 }
 
+fn random_at(time: Time) -> u128 {
+    let millis = u128::try_from(time.micros() / 1000).unwrap_or_default();
+    (millis << 80) | (uuid::Uuid::now_v7().as_u128() & ((1 << 80) - 1))
+}
+
 fn is_body(s: &str) -> bool {
     s.len() == 26 && s.bytes().all(|b| ALPHABET.contains(&b))
 }
@@ -42,6 +47,10 @@ macro_rules! id {
             /// Generates a new unique ID from the current time and random bits (a UUIDv7).
             pub fn new() -> Self {
                 Self(encode($prefix, uuid::Uuid::now_v7().as_u128()))
+            }
+            /// Generates a new unique ID whose [`Self::made_at`] is this time, in milliseconds.
+            pub fn at(time: Time) -> Self {
+                Self(encode($prefix, random_at(time)))
             }
             /// Parses an ID. `None` unless the text is this type's prefix, `_` and 26 base-32
             /// characters.

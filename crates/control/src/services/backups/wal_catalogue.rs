@@ -62,7 +62,7 @@ pub(crate) async fn require_pitr(app: &App, engine: &str) -> Result<()> {
 // ---- lines ----
 
 pub(crate) fn new_chain(now: Time) -> WalChain {
-    WalChain { id: mainstay_model::BackupId::new().to_string(), started_at: now }
+    WalChain { id: mainstay_model::BackupId::at(now).to_string(), started_at: now }
 }
 
 /// Ends the current line, because the data has a new history. Archiving continues with a new line.
