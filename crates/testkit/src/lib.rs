@@ -19,6 +19,7 @@ mod fake_sealer;
 pub mod fake_storage;
 pub mod fake_world;
 pub mod faults;
+pub mod machine_loss;
 mod ports;
 mod run;
 pub mod servers;

@@ -122,7 +122,12 @@ pub fn hasty() -> RunnerOptions {
 impl World {
     /// An empty store, and an agent that runs.
     pub async fn new() -> Result<World> {
-        let outside = Arc::new(FakeWorld::new());
+        World::on(Arc::new(FakeWorld::new()), None).await
+    }
+
+    /// With the store that is in the scratch directory, if there is one. `storages` take the place
+    /// of the fake ones.
+    pub async fn on(outside: Arc<FakeWorld>, storages: Option<Arc<dyn Storages>>) -> Result<World> {
         let store = Mutex::new(open_store(&outside).await?);
         let clients = Arc::new(Clients::new(outside.clone()));
         let cloud = FakeCloud { faults: outside.faults.clone(), ..FakeCloud::default() };
@@ -133,7 +138,7 @@ impl World {
             cloud,
             store,
             clock: Mutex::new(Arc::new(SystemClock)),
-            storages: Mutex::default(),
+            storages: Mutex::new(storages),
             backs_itself_up: AtomicBool::new(false),
             stall: Mutex::default(),
             hosts: Arc::default(),

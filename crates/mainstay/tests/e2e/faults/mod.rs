@@ -11,5 +11,5 @@ pub mod nodes;
 mod prometheus;
 mod remedies;
 mod upgrade_from_release;
-mod walk;
+pub mod walk;
 pub mod webhooks;

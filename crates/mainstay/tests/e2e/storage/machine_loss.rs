@@ -4,6 +4,7 @@ mod other_setups;
 mod rehearsals;
 mod second_failures;
 mod under_writers;
+mod walk;
 
 use crate::support::{Mainstay, Said, binary, lose, minio::Minio, said};
 use mainstay_model::Time;

@@ -17,6 +17,7 @@ const SECRET: &str = "the-secret-key-of-the-test";
 
 pub struct Minio {
     server: Child,
+    command: Command,
     dir: tempfile::TempDir,
     address: String,
 }
@@ -38,24 +39,36 @@ impl Minio {
         }
         let dir = tempfile::tempdir().unwrap();
         let address = format!("127.0.0.1:{}", reserve_port([127, 0, 0, 1]));
-        let mut run = Command::new(program);
-        run.args(["server", "--quiet", "--address", &address])
+        let mut command = Command::new(program);
+        command
+            .args(["server", "--quiet", "--address", &address])
             .arg(dir.path().join("data"))
             .env("HOME", dir.path());
-        run.envs([
+        command.envs([
             ("MINIO_ROOT_USER", ACCESS),
             ("MINIO_ROOT_PASSWORD", SECRET),
             ("MINIO_BROWSER", "off"),
             ("MINIO_UPDATE", "off"),
         ]);
-        let server =
-            run.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-        let minio = Minio { server, dir, address };
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        let server = command.spawn().unwrap();
+        let minio = Minio { server, command, dir, address };
         let lock = [("x-amz-bucket-object-lock-enabled", "true".to_owned())];
         until("MinIO makes the bucket", || {
             minio.send("s3", ("PUT", "/vault", ""), &lock, "").map(drop)
         });
         Some(minio)
+    }
+
+    pub fn stop(&mut self) {
+        let _ = self.server.kill();
+        let _ = self.server.wait();
+    }
+
+    /// Starts it again with its data.
+    pub fn resume(&mut self) {
+        self.server = self.command.spawn().unwrap();
+        until("MinIO answers", || self.send("s3", ("GET", "/vault", "max-keys=1"), &[], ""));
     }
 
     /// The answer is an error unless it is a success.
@@ -192,7 +205,6 @@ impl Minio {
 
 impl Drop for Minio {
     fn drop(&mut self) {
-        let _ = self.server.kill();
-        let _ = self.server.wait();
+        self.stop();
     }
 }

@@ -219,6 +219,15 @@ impl Mainstay {
     /// Ends all of its processes at once.
     pub fn cut_power(&mut self) {
         self.kill();
+        self.end_processes();
+    }
+
+    pub fn is_up(&self) -> bool {
+        self.up.is_some()
+    }
+
+    /// Kills whatever works in the data directory.
+    pub fn end_processes(&self) {
         until("everything has ended", || {
             let all = self.processes();
             for (pid, _) in &all {

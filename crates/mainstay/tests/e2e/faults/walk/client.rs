@@ -108,7 +108,11 @@ impl Client {
     }
 
     pub fn insert(&self, row: u64) {
-        self.ask(&format!("insert into w values ({row})")).unwrap();
+        let query = match self.engine {
+            Engine::Valkey => format!("SET {row} x"),
+            _ => format!("insert into w values ({row})"),
+        };
+        self.ask(&query).unwrap();
     }
 
     pub fn rows(&self) -> Result<BTreeSet<u64>, String> {

@@ -3,7 +3,7 @@
 //! refused, and has then changed nothing; it may not fail.
 
 mod checks;
-mod client;
+pub mod client;
 mod commands;
 mod deck;
 mod model;

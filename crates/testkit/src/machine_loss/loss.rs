@@ -1,0 +1,158 @@
+//! Loses the machine, recovers it, and compares the result with the promises and the rehearsal.
+
+use super::{Attempt, Report, Status, Walk, model::Cluster};
+use crate::now;
+use mainstay_model::Time;
+use rand::RngExt;
+
+impl Walk<'_> {
+    pub(super) fn right_attempt(&self) -> Attempt {
+        Attempt { kit: self.kits - 1, keeps_groups: self.has_group, ..Attempt::default() }
+    }
+
+    /// After a sudden loss, only what the status has promised must come back. Returns whether
+    /// there is an installation to go on with.
+    pub(super) fn lose_machine(&mut self, is_sudden: bool) -> bool {
+        if !is_sudden {
+            self.settle();
+        }
+        let promised = self.site.status();
+        eprintln!("{} the machine is lost, suddenly: {is_sudden}; {promised:?}", now());
+        let attempt = self.right_attempt();
+        let beside = (!is_sudden).then(|| self.site.rehearse(&attempt));
+        self.site.destroy_machine();
+        self.end_outage();
+        let rehearsal = beside.unwrap_or_else(|| self.site.rehearse(&attempt));
+        eprintln!("  rehearsal: {rehearsal:?}");
+        if self.chance(0.4) {
+            self.attempt_wrongly(&promised);
+        }
+        let mut report = self.site.recover(&attempt);
+        eprintln!("{} recovery: {report:?}", now());
+        self.check_report(&report, &promised);
+        self.check_rehearsal(&rehearsal, &report);
+        if report.error.is_some() {
+            return false;
+        }
+        if !report.is_success {
+            let allow_data_loss = report.failed.into_keys().collect();
+            self.site.destroy_machine();
+            report = self.site.recover(&Attempt { allow_data_loss, ..attempt });
+            eprintln!("{} recovery that allows the loss: {report:?}", now());
+            assert!(report.is_success, "the user has allowed the loss, and the recovery fails");
+            self.check_report(&report, &promised);
+        }
+        self.site.start();
+        self.check_clusters(&report, &promised, is_sudden);
+        // Clusters without data, and a project that may be missing, would need other steps.
+        report.restored.len() == self.site.status().len()
+            && (self.clusters.iter().any(|cluster| cluster.target.project != "default")
+                || !self.has_second_project)
+    }
+
+    /// An old kit must fail or give the right result. Neither it nor a wrong time may spoil the
+    /// next attempt.
+    fn attempt_wrongly(&mut self, promised: &[Status]) {
+        let mut attempt = self.right_attempt();
+        if self.kits > 1 && self.chance(0.7) {
+            attempt.kit = self.rng.random_range(0..attempt.kit);
+        } else {
+            attempt.until = self.earlier_time();
+        }
+        let report = self.site.recover(&attempt);
+        eprintln!("{} wrong attempt {attempt:?}: {report:?}", now());
+        if report.is_success && attempt.until.is_none() {
+            self.check_report(&report, promised);
+        }
+        self.site.destroy_machine();
+    }
+
+    fn check_report(&self, report: &Report, promised: &[Status]) {
+        let is_whole = report.failed.is_empty() && report.error.is_none();
+        assert_eq!(report.is_success, is_whole, "the exit code contradicts the report");
+        for cluster in &self.clusters {
+            let name = &cluster.target.name;
+            let Some(promise) = cluster.promise(promised) else { continue };
+            let restored = report.restored.get(name).copied();
+            assert!(restored.is_some(), "{name} was promised, and does not come back");
+            let last = cluster.data.acknowledged_until(promise).last();
+            assert!(restored >= last.map(|row| row.sent_at), "{name} is older than promised");
+        }
+    }
+
+    fn check_rehearsal(&self, rehearsal: &Report, report: &Report) {
+        assert_eq!(rehearsal.is_success, report.is_success, "the rehearsal predicts another end");
+        let names = |report: &Report| report.restored.keys().cloned().collect::<Vec<_>>();
+        assert_eq!(names(rehearsal), names(report), "the rehearsal predicts other clusters");
+        for cluster in &self.clusters {
+            let name = &cluster.target.name;
+            let rows = |report: &Report| {
+                report.restored.get(name).map(|at| cluster.data.acknowledged_until(*at).len())
+            };
+            assert!(rows(rehearsal) <= rows(report), "the rehearsal predicts more rows of {name}");
+        }
+    }
+
+    fn check_clusters(&mut self, report: &Report, promised: &[Status], is_sudden: bool) {
+        let status = self.site.status();
+        for returned in &status {
+            assert!(!self.gone.contains(&returned.name), "{} was deleted", returned.name);
+        }
+        self.clusters.retain(|cluster| report.restored.contains_key(&cluster.target.name));
+        for at in 0..self.clusters.len() {
+            let cluster = &mut self.clusters[at];
+            let name = cluster.target.name.clone();
+            let is_stopped = cluster.status(&status).expect("it was restored").is_stopped;
+            assert!(is_sudden || is_stopped == cluster.is_stopped, "{name} has another state");
+            (cluster.is_stopped, cluster.is_deleted) = (false, false);
+            if is_stopped {
+                self.start_cluster(at).expect("a recovered cluster starts");
+            }
+            assert!(
+                self.try_undo(at).is_none(),
+                "the replaced data of {name} was on the lost disk"
+            );
+            let promise = self.clusters[at].promise(promised);
+            self.check_data(at, promise, report.restored[&name]);
+            self.check_logins(at);
+        }
+    }
+
+    /// Without a promise, the storages may know nothing of the live history.
+    fn check_data(&mut self, at: usize, promise: Option<Time>, reported: Time) {
+        let cluster = &mut self.clusters[at];
+        let found = self.site.content(&cluster.target);
+        let Cluster { target, data, past, .. } = &*cluster;
+        let mut allowed = std::iter::once(data).chain(past.iter().filter(|_| promise.is_none()));
+        let Some(recovered) = allowed.find_map(|data| data.rewound_to(&found)) else {
+            panic!("{} had {:?}, and comes back with {found:?}", target.name, data.content());
+        };
+        if let Some(promise) = promise {
+            let due = data.acknowledged_until(promise.max(reported)).len();
+            assert!(due <= found.rows.len(), "{} lacks promised rows: {found:?}", target.name);
+        }
+        cluster.replace(recovered);
+        cluster.due_until = Some(Time(0));
+    }
+
+    fn check_logins(&mut self, at: usize) {
+        let cluster = &mut self.clusters[at];
+        let target = &cluster.target;
+        let shown = self.site.login(target, None);
+        assert!(self.site.accepts(target, &shown), "{target:?} refuses the login that is shown");
+        let settled = cluster.settled.take();
+        let (mut logins, old_logins) =
+            settled.map_or_else(Default::default, |settled| (settled.logins, settled.old_logins));
+        logins.retain(|login| cluster.logins.contains(login));
+        for login in &logins {
+            assert!(self.site.accepts(target, login), "{target:?} refuses {}", login.user);
+        }
+        for login in &old_logins {
+            assert!(!self.site.accepts(target, login), "{target:?} accepts an old password");
+        }
+        logins.retain(|login| login.user != shown.user);
+        logins.insert(0, shown);
+        (cluster.logins, cluster.old_logins) = (logins, old_logins);
+        cluster.settle();
+    }
+}
