@@ -8,7 +8,11 @@ use crate::{
         restores::{restore_new, undelete_cluster},
     },
     requests::{self, restores},
-    services::{backups, clusters, hosts::engines},
+    services::{
+        backups::{self, offsite},
+        clusters,
+        hosts::engines,
+    },
 };
 use mainstay_model::{
     ClusterId, ClusterName, Error, ErrorCode, OperationId, OptionalExtension, ProjectId, Result,
@@ -62,14 +66,18 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
 /// The backup to restore from: the latest of the final backup and the good ones. Safety backups do
 /// not count, as they contain data that a restore replaced.
 pub async fn source(app: &App, cluster: &Cluster) -> Result<Backup> {
-    let all = store::backups::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
+    let inventory = offsite::inventory(&mut *app.store.read().await?, &cluster.id).await?;
+    let all = &inventory.backups;
     let counts = |b: &&Backup| match b.kind {
         BackupKind::Final => b.is_restorable(),
         BackupKind::PreRestore => false,
         _ => b.is_good(),
     };
-    let last = all.iter().find(counts);
-    let found = last
+    let live = || all.iter().filter(|backup| inventory.is_live(backup, None));
+    let found = live()
+        .find(counts)
+        .or_else(|| live().find(|b| b.is_good()))
+        .or_else(|| all.iter().find(counts))
         .or_else(|| all.iter().find(|b| b.is_good()))
         .or_else(|| all.iter().find(|b| b.is_restorable()));
     let none = || {
