@@ -5,7 +5,7 @@ use mainstay_model::{
     BackupId, ClusterId, OperationId, OptionalExtension, Result, Time,
     cluster::Cluster,
     history::{HistoryCause, HistoryPoint, Lineage, Provenance},
-    restore::RestoreStatus,
+    restore::{Restore, RestoreStatus},
 };
 use mainstay_operations::Tx;
 use mainstay_store::{self as store, Paging, restores::RestoreFilter};
@@ -85,14 +85,7 @@ pub(crate) async fn begin(
             let cause = if is_recovery { HistoryCause::Recovery } else { HistoryCause::Restore };
             (cause, restored_point(tx, cluster, &lineage, backup, until).await?)
         }
-        Replacement::Undo { aside } => {
-            let undone = lineage.histories().iter().find(|history| aside.ends_with(&history.id));
-            let origin = undone.map(|undone| HistoryPoint {
-                history: undone.number.saturating_sub(1),
-                at: undone.began_at,
-            });
-            (HistoryCause::Undo, origin)
-        }
+        Replacement::Undo { aside } => (HistoryCause::Undo, point_before(&lineage, aside)),
         Replacement::Upgrade => {
             (HistoryCause::Upgrade, Some(HistoryPoint { history: lineage.live_number(), at: now }))
         }
@@ -134,29 +127,54 @@ pub(crate) async fn infer_once(tx: &mut Tx) -> Result<()> {
     store::kv::put(tx, INFERRED, "yes").await
 }
 
+enum Event<'a> {
+    Restore(&'a Restore),
+    /// With the ID of the undo's operation.
+    Undo(&'a Restore, OperationId),
+    Upgrade,
+}
+
 async fn infer(conn: &mut Tx, cluster: &Cluster) -> Result<Lineage> {
-    let filter = RestoreFilter {
-        target: Some(cluster.id.clone()),
-        status: Some(RestoreStatus::Completed),
-        ..RestoreFilter::default()
-    };
+    let filter = RestoreFilter { target: Some(cluster.id.clone()), ..RestoreFilter::default() };
     let restores = store::restores::list(conn, &filter, &Paging::default()).await?.items;
-    let in_place = restores.iter().filter(|restore| restore.in_place);
-    let mut events: Vec<_> =
-        in_place.filter_map(|restore| Some((restore.finished_at?, Some(restore)))).collect();
-    events.extend(cluster.setup.previous_version.as_ref().map(|previous| (previous.since, None)));
+    let mut events = vec![];
+    for restore in restores.iter().filter(|restore| restore.in_place) {
+        // The time of an undo is known only for as long as its data is kept.
+        let label = restore.previous_label.as_deref();
+        let undo = label.and_then(|label| OperationId::parse(label.strip_prefix("undone-")?));
+        match (restore.status, undo) {
+            (RestoreStatus::Completed, _) => {}
+            (RestoreStatus::Undone, Some(id)) => {
+                events.push((id.made_at(), Event::Undo(restore, id)))
+            }
+            _ => continue,
+        }
+        events.extend(restore.finished_at.map(|at| (at, Event::Restore(restore))));
+    }
+    let upgraded_at = cluster.setup.previous_version.as_ref().map(|previous| previous.since);
+    events.extend(upgraded_at.map(|at| (at, Event::Upgrade)));
     events.sort_by_key(|(at, _)| *at);
     let mut lineage = Lineage::default();
-    for (at, restore) in events {
-        let Some(restore) = restore else {
-            lineage.begin("upgrade", HistoryCause::Upgrade, at, None);
-            continue;
+    for (at, event) in events {
+        match event {
+            Event::Restore(Restore { id, backup, until, .. }) => {
+                let origin = restored_point(conn, &cluster.id, &lineage, backup, *until).await?;
+                lineage.begin(id.as_str(), HistoryCause::Restore, at, origin)
+            }
+            Event::Undo(restore, id) => {
+                let origin = point_before(&lineage, restore.id.as_str());
+                lineage.begin(id.as_str(), HistoryCause::Undo, at, origin)
+            }
+            Event::Upgrade => lineage.begin("upgrade", HistoryCause::Upgrade, at, None),
         };
-        let origin =
-            restored_point(conn, &cluster.id, &lineage, &restore.backup, restore.until).await?;
-        lineage.begin(restore.id.as_str(), HistoryCause::Restore, at, origin);
     }
     Ok(lineage)
+}
+
+/// The data that a history has replaced. `name` ends with the ID of that history.
+fn point_before(lineage: &Lineage, name: &str) -> Option<HistoryPoint> {
+    let history = lineage.histories().iter().find(|history| name.ends_with(&history.id))?;
+    Some(HistoryPoint { history: history.number.saturating_sub(1), at: history.began_at })
 }
 
 /// A backup that is due because a history has begun, or because this control plane has taken over.
