@@ -74,6 +74,10 @@ pub struct Recover {
     /// in `choices`.
     #[serde(default)]
     pub backup: Option<String>,
+    /// With `backup`: whether the WAL archive that continues this backup is replayed to its end.
+    /// Without `backup`, it always is.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replay_wal: bool,
     /// Name of the new cluster. Default: name of the backed-up cluster.
     #[serde(default, rename = "as")]
     pub name: Option<String>,
@@ -127,6 +131,10 @@ pub struct FoundRepositoryView {
     pub error: Option<String>,
     /// Backups in the repository, newest first.
     pub backups: Vec<FoundBackup>,
+    /// Time of the newest WAL in the repository. `null` if it has none.
+    #[serde(default)]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub wal_until: Option<Time>,
     /// Name of the backup storage. Only present if several storages were searched.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<String>,

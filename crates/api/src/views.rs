@@ -373,6 +373,7 @@ pub fn found(r: DiscoveredRepository) -> dto::FoundRepositoryView {
         opens: r.opens,
         unchecked: r.unchecked,
         error: r.error,
+        wal_until: r.wal_parts.iter().map(|part| part.until).max(),
         backups: r.backups.into_iter().rev().map(|b| found_backup(b, &mut doubts)).collect(),
         storage: None,
     }

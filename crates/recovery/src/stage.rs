@@ -95,7 +95,7 @@ pub async fn stage(
     let (candidates, own, opened) = fetch_newest(storages, request, &mut survey).await?;
     let made_at = own.backup.created_at;
     let is_refused_elsewhere = check_key(storages, request, &survey, &own, &opened).await?;
-    own_history::begin_recovery(&opened, made_at, &candidates.passed_over(&own.backup), now)
+    own_history::begin_recovery(&opened, &own.backup, &candidates.passed_over(&own.backup), now)
         .await?;
     let mut warnings = candidates.warnings;
     let used = UsedKey { key: &kit.key, kit_made_at: kit.made_at, is_refused_elsewhere };

@@ -94,6 +94,7 @@ pub(crate) async fn recover(
         key: parse_recovery_key(&b.key)?,
         cluster: b.cluster,
         backup: b.backup.filter(|backup| !mainstay_model::restore::is_latest(backup)),
+        replays_wal: b.replay_wal,
         name: b.name,
     };
     if q.is_true("dry_run") {

@@ -72,16 +72,24 @@ pub(crate) async fn start(
     project: &ProjectId,
     planned: PlannedRestore,
 ) -> Result<(Restore, OperationId)> {
-    let submit = || async {
-        let prepared = prepare(app, by, project, planned.clone(), None).await?;
-        let row = prepared.row.clone();
-        let mut tx = app.store.begin_write().await?;
-        let operation = prepared.write(app, &mut tx).await?;
-        store::commit(tx).await?;
-        app.runner.wake();
-        Ok((row, operation))
-    };
+    // The future is large, and a dry run of a remedy nests it deeply.
+    let submit = || Box::pin(start_once(app, by, project, planned.clone()));
     requests::submit::after_own_work(app, submit).await
+}
+
+async fn start_once(
+    app: &App,
+    by: &Actor,
+    project: &ProjectId,
+    planned: PlannedRestore,
+) -> Result<(Restore, OperationId)> {
+    let prepared = prepare(app, by, project, planned, None).await?;
+    let row = prepared.row.clone();
+    let mut tx = app.store.begin_write().await?;
+    let operation = prepared.write(app, &mut tx).await?;
+    store::commit(tx).await?;
+    app.runner.wake();
+    Ok((row, operation))
 }
 
 /// A restore that starts when it is written to the store.

@@ -311,6 +311,7 @@ async fn request_recovery(app: &App) -> Result<recovery::Request> {
         key,
         cluster: "shop".into(),
         backup: None,
+        replays_wal: false,
         name: Some("copy".into()),
         use_installed: false,
     })

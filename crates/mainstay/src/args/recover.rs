@@ -58,6 +58,10 @@ pub struct Recover {
     /// the live history]
     #[arg(long, value_name = "BACKUP")]
     pub backup: Option<String>,
+    /// With --cluster and --backup: also replay the WAL archive that continues this backup, to its
+    /// end
+    #[arg(long, requires_all = ["cluster", "backup"])]
+    pub replay_wal: bool,
     /// New name for the cluster [default: its old name]
     #[arg(long = "as", value_name = "NEW", requires = "cluster")]
     pub name: Option<String>,

@@ -80,8 +80,8 @@ impl KitTarget<'_> {
     }
 }
 
-/// Which of the storages to recover from: the one with the newest whole backup of what is wanted,
-/// or with the one that was named. Whether that backup is the right one is decided when it is
+/// Which of the storages to recover from: the one with the newest whole backup or WAL of what is
+/// wanted, among those with the backup that was named. Whether that backup is the right one is decided when it is
 /// taken. An unchecked backup counts too, so that older data is not chosen in its place.
 pub fn newest(
     looked: &[(usize, Vec<FoundRepositoryView>)],
@@ -91,8 +91,12 @@ pub fn newest(
     let fits =
         |b: &&FoundBackup| (b.error.is_none() || b.unchecked) && backup.is_none_or(|id| b.id == id);
     let best = |found: &[FoundRepositoryView]| {
-        let backups = found.iter().filter(|f| f.opens && wanted.is(f)).flat_map(|f| &f.backups);
-        backups.filter(fits).map(|b| (b.created_at, !b.unchecked)).max()
+        let rank = |repository: &FoundRepositoryView| {
+            let backups = repository.backups.iter().filter(fits);
+            let (made_at, is_checked) = backups.map(|b| (b.created_at, !b.unchecked)).max()?;
+            Some((made_at.max(repository.wal_until.unwrap_or(made_at)), is_checked))
+        };
+        found.iter().filter(|f| f.opens && wanted.is(f)).filter_map(rank).max()
     };
     // Of equal ones the first, as the kit lists them.
     let mut chosen = None;
@@ -163,8 +167,17 @@ mod tests {
             unchecked: false,
             error: None,
             backups: made.iter().map(backup).collect(),
+            wal_until: None,
             storage: None,
         }
+    }
+
+    #[test]
+    fn the_storage_with_the_wal_wins() {
+        let plain = found("cluster", "shop", &[(5, true)]);
+        let with_wal = FoundRepositoryView { wal_until: Some(Time(9)), ..plain.clone() };
+        let looked = [(0, vec![plain]), (1, vec![with_wal])];
+        assert_eq!(newest(&looked, &KitTarget::Cluster("shop"), None).ok(), Some(1));
     }
 
     #[test]

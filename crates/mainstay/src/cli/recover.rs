@@ -54,7 +54,13 @@ pub(crate) async fn run(common: Common, a: Recover) -> Outcome {
         .map(|time| deleted::past_time(&time, now()))
         .transpose()?;
     let backup = a.backup.filter(|backup| !mainstay_model::restore::is_latest(backup));
-    let wanted = RecoverSelection { cluster: a.cluster, backup, name: a.name, as_of };
+    let wanted = RecoverSelection {
+        cluster: a.cluster,
+        backup,
+        replay_wal: a.replay_wal,
+        name: a.name,
+        as_of,
+    };
     let looking = RepositoryFinder { server: server.as_ref(), key: &key.key, as_of };
     for source in &sources {
         looking.warn_of_deletions(source, sources.len() > 1).await;
@@ -97,6 +103,7 @@ pub(crate) async fn run(common: Common, a: Recover) -> Outcome {
 struct RecoverSelection {
     cluster: Option<String>,
     backup: Option<String>,
+    replay_wal: bool,
     name: Option<String>,
     as_of: Option<Time>,
 }
@@ -126,6 +133,7 @@ async fn at_server(s: &Session, from: Source, wanted: &RecoverSelection, key: &S
         key,
         cluster: cluster.into(),
         backup,
+        replay_wal: wanted.replay_wal,
         name,
         use_installed: s.common.no_install,
     };
@@ -155,7 +163,8 @@ async fn begin(s: &Session, mut body: mainstay_api_types::Recover) -> Outcome<Op
         }
         match s.try_send(&ask).await {
             Err(e) if e.code == ErrorCode::ChooseBackup && body.backup.is_none() => {
-                body.backup = Some(choose(e).await?)
+                body.backup = Some(choose(e).await?);
+                body.replay_wal = true;
             }
             Err(e) if e.install.is_some() && installed != e.install => {
                 installed.clone_from(&e.install);

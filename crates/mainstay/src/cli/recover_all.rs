@@ -269,7 +269,9 @@ impl From<&ClusterPlan> for PlannedCluster {
             Action::Done(at) => ("already_restored", Some(*at), None),
             Action::Leave => ("leave_alone", None, None),
             Action::Skip(why) => ("skip", None, Some(why)),
-            Action::NoBackup(why) | Action::Wait(why) => ("cannot_restore", None, Some(why)),
+            Action::NoBackup(why) | Action::Wait(why) | Action::Refuse(why) => {
+                ("cannot_restore", None, Some(why))
+            }
         };
         PlannedCluster {
             project: plan.project.clone(),

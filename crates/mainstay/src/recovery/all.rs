@@ -27,7 +27,7 @@ use mainstay_control::{
         },
         reconcile,
     },
-    services::backups::control_plane_key,
+    services::backups::{control_plane_key, own_history},
     tasks::backups::self_backup,
 };
 use mainstay_drivers::storage::Storages;
@@ -172,6 +172,18 @@ async fn continued(request: Request, storages: &dyn Storages) -> Result<PlannedR
         store.close().await;
         return staging::refuse_another(&dir)
             .and(Err(Error::internal("the database has vanished")));
+    }
+    if let Some((named, used)) =
+        request.backup.as_ref().zip(own_history::used_backup(&store).await?)
+        && named != used.as_str()
+    {
+        store.close().await;
+        let why = format!(
+            "an earlier run has recovered Mainstay in {0} from backup {used}. For another backup, run \
+             `mainstay down --engines --data-dir {0}`, and use an empty --data-dir",
+            dir.display()
+        );
+        return Err(Error::conflict(ErrorCode::DataDirUsed, why));
     }
     let mut steps = vec![format!(
         "Mainstay itself is already recovered in {}; the recovery of its clusters continues",

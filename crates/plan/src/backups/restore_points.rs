@@ -119,15 +119,15 @@ impl Inventory {
     }
 
     /// The recent recoveries that left out more than `tolerance_seconds` of data, each with the
-    /// time of that data. It competes with the live history.
-    pub fn left_out(&self, tolerance_seconds: i64) -> Vec<(&History, Time)> {
+    /// restore point of that data. It competes with the live history.
+    pub fn left_out(&self, tolerance_seconds: i64) -> Vec<(&History, RestorePoint)> {
         let Some(newest) = self.newest() else { return vec![] };
         let mut rivals = vec![];
         for recovery in histories::on_probation(&self.lineage, newest.at) {
             let Some(rival) = self.before(recovery.number).newest() else { continue };
             let at = rival.at.plus_seconds(-tolerance_seconds);
             if histories::lacks(recovery, HistoryPoint { history: rival.history, at }) {
-                rivals.push((recovery, rival.at));
+                rivals.push((recovery, rival));
             }
         }
         rivals

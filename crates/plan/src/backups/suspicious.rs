@@ -213,6 +213,9 @@ pub fn choose(found: &[DiscoveredBackup]) -> Option<DefaultBackup<'_>> {
     Some(DefaultBackup::Asks { newest, why, older })
 }
 
+const REPLAY_HINT: &str =
+    "With point-in-time recovery, add --replay-wal for the writes after that backup";
+
 /// The backup to restore, or an error that names both and says how to choose. A newer backup that
 /// could not be checked is never skipped.
 pub fn chosen<'a>(
@@ -223,7 +226,8 @@ pub fn chosen<'a>(
     let candidates = histories::candidates(&whole);
     if candidates.len() > 1 {
         let subject = format!("cluster {}", mainstay_model::error::sanitize(cluster));
-        return Err(histories::ask_to_choose(&subject, &candidates));
+        let question = histories::ask_to_choose(&subject, &candidates);
+        return Err(Error { message: format!("{}. {REPLAY_HINT}", question.message), ..question });
     }
     let (newest, why, older) = match choose(found) {
         None => {
@@ -240,7 +244,7 @@ pub fn chosen<'a>(
     let made = |at: Time| Time::from_micros(at.micros() / 1_000_000 * 1_000_000);
     let why = format!(
         "the latest backup of {}, {} from {}, may not be the right one: {why}. The latest earlier one without this problem is {} from \
-         {}. Choose one of them with --backup {} or --backup {}",
+         {}. Choose one of them with --backup {} or --backup {}. {REPLAY_HINT}",
         mainstay_model::error::sanitize(cluster),
         newest.backup,
         made(newest.created_at),

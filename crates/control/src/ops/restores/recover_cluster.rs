@@ -12,7 +12,7 @@ use crate::{
         backups::back_up,
         restores::restore_new::{self, RestoreNew},
     },
-    plan::backups::{histories, suspicious},
+    plan::backups::{histories, pitr, restore_points::Inventory, suspicious},
     services::{
         backups::{self, offsite, wal_catalogue},
         restores::recovery_keys,
@@ -25,7 +25,8 @@ use mainstay_drivers::{
 };
 use mainstay_model::{
     ClusterId, ClusterName, Error, ErrorCode, OptionalExtension, ProjectId, Result, StorageId,
-    backup::{BackupKind, Check, Verification},
+    Time,
+    backup::{Backup, BackupKind, Check, Verification},
     cluster::Cluster,
     output,
     restore::Restore,
@@ -34,6 +35,9 @@ use mainstay_operations::{ChainedSteps, Operation, OperationOutcome, StepContext
 use mainstay_rpc::verbs::AdoptRepository;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
+
+/// A recovery of a group's member leaves some seconds out, which is no reason to ask.
+const RIVAL_SECONDS: i64 = 60;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
@@ -44,6 +48,9 @@ pub struct State {
     pub cluster: ClusterId,
     /// Whether to restore exactly the backup in `new`, not the latest good one.
     pub exactly: bool,
+    /// With `exactly`: whether the WAL that continues that backup is replayed.
+    #[serde(default)]
+    pub replays_wal: bool,
     pub found: Option<DiscoveredRepository>,
 }
 
@@ -216,21 +223,13 @@ async fn catalogue(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<
     let mut new = store::clusters::get(tx, &s.new.create.cluster).await?;
     new.setup.recovered_from = Some(s.cluster.clone());
     store::clusters::update(tx, &new).await?;
-    if !s.exactly {
+    if !s.exactly || s.replays_wal {
         let mut inventory =
             offsite::inventory(tx, &s.cluster).await?.within(std::slice::from_ref(&s.storage));
-        inventory
-            .backups
-            .iter_mut()
-            .filter(|backup| backup.id == s.new.backup)
-            .for_each(wal_catalogue::accept_unverified);
+        inventory.backups.iter_mut().for_each(wal_catalogue::accept_unverified);
         let chosen = found.backups.iter().find(|backup| backup.backup == s.new.backup);
         inventory.lineage = chosen.map(histories::lineage_of).cloned().unwrap_or_default();
-        let points = inventory.restore_points(None);
-        s.new.until = points
-            .iter()
-            .find(|point| point.backup == s.new.backup && point.replays_wal)
-            .map(|point| point.at);
+        s.new.until = end_of_replay(&inventory, s)?;
     }
     let restore = store::restores::get(tx, &s.new.restore).await?;
     store::restores::update(
@@ -238,4 +237,39 @@ async fn catalogue(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<
         &Restore { backup: s.new.backup.clone(), until: s.new.until, ..restore },
     )
     .await
+}
+
+/// `None` if no WAL continues the backup. An error if the user has to choose.
+fn end_of_replay(inventory: &Inventory, s: &State) -> Result<Option<Time>> {
+    let chosen = &s.new.backup;
+    let ask = |why: String| Err(Error::conflict(ErrorCode::ChooseBackup, why));
+    if let Some((recovery, rival)) =
+        inventory.left_out(RIVAL_SECONDS).first().filter(|_| !s.exactly)
+    {
+        return ask(format!(
+            "two histories compete: {} may have been a trial, and left out the data until {}. Choose \
+             --backup {} --replay-wal for that data, or --backup {chosen} --replay-wal for the \
+             history since that recovery",
+            histories::describe(recovery),
+            rival.at,
+            rival.backup
+        ));
+    }
+    let stretches = pitr::stretches(&inventory.parts);
+    let is_refused = |backup: &Backup| {
+        backup.id == *chosen
+            && !backup.is_good()
+            && stretches.iter().any(|wal| wal.continues(backup))
+    };
+    if s.replays_wal && inventory.backups.iter().any(is_refused) {
+        return ask(format!(
+            "backup {chosen} is suspicious, so no WAL is replayed after it. Choose an earlier backup \
+             with --replay-wal, or this one without"
+        ));
+    }
+    let points = inventory.restore_points(None);
+    Ok(points
+        .iter()
+        .find(|point| point.backup == *chosen && point.replays_wal)
+        .map(|point| point.at))
 }

@@ -90,6 +90,8 @@ pub struct Request {
     /// Default: the latest complete backup. If that one is suspicious and there is an older one,
     /// the user has to choose.
     pub backup: Option<String>,
+    /// Whether WAL is replayed after a backup that is named. After the default one, it always is.
+    pub replays_wal: bool,
     /// The name of the new cluster. Default: that of the old one.
     pub name: Option<String>,
     pub use_installed: bool,
@@ -205,6 +207,7 @@ pub async fn recover(
         repository,
         backup: &backup.backup,
         exactly: request.backup.is_some(),
+        replays_wal: request.replays_wal,
         storage: &storage.id,
     };
     submit(app, by, &project, deployment, source, &request.key).await
@@ -215,6 +218,7 @@ struct Source<'a> {
     repository: &'a DiscoveredRepository,
     backup: &'a BackupId,
     exactly: bool,
+    replays_wal: bool,
     storage: &'a StorageId,
 }
 
@@ -245,6 +249,7 @@ async fn submit(
         project: source.repository.project.clone(),
         cluster: source.repository.cluster.clone(),
         exactly: source.exactly,
+        replays_wal: source.replays_wal,
         found: None,
     };
     let submit = submit::submission::<recover_cluster::RecoverCluster>(

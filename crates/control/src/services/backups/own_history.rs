@@ -2,8 +2,9 @@
 //! against.
 
 use crate::{App, services::hosts::claims};
+use mainstay_drivers::storage::DiscoveredBackup;
 use mainstay_model::{
-    OperationId, Result, Time,
+    BackupId, OperationId, Result, Time,
     history::{HistoryCause, HistoryPoint, Lineage, MAX_HISTORIES, Provenance},
 };
 use mainstay_operations::Tx;
@@ -22,6 +23,8 @@ pub(crate) struct OwnHistory {
     /// When this control plane began to lead after a recovery or take-over. An own backup from
     /// before does not lead a recovery to this history.
     pub leads_since: Option<Time>,
+    /// The own backup that the last recovery has used.
+    used_backup: Option<BackupId>,
     /// The time of the last change that must go off-site at once, and ends no operation.
     pub urgent_at: Option<Time>,
 }
@@ -57,23 +60,29 @@ pub(crate) async fn provenance(conn: &mut Tx) -> Result<Provenance> {
     Ok(Provenance { lineage, claim, overruled, is_attempt })
 }
 
-/// Begins a history in a database that comes from the backup of that time. `passed_over` are the
+/// Begins a history in a database that comes from this backup. `passed_over` are the
 /// claims of the control planes whose histories the recovery does not follow.
 pub async fn begin_recovery(
     recovered: &Store,
-    backup_at: Time,
+    backup: &DiscoveredBackup,
     passed_over: &[i64],
     now: Time,
 ) -> Result<()> {
     let mut tx = recovered.begin_write().await?;
     change(&mut tx, |own| {
-        let origin = HistoryPoint { history: own.lineage.live_number(), at: backup_at };
+        let origin = HistoryPoint { history: own.lineage.live_number(), at: backup.created_at };
         own.lineage.begin(OperationId::new().as_str(), HistoryCause::Recovery, now, Some(origin));
         passed_over.iter().for_each(|claim| own.overrule(*claim..=*claim));
         own.is_attempt = true;
+        own.used_backup = Some(backup.backup.clone());
     })
     .await?;
     store::commit(tx).await
+}
+
+/// The own backup that this database comes from. `None` if an earlier release recovered it.
+pub async fn used_backup(recovered: &Store) -> Result<Option<BackupId>> {
+    Ok(OwnHistory::load(&mut *recovered.read().await?).await?.used_backup)
 }
 
 /// Call it when a user has started Mainstay. Until then, a recovery is only an attempt, which a
@@ -84,7 +93,9 @@ pub async fn note_started(app: &App) -> Result<()> {
     }
     let mut tx = app.store.begin_write().await?;
     change(&mut tx, |own| (own.is_attempt, own.leads_since) = (false, Some(app.now()))).await?;
-    store::commit(tx).await
+    store::commit(tx).await?;
+    app.signals.control_plane_changed.notify_one();
+    Ok(())
 }
 
 /// Overrules the control planes that have led between this one's former claim and its new one.

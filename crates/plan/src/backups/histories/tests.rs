@@ -77,7 +77,7 @@ fn a_recovery_competes_for_a_day_with_the_data_that_it_left_out() {
         let events = [(Recovery, 30, Some((0, origin)))];
         let backups = [backup(10, &[]), backup(20, &[]), backup(newest, &events)];
         let inventory = inventory(&backups, &events);
-        inventory.left_out(0).into_iter().map(|(_, at)| at).collect::<Vec<_>>()
+        inventory.left_out(0).into_iter().map(|(_, point)| point.at).collect::<Vec<_>>()
     };
     assert_eq!(rivals(10, 40), [at(20)]);
     assert_eq!(rivals(20, 40), []);

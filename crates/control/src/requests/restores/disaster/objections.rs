@@ -7,7 +7,11 @@ use crate::{
     },
     requests::restores::reconcile::findings::Gaps,
 };
-use mainstay_model::{Time, cluster::Cluster};
+use mainstay_model::{
+    Time,
+    backup::{Backup, Verification},
+    cluster::Cluster,
+};
 
 /// Says why the point is, or may be, older than the data that was off-site.
 pub(super) fn shortfalls(
@@ -28,6 +32,19 @@ pub(super) fn shortfalls(
     let all = gaps.shortfalls.iter().chain(&gaps.damage);
     let own = all.filter(|gap| gap.cluster == cluster.id && matters(gap.at));
     let mut sentences: Vec<String> = own.map(|gap| gap.sentence.clone()).collect();
+    let newer = inventory.backups.iter().filter(|backup| {
+        backup.verification == Verification::Suspicious
+            && backup.is_restorable()
+            && backup.data_as_of() > best.at
+            && inventory.is_live(backup, until)
+    });
+    if let Some(Backup { id, .. }) = newer.max_by_key(|backup| backup.data_as_of()) {
+        sentences.push(format!(
+            "the newer backup {id} is suspicious, and has not passed a restore test; when Mainstay \
+             runs, `mainstay restore run {id} --to {}` restores it",
+            cluster.name
+        ));
+    }
     if let Some(end) = inventory.wal_after_gap(best) {
         sentences.push(format!("WAL until {end} is stored, but it has a gap"));
     }
@@ -43,7 +60,7 @@ pub(super) fn rivals(
     let mut left_out = inventory.left_out(tolerance_seconds);
     left_out.retain(|(recovery, _)| until.is_none_or(|until| until >= recovery.began_at));
     let mut sentences = vec![];
-    for (recovery, at) in left_out {
+    for (recovery, RestorePoint { at, .. }) in left_out {
         let just_before = Time(recovery.began_at.micros() - 1);
         sentences.push(format!(
             "two histories compete: {} may have been a trial, and left out the data until {at}. To \

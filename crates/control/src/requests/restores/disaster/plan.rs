@@ -26,6 +26,8 @@ pub enum Action {
     Done(Time),
     /// One of its nodes has data, or may have.
     Leave,
+    /// It has data, but not the data that was asked for.
+    Refuse(String),
     /// A recovery does not bring it back, for this reason.
     Skip(String),
     /// It has no backup, or none that is old enough.
@@ -132,7 +134,7 @@ pub async fn plan(
         let inventory = everything.within(&readable);
         let action = match nodes.iter().all(is_lost) || cluster.setup.attached {
             true => of_lost(&cluster, &inventory, unread, options.until),
-            false => restored_to(conn, &cluster.id).await?.map_or(Action::Leave, Action::Done),
+            false => of_surviving(restored_to(conn, &cluster.id).await?, options.until),
         };
         let project = store::projects::get(conn, &cluster.project).await?.name.to_string();
         all.push(ClusterPlan {
@@ -258,6 +260,17 @@ impl RecoveryContext<'_> {
         if self.options.until.is_none() {
             plan.notes.extend(plan.inventory.unusable());
         }
+    }
+}
+
+fn of_surviving(restored_to: Option<Time>, until: Option<Time>) -> Action {
+    match restored_to {
+        Some(at) if until.is_some_and(|until| at > until) => Action::Refuse(format!(
+            "an earlier run has restored it to {at}, and its data is not replaced. For an earlier \
+             time, run `mainstay down --engines`, and start again with an empty --data-dir"
+        )),
+        Some(at) => Action::Done(at),
+        None => Action::Leave,
     }
 }
 

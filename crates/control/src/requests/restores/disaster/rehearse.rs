@@ -94,7 +94,7 @@ fn not_tried(plan: &ClusterPlan) -> RehearsedCluster {
         }
         Action::Skip(_) => (RehearsalResult::Skipped, Some(no_backup())),
         Action::NoBackup(_) => (RehearsalResult::Failed, Some(no_backup())),
-        Action::Wait(why) => (RehearsalResult::Failed, Some(why.clone())),
+        Action::Wait(why) | Action::Refuse(why) => (RehearsalResult::Failed, Some(why.clone())),
         Action::Restore(_) | Action::Done(_) | Action::Leave => (RehearsalResult::Failed, None),
     };
     let backup = plan.best().map(|(_, backup)| backup.id.to_string());

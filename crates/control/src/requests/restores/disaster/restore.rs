@@ -13,7 +13,10 @@ use crate::{
     requests::{
         self,
         backups::first_backup,
-        restores::{self, RestoreRequest, reconcile::findings::MissingCluster},
+        restores::{
+            self, RestoreRequest,
+            reconcile::findings::{Gaps, MissingCluster, Shortfall},
+        },
     },
     services::{
         backups::{
@@ -205,7 +208,7 @@ impl<'a> Recovery<'a> {
                 .await
                 .map_or_else(failed, |()| (RecoveryOutcome::LeftAlone, None, None)),
             Action::Skip(why) => (RecoveryOutcome::Skipped, None, Some(why.clone())),
-            Action::NoBackup(why) | Action::Wait(why) => {
+            Action::NoBackup(why) | Action::Wait(why) | Action::Refuse(why) => {
                 (RecoveryOutcome::Failed, None, Some(why.clone()))
             }
         };
@@ -238,6 +241,11 @@ impl<'a> Recovery<'a> {
             if let Err(unchecked) = self.scrub(&plan.cluster.id, &point).await {
                 return Err(e.with_hint(format!("the storage could not be checked ({unchecked}); when it works, repeat this command")));
             }
+            // A later run must not take less data without the user's consent either.
+            let sentence = format!("its data until {} could not be restored: {e}", point.at);
+            let shortfall =
+                Shortfall { cluster: plan.cluster.id.clone(), at: Some(point.at), sentence };
+            Gaps::add_shortfall(&self.app.store, shortfall).await?;
             tried.push(point.clone());
             plan = self
                 .plan()
@@ -246,7 +254,7 @@ impl<'a> Recovery<'a> {
                 .find(|new| new.cluster.id == plan.cluster.id)
                 .ok_or(e.clone())?;
             if let Action::Wait(why) = &plan.action {
-                return Err(e.with_hint(why));
+                return Err(Error { message: why.clone(), ..e });
             }
             let left =
                 if let Action::Restore(points) = &plan.action { points.as_slice() } else { &[] };

@@ -15,11 +15,11 @@ use mainstay_drivers::{
         DiscoveredBackup, Snapshot, SnapshotDescription, SnapshotListing, Storage, Storages,
         is_damage,
     },
-    test_results,
+    test_results::{self, TestVerdict, TestVerdicts},
 };
 use mainstay_model::{
     BackupId, ClusterId, Result, Time,
-    backup::{Backup, BackupKind, BackupStatus},
+    backup::{Backup, BackupKind, BackupStatus, Check, SIZE_CHECK, Verification},
     cluster::Cluster,
 };
 use mainstay_store::{self as store, Store, storages::StorageRow};
@@ -101,6 +101,7 @@ async fn unlisted(
         )
     });
     let mut tests = test_results::load_test_results(storage, &listed, &cluster.id).await?;
+    clear_tested(opened, &known, &tests).await?;
     for snapshot in listed {
         let Ok(kind) = serde_json::from_value::<BackupKind>(snapshot.label.kind.clone().into())
         else {
@@ -127,6 +128,23 @@ async fn unlisted(
         }
     }
     Ok(found)
+}
+
+/// A backup may have passed its restore test after Mainstay's own backup was made.
+async fn clear_tested(opened: &Store, known: &[Backup], tests: &TestVerdicts) -> Result<()> {
+    let has_passed = |backup: &&Backup| {
+        backup.verification == Verification::Suspicious
+            && tests.get(&backup.id) == Some(&TestVerdict::Passed)
+    };
+    let mut tx = opened.begin_write().await?;
+    for mut backup in known.iter().filter(has_passed).cloned() {
+        backup.checks.retain(|check| check.name != SIZE_CHECK);
+        if !backup.checks.iter().any(Check::failed) {
+            backup.verification = Verification::Verified;
+            store::backups::update(&mut tx, &backup).await?;
+        }
+    }
+    store::commit(tx).await
 }
 
 async fn take(

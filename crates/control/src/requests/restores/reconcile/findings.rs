@@ -120,6 +120,16 @@ impl Gaps {
         }
     }
 
+    pub(crate) async fn add_shortfall(opened: &Store, shortfall: Shortfall) -> Result<()> {
+        let mut tx = opened.begin_write().await?;
+        let mut gaps = Gaps::load(&mut tx).await?;
+        gaps.shortfalls
+            .retain(|known| (&known.cluster, known.at) != (&shortfall.cluster, shortfall.at));
+        gaps.shortfalls.push(shortfall);
+        store::kv::put_json(&mut tx, GAPS, &gaps).await?;
+        store::commit(tx).await
+    }
+
     pub(crate) async fn load(conn: &mut AnyConnection) -> Result<Gaps> {
         store::kv::get(conn, GAPS).await?.map_or(Ok(Gaps::default()), |json| {
             serde_json::from_str(&json).map_err(Error::internal)

@@ -23,9 +23,10 @@ use mainstay_store::{self as store, Store, storages::StorageRow};
 /// A repository's project, cluster and edition.
 pub(super) type Listed = (ProjectId, ClusterId, u32);
 
-/// Whether the database has the cluster, or has recovered it under another ID.
+/// Whether the database has the cluster and has not deleted it, or has recovered it under another ID.
 pub(crate) async fn is_known(conn: &mut Tx, cluster: &ClusterId) -> Result<bool> {
-    Ok(store::clusters::get(conn, cluster).await.optional()?.is_some()
+    let row = store::clusters::get(conn, cluster).await.optional()?;
+    Ok(row.is_some_and(|row| row.deleted_at.is_none())
         || store::kv::get(conn, &repositories::path_of(cluster)).await?.is_some())
 }
 
@@ -92,6 +93,10 @@ pub(super) async fn account(
             MissingCluster { id: id.clone(), name, project: owner, storage: storage.to_string() };
         let is_same = |other: &MissingCluster| other.id == *id;
         if !is_written && !is_new(id.made_at()) && !missing_before.iter().any(is_same) {
+            // Only a deleted cluster with new backups was brought back since.
+            if store::clusters::get(&mut *opened.read().await?, id).await.optional()?.is_some() {
+                continue;
+            }
             gaps.note(format!(
                 "storage {storage} has an older repository of cluster {}, which Mainstay does not \
                  know. It is not recovered; {}",
