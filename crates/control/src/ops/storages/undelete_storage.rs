@@ -1,8 +1,16 @@
 //! Recover deleted or overwritten objects in a versioned bucket. A storage that showed the bucket
 //! as of an earlier time becomes an ordinary one.
 
-use crate::{App, app::call_agent, plan::storages::location, services::storages};
-use mainstay_drivers::object_versions::UndeleteReport;
+use crate::{
+    App,
+    app::call_agent,
+    plan::storages::location,
+    services::{
+        backups::damage::{self, Scrub, SnapshotFilter},
+        storages,
+    },
+};
+use mainstay_drivers::{object_versions::UndeleteReport, storage::ScrubDepth};
 use mainstay_model::{Error, ErrorCode, Result, StorageId, Time, output};
 use mainstay_operations::{Operation, StepContext, Tx, steps};
 use mainstay_rpc::verbs::UndeleteObjects;
@@ -64,6 +72,16 @@ async fn undelete(cx: &StepContext<App>, s: &mut State) -> Result<()> {
         UndeleteObjects { storage: storages::spec(&cx.app.store, &row).await?, as_of: s.as_of },
     )
     .await?;
+    if let Err(e) = recheck(cx, &row).await {
+        if cx.is_cancelled() {
+            return Err(e);
+        }
+        tracing::warn!(
+            inside = e.internal_detail,
+            "backups in storage {} count as damaged until they are verified: {e}",
+            row.name
+        );
+    }
     if s.done.skipped.is_empty() {
         return Ok(());
     }
@@ -74,6 +92,23 @@ async fn undelete(cx: &StepContext<App>, s: &mut State) -> Result<()> {
         s.done.objects
     );
     Err(Error::failed(ErrorCode::StorageRefused, message))
+}
+
+/// Reads the backups and the WAL that were found damaged or missing, so that they count again.
+async fn recheck(cx: &StepContext<App>, row: &StorageRow) -> Result<()> {
+    let app = &cx.app;
+    let mut clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
+    clusters.extend(store::clusters::in_bin(&mut *app.store.read().await?).await?);
+    for cluster in clusters.iter().filter(|cluster| cluster.project == row.project) {
+        let which = SnapshotFilter::Damaged;
+        if damage::in_storage(app, &cluster.id, &row.id, which).await?.is_empty() {
+            continue;
+        }
+        let scrub = Scrub::new(app, &cluster.id, &row.id, which, ScrubDepth::Data).await?;
+        let report = call_agent(cx, scrub.verb.clone()).await?;
+        scrub.record(app, &report).await?;
+    }
+    Ok(())
 }
 
 /// Also the other editions in the same place. Without a last check, the next one is due at once.
