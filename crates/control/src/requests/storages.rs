@@ -17,7 +17,7 @@ use crate::{
     Actor, App,
     plan::storages::{comparison::has_returned, location},
     services::{
-        backups::{damage, self_backup},
+        backups::{damage, own_history, self_backup},
         people::projects,
         storages::{self, DEFAULT, SECRET, comparison, undeletable},
     },
@@ -561,5 +561,8 @@ pub async fn remove(app: &App, row: &StorageRow) -> Result<()> {
     let local = store::storages::by_name(&mut tx, &row.project, DEFAULT).await?;
     storages::retire::redirect(&mut tx, row, &local.id).await?;
     storages::retire::delete(&mut tx, &row.id).await?;
-    store::commit(tx).await
+    own_history::note_storage_changed(app, &mut tx, row).await?;
+    store::commit(tx).await?;
+    app.signals.control_plane_changed.notify_one();
+    Ok(())
 }

@@ -39,6 +39,11 @@ fn is_outage(check: &LastHealthCheck) -> bool {
     check.rows.iter().any(|row| row.failed() && OUTAGE_ROWS.contains(&row.name.as_str()))
 }
 
+/// Whether a recovery may find nothing there, as in a directory that is not mounted.
+pub fn is_content_unknown(rows: &[Check]) -> bool {
+    is_unreachable(rows) || rows.iter().any(|row| row.failed() && row.name == "backups")
+}
+
 pub fn is_unreachable(rows: &[Check]) -> bool {
     rows.iter().any(|row| row.failed() && REACH_ROWS.contains(&row.name.as_str()))
 }

@@ -6,7 +6,10 @@
 use crate::{
     App,
     app::call_agent,
-    services::storages::{self, EDITION, SECRET},
+    services::{
+        backups::own_history,
+        storages::{self, EDITION, SECRET},
+    },
 };
 use mainstay_model::{
     Error, ErrorCode, Name, Result, StorageId, backup::Check, output, schedule::ScheduleOwner,
@@ -56,7 +59,8 @@ impl Operation for RekeyStorage {
         s: &mut State,
     ) -> Result<()> {
         s.clusters = switch(&cx.app, tx, &s.old, &s.new).await?;
-        Ok(())
+        let row = store::storages::get(tx, &s.new).await?;
+        own_history::note_storage_changed(&cx.app, tx, &row).await
     }
 
     async fn finished(

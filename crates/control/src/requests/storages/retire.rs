@@ -3,7 +3,7 @@
 use crate::{
     App, app,
     services::{
-        backups::self_backup,
+        backups::{own_history, self_backup},
         storages::{DEFAULT, retire},
     },
 };
@@ -79,7 +79,9 @@ pub async fn run(app: &App, row: &StorageRow, confirm: Option<&str>) -> Result<(
     retire::forget_contents(&mut tx, row).await?;
     retire::redirect(&mut tx, row, &local.id).await?;
     retire::delete(&mut tx, &row.id).await?;
+    own_history::note_storage_changed(app, &mut tx, row).await?;
     store::commit(tx).await?;
+    app.signals.control_plane_changed.notify_one();
     app.signals.backup_alerts_due.notify_one();
     Ok(())
 }

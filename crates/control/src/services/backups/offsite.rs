@@ -194,7 +194,7 @@ async fn kit(app: &App) -> Result<Kit> {
     let saved_at = control_plane_key::saved_at(app).await?;
     let mut rows = self_backup::all_storages(app).await?;
     rows.retain(location::is_offsite);
-    let leads_since = OwnHistory::load(&mut *app.store.read().await?).await?.leads_since;
+    let valid_since = OwnHistory::load(&mut *app.store.read().await?).await?.valid_since;
     let mut backups = vec![];
     let mut is_any_reached = false;
     for row in &rows {
@@ -204,7 +204,7 @@ async fn kit(app: &App) -> Result<Kit> {
             backups.push(
                 last.filter(|last| last.repository.is_some() && !is_unreachable(row))
                     .map(|last| last.at)
-                    .filter(|at| Some(*at) >= leads_since),
+                    .filter(|at| Some(*at) >= valid_since),
             );
             is_any_reached |= !is_unreachable(row);
         }
@@ -216,7 +216,7 @@ async fn kit(app: &App) -> Result<Kit> {
 }
 
 fn is_unreachable(row: &StorageRow) -> bool {
-    row.last_check.as_ref().is_some_and(|check| health::is_unreachable(&check.rows))
+    row.last_check.as_ref().is_some_and(|check| health::is_content_unknown(&check.rows))
 }
 
 /// Whether a control-plane kit was saved that reaches an off-site storage as it is now.

@@ -1,14 +1,14 @@
 //! Stores the lineage of Mainstay's own database, and which other control planes a user has decided
 //! against.
 
-use crate::{App, services::hosts::claims};
+use crate::{App, plan::storages::location, services::hosts::claims};
 use mainstay_drivers::storage::DiscoveredBackup;
 use mainstay_model::{
     BackupId, OperationId, Result, Time,
     history::{HistoryCause, HistoryPoint, Lineage, MAX_HISTORIES, Provenance},
 };
 use mainstay_operations::Tx;
-use mainstay_store::{self as store, Store};
+use mainstay_store::{self as store, Store, storages::StorageRow};
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 
@@ -20,9 +20,9 @@ pub(crate) struct OwnHistory {
     pub lineage: Lineage,
     overruled: Vec<RangeInclusive<i64>>,
     is_attempt: bool,
-    /// When this control plane began to lead after a recovery or take-over. An own backup from
-    /// before does not lead a recovery to this history.
-    pub leads_since: Option<Time>,
+    /// The last start after a recovery, take-over, or change of an off-site storage. An own backup
+    /// from before would lead a recovery to other data than the records promise.
+    pub valid_since: Option<Time>,
     /// The own backup that the last recovery has used.
     used_backup: Option<BackupId>,
     /// The time of the last change that must go off-site at once, and ends no operation.
@@ -92,7 +92,7 @@ pub async fn note_started(app: &App) -> Result<()> {
         return Ok(());
     }
     let mut tx = app.store.begin_write().await?;
-    change(&mut tx, |own| (own.is_attempt, own.leads_since) = (false, Some(app.now()))).await?;
+    change(&mut tx, |own| (own.is_attempt, own.valid_since) = (false, Some(app.now()))).await?;
     store::commit(tx).await?;
     app.signals.control_plane_changed.notify_one();
     Ok(())
@@ -102,9 +102,17 @@ pub async fn note_started(app: &App) -> Result<()> {
 pub(crate) async fn note_take_over(tx: &mut Tx, former: i64, new: i64, now: Time) -> Result<()> {
     change(tx, |own| {
         own.overrule(former.saturating_add(1)..=new.saturating_sub(1));
-        own.leads_since = Some(now);
+        own.valid_since = Some(now);
     })
     .await
+}
+
+/// For a storage that was rekeyed or forgotten. Off-site restore points wait for the next own backup.
+pub(crate) async fn note_storage_changed(app: &App, tx: &mut Tx, row: &StorageRow) -> Result<()> {
+    if !location::is_offsite(row) {
+        return Ok(());
+    }
+    change(tx, |own| own.valid_since = Some(app.now())).await
 }
 
 pub(crate) async fn note_urgent_change(tx: &mut Tx, now: Time) -> Result<()> {

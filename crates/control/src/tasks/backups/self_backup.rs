@@ -143,8 +143,8 @@ pub async fn check(
     let waited = now.seconds_since(last.since);
     let ready = asked || quiet || waited >= AT_LAST_SECONDS;
     let urgent_at = last_urgent_change(app).await?;
-    let leads_since = OwnHistory::load(&mut *app.store.read().await?).await?.leads_since;
-    let leads_since = leads_since.filter(|at| *at <= now);
+    let valid_since = OwnHistory::load(&mut *app.store.read().await?).await?.valid_since;
+    let valid_since = valid_since.filter(|at| *at <= now);
     let mut due = Vec::new();
     for row in taking(app).await? {
         let standing = self_backup::standing(app, &row).await?;
@@ -153,7 +153,7 @@ pub async fn check(
         let has_returned = standing.error.is_some()
             && row.last_check.as_ref().is_some_and(|c| c.ok && Some(c.at) > standing.tried_at);
         let is_urgent = location::is_offsite(&row)
-            && (leads_since > standing.tried_at
+            && (valid_since > standing.tried_at
                 || urgent_at > copied_at && standing.tried_at.is_none_or(is_rested));
         let is_time = ready || standing.last.is_none() && waited >= FIRST_SECONDS;
         if asked || is_urgent || has_returned || (is_time && is_due(&standing, &last.mark, now)) {
@@ -202,7 +202,7 @@ async fn last_urgent_change(app: &App) -> Result<Option<Time>> {
     times.extend(control_plane_key::saved_at(app).await?);
     let conn = &mut *app.store.read().await?;
     let own = OwnHistory::load(conn).await?;
-    times.extend(own.urgent_at.into_iter().chain(own.leads_since));
+    times.extend(own.urgent_at.into_iter().chain(own.valid_since));
     let storages = store::storages::all(conn).await?;
     for row in storages.iter().filter(|row| location::is_offsite(row)) {
         times.push(kits::changed_at(conn, row, &storages).await?);
