@@ -2,16 +2,16 @@
 
 use crate::{
     Actor, App,
-    plan::storages::location,
+    plan::{backups::offsite::StopRemedy, storages::location},
     requests::backups::copy_to_storage,
     services::{
-        backups::{copies, copy_queue, offsite},
+        backups::{copies, copy_queue, last_writes, offsite},
         clusters::topology::cached_clusters,
         monitoring::alerts,
     },
 };
 use mainstay_model::{
-    ErrorKind, OptionalExtension, Result,
+    BackupId, ErrorKind, OptionalExtension, Result,
     alert::{AlertCondition, AlertKind},
     backup::{Backup, BackupKind, BackupStatus},
     cluster::Cluster,
@@ -60,6 +60,12 @@ pub async fn settle_alerts(app: &App) -> Result<()> {
     let cache = cached_clusters(app).await?;
     let clusters: Vec<&Cluster> = cache.not_deleting().map(|topology| &topology.cluster).collect();
     let assessments = offsite::assess(app, &clusters).await?;
+    for cluster in &clusters {
+        let stop = assessments.get(&cluster.id).and_then(|found| found.unsaved_stop.as_ref());
+        if let Some(StopRemedy::Copy(backup)) = stop.map(|stop| &stop.remedy) {
+            queue_last_backup(app, cluster, backup).await?;
+        }
+    }
     let condition = |cluster: &&Cluster| {
         let sentence = assessments.get(&cluster.id)?.alert(cluster, app.now())?;
         Some(AlertCondition::for_cluster(cluster, AlertKind::OffsiteBehind, sentence))
@@ -67,6 +73,19 @@ pub async fn settle_alerts(app: &App) -> Result<()> {
     let mut holding: Vec<AlertCondition> = clusters.iter().filter_map(condition).collect();
     holding.extend(partial_final_backups(app).await?);
     alerts::settle(app, &[AlertKind::OffsiteBehind], &holding).await
+}
+
+/// A stopped cluster makes no next backup. So its last one is also copied to the storages that it
+/// has got since, as by a change of the encryption key. A copy that has failed is retried elsewhere.
+async fn queue_last_backup(app: &App, cluster: &Cluster, backup: &BackupId) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    let Some(backup) = store::backups::get(&mut tx, backup).await.optional()? else {
+        return Ok(());
+    };
+    let mut storages = last_writes::destinations(&mut tx, cluster).await?;
+    storages.retain(|id| backup.copies.iter().all(|copy| copy.storage != *id));
+    copy_queue::push(&mut tx, &backup.id, &storages).await?;
+    store::commit(tx).await
 }
 
 /// No other alert watches the backups of a deleted cluster.
