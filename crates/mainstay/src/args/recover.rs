@@ -108,7 +108,7 @@ pub struct All {
     #[arg(long, value_name = "CLUSTER", requires = "all", value_delimiter = ',')]
     pub allow_data_loss: Vec<String>,
     /// With --all: the time to which the members of groups are restored [default: together; you
-    /// must choose if a group without a schedule would lose a minute or more]
+    /// must choose if that would lose much, and no schedule of the group runs]
     #[arg(long, value_name = "CHOICE", requires = "all", ignore_case = true)]
     pub groups: Option<Groups>,
     /// With --all: keep hosts that do not answer, and restore no cluster that has a node on one of

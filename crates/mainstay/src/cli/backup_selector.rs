@@ -8,6 +8,7 @@ use crate::{
 };
 use mainstay_api_types::{Backup, routes};
 use mainstay_model::restore::is_latest;
+use std::fmt::Display;
 
 /// The ID of the selected backup.
 pub(super) async fn resolve(s: &Session, selector: Selector) -> Outcome<String> {
@@ -31,19 +32,20 @@ pub(super) async fn find_latest(s: &Session, cluster: &str) -> Outcome<String> {
 
 /// Says which backup the server has chosen. The restore does not depend on this, so a backup that
 /// cannot be looked up is named without its time.
-pub(super) async fn tell_backup(s: &Session, id: &str, has_until: bool) {
+pub(super) async fn tell_backup(s: &Session, id: &str, until: Option<impl Display>) {
     let backup = match s.get(routes::show_backup(id)).await {
         Ok(backup) => describe(&backup),
         Err(_) => format!("backup {id}, whose time could not be read"),
     };
-    let replay = if has_until { ", and the later changes up to the point in time" } else { "" };
+    let replay =
+        until.map(|until| format!(", and the later changes up to {until}")).unwrap_or_default();
     note(format!("using {backup}{replay}"));
 }
 
 /// The same for a restore that has ended.
 pub(super) async fn tell_backup_of_restore(s: &Session, id: &str) {
     match s.get(routes::show_restore(id)).await {
-        Ok(restore) => tell_backup(s, &restore.backup, restore.until.is_some()).await,
+        Ok(restore) => tell_backup(s, &restore.backup, restore.until.map(local)).await,
         Err(_) => note(format!("to see which backup was restored: mainstay restore show {id}")),
     }
 }

@@ -76,7 +76,7 @@ pub(crate) async fn run(s: &Session, a: Extract) -> Outcome<()> {
         s.confirm(&ask, &request.to).await?;
     }
     let Some(done) = s.result(ask).await? else { return Ok(()) };
-    tell_backup(s, done.backup.as_str(), request.until.is_some()).await;
+    tell_backup(s, done.backup.as_str(), request.until.as_ref()).await;
     let copied =
         done.copied.ok_or_else(|| Error::internal("the operation names nothing that it copied"))?;
     s.show(&CopyResult { copied, restored: done.restored })

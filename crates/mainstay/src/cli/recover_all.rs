@@ -390,9 +390,13 @@ impl Show for Report {
         };
         let warnings =
             self.warnings.iter().chain(&self.unread).map(|warning| format!("warning: {warning}"));
+        let state = match self.clusters.iter().any(|cluster| cluster.result == Result::Restored) {
+            true => "The restored databases are running; Mainstay and its backups are not.",
+            false => "No cluster was restored, and Mainstay is not running.",
+        };
         let end = [
             "For a cluster without recent writes, the time of its data is that of the last write that was archived.".into(),
-            format!("The recovery took {}. The restored databases are running; Mainstay and its backups are not.", seconds(self.seconds)),
+            format!("The recovery took {}. {state}", seconds(self.seconds)),
             format!("next, with the other options that Mainstay had: {}", self.next),
         ];
         paragraphs(&[

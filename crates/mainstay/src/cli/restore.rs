@@ -84,7 +84,7 @@ async fn restore(s: &Session, mut request: RestoreRequest) -> Outcome<()> {
         s.confirm_shown(&plan.target).await?;
         request.confirm = Some(plan.target.clone());
     } else {
-        super::backup_selector::tell_backup(s, &plan.backup, plan.until.is_some()).await;
+        super::backup_selector::tell_backup(s, &plan.backup, plan.until).await;
     }
     let Some(done) = s.result(routes::run_restore(&request).with_if_match(&plan.hash)).await?
     else {

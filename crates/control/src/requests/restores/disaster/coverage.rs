@@ -40,7 +40,7 @@ pub async fn load(opened: &Store, options: &Options) -> Result<Coverage> {
         if let Some(unread) = unread.filter(|_| !options.without_storages.contains(&name)) {
             coverage.unread.push(format!(
                 "storage {name} could not be read, and may have newer clusters: {}. Repeat this \
-                 command when it works, or add --without-storage {name}",
+                 command when it works, or add --without-storage {name} to `mainstay recover`",
                 unread.why
             ));
         }

@@ -11,8 +11,12 @@ use crate::{
     services::backups::offsite,
 };
 use mainstay_model::{
-    ClusterId, OptionalExtension, Result, StorageId, Time, backup::Backup, cluster::Cluster,
-    group::Group, node::Node, restore::RestoreStatus,
+    ClusterId, OptionalExtension, Result, StorageId, Time,
+    backup::Backup,
+    cluster::{Cluster, DesiredState},
+    group::Group,
+    node::Node,
+    restore::RestoreStatus,
 };
 use mainstay_operations::Tx;
 use mainstay_store::{self as store, Paging, Store, restores::RestoreFilter, storages::StorageRow};
@@ -72,8 +76,10 @@ impl ClusterPlan {
 
     /// Explains why the data is not that of the newest backup in the storage.
     fn origin_note(&self, until: Option<Time>) -> Option<String> {
-        let (point, _) = self.best()?;
-        let live = self.inventory.lineage.live().filter(|live| live.number != point.history)?;
+        self.best()?;
+        // A member of a group may get older data for the group's sake, which has its own note.
+        let own = self.inventory.restore_points(until).into_iter().next()?;
+        let live = self.inventory.lineage.live().filter(|live| live.number != own.history)?;
         let event = describe(live);
         Some(match until.is_some_and(|until| until < live.began_at) {
             true => format!("it gets the data that it had at that time, before {event}"),
@@ -235,9 +241,13 @@ impl RecoveryContext<'_> {
             (plan.inventory, plan.action) = (inventory, Action::Restore(points));
             return;
         }
+        let for_group = match is_member && self.options.groups != Some(GroupChoice::Newest) {
+            true => ". As a member of a group, it gets these times only with --groups newest",
+            false => "",
+        };
         plan.action = Action::Wait(format!(
             "{}. To restore the data of {} all the same, repeat this command with \
-             --allow-data-loss {name}",
+             --allow-data-loss {name}{for_group}",
             reasons.join("; "),
             best.at
         ));
@@ -257,6 +267,14 @@ impl RecoveryContext<'_> {
         );
         plan.notes
             .extend(plan.best().and_then(|(_, backup)| plan.inventory.older_with_messages(backup)));
+        if matches!(plan.action, Action::NoBackup(_)) {
+            let skipped = self.options.without_storages.iter();
+            plan.notes.extend(
+                skipped.map(|name| {
+                    format!("storage {name} was left out, and may have a backup of it")
+                }),
+            );
+        }
         if self.options.until.is_none() {
             plan.notes.extend(plan.inventory.unusable());
         }
@@ -296,7 +314,7 @@ fn of_lost(
         });
         return Action::Wait(format!(
             "storage {storage} could not be read, and may have the newest data: {why}. Repeat this command when it works, or add \
-             --without-storage {storage}; {best}"
+             --without-storage {storage} to `mainstay recover`; {best}"
         ));
     }
     if !points.is_empty() {
@@ -387,16 +405,21 @@ async fn align(
         .await?
         .iter()
         .any(|schedule| schedule.enabled);
-    let must_choose = options.groups.is_none() && !is_scheduled && restored.is_none();
+    // But the schedule does not run while a member is stopped.
+    let is_stopped = |plan: &ClusterPlan| plan.cluster.desired_state == DesiredState::Stopped;
+    let is_bounded = is_scheduled && !members.iter().any(|plan| is_stopped(plan));
+    let must_choose = options.groups.is_none() && !is_bounded && restored.is_none();
     let held_back = members.iter().filter(|_| must_choose).find_map(|plan| {
-        let together = common.as_ref()?.get(&plan.cluster.id)?.first()?.at;
-        let own = plan.best()?.0.at;
-        (own.seconds_since(together) >= NOTABLE_SECONDS).then(|| format!(
-            "the members of group {name} match only at {together}, and {} has data until {own}. \
-             Repeat this command with --groups together, or with --groups newest. A group with a \
-             schedule comes back together without this question",
-            plan.cluster.name
-        ))
+        let together = common.as_ref()?.get(&plan.cluster.id)?.first()?;
+        let own = plan.best()?.0;
+        let is_notable = own.at.seconds_since(together.at) >= NOTABLE_SECONDS;
+        (is_notable || is_stopped(plan) && is_left_out(own, together)).then(|| {
+            format!(
+                "the members of group {name} match only at {}, and {} has data until {}. \
+             Repeat this command with --groups together, or with --groups newest",
+                together.at, plan.cluster.name, own.at
+            )
+        })
     });
     for plan in &mut members {
         let Action::Restore(own) = &plan.action else { continue };
@@ -407,7 +430,7 @@ async fn align(
         match (&waiting, common.as_ref().and_then(|all| all.get(&plan.cluster.id)).filter(|_| is_whole)) {
             (Some(member), _) => plan.action = Action::Wait(format!("it comes back together with {member}, as both are in group {name}")),
             (None, Some(points)) => {
-                let newer = own.first().filter(|own| own.at.seconds_since(points[0].at) >= NOTABLE_SECONDS);
+                let newer = own.first().filter(|own| is_left_out(own, &points[0]));
                 plan.notes
                     .extend(newer.map(|own| format!("its data until {} is left out, to match the other members of group {name}; --groups newest restores it", own.at)));
                 plan.action = Action::Restore(points.clone());
@@ -420,6 +443,12 @@ async fn align(
         }
     }
     Ok(())
+}
+
+/// Whether a member's own point has data worth a mention that the group's point lacks.
+fn is_left_out(own: &RestorePoint, together: &RestorePoint) -> bool {
+    let seconds = own.at.seconds_since(together.at);
+    seconds >= NOTABLE_SECONDS || seconds > 0.0 && !together.replays_wal
 }
 
 /// The WAL archives of a group's members are always some seconds apart.
