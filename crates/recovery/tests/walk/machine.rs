@@ -27,13 +27,14 @@ use std::sync::{Arc, atomic::Ordering};
 
 const TICK_SECONDS: i64 = 13;
 /// The periodic tasks that get data off-site, or that say whether it is there.
-const TASKS: [&str; 8] = [
+const TASKS: [&str; 9] = [
     "observe",
     "check_storages",
     "compare_storages",
     "catch_up",
     "archive_wal",
     "first_backups",
+    "offsite_alerts",
     "offsite_copies",
     "retry_copies",
 ];

@@ -5,6 +5,7 @@ mod commands;
 mod machine;
 mod site;
 mod storages;
+mod trials;
 
 use mainstay_testkit::{
     machine_loss::{Step, Walk},

@@ -57,6 +57,19 @@ impl FakeSite {
         self.runtime.block_on(load).unwrap()
     }
 
+    /// It does not start Mainstay, so a recovery stays an attempt.
+    pub fn rows_on_disk(&self, target: &Target) -> Vec<u64> {
+        let world = &self.machine().world;
+        let read = async { store::clusters::all_alive(&mut *world.store().read().await?).await };
+        let clusters = self.runtime.block_on(read).unwrap();
+        let cluster = clusters.iter().find(|cluster| cluster.name.as_str() == target.name).unwrap();
+        world
+            .rows(cluster.primary.as_ref().unwrap())
+            .iter()
+            .map(|row| row.parse().unwrap())
+            .collect()
+    }
+
     fn finish(&self, operation: &OperationId) -> Result<(), Failure> {
         let done = self.runtime.block_on(self.machine().desk().done(operation));
         done.map(drop).map_err(|e| Failure::Failed(format!("{e}: {:?}", e.internal_detail)))
@@ -140,10 +153,10 @@ impl Installation for FakeSite {
     }
 
     fn content(&mut self, cluster: &Target) -> Content {
-        let topology = self.topology(cluster);
-        let rows = self.machine().world.all_of(&topology).unwrap();
-        let rows = rows.iter().map(|row| row.parse().unwrap()).collect();
-        Content { rows, version: topology.cluster.version }
+        Content {
+            rows: self.rows_on_disk(cluster),
+            version: self.topology(cluster).cluster.version,
+        }
     }
 
     fn login(&mut self, cluster: &Target, user: Option<&str>) -> Login {

@@ -318,9 +318,12 @@ fn back_from(
             .all(|name| said["clusters"].as_array().unwrap().contains(&json!(name))),
         "{said}"
     );
+    // A recovered Mainstay backs itself up, so only the first recovery finds WAL that it did not know.
+    if at == 0 {
+        assert!(said["log_parts"].as_u64().unwrap() >= 1, "{said}");
+    }
     if is_last {
         assert!(said["lost_copies"] == 0, "{said}");
-        assert!(said["log_parts"].as_u64().unwrap() >= 1, "{said}");
         assert!(said["unseen"] == json!([]), "{said}");
     }
     day.m.up();

@@ -8,7 +8,7 @@ use mainstay_storages::{OpenStorages, ReadOnly, claim_guard::ClaimGuard};
 use std::{fs, path::Path, sync::Arc, time::Duration};
 
 /// Shorter than the five minutes for which a lock is waited for.
-const PATIENCE: Duration = Duration::from_secs(200);
+const TIMEOUT: Duration = Duration::from_secs(200);
 
 /// What an exclusive lock of a process on another host looks like.
 fn leave_lock(repository: &Path) {
@@ -40,14 +40,14 @@ async fn a_recovered_mainstay_reads_past_a_lock_and_breaks_it_to_write() {
     let scratch = tempfile::tempdir().unwrap();
     let survey = OpenStorages::new().with_read_only(Some(ReadOnly::default()));
     let survey = survey.with_borg(agent(scratch.path()));
-    let found = tokio::time::timeout(PATIENCE, survey.discover(&reference.storage)).await;
+    let found = tokio::time::timeout(TIMEOUT, survey.discover(&reference.storage)).await;
     assert_eq!(found.unwrap().unwrap().len(), 1);
 
     let machine = tempfile::tempdir().unwrap();
     let borg = agent(machine.path()).with_lock_grace(Duration::ZERO);
     let guard = ClaimGuard::new(OpenStorages::new().with_borg(borg));
     guard.enforce(LeadershipClaim::new(1, Time::from(jiff::Timestamp::now()), "new"), [1; 32]);
-    let storage = tokio::time::timeout(PATIENCE, guard.open(&reference, false)).await;
+    let storage = tokio::time::timeout(TIMEOUT, guard.open(&reference, false)).await;
     let storage = storage.unwrap().unwrap();
     for snapshot in [&backup, &wal] {
         let sink = Collect::default();

@@ -43,7 +43,7 @@ fn damage_and_a_missing_backup_stop_no_other_cluster() {
     let first = recover(&m, &["--yes"]);
     assert_eq!((first.code, &row(&first, "fine")["result"]), (1, &"restored".into()), "{first:?}");
     assert!(
-        row(&first, "damaged")["reason"].to_string().contains("the best that is left"),
+        row(&first, "damaged")["reason"].to_string().contains("--allow-data-loss damaged"),
         "{first:?}"
     );
     assert!(
@@ -51,7 +51,9 @@ fn damage_and_a_missing_backup_stop_no_other_cluster() {
         "{first:?}"
     );
     logins[1].redis(&["SET", "version", "3"]);
-    let second = recover(&m, &["--yes"]);
+    let repeated = recover(&m, &["--yes"]);
+    assert_eq!(row(&repeated, "damaged")["result"], "failed", "{repeated:?}");
+    let second = recover(&m, &["--yes", "--allow-data-loss", "damaged"]);
     assert_eq!(
         (second.code, &row(&second, "damaged")["result"]),
         (1, &"restored".into()),
@@ -114,6 +116,52 @@ fn a_killed_recovery_continues_and_a_group_matches() {
         "{back:?}"
     );
     assert_eq!(orders.psql("select count(*) from t").out.trim(), "1");
+}
+
+#[test]
+fn no_run_takes_other_data_than_was_asked_for() {
+    let mut m = Mainstay::start_with(&["--disable-task=drill"]);
+    add_offsite(&m, None);
+    m.cli(&["cluster", "create", "cache", "--engine", m.kv()]);
+    m.redis("cache", &["EVAL", "for i = 1, 2000 do redis.call('SET', i, i) end", "0"]);
+    let before_backup = now().plus_seconds(-2).format_for_flag();
+    m.cli(&["backup", "create", "cache"]);
+    m.redis("cache", &["FLUSHALL"]);
+    let suspicious = m.say(&["backup", "create", "cache"]).json()["id"].clone();
+    m.cli(&["backup", "control-plane", "--now"]);
+    let login = m.credentials("cache");
+    lose(&mut m);
+
+    let asked = recover(&m, &["--yes"]);
+    assert_eq!(asked.code, 1, "{asked:?}");
+    let reason = row(&asked, "cache")["reason"].to_string();
+    assert!(reason.contains(suspicious.as_str().unwrap()), "{asked:?}");
+    let allowed = recover(&m, &["--yes", "--allow-data-loss", "cache"]);
+    assert_eq!(allowed.code, 0, "{allowed:?}");
+    assert_eq!(recover(&m, &["--yes", "--until", &before_backup]).code, 1);
+    assert_eq!(recover(&m, &["--yes", "--backup", suspicious.as_str().unwrap()]).code, 4);
+    assert_eq!(login.redis(&["DBSIZE"]).out.trim(), "2000");
+}
+
+#[test]
+fn a_named_backup_gets_its_wal_on_request() {
+    let mut m = Mainstay::start();
+    add_offsite(&m, None);
+    m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--pitr"]);
+    m.cli(&["backup", "control-plane", "--now"]);
+    m.psql("shop", "create table t as select 1 n");
+    wait_for_wal(&m, "shop");
+    let backup = m.cli(&["backup", "create", "shop"])["id"].as_str().unwrap().to_string();
+    m.psql("shop", "insert into t values (2)");
+    wait_for_wal(&m, "shop");
+    let key = m.dir.join("project.kit").display().to_string();
+    m.cli(&["project", "recovery-key", "default", "--with-storages", "--file", &key]);
+    lose(&mut m);
+
+    m.up();
+    let recover = ["recover", "--key", &key, "--cluster", "shop", "--backup", &backup];
+    m.cli(&[&recover[..], &["--replay-wal"]].concat());
+    assert_eq!(m.psql("shop", "select count(*) from t"), "2");
 }
 
 #[test]

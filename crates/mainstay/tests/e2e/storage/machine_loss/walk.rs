@@ -178,6 +178,10 @@ impl Installation for Site {
 
     fn change(&mut self, cluster: &Target, change: &Change) -> Result<String, Failure> {
         let Target { project, name } = cluster;
+        if self.engine != Engine::Postgres {
+            // Their backups know the time of their data only to the second.
+            std::thread::sleep(Duration::from_secs(1));
+        }
         let line = match change {
             Change::Create { has_pitr } => {
                 let version = if self.engine == Engine::Postgres { "@15" } else { "" };
