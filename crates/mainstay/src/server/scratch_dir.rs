@@ -61,12 +61,14 @@ pub fn remove(dir: &Path) -> Result<()> {
     remove_marker_last(dir).map_err(|e| Error::from(e).context(dir.display()))
 }
 
-/// An interrupted deletion leaves a directory that is still recognised.
+/// An interrupted deletion leaves a directory that is still recognised, or an empty one.
 fn remove_marker_last(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
             fs::remove_dir_all(entry.path())?;
+        } else if entry.file_name() != MARKER {
+            fs::remove_file(entry.path())?;
         }
     }
     fs::remove_dir_all(dir)

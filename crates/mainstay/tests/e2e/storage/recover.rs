@@ -447,10 +447,9 @@ fn killed_before_anything_that_counts_a_recovery_is_none_or_whole() {
             m.up();
             let seen = m.cli(&["cluster", "list"]);
             assert_eq!(seen[0]["name"], "kv-one", "{calls} {n}: {seen}");
-            assert!(
-                !m.data().join("recovering").exists(),
-                "{calls} {n}: what was on its way in is left over"
-            );
+            // An empty directory may be the user's, so it stays.
+            let left = std::fs::read_dir(m.data().join("recovering")).into_iter().flatten();
+            assert_eq!(left.count(), 0, "{calls} {n}: what was on its way in is left over");
             lose(&mut m);
         }
     }
