@@ -10,7 +10,10 @@ use mainstay_control::{
             disaster::{GroupChoice, Options},
         },
     },
-    services::clusters::topology::{self, Topology},
+    services::{
+        backups::wal_archiver,
+        clusters::topology::{self, Topology},
+    },
 };
 use mainstay_model::{Error, OperationId, Result, cluster::DesiredState};
 use mainstay_recovery::Kit;
@@ -149,7 +152,13 @@ impl Installation for FakeSite {
     }
 
     fn write(&mut self, cluster: &Target, row: u64) {
-        self.machine().world.write(&self.topology(cluster).cluster, &row.to_string()).unwrap();
+        let cluster = self.topology(cluster).cluster;
+        self.machine().world.write(&cluster, &row.to_string()).unwrap();
+        if cluster.pitr.is_some() {
+            // The fake engine dates a row when its WAL is received.
+            let receive = wal_archiver::ensure_archiving(self.machine().app(), &cluster);
+            self.runtime.block_on(receive).unwrap();
+        }
     }
 
     fn content(&mut self, cluster: &Target) -> Content {

@@ -297,8 +297,8 @@ impl Walk<'_> {
     fn change_access(&mut self, task: Administration) -> Option<()> {
         let outcome = self.administer(task);
         self.save_kit();
-        if matches!(task, Administration::MoveBucket) {
-            // The WAL is forgotten with its storage, and an alert asks for a second stop.
+        if !matches!(task, Administration::RotateKitKey) {
+            // The new repositories lack the WAL, and an alert asks for a second stop.
             for cluster in self.clusters.iter_mut().filter(|c| c.is_stopped && c.has_pitr) {
                 cluster.due_until = None;
             }

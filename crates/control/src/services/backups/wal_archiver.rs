@@ -33,10 +33,7 @@ const MULTI_SEGMENT_MAX_AGE_SECONDS: i64 = 600;
 const HOLD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
 
 /// Starts or continues archiving the WAL of the cluster's primary.
-pub(crate) async fn ensure_archiving(
-    app: &App,
-    cluster: &Cluster,
-) -> Result<(WalChain, SpoolStatus)> {
+pub async fn ensure_archiving(app: &App, cluster: &Cluster) -> Result<(WalChain, SpoolStatus)> {
     let _turn = app.archive_locks.acquire(&cluster.id).await;
     let topology = topology::load(app, &cluster.id).await?;
     follow_primary(app, &topology).await?;
