@@ -98,6 +98,20 @@ pub fn consistent_at(base: &Backup) -> Option<Time> {
     base.metadata.as_ref().and_then(|f| f.stopped_at).or(base.finished_at)
 }
 
+/// A part's time is taken before its position is read. So it can have writes from after the end of a
+/// backup, and yet an earlier time, which would keep them from being replayed. Returns the time that
+/// the part reaches then.
+pub fn end_past_backups(part: &WalPart, backups: &[Backup]) -> Option<Time> {
+    let end_of = |base: &Backup| {
+        let facts = base.metadata.as_ref()?;
+        let stop = facts.stop.as_ref()?;
+        let is_passed = stop.history == part.history && (part.from..part.to).contains(&stop.bytes);
+        let is_earlier = is_made_during(base, part) && base.created_at <= part.stored_at;
+        facts.stopped_at.filter(|_| is_passed && is_earlier)
+    };
+    backups.iter().filter_map(end_of).max().filter(|end| *end > part.until)
+}
+
 /// Whether the part's line had begun when the backup was made, and on the same machine. The
 /// machine that a recovery has replaced may go on with its line, at the same positions.
 fn is_made_during(base: &Backup, part: &WalPart) -> bool {

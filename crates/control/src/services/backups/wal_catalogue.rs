@@ -256,6 +256,12 @@ pub(crate) async fn sync_parts(
         store::wal::put_part(tx, &part_from_listing(cluster, storage, found)).await?;
         news += 1;
     }
+    let backups = store::backups::of_cluster(tx, cluster).await?;
+    for part in store::wal::parts(tx, cluster).await? {
+        if let Some(until) = pitr::end_past_backups(&part, &backups) {
+            store::wal::put_part(tx, &WalPart { until, ..part }).await?;
+        }
+    }
     Ok(news)
 }
 

@@ -1,10 +1,13 @@
 use super::*;
 use crate::backups::{
-    pitr::tests::{NEAR, at, base, part},
+    pitr::{
+        consistent_at, end_past_backups,
+        tests::{NEAR, at, base, part},
+    },
     restore_points::Inventory,
 };
 use HistoryCause::{Recovery, Restore, Undo, Upgrade};
-use mainstay_model::{BackupId, backup::BackupKind, claim::LeadershipClaim};
+use mainstay_model::{BackupId, backup::BackupKind, claim::LeadershipClaim, wal::WalPart};
 
 /// The cause, the start, and the history and time of the origin.
 type Event = (HistoryCause, i64, Option<(u32, i64)>);
@@ -90,6 +93,21 @@ fn the_wal_of_the_old_machine_does_not_continue_a_recovered_cluster() {
     let mut inventory = inventory(&[backup(40, &events)], &events);
     inventory.parts.push(part(&NEAR, "a", 0, 100));
     assert_eq!(best(&inventory, None), Some(at(40)));
+}
+
+#[test]
+fn wal_that_goes_past_a_backup_reaches_its_time() {
+    let base = base(10);
+    let end = consistent_at(&base).unwrap();
+    let stop = base.metadata.as_ref().unwrap().stop.as_ref().unwrap().bytes;
+    let reached = |to: u64, until: Time| {
+        let part =
+            WalPart { to, until, stored_at: end.plus_seconds(1), ..part(&NEAR, "a", 0, 100) };
+        end_past_backups(&part, std::slice::from_ref(&base))
+    };
+    assert_eq!(reached(stop + 1, Time(end.micros() - 1)), Some(end));
+    assert_eq!(reached(stop, Time(end.micros() - 1)), None);
+    assert_eq!(reached(stop + 1, end.plus_seconds(1)), None);
 }
 
 fn found(made: i64, events: &[Event], claim: i64, overruled: Option<i64>) -> DiscoveredBackup {
