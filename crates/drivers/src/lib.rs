@@ -1,8 +1,8 @@
 //! The contracts between Mainstay and the outside: engines, runtimes, storages, notifiers,
 //! providers and the endpoint. Besides traits and their plain data, the crate has only the rules
-//! for background CPU use ([`background`]), outgoing connections ([`egress`]) and file access
-//! ([`files`]). Implementations live in `engines`, `runtimes`, `storages`, `notifiers` and
-//! `providers`.
+//! for background CPU use ([`background`]), outgoing connections ([`egress`]), file access
+//! ([`files`]) and polling ([`wait`]). Implementations live in `engines`, `runtimes`, `storages`,
+//! `notifiers` and `providers`.
 //!
 //! Methods are idempotent: a second call with the same arguments changes nothing. An optional
 //! capability is a narrow trait in `Capabilities`, which is present only if the implementation
@@ -64,6 +64,7 @@ pub mod test_results;
 pub mod traffic;
 pub mod upgrade;
 pub mod users;
+pub mod wait;
 pub mod wal_archive;
 pub mod workload;
 
