@@ -36,6 +36,20 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
         ("recovery", &["agent", "control", "drivers", "model", "store"]),
         ("api-types", &["model"]),
         ("client", &["api-types", "model"]),
+        // It uses no crate of the server, so that the two are compiled side by side.
+        (
+            "cli",
+            &[
+                "api-types",
+                "builds",
+                "client",
+                "drivers",
+                "engines",
+                "model",
+                "providers",
+                "runtimes",
+            ],
+        ),
         (
             "api",
             &["control", "identity", "api-types", "store", "operations", "rpc", "drivers", "model"],
@@ -61,7 +75,7 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
                 "rpc",
                 "api-types",
                 "api",
-                "client",
+                "cli",
             ],
         ),
         ("testkit", &["model", "builds", "drivers"]),

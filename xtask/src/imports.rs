@@ -25,8 +25,12 @@ const ROOMS: &[(&str, &[&str])] = &[
 ];
 
 /// Folders without an import cycle, in crates that have cycles elsewhere.
-const FOLDERS: &[(&str, &str)] =
-    &[("mainstay", "cli/"), ("mainstay", "recovery/"), ("mainstay", "server/")];
+const FOLDERS: &[(&str, &str)] = &[
+    ("cli", "commands/"),
+    ("mainstay", "local/"),
+    ("mainstay", "recovery/"),
+    ("mainstay", "server/"),
+];
 
 /// `control/src/ops/mod.rs` is `["ops"]`.
 type Module = Vec<String>;
@@ -340,8 +344,8 @@ mod tests {
             ]
         };
         assert_eq!(
-            check(&pair("cli")),
-            ["crates/mainstay/src/: import cycle: cli::a -> cli::b -> cli::a"]
+            check(&pair("server")),
+            ["crates/mainstay/src/: import cycle: server::a -> server::b -> server::a"]
         );
         assert_eq!(check(&pair("demo")), Vec::<String>::new());
     }

@@ -1,69 +1,48 @@
-//! The binary: parses the arguments, builds the configuration and runs the command. This is the
-//! only crate that wires implementations together, and the only one that reads arguments and the
-//! environment.
+//! The binary: builds the configuration from the arguments and runs the command. This is the only
+//! crate that wires implementations together. The commands that need only the REST API are in
+//! `mainstay_cli`.
 
-mod advice;
-mod args;
-mod cli;
-mod context;
 mod demo;
-mod exit;
-mod flags;
-mod follow;
-mod input;
-mod logins;
-mod output;
-mod progress;
-mod project_hint;
+mod local;
 mod recovery;
 mod server;
-mod session;
 
-use args::{
-    Args, Command, Common,
-    engine::{Engine, EngineVerb, Install},
-    host::AgentVerb,
-    named_dirs,
+use mainstay_cli::{
+    args::{
+        Args, Command, Common,
+        engine::{Engine, EngineVerb, Install},
+        host::AgentVerb,
+        named_dirs,
+        process::Up,
+    },
+    catalogue::load_catalogue,
+    commands,
+    exit::{Exit, Failure, Outcome},
+    output, report,
 };
-use exit::{Exit, Failure, Outcome};
 use mainstay_model::Error;
-use output::note;
-use server::{
-    config::{Config, catalogue},
-    data_dir, down, finish, gateway, member, membership, role,
-};
-use session::{Begun, Session};
-use std::{path::PathBuf, time::Duration};
-use tokio::signal::unix::{SignalKind, signal};
+use server::{config::Config, data_dir, down, finish, gateway, member, membership, role, testing};
+use std::path::PathBuf;
+
+/// The version, followed by the commit if the build knew it.
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("MAINSTAY_VERSION_SUFFIX"));
 
 fn main() {
-    let exit = match Args::read(std::env::args_os()) {
+    let exit = match mainstay_cli::parse_args(VERSION) {
         Ok(args) => start(args),
-        Err(e) => usage(&e),
+        Err(exit) => exit,
     };
     // Not by returning, as an unanswered prompt would keep a thread alive.
     std::process::exit(exit as i32)
-}
-
-/// Help goes to standard output, a mistake to standard error, without the control bytes it may
-/// echo.
-fn usage(e: &clap::Error) -> Exit {
-    let text = e.render().to_string();
-    if e.use_stderr() {
-        note(text.trim_end());
-        return Exit::Usage;
-    }
-    let _ = output::write(&text);
-    Exit::Done
 }
 
 fn start(args: Args) -> Exit {
     mainstay_drivers::proxy::Proxies::from_env(|name| std::env::var(name).ok()).install();
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(e) => return told(Err(Error::from(e).context("the runtime cannot start").into())),
+        Err(e) => return report(Err(Error::from(e).context("the runtime cannot start").into())),
     };
-    let exit = told(runtime.block_on(run(args)));
+    let exit = report(runtime.block_on(run(args)));
     // A storage's thread may still wait for a timer of the runtime, and Tokio ends that wait with a
     // panic. Storages survive an interruption at any point, so the log should not report a crash.
     // The runtime must be dropped, as that kills child processes.
@@ -74,29 +53,13 @@ fn start(args: Args) -> Exit {
     exit
 }
 
-fn told(outcome: Outcome) -> Exit {
-    match outcome {
-        Ok(exit) => exit,
-        Err(failure) => {
-            let message = match &failure.field {
-                Some(field) => flags::about_field(std::env::args_os(), field, &failure.message),
-                None => failure.message,
-            };
-            if !message.is_empty() {
-                note(format!("error: {}", message.replace('\n', " ")));
-            }
-            failure.exit
-        }
-    }
-}
-
 async fn run(args: Args) -> Outcome {
     let Args { common, command } = args;
     match command {
         Command::Up(a) => {
             alone(&common, "up")?;
             server::log_to_stderr(&a.log)?;
-            a.testing.apply_to_process();
+            testing::apply_to_process(&a.testing);
             role::run(configured(*a, common.data_dir)?).await?;
         }
         Command::Down(a) => {
@@ -121,29 +84,29 @@ async fn run(args: Args) -> Outcome {
             finish::run(&a.data_dir).await?;
         }
         Command::Demo(a) => return demo::run(a).await,
-        Command::Recover(a) => return cli::recover::run(common, *a).await,
+        Command::Recover(a) => return recovery::command::run(common, *a).await,
         Command::Engine(Engine { verb: EngineVerb::Bundle(a) }) => {
-            return cli::bundle::bundle(&common, a).await;
+            return commands::bundle::bundle(&common, a).await;
         }
         Command::Engine(Engine {
             verb: EngineVerb::Install(ref a @ Install { into: Some(ref dir), .. }),
         }) => {
-            return cli::bundle::unpack(&common, a, dir).await;
+            return commands::bundle::unpack(&common, a, dir).await;
         }
         Command::Openapi => output::write(
             &serde_json::to_string_pretty(&mainstay_api::openapi()).map_err(Error::internal)?,
         )?,
-        Command::Completions { shell } => cli::completions::run(shell)?,
-        Command::Man { dir } => cli::man::run(&dir)?,
-        Command::Status if cli::agent_status::is_meant(&common) => {
-            return cli::agent_status::run(&common)
+        Command::Completions { shell } => commands::completions::run(shell)?,
+        Command::Man { dir } => commands::man::run(&dir, VERSION)?,
+        Command::Status if local::agent_status::is_meant(&common) => {
+            return local::agent_status::run(&common)
                 .await
-                .map_err(|failure| cli::local_diagnosis::explain(failure, &common));
+                .map_err(|failure| local::diagnosis::explain(failure, &common));
         }
         verb => {
-            return ask(common.clone(), verb)
+            return mainstay_cli::run(common.clone(), verb)
                 .await
-                .map_err(|failure| cli::local_diagnosis::explain(failure, &common));
+                .map_err(|failure| local::diagnosis::explain(failure, &common));
         }
     }
     Ok(Exit::Done)
@@ -154,23 +117,23 @@ async fn agent(verb: AgentVerb, common: &Common) -> Outcome<()> {
         own.or(common.data_dir.clone()).unwrap_or_else(data_dir::default_path)
     };
     let ended = match verb {
-        AgentVerb::OpenNode(a) => return cli::node_on_host::open(common, &a).await,
-        AgentVerb::StopNode(a) => return cli::node_on_host::stop(common, &a).await,
+        AgentVerb::OpenNode(a) => return local::node::open(common, &a).await,
+        AgentVerb::StopNode(a) => return local::node::stop(common, &a).await,
         AgentVerb::Join(a) => {
             let data_dir = chosen(a.data_dir.clone());
             member::join(a, &data_dir).await
         }
         AgentVerb::Run(a) => {
             server::log_to_stderr(&a.log)?;
-            a.testing.apply_to_process();
+            testing::apply_to_process(&a.testing);
             let data_dir = chosen(a.data_dir);
             membership::require_joined(&data_dir)?;
             role::run(Config {
                 engine_user: a.engine_user,
-                catalogue: catalogue(&a.source)?,
+                catalogue: load_catalogue(&a.source)?,
                 is_of_agent: true,
                 lease_ms: a.testing.lease_ms,
-                tasks: a.testing.task_overrides(),
+                tasks: testing::task_overrides(a.testing),
                 read_only: None,
                 rehearsals: Some(recovery::rehearsal::start),
                 ..Config::local(data_dir, named_dirs(&a.engine_dirs))
@@ -192,7 +155,7 @@ fn alone(common: &Common, command: &str) -> Outcome<()> {
     Ok(())
 }
 
-fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> Result<Config, Error> {
+fn configured(a: Up, data_dir: Option<PathBuf>) -> Result<Config, Error> {
     let acme = server::acme::settings(&a)?;
     Ok(Config {
         read_only: None,
@@ -213,7 +176,7 @@ fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> Result<Config,
         log_spool_bytes: a.log_spool,
         engine_user: a.engine_user,
         engine_dirs: named_dirs(&a.engine_dirs),
-        catalogue: catalogue(&a.source)?,
+        catalogue: load_catalogue(&a.source)?,
         public_url: a.public_url,
         tls: a.tls_cert.zip(a.tls_key),
         acme,
@@ -222,70 +185,20 @@ fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> Result<Config,
         machine_timeout: a.testing.machine_timeout,
         pause_dir: a.testing.pause_dir.clone(),
         lease_ms: a.testing.lease_ms,
-        tasks: a.testing.task_overrides(),
+        tasks: testing::task_overrides(a.testing),
     })
 }
 
-/// Runs a verb that talks to a server, until it ends, the caller's timeout passes or Ctrl-C comes.
-async fn ask(common: Common, verb: Command) -> Outcome {
-    if let Some(project) = &common.project {
-        advice::set_project(project);
-    }
-    let begun = Begun::default();
-    let timeout = common.timeout;
-    let session = Session::open(common, begun.clone())?;
-    // A console takes a Ctrl-C itself: it is about the statement that runs.
-    let takes_interrupts = matches!(
-        &verb,
-        Command::Cluster(args::cluster::Cluster { verb: args::cluster::Verb::Connect(_) })
-    );
-    let follows = matches!(&verb, Command::Node(args::node::Node { verb: args::node::Verb::Logs(logs) }) if logs.follow);
-    let operation = || begun.lock().clone();
-    let goes_on = |id: &str| {
-        format!(
-            "operation {id} continues; to follow it: mainstay operation watch {id}; to cancel it: mainstay operation cancel {id}"
-        )
-    };
-    tokio::select! {
-        outcome = run_verb(&session, verb) => outcome,
-        () = interrupted(), if follows => Ok(Exit::Done),
-        () = interrupted(), if !takes_interrupts && !follows => Err(Failure::new(Exit::Interrupted, match operation() {
-            Some(id) => format!("interrupted; {}", goes_on(&id)),
-            None => "interrupted; no operation was started".into(),
-        })),
-        () = elapsed(timeout) => Err(Failure::new(Exit::TimedOut, match operation() {
-            Some(id) => format!("timed out; {}", goes_on(&id)),
-            None => "timed out before the server answered".into(),
-        })),
-    }
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// If something is not found, the error names the project that was searched.
-async fn run_verb(session: &Session, verb: Command) -> Outcome {
-    let searches_project = project_hint::searches_project(&verb);
-    let mut outcome = Box::pin(cli::run(session, verb)).await;
-    if let Err(failure) = &mut outcome
-        && failure.exit == Exit::NotFound
-        && searches_project
-        && let Some(used) = project_hint::used_project(session).await
-    {
-        failure.message.push_str(&used.hint);
-    }
-    outcome
-}
-
-async fn elapsed(timeout: Option<Duration>) {
-    match timeout {
-        Some(time) => tokio::time::sleep(time).await,
-        None => std::future::pending().await,
-    }
-}
-
-async fn interrupted() {
-    match (signal(SignalKind::interrupt()), signal(SignalKind::terminate())) {
-        (Ok(mut int), Ok(mut term)) => {
-            tokio::select! { _ = int.recv() => {}, _ = term.recv() => {} }
-        }
-        _ => std::future::pending().await,
+    #[test]
+    fn the_version_is_the_second_word_and_the_commit_follows() {
+        let words = vec!["mainstay".into(), "--version".into()];
+        let line = Args::read(words, VERSION).unwrap_err().to_string();
+        let commit =
+            line.trim_end().strip_prefix(concat!("mainstay ", env!("CARGO_PKG_VERSION"))).unwrap();
+        assert!(commit.is_empty() || commit.starts_with(" (") && commit.ends_with(')'), "{line}");
     }
 }

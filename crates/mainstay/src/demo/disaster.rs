@@ -8,15 +8,16 @@ use super::{
     workspace::{DemoWorkspace, Server},
 };
 use crate::{
-    cli::recover_all::Terminal,
-    exit::{Exit, Failure, Outcome},
-    output::{grid, local, or_dash, seconds},
-    recovery,
+    recovery::{self, command::all::Terminal},
     server::{config::Config, now},
-    session::Session,
 };
 use mainstay_api_types::{
     AddStorage, ConfirmControlPlaneKit, CreateBackup, SetPointInTime, routes,
+};
+use mainstay_cli::{
+    exit::{Exit, Failure, Outcome},
+    output::{grid, in_local_time, local, or_dash, seconds},
+    session::Session,
 };
 use mainstay_control::requests::storages;
 use mainstay_model::{Error, Secret, Time};
@@ -158,7 +159,7 @@ async fn wait_until_offsite(s: &Session, cluster: &str, time: Time) -> Outcome<(
         let own_backups = s.get(routes::list_control_plane_backups()).await?.items;
         if offsite.to >= Some(time) && own_backups.iter().all(|backup| backup.last_at >= Some(time))
         {
-            return say(&format!("{cluster}: {}", crate::output::in_local_time(&offsite.sentence)));
+            return say(&format!("{cluster}: {}", in_local_time(&offsite.sentence)));
         }
         if began.elapsed() > OFFSITE_WITHIN {
             return Err(Failure::new(

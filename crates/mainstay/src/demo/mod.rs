@@ -6,16 +6,16 @@ mod data;
 mod disaster;
 mod workspace;
 
-use crate::{
-    args::{Common, process::Demo},
-    exit::{Exit, Failure, Outcome},
-    output::{bytes, grid, note, seconds, write},
-    session::{Begun, Session},
-};
 use data::{Data, Fingerprint};
 use mainstay_api_types::{
     Backup, CreateBackup, CreateCluster, Credentials, DeleteCluster, Engine, NodeStatus, Operation,
     RestoreRequest, output::RestoredInPlace, request::Request, routes,
+};
+use mainstay_cli::{
+    args::{Common, named_dirs, process::Demo},
+    exit::{Exit, Failure, Outcome},
+    output::{bytes, grid, note, seconds, write},
+    session::Session,
 };
 use mainstay_model::Error;
 use serde::de::DeserializeOwned;
@@ -68,7 +68,7 @@ fn open_session(server: &Server) -> Outcome<Session> {
         yes: true,
         ..Common::default()
     };
-    Ok(Session::open(common, Begun::default())?)
+    Ok(Session::open(common)?)
 }
 
 /// Returns the server of the recovered machine, and the result in words.
@@ -77,7 +77,7 @@ async fn play(place: &DemoWorkspace, a: &Demo) -> Outcome<(Server, String)> {
         "Mainstay demo in {}: it starts its own server and databases, and deletes them at the end.",
         place.dir().display()
     ))?;
-    let engine_dirs = crate::args::named_dirs(&a.engine_dirs);
+    let engine_dirs = named_dirs(&a.engine_dirs);
     let server = place.serve(engine_dirs.clone()).await?;
     let session = open_session(&server)?;
     let engines = session.list(routes::list_engines()).await?;

@@ -2,7 +2,7 @@
 //! account.
 
 use super::{config::Config, data_dir, tls};
-use crate::args::process::Up;
+use mainstay_cli::args::process::Up;
 use mainstay_control::{
     App, plan::monitoring::public_certificate::PublicCertificate,
     requests::monitoring::public_certificate, tasks::supervisor,

@@ -1,9 +1,9 @@
 //! The options of a server, resolved and checked.
 
-use crate::args::engine::Source;
 use mainstay_builds::Catalogue;
+use mainstay_cli::{args::engine::Source, catalogue::load_catalogue};
 use mainstay_control::{App, tasks};
-use mainstay_model::{Error, Result, fleet};
+use mainstay_model::fleet;
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::PathBuf,
@@ -71,7 +71,7 @@ impl Config {
             log_spool_bytes: 4 << 30,
             engine_user: None,
             engine_dirs,
-            catalogue: catalogue(&Source::default()).unwrap_or_default(),
+            catalogue: load_catalogue(&Source::default()).unwrap_or_default(),
             public_url: None,
             tls: None,
             acme: None,
@@ -86,21 +86,4 @@ impl Config {
             read_only: None,
         }
     }
-}
-
-/// The builds of this version of Mainstay, and those of the user's file.
-pub fn catalogue(source: &Source) -> Result<Catalogue> {
-    let mut catalogue = Catalogue::new(
-        mainstay_engines::RECIPES,
-        mainstay_engines::ADVISORIES,
-        source.mirror.clone(),
-    )?;
-    catalogue.add(mainstay_engines::CATALOGUE.as_bytes())?;
-    if let Some(file) = &source.catalogue {
-        let json =
-            std::fs::read(file).map_err(|e| Error::invalid("engine_catalogue", e.to_string()));
-        json.and_then(|json| catalogue.add(&json))
-            .map_err(|e| e.context(format!("cannot use the catalogue {}", file.display())))?;
-    }
-    Ok(catalogue)
 }

@@ -1,6 +1,7 @@
 //! The data directory: its lock, the key that encrypts secrets, and the paths of its sockets.
 
-use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
+pub use mainstay_cli::data_dir::{default_path, write_secret};
+use mainstay_model::{Error, ErrorCode, Result};
 use mainstay_store::Sealer;
 use rustix::{
     fs::{FlockOperation, flock},
@@ -13,21 +14,6 @@ use std::{
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
-
-/// `$XDG_DATA_HOME/mainstay`, as root `/var/lib/mainstay`.
-pub fn default_path() -> PathBuf {
-    if rustix::process::geteuid().is_root() {
-        return "/var/lib/mainstay".into();
-    }
-    let home = || {
-        PathBuf::from(std::env::var_os("HOME").unwrap_or_else(|| "/".into())).join(".local/share")
-    };
-    std::env::var_os("XDG_DATA_HOME")
-        .map(PathBuf::from)
-        .filter(|p| p.is_absolute())
-        .unwrap_or_else(home)
-        .join("mainstay")
-}
 
 /// Created if necessary. Engine users can pass through the top directory, but only Mainstay's user
 /// can list it.
@@ -240,21 +226,6 @@ fn new_key(data_dir: &Path, path: &Path) -> Result<Sealer> {
     Ok(sealer)
 }
 
-/// Mode 0600 from the first moment, whole or not at all.
-pub fn write_secret(path: &Path, content: &[u8]) -> Result<()> {
-    let tmp = path.with_extension("new");
-    let _ = std::fs::remove_file(&tmp);
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&tmp)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    std::fs::rename(&tmp, path)?;
-    let parent = path.parent().ok_or_else(|| {
-        Error::new(ErrorKind::Internal, ErrorCode::Internal, "a file without a directory")
-    })?;
-    File::open(parent)?.sync_all()?;
-    Ok(())
-}
-
 /// Short, private to this installation's user, and empty after a reboot.
 pub fn sockets_root() -> Result<PathBuf> {
     if rustix::process::geteuid().is_root() {
@@ -316,6 +287,7 @@ pub(super) fn is_marked_replaced(data_dir: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use mainstay_model::ErrorKind;
 
     fn scratch(name: &str) -> PathBuf {
         let dir =
@@ -363,6 +335,11 @@ mod tests {
         std::fs::write(dir.join("mainstay.db"), b"").unwrap();
         assert_eq!(sealer(&dir).err().unwrap().code, "key_missing");
         std::fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn the_command_line_knows_the_file_of_a_standby() {
+        assert_eq!(mainstay_cli::data_dir::STANDBY, mainstay_agent::STANDBY);
     }
 
     #[test]

@@ -6,50 +6,20 @@
 //! behind.
 
 use super::{data_dir, membership};
-use crate::output;
 use mainstay_agent::{DATABASE, STANDBY};
+use mainstay_cli::{
+    output,
+    service_marker::{Marker, marker_file, marker_of_service, read_marker},
+};
 use mainstay_model::{Error, ErrorCode, Result};
-use serde::{Deserialize, Serialize};
 use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
 
-/// The unit sets it to [`DEFAULT_MARKER`]. It is no flag, so that the unit can also start an older
-/// program.
-const SERVICE_MARKER: &str = "MAINSTAY_SERVICE_MARKER";
-const DEFAULT_MARKER: &str = "/etc/mainstay/installation.json";
 /// What the packages look for in the log.
 const WAITS: &str = "Mainstay waits for its data:";
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Marker {
-    /// As it was given. It may be a link to the disk.
-    data_dir: PathBuf,
-    mount_point: PathBuf,
-}
-
-fn marker_of_service() -> Option<PathBuf> {
-    std::env::var_os(SERVICE_MARKER).filter(|path| !path.is_empty()).map(PathBuf::from)
-}
-
-fn marker_file() -> PathBuf {
-    marker_of_service().unwrap_or_else(|| DEFAULT_MARKER.into())
-}
-
-fn read_marker() -> Option<Marker> {
-    serde_json::from_slice(&std::fs::read(marker_file()).ok()?).ok()
-}
-
-/// The data directory that a command means: the named one, or else the one that the service of this
-/// machine had last.
-pub fn local_data_dir(named: Option<&Path>) -> PathBuf {
-    named
-        .map(PathBuf::from)
-        .or_else(|| Some(read_marker()?.data_dir))
-        .unwrap_or_else(data_dir::default_path)
-}
 
 /// True also for a directory that cannot be read: opening it says why.
 pub fn has_installation(dir: &Path) -> bool {
@@ -198,6 +168,7 @@ fn write_marker(file: &Path, dir: &Path) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use mainstay_cli::service_marker::{DEFAULT_MARKER, SERVICE_MARKER};
 
     #[test]
     fn mainstay_starts_only_where_no_data_is_missing() {

@@ -2,7 +2,7 @@
 //! desired state of clusters does not change, so the next `up` starts those that should run.
 
 use super::{data_dir, hand_over, membership, orphans, runtime::open_runtime};
-use crate::output::note;
+use mainstay_cli::output::note;
 use mainstay_drivers::runtime::{InstanceState, InstanceStatus, StopMode};
 use mainstay_model::{Error, NodeId, Result};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};

@@ -1,6 +1,6 @@
 //! `mainstay up --etcd`: the user's own etcd in place of the managed one.
 
-use crate::args::process::EtcdFlags;
+use mainstay_cli::args::process::EtcdFlags;
 use mainstay_gateway::ExternalTls;
 use mainstay_model::{Error, Result, Secret, leader::EtcdLogin, text};
 use std::path::Path;

@@ -3,8 +3,8 @@
 //! own.
 
 use super::{data_dir, membership};
-use crate::output::note;
 use async_trait::async_trait;
+use mainstay_cli::output::note;
 use mainstay_control::{App, requests::hosts::shutdown};
 use mainstay_drivers::progress::Progress;
 use mainstay_model::{Error, ErrorCode, HostId, Result};

@@ -5,14 +5,15 @@ use super::{
     clones,
     config::Config,
     data_dir, down, late_address,
-    membership::{Membership, file, has_joined},
+    membership::{Membership, has_joined},
     network, orphans, tls,
 };
-use crate::{
+use async_trait::async_trait;
+use mainstay_cli::{
     args::host::Join,
+    data_dir::membership_file,
     output::{self, note},
 };
-use async_trait::async_trait;
 use mainstay_drivers::progress::Progress;
 use mainstay_gateway::{Identity, Peer, Role, TlsNotes};
 use mainstay_model::{
@@ -78,7 +79,7 @@ pub(crate) async fn join(asked: Join, data_dir: &Path) -> Result<()> {
         first_host: server.ip(),
     };
     data_dir::write_secret(
-        &file(&data_dir),
+        &membership_file(&data_dir),
         &serde_json::to_vec(&membership).map_err(Error::internal)?,
     )?;
     let _ =
@@ -154,10 +155,11 @@ pub(super) async fn run(
     let data_dir = data_dir::prepare(data_dir)?;
     orphans::refuse(&data_dir).await?;
     let lock = data_dir::Lock::take(&data_dir)?;
-    let damaged =
-        |_| Error::integrity(format!("{} is damaged; join again", file(&data_dir).display()));
+    let damaged = |_| {
+        Error::integrity(format!("{} is damaged; join again", membership_file(&data_dir).display()))
+    };
     let Membership { name, address, listen_address, first_host, .. } =
-        serde_json::from_slice(&std::fs::read(file(&data_dir))?).map_err(damaged)?;
+        serde_json::from_slice(&std::fs::read(membership_file(&data_dir))?).map_err(damaged)?;
     // The package's empty installation may have left it.
     let _ = std::fs::remove_file(data_dir.join("server.json"));
     let local = listen_address.unwrap_or(address);

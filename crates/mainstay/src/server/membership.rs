@@ -1,15 +1,14 @@
 //! The record that a machine has joined an installation as one of its hosts.
 
 use super::data_dir;
+pub use mainstay_cli::data_dir::has_joined;
+use mainstay_cli::data_dir::membership_file;
 use mainstay_model::{
     Error, ErrorCode, HostId, Result,
     fleet::{AGENT_PORT, StandbyConfig},
 };
 use serde::{Deserialize, Serialize};
-use std::{
-    net::IpAddr,
-    path::{Path, PathBuf},
-};
+use std::{net::IpAddr, path::Path};
 
 /// Written last when a machine joins. A data directory that has it is that of an agent.
 #[derive(Debug, Serialize, Deserialize)]
@@ -22,14 +21,6 @@ pub(super) struct Membership {
     pub first_host: IpAddr,
 }
 
-pub(super) fn file(data_dir: &Path) -> PathBuf {
-    data_dir.join("agent/membership.json")
-}
-
-pub fn has_joined(data_dir: &Path) -> bool {
-    file(data_dir).exists()
-}
-
 pub fn require_joined(data_dir: &Path) -> Result<()> {
     let why = format!(
         "{} has not joined yet; `mainstay host token` on the first host prints the command",
@@ -40,8 +31,8 @@ pub fn require_joined(data_dir: &Path) -> Result<()> {
 
 /// A connection to the control plane. `silent` is the error if it cannot be reached.
 pub(super) fn first_host(data_dir: &Path, silent: &str) -> Result<mainstay_rpc::AgentClient> {
-    let membership: Membership =
-        serde_json::from_slice(&std::fs::read(file(data_dir))?).map_err(Error::internal)?;
+    let membership: Membership = serde_json::from_slice(&std::fs::read(membership_file(data_dir))?)
+        .map_err(Error::internal)?;
     let address = membership.listen_address.unwrap_or(membership.address);
     if mainstay_agent::lacks_address(address) {
         let why = format!(
@@ -70,7 +61,7 @@ pub(super) fn step_back(data_dir: &Path, own: &StandbyConfig) -> Result<()> {
         first_host: own.address,
     };
     data_dir::write_secret(
-        &file(data_dir),
+        &membership_file(data_dir),
         &serde_json::to_vec(&membership).map_err(Error::internal)?,
     )
 }

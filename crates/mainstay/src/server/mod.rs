@@ -26,6 +26,7 @@ pub mod role;
 pub mod runtime;
 pub mod scratch_dir;
 pub mod serving;
+pub mod testing;
 pub mod tls;
 pub mod up;
 

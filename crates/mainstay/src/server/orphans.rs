@@ -2,7 +2,7 @@
 //! reach these instead of newly started databases, so the user has to stop them first.
 
 use super::runtime::instances;
-use crate::output::note;
+use mainstay_cli::output::note;
 use mainstay_model::{Error, ErrorCode, Result};
 use mainstay_runtimes::Orphan;
 use std::path::Path;

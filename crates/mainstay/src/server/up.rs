@@ -12,7 +12,7 @@ use super::{
     serving::{ServedAgent, serve_agent},
     tls,
 };
-use crate::output::{self, note};
+use mainstay_cli::output::{self, note};
 use mainstay_control::{
     App,
     plan::monitoring::certificate::Certificate,

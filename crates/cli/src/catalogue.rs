@@ -1,0 +1,22 @@
+//! Loads the catalogue of the engine builds that Mainstay can install.
+
+use crate::args::engine::Source;
+use mainstay_builds::Catalogue;
+use mainstay_model::{Error, Result};
+
+/// The builds of this version of Mainstay, and those of the user's file.
+pub fn load_catalogue(source: &Source) -> Result<Catalogue> {
+    let mut catalogue = Catalogue::new(
+        mainstay_engines::RECIPES,
+        mainstay_engines::ADVISORIES,
+        source.mirror.clone(),
+    )?;
+    catalogue.add(mainstay_engines::CATALOGUE.as_bytes())?;
+    if let Some(file) = &source.catalogue {
+        let json =
+            std::fs::read(file).map_err(|e| Error::invalid("engine_catalogue", e.to_string()));
+        json.and_then(|json| catalogue.add(&json))
+            .map_err(|e| e.context(format!("cannot use the catalogue {}", file.display())))?;
+    }
+    Ok(catalogue)
+}

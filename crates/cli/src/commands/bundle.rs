@@ -1,0 +1,190 @@
+//! `mainstay engine bundle` and `engine install --into`, which download in this process and need no
+//! server.
+
+use super::builds::specs;
+use crate::{
+    args::{
+        Common,
+        engine::{Bundle, Install, Source, With},
+    },
+    catalogue::load_catalogue,
+    exit::{Exit, Failure, Outcome},
+    output::{self, note},
+    progress::byte_bar,
+};
+use futures::future::LocalBoxFuture;
+use mainstay_api_types::BuildOnHosts;
+use mainstay_builds::{
+    ARCH, Cache, Catalogue, Channel, Installs, download, refuse_unsupported, unpack_to,
+    write_bundle,
+};
+use mainstay_drivers::progress::Progress;
+use mainstay_model::{
+    Error,
+    amount::approximate_size,
+    build::{self, Build, EngineBuild},
+};
+use std::{io::BufWriter, os::unix::fs::PermissionsExt, path::Path, time::Duration};
+use tempfile::TempDir;
+
+const BAR_INTERVAL: Duration = Duration::from_millis(100);
+
+pub fn bundle(common: &Common, a: Bundle) -> LocalBoxFuture<'_, Outcome> {
+    Box::pin(download_to_file(common, a))
+}
+
+pub fn unpack<'a>(
+    common: &'a Common,
+    a: &'a Install,
+    dir: &'a Path,
+) -> LocalBoxFuture<'a, Outcome> {
+    Box::pin(download_to_dir(common, a, dir))
+}
+
+async fn download_to_file(common: &Common, a: Bundle) -> Outcome {
+    let catalogue = load_catalogue(&a.source)?;
+    let builds = choose(&catalogue, &a.engines, &a.with, &a.arch)?;
+    let file = std::path::absolute(&a.file).map_err(Error::from)?;
+    if file.is_dir() {
+        return Err(Failure::usage(format!(
+            "{} is a directory; name a file, such as engines.tar",
+            file.display()
+        )));
+    }
+    if file.exists() && !common.yes {
+        return Err(Failure::new(
+            Exit::Conflict,
+            format!("{} exists; to replace it, repeat the command with --yes", file.display()),
+        ));
+    }
+    let builds = if a.update { newest(&catalogue, builds).await? } else { builds };
+    if !common.dry_run {
+        let (scratch, cache) = fetch(&catalogue, &builds, &file).await?;
+        let new = scratch.path().join("bundle");
+        let write = || {
+            write_bundle(&builds, &cache, BufWriter::new(std::fs::File::create(&new)?))?;
+            std::fs::File::open(&new)?.sync_all()?;
+            Ok(std::fs::rename(&new, &file)?)
+        };
+        write().map_err(|e: Error| e.context(file.display()))?;
+        note(format!(
+            "next, on the other machine: mainstay engine install --from {}",
+            a.file.display()
+        ));
+    }
+    show(common, &builds)
+}
+
+async fn download_to_dir(common: &Common, a: &Install, dir: &Path) -> Outcome {
+    let catalogue = load_catalogue(&Source::of_environment().map_err(Failure::usage)?)?;
+    let builds = choose(&catalogue, &a.engines, &a.with, ARCH)?;
+    let dir = std::path::absolute(dir).map_err(Error::from)?;
+    let [build] = builds.as_slice() else { return Err(Failure::usage("--into takes one engine")) };
+    if dir.symlink_metadata().is_ok()
+        && !std::fs::read_dir(&dir).is_ok_and(|mut entries| entries.next().is_none())
+    {
+        return Err(Failure::usage(format!(
+            "{} exists and is not an empty directory",
+            dir.display()
+        )));
+    }
+    refuse_unsupported(build, &dir)?;
+    if !common.dry_run {
+        let (_scratch, cache) = fetch(&catalogue, &builds, &dir).await?;
+        tokio::task::block_in_place(|| unpack_to(build, None, &cache, &dir, &Progress::default()))?;
+        note(format!(
+            "to use it: mainstay up --engine-dir {}; the directory must not be moved",
+            dir.display()
+        ));
+    }
+    show(common, &builds)
+}
+
+/// Each build's successor in the channel, or the build itself if it has none.
+async fn newest(catalogue: &Catalogue, builds: Vec<Build>) -> Outcome<Vec<Build>> {
+    let scratch = tempfile::tempdir().map_err(Error::from)?;
+    let installs = Installs::open(scratch.path().into());
+    let progress = Progress::default();
+    note("searching the channel for newer builds");
+    let searches = Channel::new(catalogue, &installs, &progress)?.search(&builds, true).await?;
+    if let Some(failed) = searches.iter().find(|search| search.is_failed()) {
+        return Err(Failure::new(Exit::Failed, failed.describe()));
+    }
+    searches.iter().for_each(|search| note(search.describe()));
+    Ok(searches
+        .iter()
+        .zip(builds)
+        .map(|(search, build)| search.newer_build().cloned().unwrap_or(build))
+        .collect())
+}
+
+fn entry(build: &Build) -> EngineBuild {
+    build.to_engine_build(false, build.files.iter().map(|file| file.size).sum())
+}
+
+fn choose(
+    catalogue: &Catalogue,
+    engines: &[Vec<String>],
+    with: &With,
+    arch: &str,
+) -> Outcome<Vec<Build>> {
+    let known: Vec<EngineBuild> =
+        catalogue.builds.iter().filter(|build| build.arch == arch).map(entry).collect();
+    let chosen = specs(engines, with, &known)
+        .iter()
+        .map(|spec| build::choose_build(spec, &known))
+        .collect::<Result<Vec<_>, _>>()?;
+    Ok(catalogue
+        .builds
+        .iter()
+        .filter(|build| chosen.iter().any(|one| one.id == build.id))
+        .cloned()
+        .collect())
+}
+
+/// Downloads into a directory beside `target`, which is deleted when it is dropped.
+async fn fetch(
+    catalogue: &Catalogue,
+    builds: &[Build],
+    target: &Path,
+) -> Outcome<(TempDir, Cache)> {
+    let parent = target.parent().unwrap_or(Path::new("/"));
+    if !parent.is_dir() {
+        return Err(Failure::usage(format!("the directory {} does not exist", parent.display())));
+    }
+    let scratch = tempfile::Builder::new()
+        .prefix(".mainstay-")
+        .permissions(PermissionsExt::from_mode(0o700))
+        .tempdir_in(parent);
+    let scratch = scratch.map_err(|e| {
+        Failure::usage(format!("cannot write to {}: {}", parent.display(), e.kind()))
+    })?;
+    let cache = Cache::at(scratch.path().join("cache"));
+    for build in builds {
+        note(format!(
+            "downloading {} ({})",
+            entry(build).label(),
+            approximate_size(cache.missing_bytes(build))
+        ));
+        let progress = Progress::default();
+        let bar = byte_bar(Some(cache.missing_bytes(build)));
+        let shown = async {
+            loop {
+                tokio::time::sleep(BAR_INTERVAL).await;
+                bar.iter().for_each(|bar| bar.set_position(progress.sample().done));
+            }
+        };
+        tokio::select! {
+            done = download(build, &cache, catalogue.mirror.as_ref(), &progress) => done?,
+            _ = tokio::signal::ctrl_c() => return Err(Failure::new(Exit::Interrupted, "interrupted; nothing was written")),
+            () = shown => {}
+        }
+    }
+    Ok((scratch, cache))
+}
+
+fn show(common: &Common, builds: &[Build]) -> Outcome {
+    let rows: Vec<BuildOnHosts> =
+        builds.iter().map(|build| BuildOnHosts::new(entry(build), vec![], vec![])).collect();
+    output::show(&rows, common.output.unwrap_or_default()).map(|()| Exit::Done)
+}

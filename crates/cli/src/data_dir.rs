@@ -1,0 +1,51 @@
+//! The parts of the data directory that both the command line and the server use.
+
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
+use std::{
+    fs::{File, OpenOptions},
+    io::Write,
+    os::unix::fs::OpenOptionsExt,
+    path::{Path, PathBuf},
+};
+
+/// The file that a host has if it can run the control plane as a standby. The agent writes it.
+pub const STANDBY: &str = "agent/standby.json";
+
+/// `$XDG_DATA_HOME/mainstay`, as root `/var/lib/mainstay`.
+pub fn default_path() -> PathBuf {
+    if rustix::process::geteuid().is_root() {
+        return "/var/lib/mainstay".into();
+    }
+    let home = || {
+        PathBuf::from(std::env::var_os("HOME").unwrap_or_else(|| "/".into())).join(".local/share")
+    };
+    std::env::var_os("XDG_DATA_HOME")
+        .map(PathBuf::from)
+        .filter(|p| p.is_absolute())
+        .unwrap_or_else(home)
+        .join("mainstay")
+}
+
+pub fn membership_file(data_dir: &Path) -> PathBuf {
+    data_dir.join("agent/membership.json")
+}
+
+/// Whether this machine has joined an installation as one of its hosts.
+pub fn has_joined(data_dir: &Path) -> bool {
+    membership_file(data_dir).exists()
+}
+
+/// Mode 0600 from the first moment, whole or not at all.
+pub fn write_secret(path: &Path, content: &[u8]) -> Result<()> {
+    let tmp = path.with_extension("new");
+    let _ = std::fs::remove_file(&tmp);
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&tmp)?;
+    file.write_all(content)?;
+    file.sync_all()?;
+    std::fs::rename(&tmp, path)?;
+    let parent = path.parent().ok_or_else(|| {
+        Error::new(ErrorKind::Internal, ErrorCode::Internal, "a file without a directory")
+    })?;
+    File::open(parent)?.sync_all()?;
+    Ok(())
+}

@@ -1,0 +1,205 @@
+//! Reads files and standard input for commands. Accepts UTF-8 and UTF-16, a byte order mark, and
+//! any line endings.
+
+use crate::{
+    exit::{Failure, Outcome},
+    output::note,
+};
+use mainstay_model::{Error, Secret, text, time_input};
+use std::{
+    collections::VecDeque,
+    io::Read,
+    path::{Path, PathBuf},
+};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
+
+/// `-` is the standard input.
+pub fn read(file: &Path) -> Outcome<String> {
+    let mut bytes = Vec::new();
+    let read = match file.as_os_str() == "-" {
+        true => std::io::stdin().read_to_end(&mut bytes).map(drop),
+        false => std::fs::read(file).map(|read| bytes = read),
+    };
+    read.map_err(|e| Failure::usage(format!("cannot read {}: {e}", file.display())))?;
+    text::decode(&bytes).map_err(|e| about(file, &e))
+}
+
+pub fn about(file: &Path, e: &Error) -> Failure {
+    Failure::usage(format!("{}: {}", file.display(), e.message))
+}
+
+/// Several lines, such as certificates or a private key.
+pub(crate) fn optional(file: Option<PathBuf>) -> Outcome<Option<String>> {
+    file.as_deref().map(read).transpose()
+}
+
+/// A password or a secret: one line. Spaces at its ends, and those copied from a web page, may
+/// belong to it or not: they are taken, and told.
+pub(crate) fn secret(file: Option<&Path>) -> Outcome<Option<Secret>> {
+    let Some(file) = file else { return Ok(None) };
+    if !file.exists()
+        && file.to_str().is_some_and(|name| name.len() >= 30 && !name.contains(['/', '.']))
+    {
+        return Err(Failure::usage(
+            "there is no such file; give the name of a file with the secret, or - for standard input",
+        ));
+    }
+    let text = read(file)?;
+    let line = text::single_line(&text).map_err(|e| about(file, &e))?;
+    if line.trim() != line || line.contains(|c: char| c != ' ' && c.is_whitespace()) {
+        note(format!(
+            "{}: the secret begins or ends with a space, or contains a tab or an unusual space; it is used exactly as written",
+            file.display()
+        ));
+    }
+    Ok(Some(Secret::new(line)))
+}
+
+/// A moment for the server, from one as it was typed. Where no zone was named it is this machine's,
+/// which is told.
+pub fn moment(flag: &str, text: Option<String>) -> Outcome<Option<String>> {
+    let Some(text) = text else { return Ok(None) };
+    let here = jiff::tz::TimeZone::system();
+    let at = time_input::parse(&text, jiff::Timestamp::now().into(), Some(&here))
+        .map_err(|e| Failure::usage(format!("{flag}: {}", e.message)))?;
+    if at.time_zone() == &here {
+        note(format!("{flag}: using {}", time_input::format_zoned(&at)));
+    }
+    Ok(Some(mainstay_model::Time::from(at.timestamp()).to_string()))
+}
+
+/// The server ignores the source cluster if it gets only the ID of a backup, so the two must not be
+/// combined.
+pub(crate) fn check_source(
+    backup: Option<&str>,
+    until: Option<&str>,
+    from_cluster: Option<&str>,
+) -> Outcome<()> {
+    if from_cluster.is_some()
+        && until.is_none()
+        && !backup.is_some_and(mainstay_model::restore::is_latest)
+    {
+        return Err(Failure::usage(
+            "--from-cluster needs --until, or `latest` in place of the backup's ID",
+        ));
+    }
+    Ok(())
+}
+
+/// The items of an option that takes a list and may be repeated.
+pub(crate) fn list(texts: &[String]) -> Vec<String> {
+    texts.iter().flat_map(|text| text::split_list(text)).map(String::from).collect()
+}
+
+/// Lines as they come. What is not plain UTF-8 has an end, and is read up to there.
+pub(crate) struct Lines<R> {
+    from: R,
+    /// Read already; once there are any, all of them are.
+    waiting: Option<VecDeque<String>>,
+    has_begun: bool,
+}
+
+impl<R: AsyncBufRead + Unpin> Lines<R> {
+    pub fn new(from: R) -> Self {
+        Lines { from, waiting: None, has_begun: false }
+    }
+
+    pub async fn next(&mut self) -> Result<Option<String>, Error> {
+        if let Some(waiting) = &mut self.waiting {
+            return Ok(waiting.pop_front());
+        }
+        let mut line = Vec::new();
+        self.from.read_until(b'\n', &mut line).await?;
+        let is_first = !std::mem::replace(&mut self.has_begun, true);
+        let is_odd =
+            line.contains(&0) || matches!(line.as_slice(), [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+        if is_first && (is_odd || !line.ends_with(b"\n")) {
+            self.from.read_to_end(&mut line).await?;
+            let waiting =
+                self.waiting.insert(text::decode(&line)?.lines().map(String::from).collect());
+            return Ok(waiting.pop_front());
+        }
+        let text = text::decode(&line)?;
+        Ok((!line.is_empty()).then(|| text.strip_suffix('\n').unwrap_or(&text).to_string()))
+    }
+}
+
+/// As [`moment()`], but a duration alone is that long ago.
+pub(crate) fn moment_or_age(flag: &str, text: Option<String>) -> Outcome<Option<String>> {
+    let has_unit = |text: &&str| text.ends_with(char::is_alphabetic);
+    match text.as_deref().filter(has_unit).and_then(mainstay_model::amount::parse_duration) {
+        Some(ms) => Ok(Some(
+            mainstay_model::Time::from(jiff::Timestamp::now())
+                .plus_seconds(-(ms / 1000).cast_signed())
+                .to_string(),
+        )),
+        None => moment(flag, text),
+    }
+}
+
+/// `since` and `until` as the server reads them.
+pub(crate) fn period(
+    period: crate::args::inspect::Period,
+) -> Outcome<[(&'static str, Option<String>); 2]> {
+    let since = moment_or_age("--since", period.since)?;
+    let until = moment_or_age("--until", period.until)?;
+    match [&since, &until].map(|time| time.as_deref()?.parse::<jiff::Timestamp>().ok()) {
+        [Some(start), Some(end)] if start > end => {
+            Err(Failure::usage("--since is later than --until; swap them"))
+        }
+        _ => Ok([("since", since), ("until", until)]),
+    }
+}
+
+/// The parameters of a query that have a value.
+pub(crate) fn pairs<'a>(all: &'a [(&'static str, Option<String>)]) -> Vec<(&'static str, &'a str)> {
+    all.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn lines(bytes: &[u8]) -> Result<Vec<String>, Error> {
+        let mut lines = Lines::new(bytes);
+        let mut all = vec![];
+        while let Some(line) = lines.next().await? {
+            all.push(line);
+        }
+        Ok(all)
+    }
+
+    #[tokio::test]
+    async fn statements_are_the_same_however_they_were_saved() {
+        let script = "select 'é';\n\n-- a note\nselect 2;\n";
+        let windows = format!("\u{feff}{}", script.replace('\n', "\r\n"));
+        let wide: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let expected: Vec<String> = script.lines().map(String::from).collect();
+        let old = script.replace('\n', "\r");
+        for saved in [
+            script.as_bytes(),
+            windows.as_bytes(),
+            &wide,
+            &wide[2..],
+            old.as_bytes(),
+            script.trim_end().as_bytes(),
+        ] {
+            assert_eq!(lines(saved).await.as_ref(), Ok(&expected), "{saved:?}");
+        }
+        assert_eq!(lines(b"").await, Ok(vec![]));
+        assert!(lines(b"select 1;\nselect '\xe9';\n").await.unwrap_err().message.contains("UTF-8"));
+    }
+
+    #[test]
+    fn a_secret_is_one_line_of_its_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("secret");
+        let saved = |bytes: &[u8]| {
+            std::fs::write(&file, bytes).unwrap();
+            secret(Some(&file)).map(|s| s.unwrap().reveal().to_string())
+        };
+        assert_eq!(saved(b"\xef\xbb\xbf\r\np a ss \r\n\r\n").as_deref(), Ok("p a ss "));
+        assert!(saved(b"one\ntwo\n").unwrap_err().message.contains("2 lines"));
+        assert!(saved(b"\n").unwrap_err().message.contains("empty"));
+    }
+}

@@ -1,0 +1,108 @@
+//! `mainstay status` on a host that does not run the control plane: what its agent knows by itself.
+
+use crate::server::{data_dir, membership};
+use mainstay_cli::{
+    args::Common,
+    exit::{Exit, Failure, Outcome},
+    is_server_named,
+    output::{self, Show, grid, or_dash, word},
+};
+use mainstay_model::{
+    ErrorCode,
+    node::{EngineState, NodeRole},
+};
+use mainstay_rpc::verbs::{GetLocalStatus, HostReport, ReportedNode, ReportedPrimary};
+use serde::Serialize;
+use std::{path::PathBuf, time::Duration};
+
+/// The control plane calls every second, unless it waits for another host.
+const SILENT_SECONDS: u32 = 12;
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+fn dir(common: &Common) -> PathBuf {
+    common.data_dir.clone().unwrap_or_else(data_dir::default_path)
+}
+
+/// Whether the data directory is that of an agent, and no server was named.
+pub fn is_meant(common: &Common) -> bool {
+    !is_server_named(common)
+        && membership::has_joined(&dir(common))
+        && !dir(common).join("server.json").exists()
+}
+
+pub(crate) async fn run(common: &Common) -> Outcome {
+    let agent = mainstay_rpc::AgentClient::local(data_dir::socket(
+        &data_dir::resolve(&dir(common))?,
+        "agent.sock",
+    )?)?;
+    let report = tokio::time::timeout(TIMEOUT, agent.call(&GetLocalStatus {})).await.ok().and_then(Result::ok).ok_or_else(|| {
+        let why = "the agent of this host does not answer; start it with `mainstay agent run`, or run this as the user that runs it";
+        Failure::from(mainstay_model::Error::unavailable(ErrorCode::AgentUnreachable, why))
+    })?;
+    output::show(&AgentStatus(report), common.output.unwrap_or_default()).map(|()| Exit::Done)
+}
+
+fn node(ReportedNode { name, cluster, is_fenced, seen }: &ReportedNode) -> Vec<String> {
+    let status = match (seen.state, seen.role) {
+        _ if *is_fenced => "fenced".into(),
+        (EngineState::Ready, Some(NodeRole::Replica)) if seen.link_up != Some(true) => {
+            "running, not connected to the primary".into()
+        }
+        (EngineState::Ready, _) => "running".into(),
+        (state, _) => seen.detail.clone().unwrap_or_else(|| word(&state)),
+    };
+    vec![name.clone(), cluster.clone(), or_dash(seen.role, |role| word(&role)), status]
+}
+
+fn primary(ReportedPrimary { name, address, is_open, replaced }: &ReportedPrimary) -> Vec<String> {
+    let note = match replaced.is_empty() {
+        _ if !is_open => "a failover is under way".into(),
+        true => "-".into(),
+        false => format!("took over from {}", replaced.join(", ")),
+    };
+    vec![name.clone(), or_dash(*address, |address| address.to_string()), note]
+}
+
+#[derive(Serialize)]
+#[serde(transparent)]
+struct AgentStatus(HostReport);
+
+impl Show for AgentStatus {
+    fn people(&self) -> String {
+        let report = &self.0;
+        let first = match report.first_host_silent_seconds {
+            _ if let Some(address) = report.missing_address => format!(
+                "This machine lacks its host's address, {address}, so it takes no part in failover. If it is a clone of that host, run \
+                 `mainstay down --engines`. If the host has a new address, join it again."
+            ),
+            ..SILENT_SECONDS => {
+                "This host is an agent. Run `mainstay status` on the first host for all clusters, backups and alerts.".into()
+            }
+            seconds => format!(
+                "The first host has been silent for {seconds} s. Until it is back, there are no backups and no WAL archiving; if it is lost, \
+                 see `mainstay recover --help`."
+            ),
+        };
+        let failover = match report.etcd_answers {
+            Some(true) => "Failover between hosts: etcd answers.",
+            Some(false) => {
+                "Failover between hosts: etcd does not answer, so the primaries below may be out of date."
+            }
+            None => "Failover between hosts: not set up.",
+        };
+        let nodes = match report.nodes.is_empty() {
+            true => "no nodes on this host".into(),
+            false => grid(
+                &["node on this host", "cluster", "role", "status"],
+                report.nodes.iter().map(node),
+            ),
+        };
+        let primaries = (!report.primaries.is_empty())
+            .then(|| grid(&["primary", "host", "failover"], report.primaries.iter().map(primary)));
+        [format!("{first}\n{failover}"), nodes]
+            .into_iter()
+            .chain(primaries)
+            .collect::<Vec<_>>()
+            .join("\n\n")
+    }
+}
