@@ -1,11 +1,11 @@
 //! Loads the catalogue of the engine builds that Mainstay can install.
 
-use crate::args::engine::Source;
+use crate::args::engine::BuildSourceArgs;
 use mainstay_builds::Catalogue;
 use mainstay_model::{Error, Result};
 
 /// The builds of this version of Mainstay, and those of the user's file.
-pub fn load_catalogue(source: &Source) -> Result<Catalogue> {
+pub fn load_catalogue(source: &BuildSourceArgs) -> Result<Catalogue> {
     let mut catalogue = Catalogue::new(
         mainstay_engines::RECIPES,
         mainstay_engines::ADVISORIES,

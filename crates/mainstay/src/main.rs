@@ -12,7 +12,7 @@ use mainstay_cli::{
         Args, Command, Common,
         engine::{Engine, EngineVerb, Install},
         host::AgentVerb,
-        named_dirs,
+        non_empty_dirs,
         process::Up,
     },
     catalogue::load_catalogue,
@@ -136,7 +136,7 @@ async fn agent(verb: AgentVerb, common: &Common) -> Outcome<()> {
                 tasks: testing::task_overrides(a.testing),
                 read_only: None,
                 rehearsals: Some(recovery::rehearsal::start),
-                ..Config::local(data_dir, named_dirs(&a.engine_dirs))
+                ..Config::local(data_dir, non_empty_dirs(&a.engine_dirs))
             })
             .await
         }
@@ -175,13 +175,13 @@ fn configured(a: Up, data_dir: Option<PathBuf>) -> Result<Config, Error> {
         is_recovering: false,
         log_spool_bytes: a.log_spool,
         engine_user: a.engine_user,
-        engine_dirs: named_dirs(&a.engine_dirs),
+        engine_dirs: non_empty_dirs(&a.engine_dirs),
         catalogue: load_catalogue(&a.source)?,
         public_url: a.public_url,
         tls: a.tls_cert.zip(a.tls_key),
         acme,
         copy_again_after: a.copy_again_after,
-        storage_roots: named_dirs(&a.storage_roots),
+        storage_roots: non_empty_dirs(&a.storage_roots),
         machine_timeout: a.testing.machine_timeout,
         pause_dir: a.testing.pause_dir.clone(),
         lease_ms: a.testing.lease_ms,

@@ -1,6 +1,6 @@
 //! `mainstay cluster attach`
 
-use super::cluster::{FirstSchedule, assignment};
+use super::cluster::{FirstSchedule, parse_assignment};
 use clap::Args;
 use std::path::PathBuf;
 
@@ -20,7 +20,7 @@ pub struct Attach {
     #[arg(long, help = engine_help())]
     pub engine: String,
     /// Set an address or a directory of the cluster; may be repeated
-    #[arg(long = "set", value_name = "NAME=VALUE", value_parser = assignment)]
+    #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parse_assignment)]
     pub settings: Vec<(String, String)>,
     /// User name for the cluster's search server, if it needs a login
     #[arg(long, value_name = "USER", requires = "password_file")]
@@ -35,8 +35,8 @@ pub struct Attach {
 fn engine_help() -> String {
     let names: Vec<&str> = mainstay_engines::all()
         .iter()
-        .filter(|e| e.capabilities().attached.is_some())
-        .map(|e| e.info().name)
+        .filter(|engine| engine.capabilities().attached.is_some())
+        .map(|engine| engine.info().name)
         .collect();
     format!("Engine of the cluster: {}", names.join(", "))
 }

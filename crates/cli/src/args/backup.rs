@@ -1,6 +1,6 @@
 //! `mainstay backup …`
 
-use super::{List, OfCluster, names};
+use super::{ClusterFilter, List, parse_names};
 use clap::{Args, Subcommand};
 use mainstay_model::text;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ pub enum Verb {
     )]
     List {
         #[command(flatten)]
-        of: OfCluster,
+        filter: ClusterFilter,
         /// Only backups with this status: running, completed, partial, failed (includes cancelled
         /// ones), deleting, expired
         #[arg(long)]
@@ -33,15 +33,15 @@ pub enum Verb {
     #[command(
         after_help = "Examples:\n  mainstay backup show bk_…\n  mainstay backup show latest --from-cluster shop"
     )]
-    Show(Selector),
+    Show(BackupSelector),
     /// Read all data of a backup and check it for damage
     #[command(
         after_help = "Exits with 8 if the backup is damaged.\n\nExample:\n  mainstay backup verify bk_…"
     )]
-    Verify(Selector),
+    Verify(BackupSelector),
     /// Run a restore test: restore a backup to a temporary instance and check the data
     #[command(name = "test", alias = "drill", after_help = "Example:\n  mainstay backup test bk_…")]
-    Drill(Selector),
+    Drill(BackupSelector),
     /// List the restore tests of a cluster, with result and duration
     #[command(
         name = "tests",
@@ -55,7 +55,7 @@ pub enum Verb {
     Download(Download),
     /// Delete a backup and all its copies
     #[command(after_help = "Example:\n  mainstay backup delete bk_…")]
-    Delete(One),
+    Delete(BackupArgs),
     /// Cancel the pending deletion of an expired backup, and pin the backup
     #[command(after_help = "\
 A backup that no retention rule keeps gets the status \"deleting\" and is deleted after 72 hours. Until then,
@@ -63,14 +63,14 @@ this command cancels the deletion. The backup is then kept until it is unpinned.
 
 Example:
   mainstay backup undelete bk_…")]
-    Undelete(One),
+    Undelete(BackupArgs),
     /// Keep a backup until it is unpinned
     #[command(after_help = "Example:\n  mainstay backup pin bk_…")]
-    Pin(Selector),
+    Pin(BackupSelector),
     Copy(Copy),
     /// Unpin a backup, so that it can expire
     #[command(after_help = "Example:\n  mainstay backup unpin bk_…")]
-    Unpin(One),
+    Unpin(BackupArgs),
     /// List the backups of Mainstay itself, make one, or save their key
     #[command(after_help = "\
 Mainstay backs up its own data (clusters, schedules, users) after every change and once a day. To restore
@@ -117,20 +117,20 @@ pub struct Create {
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     pub description: String,
     /// Days to keep the backup [default: 7]
-    #[arg(long, value_name = "DAYS", conflicts_with = "keep", allow_negative_numbers = true, value_parser = super::schedule::days_long)]
+    #[arg(long, value_name = "DAYS", conflicts_with = "keep", allow_negative_numbers = true, value_parser = super::schedule::parse_days)]
     pub retention_days: Option<i64>,
     /// Keep the backup until it is deleted manually
     #[arg(long)]
     pub keep: bool,
     /// Backup storage to write to; may be repeated [default: the cluster's storages]
-    #[arg(long = "storage", value_name = "STORAGE", value_parser = names)]
+    #[arg(long = "storage", value_name = "STORAGE", value_parser = parse_names)]
     pub storages: Vec<List>,
     /// Store the backup in at least two regions; without --storage, two storages are chosen by
     /// their region labels
     #[arg(long)]
     pub dual_region: bool,
     /// Shorter retention in days for the copy in one storage, such as local=7; may be repeated
-    #[arg(long = "copy-retention", value_name = "STORAGE=DAYS", value_parser = copies_days)]
+    #[arg(long = "copy-retention", value_name = "STORAGE=DAYS", value_parser = parse_copy_retentions)]
     pub copy_retention: Vec<List<(String, i64)>>,
     /// Stop all nodes for a short time, so that the backup has RabbitMQ's messages; --dry-run shows
     /// for how long
@@ -138,26 +138,27 @@ pub struct Create {
     pub stop_nodes: bool,
 }
 
-/// Several of [`copy_days`]. There may be a space in a number of days.
-pub fn copies_days(text: &str) -> Result<List<(String, i64)>, String> {
-    let by_sign: Result<List<_>, _> =
-        text.split([',', ';', '\n']).map(str::trim).map(copy_days).collect();
+/// Parses a list of [`parse_copy_retention`] values. A space separates them only if it is not part
+/// of a value, such as `far=30 days`.
+pub fn parse_copy_retentions(text: &str) -> Result<List<(String, i64)>, String> {
+    let by_punctuation: Result<List<_>, _> =
+        text.split([',', ';', '\n']).map(str::trim).map(parse_copy_retention).collect();
     let by_space = || {
         text::split_list(text)
-            .map(copy_days)
+            .map(parse_copy_retention)
             .collect::<Result<List<_>, _>>()
             .ok()
-            .filter(|all| !all.is_empty())
+            .filter(|rules| !rules.is_empty())
     };
-    by_sign.or_else(|e| by_space().ok_or(e))
+    by_punctuation.or_else(|e| by_space().ok_or(e))
 }
 
-/// `local=7`: a storage, and how many days the copies in it are kept.
-pub fn copy_days(text: &str) -> Result<(String, i64), String> {
-    const KNOWN: &str = "expected STORAGE=DAYS, such as local=7";
+/// Parses `local=7`: a storage, and the number of days for which its copies are kept.
+pub fn parse_copy_retention(text: &str) -> Result<(String, i64), String> {
+    const EXPECTED: &str = "expected STORAGE=DAYS, such as local=7";
     let (storage, days) =
-        text.split_once('=').filter(|(storage, _)| !storage.is_empty()).ok_or(KNOWN)?;
-    Ok((storage.into(), super::schedule::days_long(days).map_err(|_| KNOWN)?))
+        text.split_once('=').filter(|(storage, _)| !storage.is_empty()).ok_or(EXPECTED)?;
+    Ok((storage.into(), super::schedule::parse_days(days).map_err(|_| EXPECTED)?))
 }
 
 /// Copy a backup to another storage
@@ -170,7 +171,7 @@ Example:
   mainstay backup copy bk_… --storage second")]
 pub struct Copy {
     #[command(flatten)]
-    pub backup: Selector,
+    pub backup: BackupSelector,
     /// Name or ID of the target storage
     #[arg(long, value_name = "STORAGE")]
     pub storage: String,
@@ -185,14 +186,14 @@ Example:
   mainstay backup download bk_… --file shop.tar.zst")]
 pub struct Download {
     #[command(flatten)]
-    pub backup: Selector,
+    pub backup: BackupSelector,
     /// File to write; an existing file is only replaced with --yes
     #[arg(long, value_name = "FILE")]
     pub file: PathBuf,
 }
 
 #[derive(Debug, Args)]
-pub struct Selector {
+pub struct BackupSelector {
     /// Backup ID, or `latest` for the newest good backup of a cluster
     pub backup: String,
     /// Cluster whose newest good backup `latest` means
@@ -201,7 +202,7 @@ pub struct Selector {
 }
 
 #[derive(Debug, Args)]
-pub struct One {
+pub struct BackupArgs {
     /// Backup ID
     pub backup: String,
 }

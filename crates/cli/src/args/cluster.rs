@@ -1,6 +1,6 @@
 //! `mainstay cluster …`
 
-use super::{List, names, schedule};
+use super::{List, parse_names, schedule};
 use clap::{
     ArgGroup, Args, Subcommand, ValueEnum,
     builder::{PossibleValuesParser, TypedValueParser},
@@ -31,7 +31,7 @@ pub enum Verb {
     #[command(after_help = "Example:\n  mainstay cluster show shop")]
     Show {
         #[command(flatten)]
-        named: Named,
+        cluster: ClusterArgs,
         /// Show only which nodes could take over if the host of the primary is lost, and why the
         /// others could not
         #[arg(long)]
@@ -43,7 +43,7 @@ pub enum Verb {
     Assertions(super::assertions::Assertions),
     /// Stop all nodes of a cluster; its data is kept
     #[command(after_help = "Example:\n  mainstay cluster stop shop")]
-    Stop(Named),
+    Stop(ClusterArgs),
     Start(super::offsite::Start),
     Storages(super::offsite::ClusterStorages),
     Restart(super::resize::Restart),
@@ -79,7 +79,7 @@ Example:
     Slots(super::db_user::Slots),
     /// Show the user name, password and address of a cluster (access is recorded in the audit log)
     #[command(after_help = "Example:\n  mainstay cluster credentials shop --output json")]
-    Credentials(Named),
+    Credentials(ClusterArgs),
     /// Print the CA certificate that clients use to verify endpoints
     #[command(after_help = "Example:\n  mainstay cluster ca-certificate > ca.pem")]
     CaCertificate,
@@ -90,17 +90,17 @@ while one of its indexes is rebuilt.
 
 Example:
   mainstay cluster reindex shop")]
-    Reindex(Named),
+    Reindex(ClusterArgs),
     /// Generate a new password for the cluster's user; open connections are kept
     #[command(after_help = "Example:\n  mainstay cluster rotate shop")]
-    Rotate(Named),
+    Rotate(ClusterArgs),
     /// Move the cluster's endpoint to the address set with `mainstay up --endpoint-address`
     #[command(after_help = "\
 Open connections are closed, and clients need the new address.
 
 Example:
   mainstay cluster move-endpoint shop")]
-    MoveEndpoint(Named),
+    MoveEndpoint(ClusterArgs),
     Pooling(super::pooling::Pooling),
     /// Open or close the port for RabbitMQ's management page or ClickHouse's native protocol
     #[command(after_help = "\
@@ -124,7 +124,7 @@ Example:
     #[command(
         after_help = "A protected cluster cannot be deleted or stopped.\n\nExample:\n  mainstay cluster protect shop on"
     )]
-    Protect(Switched),
+    Protect(SwitchArgs),
     Pitr(Pitr),
     /// Enable or disable automatic failover
     #[command(after_help = "\
@@ -133,7 +133,7 @@ With three hosts it also does if the host of the primary is lost; see `mainstay 
 
 Example:
   mainstay cluster failover shop off")]
-    Failover(Switched),
+    Failover(SwitchArgs),
     /// Choose when writes are acknowledged, if replicas are on other hosts
     #[command(after_help = "\
 async   when the primary has the write; a lost host may cost the last writes
@@ -146,7 +146,7 @@ Example:
   mainstay cluster replication shop strict")]
     Replication {
         #[command(flatten)]
-        named: Named,
+        cluster: ClusterArgs,
         /// When a write is acknowledged
         #[arg(value_parser = ["async", "sync", "strict"])]
         mode: String,
@@ -162,7 +162,7 @@ Example:
 }
 
 #[derive(Debug, Args)]
-pub struct Named {
+pub struct ClusterArgs {
     /// Cluster name or ID
     #[arg(value_name = "CLUSTER")]
     pub name: String,
@@ -202,7 +202,7 @@ pub enum Switch {
 }
 
 #[derive(Debug, Args)]
-pub struct Switched {
+pub struct SwitchArgs {
     /// Cluster name or ID
     #[arg(value_name = "CLUSTER")]
     pub name: String,
@@ -237,10 +237,10 @@ pub struct Pitr {
     pub words: Vec<String>,
     /// Backup storage for the WAL archive; may be repeated [default: the current storages, or the
     /// cluster's]
-    #[arg(long = "storage", value_name = "STORAGE", value_parser = names)]
+    #[arg(long = "storage", value_name = "STORAGE", value_parser = parse_names)]
     pub storages: Vec<List>,
     /// Minimum recovery window in days, such as 14 or 2w [default: 7]
-    #[arg(long, value_name = "N", value_parser = schedule::days_long)]
+    #[arg(long, value_name = "N", value_parser = schedule::parse_days)]
     pub keep_days: Option<i64>,
 }
 
@@ -252,8 +252,8 @@ pub enum PitrState {
 }
 
 impl Pitr {
-    /// The state may stand before the cluster or behind it, as with other verbs.
-    pub fn wanted(&self) -> Result<(PitrState, &str), &'static str> {
+    /// Returns the state and the cluster's name, which may be given in either order.
+    pub fn state_and_cluster(&self) -> Result<(PitrState, &str), &'static str> {
         let state = |word: &str| match word.to_ascii_lowercase().as_str() {
             "on" => Some(PitrState::On),
             "off" => Some(PitrState::Off),
@@ -275,7 +275,7 @@ impl Pitr {
     }
 }
 
-fn modes() -> PossibleValuesParser {
+fn mode_parser() -> PossibleValuesParser {
     PossibleValuesParser::new(
         ClusterMode::SELECTABLE
             .map(ClusterMode::as_str)
@@ -284,8 +284,8 @@ fn modes() -> PossibleValuesParser {
     )
 }
 
-fn read_from() -> impl TypedValueParser<Value = ReadPreference> {
-    let named = |name: String| {
+fn read_preference_parser() -> impl TypedValueParser<Value = ReadPreference> {
+    let parse = |name: String| {
         if name.eq_ignore_ascii_case(ReadPreference::Primary.as_str()) {
             ReadPreference::Primary
         } else {
@@ -295,7 +295,7 @@ fn read_from() -> impl TypedValueParser<Value = ReadPreference> {
     PossibleValuesParser::new(
         [ReadPreference::Replica, ReadPreference::Primary].map(ReadPreference::as_str),
     )
-    .map(named)
+    .map(parse)
 }
 
 /// Create a cluster
@@ -312,10 +312,10 @@ pub struct Create {
     #[arg(long)]
     pub version: Option<String>,
     #[command(flatten)]
-    pub with: super::engine::With,
+    pub with: super::engine::ExtensionArgs,
     /// Cluster mode; in multi-primary, also called cluster, all nodes accept writes [default:
     /// single, or primary-replica with --replicas]
-    #[arg(long, value_parser = modes())]
+    #[arg(long, value_parser = mode_parser())]
     pub mode: Option<String>,
     /// Number of nodes in addition to the first node, or for each shard [default: 1 with
     /// primary-replica or shards, 2 with multi-primary]
@@ -343,7 +343,7 @@ pub struct Create {
     #[arg(long, value_name = "LOCALE")]
     pub locale: Option<String>,
     /// Set an engine parameter; may be repeated
-    #[arg(long = "set", value_name = "NAME=VALUE", value_parser = assignment)]
+    #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parse_assignment)]
     pub settings: Vec<(String, String)>,
     /// IP addresses and networks that may connect [default: all]
     #[arg(long, value_name = "CIDR,...")]
@@ -355,7 +355,7 @@ pub struct Create {
     pub maintenance: Box<super::maintenance::FirstWindow>,
     /// Storage for all backups and the WAL archive; may be repeated [default: local, and the
     /// project's off-site storage]
-    #[arg(long = "storage", value_name = "STORAGE", value_parser = names)]
+    #[arg(long = "storage", value_name = "STORAGE", value_parser = parse_names)]
     pub storages: Vec<List>,
     #[command(flatten)]
     pub schedule: FirstSchedule,
@@ -367,22 +367,22 @@ pub struct Create {
 #[derive(Debug, Args)]
 pub struct FirstSchedule {
     /// Times of the daily backup, such as 01:30 or 1,13 [default: 03:00]
-    #[arg(long, value_name = "TIMES", value_parser = schedule::times)]
+    #[arg(long, value_name = "TIMES", value_parser = schedule::parse_times)]
     pub backup_times: Option<BTreeSet<TimeOfDay>>,
     /// Time zone of --backup-times, such as Europe/Berlin [default: the time zone of the Mainstay
     /// server]
     #[arg(long, value_name = "ZONE")]
     pub backup_time_zone: Option<String>,
     /// Storage for the scheduled backups only; may be repeated [default: the cluster's storages]
-    #[arg(long = "backup-storage", value_name = "STORAGE", value_parser = names)]
+    #[arg(long = "backup-storage", value_name = "STORAGE", value_parser = parse_names)]
     pub backup_storages: Vec<List>,
 }
 
 fn engine_help() -> String {
     let names: Vec<&str> = mainstay_engines::all()
         .iter()
-        .filter(|e| e.capabilities().attached.is_none())
-        .map(|e| e.info().name)
+        .filter(|engine| engine.capabilities().attached.is_none())
+        .map(|engine| engine.info().name)
         .collect();
     format!(
         "Database engine, as NAME or NAME@VERSION: {}; `mainstay engine list` shows which are installed",
@@ -392,9 +392,9 @@ fn engine_help() -> String {
 
 fn create_help() -> String {
     let engines = mainstay_engines::all();
-    let notes = engines
-        .iter()
-        .filter_map(|e| Some((e.info().title, e.capabilities().multi_primary?.notes())));
+    let notes = engines.iter().filter_map(|engine| {
+        Some((engine.info().title, engine.capabilities().multi_primary?.notes()))
+    });
     let notes: String = notes
         .map(|(title, notes)| {
             format!("Mode multi-primary with {title}:\n  {}\n\n", notes.join("\n  "))
@@ -499,7 +499,7 @@ pub struct BackupPolicy {
     #[arg(long, value_name = "N", group = "change")]
     pub min_keep: Option<u32>,
     /// Node to back up from: a replica if one is in sync, or always the primary
-    #[arg(long, value_name = "replica|primary", value_parser = read_from(), group = "change")]
+    #[arg(long, value_name = "replica|primary", value_parser = read_preference_parser(), group = "change")]
     pub from: Option<ReadPreference>,
     /// Apply the policy now, overriding the deletion limit
     #[arg(long, conflicts_with = "change")]
@@ -507,8 +507,8 @@ pub struct BackupPolicy {
 }
 
 impl BackupPolicy {
-    /// Nothing is to change.
-    pub fn is_a_look(&self) -> bool {
+    /// Whether no option changes the policy, so that it is only shown.
+    pub fn changes_nothing(&self) -> bool {
         self.manual_keep_last.is_none()
             && self.manual_limit.is_none()
             && self.min_keep.is_none()
@@ -533,10 +533,10 @@ pub struct Settings {
     #[arg(value_name = "CLUSTER")]
     pub name: String,
     /// Set a parameter; may be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = assignment)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_assignment)]
     pub set: Vec<(String, String)>,
     /// Reset a parameter to its default; may be repeated
-    #[arg(long, value_name = "NAME", value_parser = names)]
+    #[arg(long, value_name = "NAME", value_parser = parse_names)]
     pub reset: Vec<List>,
     /// List the settings recommended for the cluster's plan or host; with --yes, apply them
     #[arg(long)]
@@ -579,7 +579,8 @@ pub struct Allow {
     pub note: String,
 }
 
-pub fn assignment(text: &str) -> Result<(String, String), String> {
+/// Parses `NAME=VALUE`.
+pub fn parse_assignment(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     let name = name.trim();
     let value = value.trim();

@@ -1,6 +1,6 @@
 //! `mainstay cluster tls` and `mainstay cluster connections`
 
-use super::cluster::Named;
+use super::cluster::ClusterArgs;
 use clap::{Args, ValueEnum};
 
 /// Require TLS or allow plain text; without a mode, show the setting and the clients without TLS
@@ -15,7 +15,7 @@ Examples:
   mainstay cluster tls shop allow")]
 pub struct Tls {
     #[command(flatten)]
-    pub named: Named,
+    pub cluster: ClusterArgs,
     /// What the endpoints do with a client that does not use TLS [default: show the setting]
     #[arg(value_enum)]
     pub mode: Option<TlsMode>,
@@ -38,7 +38,7 @@ Examples:
   mainstay cluster connections shop --address 192.0.2.7")]
 pub struct Connections {
     #[command(flatten)]
-    pub named: Named,
+    pub cluster: ClusterArgs,
     /// Show only connections from this IP address
     #[arg(long, value_name = "IP")]
     pub address: Option<String>,

@@ -1,6 +1,6 @@
 //! `mainstay database …` and `mainstay db-user …`
 
-use super::node::Of;
+use super::node::ParentClusterArgs;
 use clap::{
     ArgGroup, Args, Subcommand,
     builder::{PossibleValuesParser, TypedValueParser},
@@ -22,10 +22,10 @@ pub struct Database {
 pub enum DatabaseVerb {
     /// Create a database that the cluster's user owns
     #[command(after_help = "Example:\n  mainstay database create shop reports")]
-    Create(OneDatabase),
+    Create(DatabaseArgs),
     /// List the databases of a cluster, with their sizes
     #[command(after_help = "Example:\n  mainstay database list shop")]
-    List(Of),
+    List(ParentClusterArgs),
     /// Back up the cluster, then delete a database
     #[command(
         after_help = "Open connections to the database are closed.\n\nExample:\n  mainstay database delete shop reports"
@@ -36,14 +36,14 @@ pub enum DatabaseVerb {
 #[derive(Debug, Args)]
 pub struct DeleteDatabase {
     #[command(flatten)]
-    pub one: OneDatabase,
+    pub target: DatabaseArgs,
     /// Delete without a backup, for example on a full disk
     #[arg(long)]
     pub skip_backup: bool,
 }
 
 #[derive(Debug, Args)]
-pub struct OneDatabase {
+pub struct DatabaseArgs {
     /// Cluster name or ID
     pub cluster: String,
     /// Name of the database
@@ -90,10 +90,10 @@ Examples:
     Set(Set),
     /// List the database users of a cluster
     #[command(after_help = "Example:\n  mainstay db-user list shop")]
-    List(Of),
+    List(ParentClusterArgs),
     /// Show the password and URL of a database user (access is recorded in the audit log)
     #[command(after_help = "Example:\n  mainstay db-user credentials shop analyst")]
-    Credentials(OneUser),
+    Credentials(DbUserArgs),
     /// Generate a new password for a database user and show it; open connections are kept
     #[command(after_help = "\
 In PostgreSQL, --overlap also changes the name to log in with: NAME and NAME_alt take turns. Give your applications
@@ -105,21 +105,21 @@ Examples:
     Rotate(Rotate),
     /// End the old password of a rotation with --overlap now; open connections are kept
     #[command(after_help = "Example:\n  mainstay db-user end-overlap shop analyst")]
-    EndOverlap(OneUser),
+    EndOverlap(DbUserArgs),
     /// Refuse logins of a database user, and close its connections
     #[command(after_help = "Example:\n  mainstay db-user disable shop analyst")]
-    Disable(OneUser),
+    Disable(DbUserArgs),
     /// Allow logins of a disabled database user again
     #[command(after_help = "Example:\n  mainstay db-user enable shop analyst")]
-    Enable(OneUser),
+    Enable(DbUserArgs),
     /// Delete a database user; the cluster's user gets its tables, and replication slots go with
     /// the last replication user
     #[command(after_help = "Example:\n  mainstay db-user delete shop analyst")]
-    Delete(OneUser),
+    Delete(DbUserArgs),
 }
 
 #[derive(Debug, Args)]
-pub struct OneUser {
+pub struct DbUserArgs {
     /// Cluster name or ID
     pub cluster: String,
     /// Name of the database user
@@ -129,9 +129,9 @@ pub struct OneUser {
 #[derive(Debug, Args)]
 pub struct Create {
     #[command(flatten)]
-    pub one: OneUser,
+    pub target: DbUserArgs,
     /// What the user may do
-    #[arg(long, value_parser = PossibleValuesParser::new(DbAccess::ALL.map(DbAccess::as_str)).try_map(access))]
+    #[arg(long, value_parser = PossibleValuesParser::new(DbAccess::ALL.map(DbAccess::as_str)).try_map(parse_access))]
     pub access: DbAccess,
     /// Limit the user to this database, or virtual host of RabbitMQ; may be repeated [default: all]
     #[arg(long = "database", visible_aliases = VHOST_FLAGS, value_name = "NAME")]
@@ -148,18 +148,19 @@ pub struct Create {
     pub restart: bool,
 }
 
-// 0 stands for none.
+// In both limits, 0 means that there is no limit.
 #[derive(Debug, Args)]
 pub struct UserLimits {
     /// For SQL engines: the most connections that the user may have to each node, or `none`
-    #[arg(long, value_name = "NUMBER", value_parser = connection_limit)]
+    #[arg(long, value_name = "NUMBER", value_parser = parse_connection_limit)]
     pub connection_limit: Option<u32>,
     /// For PostgreSQL and MariaDB: cancel statements that run longer than this, such as 30s or
     /// 500ms, or `none`
-    #[arg(long, value_name = "TIME", value_parser = statement_timeout)]
+    #[arg(long, value_name = "TIME", value_parser = parse_statement_timeout)]
     pub statement_timeout: Option<u32>,
 }
 
+/// The options of `db-user set` of which at least one is required.
 const CHANGES: [&str; 7] = [
     "access",
     "databases",
@@ -174,9 +175,9 @@ const CHANGES: [&str; 7] = [
 #[command(group(ArgGroup::new("change").args(CHANGES).required(true).multiple(true)))]
 pub struct Set {
     #[command(flatten)]
-    pub one: OneUser,
+    pub target: DbUserArgs,
     /// What the user may do
-    #[arg(long, value_parser = PossibleValuesParser::new(DbAccess::ALL.map(DbAccess::as_str)).try_map(access))]
+    #[arg(long, value_parser = PossibleValuesParser::new(DbAccess::ALL.map(DbAccess::as_str)).try_map(parse_access))]
     pub access: Option<DbAccess>,
     /// Limit the user to this database, or virtual host of RabbitMQ, in place of those that it has;
     /// may be repeated
@@ -202,14 +203,15 @@ pub struct Set {
 #[derive(Debug, Args)]
 pub struct Rotate {
     #[command(flatten)]
-    pub one: OneUser,
+    pub target: DbUserArgs,
     /// Let the old password work for this long, such as 1h, at most 30d [default: it ends at once]
-    #[arg(long, value_name = "TIME", value_parser = overlap_seconds)]
+    #[arg(long, value_name = "TIME", value_parser = parse_overlap_seconds)]
     pub overlap: Option<u32>,
 }
 
-/// The number 0 is refused: it means no connections in PostgreSQL, and no limit in MySQL.
-fn connection_limit(text: &str) -> Result<u32, String> {
+/// Parses a limit, with 0 for `none`. The number 0 is refused, because it means no connections in
+/// PostgreSQL and no limit in MySQL.
+fn parse_connection_limit(text: &str) -> Result<u32, String> {
     if text == "none" {
         return Ok(0);
     }
@@ -219,9 +221,9 @@ fn connection_limit(text: &str) -> Result<u32, String> {
     })
 }
 
-/// In milliseconds. A number needs a unit: it means milliseconds in PostgreSQL, and seconds in
-/// MariaDB.
-fn statement_timeout(text: &str) -> Result<u32, String> {
+/// Parses a timeout into milliseconds. A number needs a unit, because a plain one means
+/// milliseconds in PostgreSQL and seconds in MariaDB.
+fn parse_statement_timeout(text: &str) -> Result<u32, String> {
     if ["none", "0"].contains(&text) {
         return Ok(0);
     }
@@ -231,11 +233,11 @@ fn statement_timeout(text: &str) -> Result<u32, String> {
         .ok_or_else(|| "expected a duration with a unit, such as 30s or 500ms, or none".into())
 }
 
-fn overlap_seconds(text: &str) -> Result<u32, String> {
-    u32::try_from(super::duration(text)?.as_secs()).map_err(|e| e.to_string())
+fn parse_overlap_seconds(text: &str) -> Result<u32, String> {
+    u32::try_from(super::parse_duration(text)?.as_secs()).map_err(|e| e.to_string())
 }
 
-fn access(name: String) -> Result<DbAccess, serde_json::Error> {
+fn parse_access(name: String) -> Result<DbAccess, serde_json::Error> {
     serde_json::from_value(name.to_ascii_lowercase().into())
 }
 

@@ -1,6 +1,6 @@
 //! `mainstay engine …`
 
-use super::{List, names};
+use super::{List, parse_names};
 use clap::{Args, Subcommand, builder::PossibleValuesParser};
 use mainstay_builds::Mirror;
 use std::path::PathBuf;
@@ -72,16 +72,16 @@ pub enum EngineVerb {
 pub struct Install {
     /// NAME or NAME@VERSION, as shown by `mainstay engine list --available` [default with --from:
     /// all in the file]
-    #[arg(value_name = "ENGINE", required_unless_present = "from", value_parser = names)]
+    #[arg(value_name = "ENGINE", required_unless_present = "from", value_parser = parse_names)]
     pub engines: Vec<List>,
     #[command(flatten)]
-    pub with: With,
+    pub with: ExtensionArgs,
     /// A bundle, or the makers' .tar.gz of etcd, Kafka, Keycloak, MariaDB or OpenSearch; only
     /// administrators can use this
     #[arg(long, value_name = "FILE")]
     pub from: Option<PathBuf>,
     /// Also install on this host now; otherwise a host gets the build when a node needs it
-    #[arg(long = "host", value_name = "HOST", value_parser = names)]
+    #[arg(long = "host", value_name = "HOST", value_parser = parse_names)]
     pub hosts: Vec<List>,
     /// Only unpack one engine to this new directory, for --engine-dir; needs no server
     #[arg(long, value_name = "DIR", conflicts_with_all = ["from", "hosts"])]
@@ -91,10 +91,10 @@ pub struct Install {
 #[derive(Debug, Args)]
 pub struct Bundle {
     /// NAME or NAME@VERSION
-    #[arg(value_name = "ENGINE", required = true, value_parser = names)]
+    #[arg(value_name = "ENGINE", required = true, value_parser = parse_names)]
     pub engines: Vec<List>,
     #[command(flatten)]
-    pub with: With,
+    pub with: ExtensionArgs,
     /// File to write
     #[arg(long, value_name = "FILE")]
     pub file: PathBuf,
@@ -105,19 +105,19 @@ pub struct Bundle {
     #[arg(long, default_value = mainstay_builds::ARCH, hide_default_value = true, value_parser = PossibleValuesParser::new(["amd64", "arm64"]))]
     pub arch: String,
     #[command(flatten)]
-    pub source: Source,
+    pub source: BuildSourceArgs,
 }
 
-// No doc comments on flattened arguments: they would become the description of the command.
+// Flattened structs have no doc comments, which would become the description of the command.
 #[derive(Debug, Clone, Default, Args)]
-pub struct With {
+pub struct ExtensionArgs {
     /// Extension that the engine's build must include, such as postgis; may be repeated
-    #[arg(long = "with", value_name = "EXTENSION", value_parser = names)]
+    #[arg(long = "with", value_name = "EXTENSION", value_parser = parse_names)]
     pub extensions: Vec<List>,
 }
 
-impl With {
-    /// The version as the API takes it: `18+postgis`.
+impl ExtensionArgs {
+    /// Appends the extensions to the version, as the API expects: `18+postgis`.
     pub fn version(&self, version: Option<String>) -> Option<String> {
         let tags: String =
             self.extensions.iter().flatten().map(|name| format!("+{name}")).collect();
@@ -125,8 +125,9 @@ impl With {
     }
 }
 
+// The mirror and the additional catalogue from which builds of engines come.
 #[derive(Debug, Clone, Default, Args)]
-pub struct Source {
+pub struct BuildSourceArgs {
     /// URL of a mirror of the conda-forge channel, to download engines from
     #[arg(long = "engine-mirror", value_name = "URL", env = MIRROR, hide_env_values = true)]
     pub mirror: Option<Mirror>,
@@ -138,13 +139,13 @@ pub struct Source {
 const MIRROR: &str = "MAINSTAY_ENGINE_MIRROR";
 const CATALOGUE: &str = "MAINSTAY_ENGINE_CATALOGUE";
 
-impl Source {
-    /// For a command that has no flags for it.
-    pub fn of_environment() -> Result<Source, String> {
+impl BuildSourceArgs {
+    /// Reads the environment variables, for a command that does not have these flags.
+    pub fn from_environment() -> Result<BuildSourceArgs, String> {
         let mirror = std::env::var(MIRROR)
             .ok()
             .map(|url| url.parse().map_err(|why| format!("{MIRROR} {why}")))
             .transpose()?;
-        Ok(Source { mirror, catalogue: std::env::var_os(CATALOGUE).map(PathBuf::from) })
+        Ok(BuildSourceArgs { mirror, catalogue: std::env::var_os(CATALOGUE).map(PathBuf::from) })
     }
 }

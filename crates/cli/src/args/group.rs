@@ -1,6 +1,6 @@
 //! `mainstay group …`
 
-use super::{List, names};
+use super::{List, parse_names};
 use clap::{ArgGroup, Args, Subcommand};
 
 #[derive(Debug, Args)]
@@ -17,7 +17,7 @@ pub enum Verb {
         /// Name: 2 to 40 lower-case letters, digits and dashes
         name: String,
         /// Names or IDs of at least two clusters
-        #[arg(value_name = "CLUSTER", required = true, num_args = 1.., value_parser = names)]
+        #[arg(value_name = "CLUSTER", required = true, num_args = 1.., value_parser = parse_names)]
         members: Vec<List>,
     },
     /// Add or remove members of a group
@@ -85,10 +85,10 @@ pub struct Set {
     /// Group name or ID
     pub name: String,
     /// Cluster to add to the group; may be repeated
-    #[arg(long, value_name = "CLUSTER", group = "change", value_parser = names)]
+    #[arg(long, value_name = "CLUSTER", group = "change", value_parser = parse_names)]
     pub add: Vec<List>,
     /// Cluster to remove from the group; may be repeated
-    #[arg(long, value_name = "CLUSTER", group = "change", value_parser = names)]
+    #[arg(long, value_name = "CLUSTER", group = "change", value_parser = parse_names)]
     pub remove: Vec<List>,
 }
 
@@ -100,17 +100,17 @@ pub struct Backup {
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     pub description: String,
     /// Days to keep the backups [default: 7]
-    #[arg(long, value_name = "DAYS", conflicts_with = "keep", allow_negative_numbers = true, value_parser = super::schedule::days_long)]
+    #[arg(long, value_name = "DAYS", conflicts_with = "keep", allow_negative_numbers = true, value_parser = super::schedule::parse_days)]
     pub retention_days: Option<i64>,
     /// Keep the backups until they are deleted manually
     #[arg(long)]
     pub keep: bool,
     /// Backup storage to write to; may be repeated [default: the storages in the group's schedules,
     /// or else in each member's schedules]
-    #[arg(long = "storage", value_name = "STORAGE", value_parser = names)]
+    #[arg(long = "storage", value_name = "STORAGE", value_parser = parse_names)]
     pub storages: Vec<List>,
     /// Shorter retention in days for the copies in one storage, such as local=7; may be repeated
-    #[arg(long = "copy-retention", value_name = "STORAGE=DAYS", value_parser = super::backup::copies_days)]
+    #[arg(long = "copy-retention", value_name = "STORAGE=DAYS", value_parser = super::backup::parse_copy_retentions)]
     pub copy_retention: Vec<List<(String, i64)>>,
 }
 

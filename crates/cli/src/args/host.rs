@@ -1,4 +1,4 @@
-//! `mainstay host …` and `mainstay agent …`
+//! `mainstay host …`, `mainstay agent …` and `mainstay coordination …`
 
 use crate::output::Format;
 use clap::{Args, Subcommand};
@@ -17,7 +17,7 @@ pub enum Verb {
     List,
     /// Show a host, its engines and its nodes
     #[command(after_help = "Example:\n  mainstay host show db2")]
-    Show(One),
+    Show(HostArgs),
     /// Install Mainstay on a machine and add it as a host: over SSH, or on a new machine of a
     /// provider
     #[command(after_help = "\
@@ -79,7 +79,7 @@ Example:
         #[arg(long)]
         region: Option<String>,
         /// Label of the new host; may be repeated
-        #[arg(long = "label", value_name = "NAME=VALUE", value_parser = super::cluster::assignment)]
+        #[arg(long = "label", value_name = "NAME=VALUE", value_parser = super::cluster::parse_assignment)]
         labels: Vec<(String, String)>,
     },
     /// Change the name, region, labels or SSH login of a host
@@ -87,7 +87,7 @@ Example:
     #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
     Set {
         #[command(flatten)]
-        one: One,
+        target: HostArgs,
         /// New name
         #[arg(long, group = "change")]
         name: Option<String>,
@@ -95,7 +95,7 @@ Example:
         #[arg(long, group = "change")]
         region: Option<String>,
         /// Set a label, or remove it with NAME=; may be repeated
-        #[arg(long = "label", value_name = "NAME=VALUE", value_parser = super::cluster::assignment, group = "change")]
+        #[arg(long = "label", value_name = "NAME=VALUE", value_parser = super::cluster::parse_assignment, group = "change")]
         labels: Vec<(String, String)>,
         /// Whether the host takes over API, dashboard and backups if the first host fails; needs
         /// `mainstay up --store-file`
@@ -115,12 +115,12 @@ as by `mainstay node promote`; no data is lost.
 
 Example:
   mainstay host drain db2")]
-    Drain(One),
+    Drain(HostArgs),
     /// Allow new nodes on a drained host again
     #[command(
         after_help = "Nodes that were moved away do not move back.\n\nExample:\n  mainstay host undrain db2"
     )]
-    Undrain(One),
+    Undrain(HostArgs),
     /// Move all nodes of a host to another host, and remove the old host
     #[command(after_help = "\
 Add the new host first; see `mainstay host add`. If the old host answers, its nodes are moved as by `host drain`.
@@ -148,7 +148,7 @@ Examples:
   mainstay host remove db3 --destroy   also destroys the machine at its provider")]
     Remove {
         #[command(flatten)]
-        one: One,
+        target: HostArgs,
         /// Remove a host that does not answer although it has nodes, and give up their data
         #[arg(long)]
         gone: bool,
@@ -185,7 +185,7 @@ pub struct Add {
     #[arg(long)]
     pub region: Option<String>,
     /// Label of the new host; may be repeated
-    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = super::cluster::assignment)]
+    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = super::cluster::parse_assignment)]
     pub labels: Vec<(String, String)>,
     /// Do not install etcd, which failover between hosts needs
     #[arg(long)]
@@ -208,7 +208,7 @@ pub struct SignIn {
 }
 
 #[derive(Debug, Args)]
-pub struct One {
+pub struct HostArgs {
     /// Host name or ID
     pub host: String,
 }
@@ -300,10 +300,10 @@ pub struct Run {
     #[arg(long, value_name = "USER")]
     pub engine_user: Option<String>,
     /// Additional directory with unpacked engine packages; may be repeated
-    #[arg(long = "engine-dir", value_name = "DIR", env = "MAINSTAY_ENGINE_DIRS", value_delimiter = ':', value_parser = super::listed_dir)]
+    #[arg(long = "engine-dir", value_name = "DIR", env = "MAINSTAY_ENGINE_DIRS", value_delimiter = ':', value_parser = super::parse_dir)]
     pub engine_dirs: Vec<PathBuf>,
     #[command(flatten)]
-    pub source: super::engine::Source,
+    pub source: super::engine::BuildSourceArgs,
     /// Log filter, such as debug
     #[arg(long, value_name = "FILTER", default_value = "info")]
     pub log: String,
@@ -333,7 +333,7 @@ Example:
   mainstay coordination set --lease 15s")]
     Set {
         /// From 4.5s (the default) to 60s
-        #[arg(long, value_name = "TIME", value_parser = lease)]
+        #[arg(long, value_name = "TIME", value_parser = parse_lease)]
         lease: f64,
     },
     /// Start etcd anew, if a member has lost its data or does not start
@@ -345,14 +345,14 @@ Example:
     Rebuild,
 }
 
-/// Seconds.
-fn lease(text: &str) -> Result<f64, String> {
+/// Parses a lease into seconds, which may have a fraction.
+fn parse_lease(text: &str) -> Result<f64, String> {
     let seconds = text
         .trim()
         .trim_end_matches('s')
         .trim_end()
         .parse()
-        .or_else(|_| super::duration(text).map(|time| time.as_secs_f64()));
+        .or_else(|_| super::parse_duration(text).map(|time| time.as_secs_f64()));
     seconds
         .ok()
         .filter(|seconds: &f64| seconds.is_finite())

@@ -147,7 +147,7 @@ Examples:
   mainstay node logs shop shop-1 --all > shop-1.log")]
 pub struct Logs {
     #[command(flatten)]
-    pub one: super::node::One,
+    pub target: super::node::NodeArgs,
     /// Number of latest entries to show, at most 5000
     #[arg(long, default_value_t = 200)]
     pub lines: u32,

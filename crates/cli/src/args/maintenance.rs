@@ -55,7 +55,8 @@ struct WindowWork {
 }
 
 impl WindowWork {
-    fn with(
+    /// Returns the change that the options ask for, or `None` if no option is given.
+    fn to_change(
         &self,
         window: Option<String>,
         time_zone: Option<String>,
@@ -71,13 +72,13 @@ impl WindowWork {
 }
 
 impl Maintenance {
-    pub fn given(&self) -> Option<SetMaintenanceWindow> {
-        self.work.with(self.window.clone(), self.time_zone.clone())
+    pub fn requested_change(&self) -> Option<SetMaintenanceWindow> {
+        self.work.to_change(self.window.clone(), self.time_zone.clone())
     }
 }
 
 impl FirstWindow {
-    pub fn given(self) -> Option<SetMaintenanceWindow> {
-        self.work.with(self.maintenance_window, self.maintenance_time_zone)
+    pub fn requested_change(self) -> Option<SetMaintenanceWindow> {
+        self.work.to_change(self.maintenance_window, self.maintenance_time_zone)
     }
 }

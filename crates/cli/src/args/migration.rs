@@ -82,7 +82,7 @@ pub struct Check {
     #[arg(long, value_name = "URL")]
     pub from: String,
     #[command(flatten)]
-    pub access: Access,
+    pub access: SourceArgs,
 }
 
 #[derive(Debug, Args)]
@@ -99,13 +99,13 @@ pub struct Start {
     #[arg(long, conflicts_with = "file")]
     pub cutover: bool,
     #[command(flatten)]
-    pub access: Access,
+    pub access: SourceArgs,
 }
 
-// How to log in to a source. No doc comment: it would become the description of each command that
-// takes it.
+// The options for reading a source database. A doc comment here would become the description of
+// each command.
 #[derive(Debug, Args)]
-pub struct Access {
+pub struct SourceArgs {
     /// File with the password for the source database
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
@@ -122,7 +122,7 @@ pub struct Access {
     pub method: Option<Method>,
     /// Stop a live migration if a PostgreSQL source has to keep more WAL than this for it [default:
     /// 50GB]
-    #[arg(long, value_name = "SIZE", value_parser = size)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub max_retained: Option<u64>,
     /// Continue even if the database tools on the cluster's host have known vulnerabilities that a
     /// malicious source could exploit
@@ -130,7 +130,7 @@ pub struct Access {
     pub trust_source: bool,
 }
 
-fn size(text: &str) -> Result<u64, String> {
+fn parse_size(text: &str) -> Result<u64, String> {
     amount::parse_size(text).ok_or_else(|| "expected a size such as 50GB".into())
 }
 

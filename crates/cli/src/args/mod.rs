@@ -3,6 +3,7 @@
 
 pub(crate) mod assertions;
 pub(crate) mod attach;
+pub(crate) mod audit;
 pub(crate) mod backup;
 mod case;
 pub(crate) mod cluster;
@@ -20,12 +21,14 @@ pub(crate) mod maintenance;
 pub(crate) mod migration;
 pub(crate) mod node;
 pub(crate) mod notifier;
-pub mod nouns;
 pub(crate) mod objects;
 pub(crate) mod offsite;
+pub(crate) mod operation;
 pub(crate) mod people;
+pub(crate) mod plan;
 pub(crate) mod pooling;
 pub mod process;
+pub(crate) mod project;
 pub(crate) mod provider;
 pub mod recover;
 pub(crate) mod rehearsal;
@@ -35,7 +38,9 @@ pub(crate) mod schedule;
 pub(crate) mod shards;
 pub(crate) mod sign_in;
 pub(crate) mod sso;
+pub mod storage;
 pub mod testing;
+pub(crate) mod token;
 pub(crate) mod upgrade;
 
 use crate::output::Format;
@@ -43,11 +48,11 @@ use clap::{Args as _, CommandFactory, FromArgMatches, Parser, Subcommand};
 use mainstay_model::{amount, text};
 use std::{ffi::OsString, path::PathBuf, time::Duration};
 
-/// What one value of an option holds that takes a list.
+/// The items of one value of an option that takes a list.
 pub type List<T = String> = Vec<T>;
 
-/// At least one name, and any sign between several.
-pub fn names(text: &str) -> Result<List, String> {
+/// Parses a list of at least one name, with any of the usual separators.
+pub fn parse_names(text: &str) -> Result<List, String> {
     let names: List = text::split_list(text).map(String::from).collect();
     if names.is_empty() { Err("the name is missing".into()) } else { Ok(names) }
 }
@@ -114,7 +119,7 @@ Examples:
     /// List and install database engines
     Engine(engine::Engine),
     /// Show the plans (node sizes) for new clusters
-    Plan(nouns::Plan),
+    Plan(plan::Plan),
     /// Create and manage clusters
     Cluster(cluster::Cluster),
     /// Manage the nodes of a cluster
@@ -142,7 +147,7 @@ Examples:
     /// Back up and restore several clusters together
     Group(group::Group),
     /// Manage backup storage
-    Storage(nouns::Storage),
+    Storage(storage::Storage),
     /// Manage notification channels (e-mail, webhook, Slack, Discord, Teams, ntfy)
     Notifier(notifier::Notifier),
     /// Show alerts and change their thresholds
@@ -150,9 +155,9 @@ Examples:
     /// Show disk usage, and free reserved space when a disk is full
     Disk(disk::Disk),
     /// Show, cancel or continue operations
-    Operation(nouns::Operation),
+    Operation(operation::Operation),
     /// Manage projects and their recovery keys
-    Project(nouns::Project),
+    Project(project::Project),
     /// Manage the members of a project and their roles
     Member(people::Member),
     /// Manage the people who sign in to Mainstay
@@ -173,9 +178,9 @@ Example:
     /// Set up single sign-on with an OpenID Connect provider
     Sso(sso::Sso),
     /// Manage API tokens
-    Token(nouns::Token),
+    Token(token::Token),
     /// Show, export or check the audit log
-    Audit(nouns::Audit),
+    Audit(audit::Audit),
     /// Disaster recovery: restore clusters or Mainstay itself from a backup storage, using a
     /// recovery key
     Recover(Box<recover::Recover>),
@@ -194,8 +199,8 @@ Example:
     },
 }
 
-// What every verb takes, before or after it. No doc comment: it would become the description of
-// each command that takes it.
+// The options that every command accepts, before or after its name. A doc comment here would become
+// the description of each command.
 #[derive(Debug, Clone, Default, clap::Args)]
 #[command(next_help_heading = "Common options")]
 pub struct Common {
@@ -235,12 +240,12 @@ pub struct Common {
     #[arg(long)]
     pub no_install: bool,
     /// Maximum time to wait, such as 90 (seconds), 15m or 2h
-    #[arg(long, value_name = "TIME", value_parser = duration)]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub timeout: Option<Duration>,
 }
 
 impl Common {
-    /// What was said before the noun holds where nothing was said after it.
+    /// Merges two sets of options. Those in `outer`, which came before the noun, are the fallback.
     pub fn or(self, outer: Common) -> Common {
         Common {
             output: self.output.or(outer.output),
@@ -259,18 +264,19 @@ impl Common {
     }
 }
 
-// Which cluster's, of lists that may be of all. No doc comment, as above.
+// The optional cluster that limits a list. A doc comment here would become the description of each
+// command.
 #[derive(Debug, clap::Args)]
-pub struct OfCluster {
+pub struct ClusterFilter {
     /// Cluster name or ID [default: all clusters]
     #[arg(value_name = "CLUSTER")]
     of_cluster: Option<String>,
-    // Where other tools have it.
+    // Other tools take the cluster as a flag, so that form is accepted too.
     #[arg(long = "cluster", value_name = "CLUSTER", conflicts_with = "of_cluster", hide = true)]
     cluster_named: Option<String>,
 }
 
-impl OfCluster {
+impl ClusterFilter {
     pub fn name(self) -> Option<String> {
         self.of_cluster.or(self.cluster_named)
     }
@@ -313,16 +319,17 @@ const NOUNS: [&str; 32] = [
 ];
 
 impl Args {
-    /// The common options are accepted before a noun, after it and after its verb.
+    /// Builds clap's command. The common options are accepted before a noun, after it and after its
+    /// verb.
     pub(crate) fn command_line() -> clap::Command {
-        let common = |noun: clap::Command| match noun.has_subcommands() {
-            true => Common::augment_args(noun).mut_args(|a| a.global(true)),
+        let add_common = |noun: clap::Command| match noun.has_subcommands() {
+            true => Common::augment_args(noun).mut_args(|arg| arg.global(true)),
             false => Common::augment_args(noun),
         };
         case::ignore_case(
             NOUNS
                 .into_iter()
-                .fold(Args::command(), |command, noun| command.mut_subcommand(noun, common)),
+                .fold(Args::command(), |command, noun| command.mut_subcommand(noun, add_common)),
         )
     }
 
@@ -339,19 +346,19 @@ impl Args {
     }
 }
 
-/// A directory of a list like `PATH`. It may be empty, as a variable of a script is that names
-/// nothing.
-fn listed_dir(text: &str) -> Result<PathBuf, std::convert::Infallible> {
+/// Parses one directory of a list like `PATH`. It may be empty, as when a script passes an unset
+/// variable.
+fn parse_dir(text: &str) -> Result<PathBuf, std::convert::Infallible> {
     Ok(text.into())
 }
 
-/// Without the empty ones.
-pub fn named_dirs(dirs: &[PathBuf]) -> Vec<PathBuf> {
+/// Returns the directories that are not empty strings.
+pub fn non_empty_dirs(dirs: &[PathBuf]) -> Vec<PathBuf> {
     dirs.iter().filter(|dir| !dir.as_os_str().is_empty()).cloned().collect()
 }
 
-/// Seconds, or with a unit.
-fn duration(text: &str) -> Result<Duration, String> {
+/// Parses a duration with a unit, or a plain number of seconds.
+fn parse_duration(text: &str) -> Result<Duration, String> {
     let seconds = if text.bytes().all(|b| b.is_ascii_digit()) {
         format!("{text}s")
     } else {
@@ -383,7 +390,7 @@ mod tests {
             panic!("it is up")
         };
         assert_eq!(
-            (named_dirs(&up.engine_dirs), named_dirs(&up.storage_roots)),
+            (non_empty_dirs(&up.engine_dirs), non_empty_dirs(&up.storage_roots)),
             (vec![PathBuf::from("/a")], vec![])
         );
     }
@@ -413,7 +420,7 @@ mod tests {
     fn every_noun_says_what_it_is() {
         let help = Args::command_line().render_help().to_string();
         assert!(help.contains("Create and manage clusters"), "{help}");
-        assert!(!help.contains("What every verb takes"), "{help}");
+        assert!(!help.contains("The options that every command accepts"), "{help}");
     }
 
     #[test]
@@ -448,15 +455,19 @@ mod tests {
             "restore list --cluster shop",
             "alert list --cluster shop",
         ] {
-            let of = match read(line).unwrap().command {
-                Command::Backup(backup::Backup { verb: backup::Verb::List { of, .. } }) => of,
-                Command::Restore(restore::Restore { verb: restore::Verb::List { of } }) => of,
-                Command::Alert(notifier::Alert { verb: notifier::AlertVerb::List { of, .. } }) => {
-                    of
+            let filter = match read(line).unwrap().command {
+                Command::Backup(backup::Backup { verb: backup::Verb::List { filter, .. } }) => {
+                    filter
                 }
+                Command::Restore(restore::Restore { verb: restore::Verb::List { filter } }) => {
+                    filter
+                }
+                Command::Alert(notifier::Alert {
+                    verb: notifier::AlertVerb::List { filter, .. },
+                }) => filter,
                 other => panic!("{other:?}"),
             };
-            assert_eq!(of.name().as_deref(), Some("shop"), "{line}");
+            assert_eq!(filter.name().as_deref(), Some("shop"), "{line}");
         }
         assert!(read("recover --from /a --key k -o json").is_ok());
         assert!(read("recover --from /a").is_err());
@@ -501,10 +512,10 @@ mod tests {
     #[test]
     fn durations() {
         for (text, seconds) in [("90", 90), ("90s", 90), ("15m", 900), ("2h", 7200)] {
-            assert_eq!(duration(text), Ok(Duration::from_secs(seconds)));
+            assert_eq!(parse_duration(text), Ok(Duration::from_secs(seconds)));
         }
         for bad in ["", "0", "-1", "2 years", "m", "99999999999999999999", "1.5"] {
-            assert!(duration(bad).is_err(), "{bad}");
+            assert!(parse_duration(bad).is_err(), "{bad}");
         }
     }
 }

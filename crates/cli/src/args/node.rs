@@ -1,6 +1,6 @@
 //! `mainstay node …`
 
-use super::{List, names};
+use super::{List, parse_names};
 use clap::{Args, Subcommand};
 
 #[derive(Debug, Args)]
@@ -13,14 +13,14 @@ pub struct Node {
 pub enum Verb {
     /// List the nodes of a cluster, with role, status and replication lag
     #[command(after_help = "Example:\n  mainstay node list shop")]
-    List(Of),
+    List(ParentClusterArgs),
     /// Add a node to a cluster: a replica, or another primary in multi-primary mode
     #[command(
         after_help = "The mode of a single-node cluster changes to primary-replica, or to multi-primary if its engine has no replicas.\n\nExamples:\n  mainstay node add shop\n  mainstay node add shop --plan large\n  mainstay node add shop --provider hz --region fsn1 --plan cx23"
     )]
     Add {
         #[command(flatten)]
-        of: Of,
+        parent: ParentClusterArgs,
         /// Host for the new node [default: one that has no node of the cluster, in another region
         /// if possible]
         #[arg(long)]
@@ -29,7 +29,7 @@ pub enum Verb {
         #[arg(long, value_name = "NUMBER")]
         shard: Option<u32>,
         #[command(flatten)]
-        size: super::resize::Size,
+        size: super::resize::SizeArgs,
         #[command(flatten)]
         machines: super::provider::NewMachines,
     },
@@ -42,7 +42,7 @@ Example:
   mainstay node move shop shop-2 --host db3")]
     Move {
         #[command(flatten)]
-        one: One,
+        target: NodeArgs,
         /// Host to move the node to [default: one that has no node of the cluster, in another
         /// region if possible]
         #[arg(long, visible_alias = "to")]
@@ -57,7 +57,7 @@ Example:
   mainstay node remove shop shop-3")]
     Remove {
         #[command(flatten)]
-        one: One,
+        target: NodeArgs,
         /// If it is the last node on a rented machine, remove that host and destroy the machine
         #[arg(long)]
         destroy: bool,
@@ -86,7 +86,7 @@ Examples:
   mainstay node promote shop shop-2 --allow-data-loss")]
     Promote {
         #[command(flatten)]
-        one: One,
+        target: NodeArgs,
         /// Promote even if recent writes may be lost
         #[arg(long)]
         allow_data_loss: bool,
@@ -97,7 +97,7 @@ Examples:
         alias = "reboot",
         after_help = "Example:\n  mainstay node restart shop shop-2"
     )]
-    Reboot(One),
+    Reboot(NodeArgs),
     Logs(super::inspect::Logs),
     /// Show the CPU time, memory, disk space and connections of a node, now or over time
     #[command(
@@ -105,7 +105,7 @@ Examples:
     )]
     Metrics {
         #[command(flatten)]
-        one: One,
+        target: NodeArgs,
         /// Show average and maximum values for this period instead of the current values
         #[arg(long, value_name = "15m|1h|24h|7d|30d")]
         range: Option<String>,
@@ -114,14 +114,15 @@ Examples:
     },
 }
 
+// The cluster whose nodes, databases or users a command is about.
 #[derive(Debug, Args)]
-pub struct Of {
+pub struct ParentClusterArgs {
     /// Cluster name or ID
     pub cluster: String,
 }
 
 #[derive(Debug, Args)]
-pub struct One {
+pub struct NodeArgs {
     /// Cluster name or ID
     pub cluster: String,
     /// Node name or ID
@@ -134,7 +135,7 @@ pub struct Resync {
     #[arg(value_name = "CLUSTER")]
     pub name: String,
     /// Replica to rebuild; may be repeated [default: all]
-    #[arg(long = "node", value_name = "NODE", value_parser = names)]
+    #[arg(long = "node", value_name = "NODE", value_parser = parse_names)]
     pub nodes: Vec<List>,
     /// Copy only what differs to a former primary, if possible; selects the fenced nodes by default
     #[arg(long)]
@@ -152,5 +153,5 @@ Examples:
   mainstay cluster repair shop --yes")]
 pub struct Repair {
     #[command(flatten)]
-    pub named: super::cluster::Named,
+    pub cluster: super::cluster::ClusterArgs,
 }

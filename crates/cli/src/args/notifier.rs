@@ -1,6 +1,6 @@
 //! `mainstay notifier …` and `mainstay alert …`
 
-use super::{List, OfCluster, names};
+use super::{ClusterFilter, List, parse_names};
 use clap::{Args, Subcommand, ValueEnum};
 use mainstay_model::threshold::Threshold;
 use std::path::PathBuf;
@@ -47,12 +47,12 @@ Examples:
     List,
     /// Show a notification channel and its undelivered messages
     #[command(after_help = "Example:\n  mainstay notifier show ops")]
-    Show(OneNotifier),
+    Show(NotifierArgs),
     /// Send a test message and show the response
     #[command(
         after_help = "Exits with 1 if the message was not accepted.\n\nExample:\n  mainstay notifier test ops"
     )]
-    Test(OneNotifier),
+    Test(NotifierArgs),
     /// Change the events, URL, secret or password of a notification channel
     #[command(after_help = "\
 If the channel has a secret, a new URL needs --secret-file too. To change a mail server or the recipients, add another channel.
@@ -64,11 +64,11 @@ Examples:
     Set(Set),
     /// Remove a notification channel and its unsent messages
     #[command(after_help = "Example:\n  mainstay notifier remove ops")]
-    Remove(OneNotifier),
+    Remove(NotifierArgs),
 }
 
 #[derive(Debug, Args)]
-pub struct OneNotifier {
+pub struct NotifierArgs {
     /// Name or ID of the notification channel
     pub notifier: String,
 }
@@ -97,7 +97,7 @@ pub struct Add {
     #[arg(long, value_name = "ADDRESS")]
     pub from: Option<String>,
     /// For email: recipient address; may be repeated
-    #[arg(long, value_name = "ADDRESS", num_args = 1.., value_parser = recipients)]
+    #[arg(long, value_name = "ADDRESS", num_args = 1.., value_parser = parse_recipients)]
     pub to: Vec<List>,
     /// For email: user name for the mail server
     #[arg(long, value_name = "USER", requires = "password_file")]
@@ -165,17 +165,17 @@ pub enum AlertVerb {
     )]
     List {
         #[command(flatten)]
-        of: OfCluster,
+        filter: ClusterFilter,
         /// Only alerts in this state
         #[arg(long, value_enum, default_value_t)]
         state: State,
     },
     /// Show an alert
     #[command(after_help = "Example:\n  mainstay alert show al_…")]
-    Show(OneAlert),
+    Show(AlertArgs),
     /// Mark an alert as seen; it stays active until the problem is solved
     #[command(after_help = "Example:\n  mainstay alert acknowledge al_…")]
-    Acknowledge(OneAlert),
+    Acknowledge(AlertArgs),
     /// Show or change the thresholds of alerts
     #[command(after_help = "\
 Without a cluster name, the command applies to the project. A cluster's thresholds override the project's thresholds.
@@ -193,20 +193,25 @@ pub struct Thresholds {
     /// Cluster name or ID [default: the whole project]
     pub cluster: Option<String>,
     /// Set a threshold, such as disk_percent=85 or lag_bytes=64MB; may be repeated
-    #[arg(long, value_name = "NAME=NUMBER", value_parser = threshold)]
+    #[arg(long, value_name = "NAME=NUMBER", value_parser = parse_threshold)]
     pub set: Vec<(String, u64)>,
     /// Reset a threshold to its default; may be repeated
-    #[arg(long, value_name = "NAME", value_parser = names)]
+    #[arg(long, value_name = "NAME", value_parser = parse_names)]
     pub reset: Vec<List>,
 }
 
-/// One address may have the name of a person before it.
-fn recipients(text: &str) -> Result<List, String> {
-    let all = names(text)?;
-    Ok(if all.iter().all(|address| address.contains('@')) { all } else { vec![text.into()] })
+/// Parses a list of e-mail addresses, or one address with a person's name before it.
+fn parse_recipients(text: &str) -> Result<List, String> {
+    let addresses = parse_names(text)?;
+    Ok(if addresses.iter().all(|address| address.contains('@')) {
+        addresses
+    } else {
+        vec![text.into()]
+    })
 }
 
-fn threshold(text: &str) -> Result<(String, u64), String> {
+/// Parses `NAME=NUMBER`. The number may have a unit.
+fn parse_threshold(text: &str) -> Result<(String, u64), String> {
     const EXPECTED: &str = "expected NAME=NUMBER, with a whole number of the threshold's unit, such as lag_bytes=64MB or lag_minutes=2h";
     let (name, value) = text.split_once('=').ok_or(EXPECTED)?;
     // The server checks the name of a plain number, as it may know more thresholds.
@@ -220,7 +225,7 @@ fn threshold(text: &str) -> Result<(String, u64), String> {
 }
 
 #[derive(Debug, Args)]
-pub struct OneAlert {
+pub struct AlertArgs {
     /// Alert ID
     pub alert: String,
 }

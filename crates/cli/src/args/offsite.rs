@@ -1,6 +1,6 @@
 //! `mainstay cluster start`, `cluster storages`, `storage use` and `storage retire`
 
-use super::{List, cluster::Named, names};
+use super::{List, cluster::ClusterArgs, parse_names};
 use clap::Args;
 
 /// Start a stopped cluster, or one whose data is lost
@@ -10,7 +10,7 @@ use clap::Args;
 )]
 pub struct Start {
     #[command(flatten)]
-    pub named: Named,
+    pub cluster: ClusterArgs,
     /// Create an empty database, if no node has data any more; endpoints, logins, settings and
     /// backups stay
     #[arg(long)]
@@ -28,9 +28,9 @@ Examples:
   mainstay cluster storages shop local cloud")]
 pub struct ClusterStorages {
     #[command(flatten)]
-    pub named: Named,
+    pub cluster: ClusterArgs,
     /// Names or IDs of the storages
-    #[arg(value_name = "STORAGE", value_parser = names)]
+    #[arg(value_name = "STORAGE", value_parser = parse_names)]
     pub storages: Vec<List>,
 }
 
@@ -49,7 +49,7 @@ pub struct UseStorage {
     #[arg(value_name = "STORAGE")]
     pub storage: String,
     /// Cluster name or ID; may be repeated [default: all clusters of the project, except copies]
-    #[arg(long = "cluster", value_name = "CLUSTER", value_parser = names)]
+    #[arg(long = "cluster", value_name = "CLUSTER", value_parser = parse_names)]
     pub clusters: Vec<List>,
 }
 

@@ -1,7 +1,7 @@
-//! `member` and `user`.
+//! `mainstay member …` and `mainstay user …`
 
-use super::nouns::roles;
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, builder::PossibleValuesParser};
+use mainstay_model::role::Role;
 
 #[derive(Debug, Args)]
 pub struct Member {
@@ -25,10 +25,10 @@ Example:
         /// E-mail address of the user
         email: String,
         /// Role of the user; each role has all permissions of the roles listed before it
-        #[arg(long, value_parser = roles())]
+        #[arg(long, value_parser = role_parser())]
         role: String,
         /// Days until the link expires, such as 3 or 2w [default: 7]
-        #[arg(long, value_name = "DAYS", allow_negative_numbers = true, value_parser = super::schedule::days_long)]
+        #[arg(long, value_name = "DAYS", allow_negative_numbers = true, value_parser = super::schedule::parse_days)]
         expires: Option<i64>,
     },
     /// List invitations that were not used yet
@@ -46,7 +46,7 @@ Example:
         /// User name, e-mail address or ID
         user: String,
         /// Role of the user; each role has all permissions of the roles listed before it
-        #[arg(long, value_parser = roles())]
+        #[arg(long, value_parser = role_parser())]
         role: String,
     },
     /// Change the role of a member
@@ -57,7 +57,7 @@ Example:
         /// User name, e-mail address or ID
         user: String,
         /// New role
-        #[arg(value_parser = roles())]
+        #[arg(value_parser = role_parser())]
         role: String,
     },
     /// Remove a member from the project
@@ -79,7 +79,7 @@ pub struct User {
 }
 
 #[derive(Debug, Args)]
-pub struct OneUser {
+pub struct UserArgs {
     /// User name, e-mail address or ID
     pub user: String,
 }
@@ -91,7 +91,7 @@ pub enum UserVerb {
     List,
     /// Show a user and the user's roles
     #[command(after_help = "Example:\n  mainstay user show ada@example.org")]
-    Show(OneUser),
+    Show(UserArgs),
     /// Show the current user or API token, and its roles
     #[command(after_help = "Example:\n  mainstay user me")]
     Me,
@@ -107,13 +107,13 @@ pub enum UserVerb {
     },
     /// Disable a user: the user is signed out, and the user's tokens stop working
     #[command(after_help = "Example:\n  mainstay user disable ada")]
-    Disable(OneUser),
+    Disable(UserArgs),
     /// Enable a disabled user
     #[command(after_help = "Example:\n  mainstay user enable ada")]
-    Enable(OneUser),
+    Enable(UserArgs),
     /// Delete a user with all sessions, memberships and tokens
     #[command(after_help = "Example:\n  mainstay user remove ada")]
-    Remove(OneUser),
+    Remove(UserArgs),
     /// Create a link to set a new password; the link is shown only once
     #[command(after_help = "\
 The old password works until the link is used. Using the link also unlinks a user from single sign-on, and then revokes
@@ -121,10 +121,14 @@ the user's tokens.
 
 Example:
   mainstay user reset-password ada")]
-    ResetPassword(OneUser),
+    ResetPassword(UserArgs),
     /// Create a new link to set up the first administrator
     #[command(
         after_help = "This only works while there are no users. Earlier links stop working.\n\nExample:\n  mainstay user first-link"
     )]
     FirstLink,
+}
+
+pub(super) fn role_parser() -> PossibleValuesParser {
+    PossibleValuesParser::new(Role::ALL.map(Role::as_str))
 }

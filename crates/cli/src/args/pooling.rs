@@ -1,6 +1,6 @@
-//! `cluster pooling`.
+//! `mainstay cluster pooling`
 
-use super::cluster::Named;
+use super::cluster::ClusterArgs;
 use clap::Args;
 
 /// Turn connection pooling of a PostgreSQL cluster on or off
@@ -18,7 +18,7 @@ Examples:
   mainstay cluster pooling shop session --size 50")]
 pub struct Pooling {
     #[command(flatten)]
-    pub named: Named,
+    pub cluster: ClusterArgs,
     /// For how long a client keeps a server connection; `on` is `transaction`
     #[arg(value_parser = ["transaction", "session", "on", "off"])]
     pub mode: String,

@@ -1,4 +1,4 @@
-//! `up`, `down`, `gateway`, `demo`.
+//! The commands that start and stop processes: `mainstay up`, `down`, `gateway` and `demo`.
 
 use clap::Args;
 use mainstay_model::amount;
@@ -114,15 +114,15 @@ pub struct Up {
     #[arg(long, value_name = "USER")]
     pub engine_user: Option<String>,
     /// Additional directory with unpacked engine packages; may be repeated
-    #[arg(long = "engine-dir", value_name = "DIR", env = "MAINSTAY_ENGINE_DIRS", value_delimiter = ':', value_parser = super::listed_dir)]
+    #[arg(long = "engine-dir", value_name = "DIR", env = "MAINSTAY_ENGINE_DIRS", value_delimiter = ':', value_parser = super::parse_dir)]
     pub engine_dirs: Vec<PathBuf>,
     #[command(flatten)]
-    pub source: super::engine::Source,
+    pub source: super::engine::BuildSourceArgs,
     /// Disk space per cluster for buffering WAL while a backup storage fails
     ///
     /// Beyond it, WAL that only failing storages lack is deleted, and their WAL archive has a gap.
     /// WAL for a storage that works is deleted only if the disk is almost full.
-    #[arg(long, value_name = "SIZE", default_value = "4GB", value_parser = spool)]
+    #[arg(long, value_name = "SIZE", default_value = "4GB", value_parser = parse_spool_size)]
     pub log_spool: u64,
     /// URL at which browsers and scripts reach Mainstay, if different from --listen
     #[arg(long, value_name = "URL")]
@@ -137,7 +137,7 @@ pub struct Up {
     pub acme: AcmeFlags,
     /// Delay before retrying a failed backup copy, such as 10m; the delay is multiplied by 4 after
     /// each retry
-    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = delay)]
+    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_delay)]
     pub copy_again_after: u32,
     /// Directory in which project owners may add storages; may be repeated [default:
     /// DATA_DIR/storages]
@@ -147,7 +147,7 @@ pub struct Up {
         env = "MAINSTAY_STORAGE_ROOTS",
         value_delimiter = ':'
     )]
-    #[arg(value_parser = super::listed_dir)]
+    #[arg(value_parser = super::parse_dir)]
     pub storage_roots: Vec<PathBuf>,
     /// Log filter, such as debug or info,mainstay_control=debug
     #[arg(long, value_name = "FILTER", default_value = "info")]
@@ -156,8 +156,8 @@ pub struct Up {
     pub testing: super::testing::TestFlags,
 }
 
-/// Bytes. A number alone is MiB.
-fn spool(text: &str) -> Result<u64, String> {
+/// Parses a size into bytes. A plain number means MiB.
+fn parse_spool_size(text: &str) -> Result<u64, String> {
     let size = if text.bytes().all(|b| b.is_ascii_digit()) {
         format!("{text}MB")
     } else {
@@ -168,9 +168,10 @@ fn spool(text: &str) -> Result<u64, String> {
         .ok_or_else(|| "expected a size such as 4GB, at least 32MB".into())
 }
 
-/// Seconds.
-fn delay(text: &str) -> Result<u32, String> {
-    let seconds = super::duration(text).ok().and_then(|time| u32::try_from(time.as_secs()).ok());
+/// Parses a delay into seconds.
+fn parse_delay(text: &str) -> Result<u32, String> {
+    let seconds =
+        super::parse_duration(text).ok().and_then(|time| u32::try_from(time.as_secs()).ok());
     seconds
         .filter(|seconds| *seconds <= 86_400)
         .ok_or_else(|| "expected seconds or a duration such as 10m, at most one day".into())
@@ -203,12 +204,12 @@ pub struct Down {
 }
 
 impl Down {
-    /// The service's options are not parsed as a whole: a mistake in another one must not keep the
-    /// databases from stopping.
+    /// Returns the data directory from the flag or from the service's options. Those are not parsed
+    /// as a whole, because a mistake in another option must not keep the databases from stopping.
     pub fn named_data_dir(&self) -> Option<PathBuf> {
         let joined = self.up_options.iter().find_map(|word| word.strip_prefix("--data-dir="));
-        let apart = self.up_options.iter().skip_while(|word| *word != "--data-dir").nth(1);
-        self.data_dir.clone().or(joined.map(PathBuf::from)).or(apart.map(PathBuf::from))
+        let separate = self.up_options.iter().skip_while(|word| *word != "--data-dir").nth(1);
+        self.data_dir.clone().or(joined.map(PathBuf::from)).or(separate.map(PathBuf::from))
     }
 }
 
@@ -230,7 +231,7 @@ pub struct Demo {
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
     /// Additional directory with unpacked engine packages; may be repeated
-    #[arg(long = "engine-dir", value_name = "DIR", env = "MAINSTAY_ENGINE_DIRS", value_delimiter = ':', value_parser = super::listed_dir)]
+    #[arg(long = "engine-dir", value_name = "DIR", env = "MAINSTAY_ENGINE_DIRS", value_delimiter = ':', value_parser = super::parse_dir)]
     pub engine_dirs: Vec<PathBuf>,
     /// Number of rows of sample data to write
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(100..=10_000_000))]

@@ -39,7 +39,7 @@ Examples:
     )]
     Set {
         #[command(flatten)]
-        one: One,
+        target: ProviderArgs,
         #[command(flatten)]
         settings: Settings,
     },
@@ -47,15 +47,15 @@ Examples:
     #[command(
         after_help = "It cannot tell whether the credentials may create machines.\n\nExample:\n  mainstay provider check hz"
     )]
-    Check(One),
+    Check(ProviderArgs),
     /// List the regions of a provider
     #[command(after_help = "Example:\n  mainstay provider regions hz")]
-    Regions(Which),
+    Regions(OptionalProviderArgs),
     /// List the plans of a provider in a region, with their prices
     #[command(after_help = "Example:\n  mainstay provider plans hz --region fsn1")]
     Plans {
         #[command(flatten)]
-        which: Which,
+        target: OptionalProviderArgs,
         /// Region, as listed by `mainstay provider regions`
         #[arg(long)]
         region: String,
@@ -78,7 +78,7 @@ Examples:
     #[command(after_help = "Example:\n  mainstay provider remove hz")]
     Remove {
         #[command(flatten)]
-        one: One,
+        target: ProviderArgs,
         /// Remove it although it has machines; they keep running and costing money, and their
         /// firewall is no longer updated
         #[arg(long)]
@@ -87,13 +87,13 @@ Examples:
 }
 
 #[derive(Debug, Args)]
-pub struct One {
+pub struct ProviderArgs {
     /// Provider name or ID
     pub provider: String,
 }
 
 #[derive(Debug, Args)]
-pub struct Which {
+pub struct OptionalProviderArgs {
     /// Provider name or ID [default: the only provider]
     pub provider: Option<String>,
 }
@@ -122,7 +122,7 @@ pub struct Settings {
     pub max_machines: Option<u32>,
 }
 
-// For commands that have a --plan.
+// The options that rent machines, for commands that also have a `--plan`.
 #[derive(Debug, Args)]
 pub struct NewMachines {
     /// Rent a machine for each new node from this provider; --plan is then one of

@@ -1,6 +1,6 @@
-//! `recover`
+//! `mainstay recover`
 
-use super::nouns::Place;
+use super::storage::LocationArgs;
 use clap::{Args, ValueEnum};
 use std::{net::IpAddr, path::PathBuf};
 
@@ -50,7 +50,7 @@ pub struct Recover {
     #[arg(long, value_name = "FILE")]
     pub key: PathBuf,
     #[command(flatten)]
-    pub all: All,
+    pub all: RecoverAllArgs,
     /// Name or ID of the cluster to restore
     #[arg(long, value_name = "NAME", conflicts_with = "control_plane")]
     pub cluster: Option<String>,
@@ -74,17 +74,17 @@ pub struct Recover {
     #[arg(long)]
     pub control_plane: bool,
     /// Additional directory with unpacked engine packages; may be repeated
-    #[arg(long = "engine-dir", value_name = "DIR", env = "MAINSTAY_ENGINE_DIRS", value_delimiter = ':', value_parser = super::listed_dir)]
+    #[arg(long = "engine-dir", value_name = "DIR", env = "MAINSTAY_ENGINE_DIRS", value_delimiter = ':', value_parser = super::parse_dir)]
     pub engine_dirs: Vec<PathBuf>,
     #[command(flatten)]
-    pub source: super::engine::Source,
+    pub source: super::engine::BuildSourceArgs,
     #[command(flatten)]
-    pub place: Option<Place>,
+    pub place: Option<LocationArgs>,
 }
 
 #[derive(Debug, Args)]
 #[group(skip)]
-pub struct All {
+pub struct RecoverAllArgs {
     /// Restore Mainstay and every lost cluster to an empty --data-dir
     #[arg(long = "all", id = "all", conflicts_with_all = ["cluster", "control_plane"])]
     pub is_wanted: bool,

@@ -52,7 +52,7 @@ Examples:
   mainstay rehearsal schedule off")]
     Schedule {
         /// daily, weekly, monthly (every 30 days), a number of days such as 14d, or off
-        #[arg(value_name = "INTERVAL", value_parser = interval)]
+        #[arg(value_name = "INTERVAL", value_parser = parse_interval)]
         every: Interval,
         /// Time of the first rehearsal; later ones begin at the same time of day [default: now]
         #[arg(long, value_name = "TIME")]
@@ -60,10 +60,11 @@ Examples:
     },
 }
 
-/// In days; `None` is off. Without the alias, clap would make the argument optional.
+/// The days between rehearsals, or `None` for no schedule. Without the alias, clap would make the
+/// argument optional.
 pub type Interval = Option<u32>;
 
-fn interval(text: &str) -> Result<Interval, String> {
+fn parse_interval(text: &str) -> Result<Interval, String> {
     match text.trim().to_ascii_lowercase().as_str() {
         "off" | "never" => Ok(None),
         "daily" => Ok(Some(1)),
@@ -71,7 +72,7 @@ fn interval(text: &str) -> Result<Interval, String> {
         "monthly" => Ok(Some(30)),
         days => {
             let days =
-                super::schedule::days_long(days).ok().and_then(|days| u32::try_from(days).ok());
+                super::schedule::parse_days(days).ok().and_then(|days| u32::try_from(days).ok());
             days.map(Some).ok_or_else(|| {
                 "expected daily, weekly, monthly, a number of days such as 14d, or off".into()
             })

@@ -19,9 +19,9 @@ pub struct Resize {
     /// Cluster name or ID
     pub cluster: String,
     #[command(flatten)]
-    pub size: Size,
+    pub size: SizeArgs,
     #[command(flatten)]
-    pub when: When,
+    pub timing: WindowArgs,
 }
 
 /// Restart all nodes of a cluster, one at a time; a replica may become the primary
@@ -38,11 +38,11 @@ pub struct Restart {
     /// Cluster name or ID
     pub cluster: String,
     #[command(flatten)]
-    pub when: When,
+    pub timing: WindowArgs,
 }
 
 #[derive(Debug, Args)]
-pub struct Size {
+pub struct SizeArgs {
     /// Plan that sets the size, as listed by `mainstay plan list`
     #[arg(long, conflicts_with_all = ["cpus", "memory", "disk"])]
     pub plan: Option<String>,
@@ -50,16 +50,17 @@ pub struct Size {
     #[arg(long, value_name = "NUMBER")]
     cpus: Option<u64>,
     /// Memory, such as 8GB [default: as the cluster's nodes have now]
-    #[arg(long, value_name = "SIZE", value_parser = bytes)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     memory: Option<u64>,
     /// Disk space, such as 100GB; checked, but not enforced [default: as the cluster's nodes have
     /// now]
-    #[arg(long, value_name = "SIZE", value_parser = bytes)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     disk: Option<u64>,
 }
 
-impl Size {
-    pub fn given(self) -> Option<NodeSize> {
+impl SizeArgs {
+    /// Returns the size, or `None` if no option is given.
+    pub fn requested_size(self) -> Option<NodeSize> {
         Some(NodeSize {
             plan: self.plan,
             cpus: self.cpus,
@@ -70,12 +71,12 @@ impl Size {
     }
 }
 
-fn bytes(text: &str) -> Result<u64, String> {
+fn parse_size(text: &str) -> Result<u64, String> {
     amount::parse_size(text).ok_or_else(|| "expected a size such as 512MB or 8GB".into())
 }
 
 #[derive(Debug, Args)]
-pub struct When {
+pub struct WindowArgs {
     /// Wait for this maintenance window, such as 'sun 03:00-05:00'
     #[arg(long, value_name = "DAYS FROM-TO")]
     pub window: Option<String>,

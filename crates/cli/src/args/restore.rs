@@ -1,6 +1,6 @@
 //! `mainstay restore …`
 
-use super::OfCluster;
+use super::ClusterFilter;
 use clap::{ArgGroup, Args, Subcommand};
 use std::path::PathBuf;
 
@@ -16,7 +16,7 @@ pub enum Verb {
     #[command(
         after_help = "Examples:\n  mainstay restore plan bk_… --to shop\n  mainstay restore plan bk_… --new shop-copy\n  mainstay restore plan --until 'yesterday 14:05' --to shop"
     )]
-    Plan(Wanted),
+    Plan(RestoreOptions),
     /// Restore a backup to an existing cluster or to a new one
     #[command(after_help = "\
 With --to, a safety backup of the cluster is made first. Then the backup is restored next to the live data
@@ -37,7 +37,7 @@ Examples:
   mainstay restore run latest --from-cluster shop --new shop-copy
   mainstay restore run --until '2026-11-30 14:05:00' --to shop
   mainstay restore run --until '2026-11-30 14:05 Europe/Berlin' --from-cluster shop --new shop-before")]
-    Run(Wanted),
+    Run(RestoreOptions),
     /// Restore one table, one database or some keys into a running cluster, or a table to a file
     #[command(after_help = "\
 The backup is restored to a temporary instance, and the table is copied from there with its indexes, constraints, owner
@@ -59,16 +59,16 @@ Examples:
     #[command(
         after_help = "Mainstay does not run attached clusters, so you do the steps. In a pipe, all are printed at once.\n\nExample:\n  mainstay restore steps bk_…"
     )]
-    Steps(super::backup::Selector),
+    Steps(super::backup::BackupSelector),
     /// List the restores of the project or of one cluster
     #[command(after_help = "Examples:\n  mainstay restore list\n  mainstay restore list shop")]
     List {
         #[command(flatten)]
-        of: OfCluster,
+        filter: ClusterFilter,
     },
     /// Show a restore
     #[command(after_help = "Example:\n  mainstay restore show rs_…")]
-    Show(One),
+    Show(RestoreArgs),
     /// Undo a restore: return to the data that it replaced
     #[command(after_help = "\
 Data written since the restore is also kept. To return to that data, run this command again.
@@ -76,12 +76,12 @@ After a restore with --delta, the undo is a delta restore of the safety backup.
 
 Example:
   mainstay restore undo rs_…")]
-    Undo(One),
+    Undo(RestoreArgs),
 }
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("target").required(true))]
-pub struct Wanted {
+pub struct RestoreOptions {
     /// Backup ID, or `latest` for the newest good backup of the source cluster [default: the newest
     /// backup before --until]
     #[arg(required_unless_present = "until")]
@@ -170,7 +170,7 @@ pub struct Extract {
 }
 
 #[derive(Debug, Args)]
-pub struct One {
+pub struct RestoreArgs {
     /// Restore ID
     pub restore: String,
 }

@@ -1,6 +1,6 @@
 //! `mainstay schedule …`
 
-use super::{List, OfCluster, names};
+use super::{ClusterFilter, List, parse_names};
 use clap::{Args, Subcommand};
 use mainstay_model::{
     amount,
@@ -37,24 +37,24 @@ Examples:
     Set(Set),
     /// Show a schedule, its next runs, and the results of the last runs
     #[command(after_help = "Example:\n  mainstay schedule show shop")]
-    Show(One),
+    Show(ScheduleArgs),
     /// List the schedules of the project, a cluster or a group
     #[command(
         after_help = "Examples:\n  mainstay schedule list shop\n  mainstay schedule list --group store"
     )]
     List {
         #[command(flatten)]
-        of: OfCluster,
+        filter: ClusterFilter,
         /// Group name or ID
         #[arg(long, value_name = "GROUP", conflicts_with_all = ["of_cluster", "cluster_named"])]
         group: Option<String>,
     },
     /// Pause a schedule: no backups are made until it is resumed
     #[command(after_help = "Example:\n  mainstay schedule pause shop --name office")]
-    Pause(One),
+    Pause(ScheduleArgs),
     /// Resume a paused schedule; missed backups are not made later
     #[command(after_help = "Example:\n  mainstay schedule resume shop --name office")]
-    Resume(One),
+    Resume(ScheduleArgs),
     /// Show when a schedule would run, without saving it
     #[command(after_help = "\
 Options that you omit are taken from the existing schedule. If the schedule does not exist, the defaults are used.
@@ -70,11 +70,11 @@ Example:
     },
     /// Remove a schedule; its backups are kept
     #[command(after_help = "Example:\n  mainstay schedule remove shop --name office")]
-    Remove(One),
+    Remove(ScheduleArgs),
 }
 
 #[derive(Debug, Args)]
-pub struct One {
+pub struct ScheduleArgs {
     /// Cluster name or ID, or schedule ID
     #[arg(required_unless_present = "group", conflicts_with = "group")]
     pub cluster: Option<String>,
@@ -98,27 +98,27 @@ pub struct Set {
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
     /// Days of the week, such as mon-fri or mon,wed; "every" for all days
-    #[arg(long, value_name = "DAYS", value_parser = days)]
+    #[arg(long, value_name = "DAYS", value_parser = parse_weekdays)]
     pub days: Option<BTreeSet<Weekday>>,
     /// Times of day, such as 03:30 or 03:00,15:00; "every" for every hour
-    #[arg(long, visible_alias = "hours", value_name = "TIMES", value_parser = times)]
+    #[arg(long, visible_alias = "hours", value_name = "TIMES", value_parser = parse_times)]
     pub times: Option<BTreeSet<TimeOfDay>>,
     /// Time zone, such as Europe/Berlin
     #[arg(long, value_name = "ZONE")]
     pub time_zone: Option<String>,
     #[command(flatten)]
-    pub keep: Keep,
+    pub retention: RetentionArgs,
     /// Backup storage to write to; may be repeated
-    #[arg(long = "storage", value_name = "STORAGE", value_parser = names)]
+    #[arg(long = "storage", value_name = "STORAGE", value_parser = parse_names)]
     pub storages: Vec<List>,
     /// Shorter retention in days for the copies in one storage, such as local=7; may be repeated
-    #[arg(long = "copy-retention", value_name = "STORAGE=DAYS", value_parser = super::backup::copies_days)]
+    #[arg(long = "copy-retention", value_name = "STORAGE=DAYS", value_parser = super::backup::parse_copy_retentions)]
     pub copy_retention: Vec<List<(String, i64)>>,
     /// Remove the --copy-retention rules, so that all copies are kept as long as the backup
     #[arg(long, conflicts_with = "copy_retention")]
     pub no_copy_retention: bool,
     /// If the previous backup is still running: skip this run, or queue it [default: skip]
-    #[arg(long, value_name = "skip|queue", value_parser = overlap)]
+    #[arg(long, value_name = "skip|queue", value_parser = parse_overlap)]
     pub overlap: Option<OverlapPolicy>,
     /// Stop all nodes for a short time for each backup, so that it has RabbitMQ's messages
     #[arg(long)]
@@ -128,101 +128,106 @@ pub struct Set {
     pub no_stop_nodes: bool,
 }
 
-/// Rules of retention. A backup stays as long as any of them keeps it; one that is not named stays
-/// as it is.
+/// The retention rules. A backup is kept as long as any rule keeps it. A rule that is not given
+/// stays unchanged.
 #[derive(Debug, Args)]
-pub struct Keep {
+pub struct RetentionArgs {
     /// Days to keep each backup, such as 30 or 2w; "none" removes this rule
-    #[arg(long, value_name = "DAYS", allow_negative_numbers = true, value_parser = some_days)]
+    #[arg(long, value_name = "DAYS", allow_negative_numbers = true, value_parser = parse_days_rule)]
     pub retention_days: Option<Rule<i64>>,
     /// Number of newest backups to keep, regardless of age; "none" removes this rule
-    #[arg(long, value_name = "N", value_parser = rule::<u32>)]
+    #[arg(long, value_name = "N", value_parser = parse_count_rule::<u32>)]
     pub keep_last: Option<Rule<u32>>,
     /// Number of hourly, daily, weekly, monthly and yearly backups to keep; "none" removes this
     /// rule
     ///
     /// For example, daily=7,weekly=4 keeps the newest backup of each of 7 days and of each of 4
     /// weeks.
-    #[arg(long, value_name = "RULES", value_parser = gfs)]
+    #[arg(long, value_name = "RULES", value_parser = parse_gfs_rule)]
     pub gfs: Option<Rule<Gfs>>,
     /// Keep the newest backups up to this total size, such as 200GB; "none" removes this rule
     ///
     /// The total size can be larger, because other rules may keep more backups.
-    #[arg(long, visible_alias = "keep-size", value_name = "SIZE", value_parser = size)]
+    #[arg(long, visible_alias = "keep-size", value_name = "SIZE", value_parser = parse_size_rule)]
     pub max_size: Option<Rule<u64>>,
 }
 
-/// Set, or taken away with `none`.
+/// The new value of a retention rule, or `None` if `none` removes the rule.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Rule<T>(pub Option<T>);
 
-fn named<T>(text: &str, read: impl FnOnce(&str) -> Result<T, String>) -> Result<Rule<T>, String> {
-    if text == "none" { Ok(Rule(None)) } else { read(text).map(|v| Rule(Some(v))) }
+/// Parses `none`, or else a value with `parse`.
+fn parse_rule<T>(
+    text: &str,
+    parse: impl FnOnce(&str) -> Result<T, String>,
+) -> Result<Rule<T>, String> {
+    if text == "none" { Ok(Rule(None)) } else { parse(text).map(|value| Rule(Some(value))) }
 }
 
-fn rule<T: std::str::FromStr>(text: &str) -> Result<Rule<T>, String> {
-    named(text, |text| text.parse().map_err(|_| "expected a number, or \"none\"".into()))
+fn parse_count_rule<T: std::str::FromStr>(text: &str) -> Result<Rule<T>, String> {
+    parse_rule(text, |text| text.parse().map_err(|_| "expected a number, or \"none\"".into()))
 }
 
-fn some_days(text: &str) -> Result<Rule<i64>, String> {
-    named(text, days_long)
+fn parse_days_rule(text: &str) -> Result<Rule<i64>, String> {
+    parse_rule(text, parse_days)
 }
 
-/// Whole days: `30`, `30 days`, `2w`.
-pub fn days_long(text: &str) -> Result<i64, String> {
-    const DAY: u64 = 86_400_000;
-    let long = || {
+/// Parses a whole number of days, such as `30`, `30 days` or `2w`.
+pub fn parse_days(text: &str) -> Result<i64, String> {
+    const DAY_MS: u64 = 86_400_000;
+    let ms = || {
         amount::parse_duration(text)
-            .filter(|long| *long > 0 && long.is_multiple_of(DAY))
-            .map(|long| (long / DAY) as i64)
+            .filter(|with_unit| *with_unit > 0 && with_unit.is_multiple_of(DAY_MS))
+            .map(|ms| (ms / DAY_MS) as i64)
     };
     text.trim()
         .parse()
         .ok()
-        .or_else(long)
+        .or_else(ms)
         .ok_or_else(|| "expected a number of days, such as 30 or 2w".into())
 }
 
-fn size(text: &str) -> Result<Rule<u64>, String> {
-    named(text, |text| {
+fn parse_size_rule(text: &str) -> Result<Rule<u64>, String> {
+    parse_rule(text, |text| {
         amount::parse_size(text).ok_or_else(|| "expected a size such as 200GB, or \"none\"".into())
     })
 }
 
-fn gfs(text: &str) -> Result<Rule<Gfs>, String> {
-    const KNOWN: &str =
+fn parse_gfs_rule(text: &str) -> Result<Rule<Gfs>, String> {
+    const EXPECTED: &str =
         "expected one or more of hourly=N,daily=N,weekly=N,monthly=N,yearly=N, or \"none\"";
-    let read = |text: &str| {
+    let parse = |text: &str| {
         let mut gfs = Gfs::default();
-        for one in text::split_list(text) {
-            let (name, count) = one.split_once('=').ok_or(KNOWN)?;
-            let count = count.parse().map_err(|_| KNOWN)?;
+        for pair in text::split_list(text) {
+            let (name, count) = pair.split_once('=').ok_or(EXPECTED)?;
+            let count = count.parse().map_err(|_| EXPECTED)?;
             let rule = match name {
                 "hourly" => &mut gfs.hourly,
                 "daily" => &mut gfs.daily,
                 "weekly" => &mut gfs.weekly,
                 "monthly" => &mut gfs.monthly,
                 "yearly" => &mut gfs.yearly,
-                _ => return Err(KNOWN.to_owned()),
+                _ => return Err(EXPECTED.to_owned()),
             };
             *rule = count;
         }
-        if gfs == Gfs::default() { Err(KNOWN.into()) } else { Ok(gfs) }
+        if gfs == Gfs::default() { Err(EXPECTED.into()) } else { Ok(gfs) }
     };
-    named(text, read)
+    parse_rule(text, parse)
 }
 
-fn overlap(text: &str) -> Result<OverlapPolicy, String> {
-    let found =
-        [OverlapPolicy::Skip, OverlapPolicy::Queue].into_iter().find(|o| o.as_str() == text);
+fn parse_overlap(text: &str) -> Result<OverlapPolicy, String> {
+    let found = [OverlapPolicy::Skip, OverlapPolicy::Queue]
+        .into_iter()
+        .find(|policy| policy.as_str() == text);
     found.ok_or_else(|| "expected skip or queue".into())
 }
 
-fn days(text: &str) -> Result<BTreeSet<Weekday>, String> {
+fn parse_weekdays(text: &str) -> Result<BTreeSet<Weekday>, String> {
     timing::parse_days(text).map_err(|e| e.message)
 }
 
-pub fn times(text: &str) -> Result<BTreeSet<TimeOfDay>, String> {
+pub fn parse_times(text: &str) -> Result<BTreeSet<TimeOfDay>, String> {
     timing::parse_times(text).map_err(|e| e.message)
 }
 
@@ -232,37 +237,37 @@ mod tests {
 
     #[test]
     fn rules_of_retention_as_they_are_typed() {
-        assert_eq!(rule::<u32>("48"), Ok(Rule(Some(48))));
-        assert_eq!(some_days("none"), Ok(Rule(None)));
+        assert_eq!(parse_count_rule::<u32>("48"), Ok(Rule(Some(48))));
+        assert_eq!(parse_days_rule("none"), Ok(Rule(None)));
         for (typed, days) in [("30", 30), ("30d", 30), ("30 days", 30), ("2w", 14), ("-1", -1)] {
-            assert_eq!(some_days(typed), Ok(Rule(Some(days))), "{typed}");
+            assert_eq!(parse_days_rule(typed), Ok(Rule(Some(days))), "{typed}");
         }
-        assert!(some_days("36h").is_err());
-        assert!(some_days("soon").is_err());
-        assert_eq!(size("2GiB"), Ok(Rule(Some(2 << 30))));
+        assert!(parse_days_rule("36h").is_err());
+        assert!(parse_days_rule("soon").is_err());
+        assert_eq!(parse_size_rule("2GiB"), Ok(Rule(Some(2 << 30))));
         assert_eq!(
-            gfs("daily=7, weekly=4"),
+            parse_gfs_rule("daily=7, weekly=4"),
             Ok(Rule(Some(Gfs { daily: 7, weekly: 4, ..Gfs::default() })))
         );
         for bad in ["", "daily", "daily=x", "fortnightly=1", "daily=-1"] {
-            assert!(gfs(bad).is_err(), "{bad}");
+            assert!(parse_gfs_rule(bad).is_err(), "{bad}");
         }
-        assert!(rule::<u32>("-1").is_err());
-        assert!(size("much").is_err());
+        assert!(parse_count_rule::<u32>("-1").is_err());
+        assert!(parse_size_rule("much").is_err());
     }
 
     #[test]
     fn how_long_copies_stay_as_it_is_typed() {
-        use crate::args::backup::{copies_days, copy_days};
-        assert_eq!(copy_days("local=7"), Ok(("local".into(), 7)));
+        use crate::args::backup::{parse_copy_retention, parse_copy_retentions};
+        assert_eq!(parse_copy_retention("local=7"), Ok(("local".into(), 7)));
         for bad in ["", "local", "=7", "local=", "local=week", "7"] {
-            assert!(copy_days(bad).is_err(), "{bad}");
-            assert!(copies_days(bad).is_err(), "{bad}");
+            assert!(parse_copy_retention(bad).is_err(), "{bad}");
+            assert!(parse_copy_retentions(bad).is_err(), "{bad}");
         }
         for both in ["local=7,far=30", "local=7; far=30 days", "local=7 far=30", "local=1w\nfar=30"]
         {
             assert_eq!(
-                copies_days(both),
+                parse_copy_retentions(both),
                 Ok(vec![("local".into(), 7), ("far".into(), 30)]),
                 "{both}"
             );
@@ -272,9 +277,9 @@ mod tests {
     #[test]
     fn what_overlaps_is_left_out_or_waits() {
         assert_eq!(
-            (overlap("skip"), overlap("queue")),
+            (parse_overlap("skip"), parse_overlap("queue")),
             (Ok(OverlapPolicy::Skip), Ok(OverlapPolicy::Queue))
         );
-        assert!(["", "Queue", "both"].into_iter().all(|bad| overlap(bad).is_err()));
+        assert!(["", "Queue", "both"].into_iter().all(|bad| parse_overlap(bad).is_err()));
     }
 }

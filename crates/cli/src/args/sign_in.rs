@@ -1,6 +1,6 @@
-//! `login` and `second-factor`.
+//! `mainstay login` and `mainstay second-factor …`
 
-use super::people::OneUser;
+use super::people::UserArgs;
 use clap::{Args, Subcommand};
 
 #[derive(Debug, Args)]
@@ -54,5 +54,5 @@ Example:
     /// Remove the second factor of a user who has lost it, and sign the user out (administrators
     /// only)
     #[command(after_help = "Example:\n  mainstay second-factor reset ada")]
-    Reset(OneUser),
+    Reset(UserArgs),
 }

@@ -1,6 +1,6 @@
 //! `mainstay sso …`
 
-use super::nouns::roles;
+use super::people::role_parser;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
@@ -31,7 +31,7 @@ Example:
         /// Name of the group, as the provider sends it; dba also matches the path /dba
         group: String,
         /// Role in the project; each role has all permissions of the roles listed before it
-        #[arg(long, value_parser = roles(), required_unless_present = "administrator")]
+        #[arg(long, value_parser = role_parser(), required_unless_present = "administrator")]
         role: Option<String>,
         /// Make the members administrators of the whole installation
         #[arg(long, conflicts_with = "role")]

@@ -34,7 +34,7 @@ pub struct Upgrade {
     #[arg(long, value_name = "VERSION")]
     pub to: Option<String>,
     #[command(flatten)]
-    pub with: super::engine::With,
+    pub with: super::engine::ExtensionArgs,
     /// Only test the upgrade on the newest backup; the cluster is not changed
     #[arg(long, requires = "to")]
     pub rehearse: bool,

@@ -10,7 +10,7 @@ use mainstay_api_types::{Alert, PatchThresholds, Threshold, routes};
 
 pub(crate) async fn run(s: &Session, verb: AlertVerb) -> Outcome {
     match verb {
-        AlertVerb::List { of, state } => list(s, of.name().as_deref(), state).await?,
+        AlertVerb::List { filter, state } => list(s, filter.name().as_deref(), state).await?,
         AlertVerb::Show(a) => show(s, s.get(routes::show_alert(&a.alert)).await?)?,
         AlertVerb::Acknowledge(a) => acknowledge(s, &a.alert).await?,
         AlertVerb::Thresholds(a) => thresholds(s, a).await?,

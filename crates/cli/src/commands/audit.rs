@@ -1,7 +1,7 @@
 //! `mainstay audit …`
 
 use crate::{
-    args::nouns::{AuditFilters, AuditVerb},
+    args::audit::{AuditFilters, AuditVerb},
     exit::{Exit, Failure, Outcome},
     input,
     output::{Row, Show, local, note},

@@ -23,8 +23,8 @@ use serde::{Serialize, de::DeserializeOwned};
 pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::Create(a) => create(s, a).await,
-        Verb::List { of, status, kind } => {
-            list(s, of.name(), &[("status", status), ("kind", kind)]).await
+        Verb::List { filter, status, kind } => {
+            list(s, filter.name(), &[("status", status), ("kind", kind)]).await
         }
         Verb::Show(a) => show(s, &resolve(s, a).await?).await,
         Verb::Verify(a) => {

@@ -1,7 +1,7 @@
 //! Finds the backup that the arguments select: by its ID, or as the latest one of a cluster.
 
 use crate::{
-    args::backup::Selector,
+    args::backup::BackupSelector,
     exit::{Failure, Outcome},
     output::{local, note},
     session::Session,
@@ -11,7 +11,7 @@ use mainstay_model::restore::is_latest;
 use std::fmt::Display;
 
 /// The ID of the selected backup.
-pub(super) async fn resolve(s: &Session, selector: Selector) -> Outcome<String> {
+pub(super) async fn resolve(s: &Session, selector: BackupSelector) -> Outcome<String> {
     match (is_latest(&selector.backup), selector.from_cluster) {
         (false, None) => Ok(selector.backup),
         (false, Some(_)) => {

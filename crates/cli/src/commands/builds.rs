@@ -1,7 +1,7 @@
 //! `mainstay engine install`, `update`, `verify`, `remove` and `list --available`
 
 use crate::{
-    args::engine::{Install, With},
+    args::engine::{ExtensionArgs, Install},
     exit::{Exit, Failure, Outcome},
     output::{Format, Row, Show, clean, note, word},
     progress::byte_bar,
@@ -56,7 +56,7 @@ pub(crate) async fn update(s: &Session, engine: Option<String>) -> Outcome<()> {
 }
 
 /// The engines as the API takes them. Extensions go to those of them that have builds with any.
-pub fn specs(engines: &[Vec<String>], with: &With, known: &[EngineBuild]) -> Vec<String> {
+pub fn specs(engines: &[Vec<String>], with: &ExtensionArgs, known: &[EngineBuild]) -> Vec<String> {
     let mut specs: Vec<String> = vec![];
     for word in engines.iter().flatten() {
         // `postgres 18` means one engine.
@@ -178,7 +178,7 @@ pub(crate) async fn verify(s: &Session, engines: Vec<String>) -> Outcome {
     } else {
         vec![]
     };
-    for spec in specs(&[engines], &With::default(), &[]) {
+    for spec in specs(&[engines], &ExtensionArgs::default(), &[]) {
         let found = build::matching_builds(&spec, &installed);
         // The server says why there is none.
         ids.extend(if found.is_empty() {

@@ -5,7 +5,7 @@ use super::builds::specs;
 use crate::{
     args::{
         Common,
-        engine::{Bundle, Install, Source, With},
+        engine::{BuildSourceArgs, Bundle, ExtensionArgs, Install},
     },
     catalogue::load_catalogue,
     exit::{Exit, Failure, Outcome},
@@ -76,7 +76,7 @@ async fn download_to_file(common: &Common, a: Bundle) -> Outcome {
 }
 
 async fn download_to_dir(common: &Common, a: &Install, dir: &Path) -> Outcome {
-    let catalogue = load_catalogue(&Source::of_environment().map_err(Failure::usage)?)?;
+    let catalogue = load_catalogue(&BuildSourceArgs::from_environment().map_err(Failure::usage)?)?;
     let builds = choose(&catalogue, &a.engines, &a.with, ARCH)?;
     let dir = std::path::absolute(dir).map_err(Error::from)?;
     let [build] = builds.as_slice() else { return Err(Failure::usage("--into takes one engine")) };
@@ -125,7 +125,7 @@ fn entry(build: &Build) -> EngineBuild {
 fn choose(
     catalogue: &Catalogue,
     engines: &[Vec<String>],
-    with: &With,
+    with: &ExtensionArgs,
     arch: &str,
 ) -> Outcome<Vec<Build>> {
     let known: Vec<EngineBuild> =

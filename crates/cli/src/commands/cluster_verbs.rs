@@ -7,7 +7,7 @@ use super::{
     upgrade,
 };
 use crate::{
-    args::cluster::{Create, Delete, ExtraEndpoint, Switch, Switched, Verb},
+    args::cluster::{Create, Delete, ExtraEndpoint, Switch, SwitchArgs, Verb},
     exit::{Exit, Failure, Outcome},
     input,
     output::{
@@ -32,19 +32,19 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Create(a) => create(s, *a).await,
         Verb::Attach(a) => super::attached::attach(s, a).await,
         Verb::List { deleted } => list(s, deleted).await,
-        Verb::Show { named, explain_failover: false } => show(s, &named.name).await,
-        Verb::Show { named, explain_failover: true } => {
-            coordination::explain(s, &get(s, &named.name).await?)
+        Verb::Show { cluster, explain_failover: false } => show(s, &cluster.name).await,
+        Verb::Show { cluster, explain_failover: true } => {
+            coordination::explain(s, &get(s, &cluster.name).await?)
         }
-        Verb::Replication { named, mode } => {
+        Verb::Replication { cluster, mode } => {
             let body = PatchCluster {
                 replication: serde_json::from_value(mode.into()).ok(),
                 ..PatchCluster::default()
             };
             let changed = s
                 .at_once(
-                    routes::patch_cluster(&named.name, &body),
-                    &format!("change the replication of {}", named.name),
+                    routes::patch_cluster(&cluster.name, &body),
+                    &format!("change the replication of {}", cluster.name),
                 )
                 .await?;
             changed.map_or(Ok(Exit::Done), |c| shown(s, &c))
@@ -54,10 +54,10 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::BackupPolicy(a) => recycle_bin::policy(s, a).await,
         Verb::Assertions(a) => assertions::run(s, a).await,
         Verb::Stop(a) => stop(s, &a.name).await,
-        Verb::Start(a) if a.empty => start_empty(s, &a.named.name).await,
-        Verb::Start(a) => show_after(s, routes::start_cluster(&a.named.name)).await,
+        Verb::Start(a) if a.empty => start_empty(s, &a.cluster.name).await,
+        Verb::Start(a) => show_after(s, routes::start_cluster(&a.cluster.name)).await,
         Verb::Storages(a) => super::offsite::cluster_storages(s, a).await,
-        Verb::Restart(a) => super::resize::run(s, &a.cluster, None, a.when).await,
+        Verb::Restart(a) => super::resize::run(s, &a.cluster, None, a.timing).await,
         Verb::Resize(a) => super::resize::resize(s, a).await,
         Verb::Maintenance(a) => super::maintenance::run(s, a).await,
         Verb::Shards(a) => shards::run(s, a).await,
@@ -77,7 +77,7 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::ExtraEndpoint(a) => set_or_show_extra_endpoint(s, a).await,
         Verb::Connect(a) => connect::run(s, a).await,
         Verb::Resync(a) => resync(s, &a.name, a.nodes.concat(), a.rewind).await,
-        Verb::Repair(a) => super::repair::run(s, &a.named.name).await,
+        Verb::Repair(a) => super::repair::run(s, &a.cluster.name).await,
         Verb::Protect(a) => {
             let on = a.state == Switch::On;
             switch(
@@ -194,7 +194,7 @@ async fn create(s: &Session, mut a: Create) -> Outcome {
             .map(|cidr| AllowListEntry { cidr, note: String::new() })
             .collect(),
         require_tls: a.require_tls,
-        maintenance_window: a.maintenance.given(),
+        maintenance_window: a.maintenance.requested_change(),
         schedule: first_schedule(a.schedule),
         storages: (!a.storages.is_empty()).then(|| a.storages.concat()),
         point_in_time: a.pitr.then(|| SetPointInTime { on: true, ..SetPointInTime::default() }),
@@ -224,7 +224,10 @@ async fn pooling(s: &Session, a: crate::args::pooling::Pooling) -> Outcome {
         serde_json::from_value(if a.mode == "on" { "transaction" } else { &a.mode }.into()).ok();
     show_after(
         s,
-        routes::set_pooling(&a.named.name, &mainstay_api_types::SetPooling { mode, size: a.size }),
+        routes::set_pooling(
+            &a.cluster.name,
+            &mainstay_api_types::SetPooling { mode, size: a.size },
+        ),
     )
     .await
 }
@@ -355,7 +358,7 @@ async fn resync(s: &Session, name: &str, nodes: Vec<String>, rewind: bool) -> Ou
     Ok(Exit::Done)
 }
 
-async fn switch(s: &Session, a: Switched, body: PatchCluster, what: &str) -> Outcome {
+async fn switch(s: &Session, a: SwitchArgs, body: PatchCluster, what: &str) -> Outcome {
     let act = if a.state == Switch::On { "enable" } else { "disable" };
     let changed = s
         .at_once(routes::patch_cluster(&a.name, &body), &format!("{act} {what} of {}", a.name))

@@ -12,7 +12,7 @@ use mainstay_api_types::{
 };
 
 pub(crate) async fn tls(s: &Session, a: Tls) -> Outcome {
-    let name = &a.named.name;
+    let name = &a.cluster.name;
     if let Some(mode) = a.mode {
         let ask = routes::set_tls(name, &SetTls { require_tls: mode == TlsMode::Require });
         if mode == TlsMode::Require {
@@ -38,8 +38,9 @@ pub(crate) async fn log(s: &Session, a: Connections) -> Outcome {
         ("refused", a.refused.then(|| "true".into())),
         ("lines", a.lines.map(|lines| lines.to_string())),
     ];
-    let log =
-        s.get(routes::show_connection_log(&a.named.name).with_query(&input::pairs(&query))).await?;
+    let log = s
+        .get(routes::show_connection_log(&a.cluster.name).with_query(&input::pairs(&query)))
+        .await?;
     s.show(&log)?;
     log.warnings.iter().for_each(|warning| note(format!("warning: {warning}")));
     Ok(Exit::Done)

@@ -2,7 +2,8 @@
 
 use crate::{
     args::db_user::{
-        Create, DatabaseVerb, DeleteDatabase, OneDatabase, OneUser, Rotate, Set, Slots, UserVerb,
+        Create, DatabaseArgs, DatabaseVerb, DbUserArgs, DeleteDatabase, Rotate, Set, Slots,
+        UserVerb,
     },
     exit::{Exit, Outcome},
     output::{Row, bytes, local, note, or_dash, yes_no},
@@ -17,7 +18,7 @@ use mainstay_model::{Time, amount::format_duration};
 pub(crate) async fn database(s: &Session, verb: DatabaseVerb) -> Outcome {
     let shown = match verb {
         DatabaseVerb::List(of) => of.cluster,
-        DatabaseVerb::Create(OneDatabase { cluster, database }) => {
+        DatabaseVerb::Create(DatabaseArgs { cluster, database }) => {
             let Some(_) = s
                 .perform(routes::create_database(&cluster, &CreateDatabase { name: database }))
                 .await?
@@ -27,7 +28,7 @@ pub(crate) async fn database(s: &Session, verb: DatabaseVerb) -> Outcome {
             cluster
         }
         DatabaseVerb::Delete(DeleteDatabase {
-            one: OneDatabase { cluster, database },
+            target: DatabaseArgs { cluster, database },
             skip_backup,
         }) => {
             let body =
@@ -52,34 +53,40 @@ pub(crate) async fn user(s: &Session, verb: UserVerb) -> Outcome {
         UserVerb::Create(a) => create(s, a).await?,
         UserVerb::Set(a) => set(s, a).await?,
         UserVerb::List(of) => list(s, &of.cluster).await?,
-        UserVerb::Credentials(one) => credentials(s, &one).await?,
+        UserVerb::Credentials(target) => credentials(s, &target).await?,
         UserVerb::Rotate(a) => rotate(s, a).await?,
-        UserVerb::EndOverlap(one)
-            if s.perform(routes::end_db_user_overlap(&one.cluster, &one.user)).await?.is_some() =>
+        UserVerb::EndOverlap(target)
+            if s.perform(routes::end_db_user_overlap(&target.cluster, &target.user))
+                .await?
+                .is_some() =>
         {
-            list(s, &one.cluster).await?
+            list(s, &target.cluster).await?
         }
-        UserVerb::Disable(one)
-            if s.perform(routes::disable_db_user(&one.cluster, &one.user)).await?.is_some() =>
+        UserVerb::Disable(target)
+            if s.perform(routes::disable_db_user(&target.cluster, &target.user))
+                .await?
+                .is_some() =>
         {
-            list(s, &one.cluster).await?
+            list(s, &target.cluster).await?
         }
-        UserVerb::Enable(one)
-            if s.perform(routes::enable_db_user(&one.cluster, &one.user)).await?.is_some() =>
+        UserVerb::Enable(target)
+            if s.perform(routes::enable_db_user(&target.cluster, &target.user))
+                .await?
+                .is_some() =>
         {
-            list(s, &one.cluster).await?
+            list(s, &target.cluster).await?
         }
         UserVerb::EndOverlap(_) | UserVerb::Disable(_) | UserVerb::Enable(_) => {}
-        UserVerb::Delete(one) => {
+        UserVerb::Delete(target) => {
             let ask = routes::delete_db_user(
-                &one.cluster,
-                &one.user,
-                &Confirm { confirm: Some(one.user.clone()) },
+                &target.cluster,
+                &target.user,
+                &Confirm { confirm: Some(target.user.clone()) },
             );
-            s.confirm_warned(&ask, &one.user).await?;
+            s.confirm_warned(&ask, &target.user).await?;
             if s.perform(ask).await?.is_some() {
-                note(format!("user {} deleted", one.user));
-                list(s, &one.cluster).await?;
+                note(format!("user {} deleted", target.user));
+                list(s, &target.cluster).await?;
             }
         }
     }
@@ -90,37 +97,37 @@ async fn list(s: &Session, cluster: &str) -> Outcome<()> {
     s.show(&s.list(routes::list_db_users(cluster)).await?)
 }
 
-async fn credentials(s: &Session, one: &OneUser) -> Outcome<()> {
+async fn credentials(s: &Session, target: &DbUserArgs) -> Outcome<()> {
     super::access::show_credentials(
         s,
-        &s.get(routes::show_db_user_credentials(&one.cluster, &one.user)).await?,
+        &s.get(routes::show_db_user_credentials(&target.cluster, &target.user)).await?,
     )
 }
 
 async fn create(
     s: &Session,
-    Create { one, access, databases, keys, limits, restart }: Create,
+    Create { target, access, databases, keys, limits, restart }: Create,
 ) -> Outcome<()> {
     let body = CreateDbUser {
-        name: one.user.clone(),
+        name: target.user.clone(),
         access,
         databases,
         keys: split_at_spaces(&keys),
         connection_limit: limits.connection_limit,
         statement_timeout_ms: limits.statement_timeout,
     };
-    let Some(done) = s.result(routes::create_db_user(&one.cluster, &body)).await? else {
+    let Some(done) = s.result(routes::create_db_user(&target.cluster, &body)).await? else {
         return Ok(());
     };
     let needs_restart = done.restart_needed;
     if needs_restart && restart {
-        s.perform(routes::restart_cluster(&one.cluster)).await?;
+        s.perform(routes::restart_cluster(&target.cluster)).await?;
     }
-    credentials(s, &one).await?;
+    credentials(s, &target).await?;
     if needs_restart && !restart {
         note(format!(
             "replication works only after a restart: mainstay cluster restart {}",
-            one.cluster
+            target.cluster
         ));
     }
     Ok(())
@@ -134,8 +141,8 @@ async fn set(s: &Session, a: Set) -> Outcome<()> {
         connection_limit: a.limits.connection_limit,
         statement_timeout_ms: a.limits.statement_timeout,
     };
-    let cluster = &a.one.cluster;
-    let ask = routes::set_db_user(cluster, &a.one.user, &body);
+    let cluster = &a.target.cluster;
+    let ask = routes::set_db_user(cluster, &a.target.user, &body);
     s.warn(&ask).await?;
     let Some(done) = s.result(ask).await? else { return Ok(()) };
     if done.restart_needed && a.restart {
@@ -146,14 +153,17 @@ async fn set(s: &Session, a: Set) -> Outcome<()> {
     list(s, cluster).await
 }
 
-async fn rotate(s: &Session, Rotate { one, overlap }: Rotate) -> Outcome<()> {
-    let ask =
-        routes::rotate_db_user(&one.cluster, &one.user, &RotateDbUser { overlap_seconds: overlap });
+async fn rotate(s: &Session, Rotate { target, overlap }: Rotate) -> Outcome<()> {
+    let ask = routes::rotate_db_user(
+        &target.cluster,
+        &target.user,
+        &RotateDbUser { overlap_seconds: overlap },
+    );
     if overlap.is_some() {
         s.warn(&ask).await?;
     }
     let Some(_) = s.perform(ask).await? else { return Ok(()) };
-    credentials(s, &one).await?;
+    credentials(s, &target).await?;
     if let Some(seconds) = overlap {
         let time = format_duration(u64::from(seconds) * 1000);
         note(format!(

@@ -17,7 +17,7 @@ use mainstay_model::text::pluralize;
 pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::List => s.show(&s.list(routes::list_hosts()).await?)?,
-        Verb::Show(one) => s.show(&s.get(routes::show_host(&one.host)).await?)?,
+        Verb::Show(target) => s.show(&s.get(routes::show_host(&target.host)).await?)?,
         Verb::Add(a) => host_setup::add(s, *a).await?,
         Verb::Upgrade { hosts } => host_setup::upgrade(s, &hosts).await?,
         Verb::ReplaceGateway { hosts } => host_gateways::replace(s, &hosts).await?,
@@ -36,10 +36,10 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
                 s.show(&token)?;
             }
         }
-        Verb::Set { one, name, region, labels, standby, ssh, sign_in } => {
+        Verb::Set { target, name, region, labels, standby, ssh, sign_in } => {
             let request = |ssh| {
                 routes::change_host(
-                    &one.host,
+                    &target.host,
                     &ChangeHost { ssh: Some(ssh), ..ChangeHost::default() },
                 )
             };
@@ -47,12 +47,12 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
                 Some(login) => Some(host_setup::access(s, login, sign_in, request).await?),
                 None => None,
             };
-            let mut all = s.get(routes::show_host(&one.host)).await?.labels;
+            let mut all = s.get(routes::show_host(&target.host)).await?.labels;
             all.extend(labels.into_iter().map(|(name, value)| (name.to_lowercase(), value)));
             all.retain(|_, value| !value.is_empty());
             change(
                 s,
-                &one.host,
+                &target.host,
                 ChangeHost {
                     name,
                     region,
@@ -69,14 +69,14 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
                 );
             }
         }
-        Verb::Drain(one) => drain(s, &one.host).await?,
-        Verb::Undrain(one) => {
-            change(s, &one.host, ChangeHost { drained: Some(false), ..ChangeHost::default() })
+        Verb::Drain(target) => drain(s, &target.host).await?,
+        Verb::Undrain(target) => {
+            change(s, &target.host, ChangeHost { drained: Some(false), ..ChangeHost::default() })
                 .await?
         }
         Verb::Replace { old, new, gone } => replace(s, &old, new, gone).await?,
-        Verb::Remove { one, gone, destroy, keep_machine } => {
-            let host = s.get(routes::show_host(&one.host)).await?;
+        Verb::Remove { target, gone, destroy, keep_machine } => {
+            let host = s.get(routes::show_host(&target.host)).await?;
             let destroy = destroy
                 || !keep_machine
                     && (host.node_count == 0 || gone)

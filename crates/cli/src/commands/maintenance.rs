@@ -26,7 +26,7 @@ struct Overview {
 }
 
 pub(crate) async fn run(s: &Session, a: Maintenance) -> Outcome {
-    let cluster = match a.given() {
+    let cluster = match a.requested_change() {
         None => s.get(routes::show_cluster(&a.cluster)).await?,
         Some(change) => {
             let ask = routes::set_maintenance_window(&a.cluster, &change);
@@ -42,7 +42,7 @@ pub(crate) async fn run(s: &Session, a: Maintenance) -> Outcome {
     } = cluster;
     let begins = maintenance_window.as_ref().and_then(|window| window.next_begins_at);
     s.show(&Overview { name, maintenance_window, last_maintenance, pending_updates, end_of_life })?;
-    if a.given().is_some()
+    if a.requested_change().is_some()
         && begins.is_some_and(|begins| begins <= Time::from(jiff::Timestamp::now()))
     {
         note(

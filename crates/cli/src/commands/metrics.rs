@@ -1,7 +1,7 @@
 //! `mainstay node metrics --range`: what a node used over time.
 
 use crate::{
-    args::node::One,
+    args::node::NodeArgs,
     exit::Outcome,
     output::{Show, bytes, grid, local, or_dash, seconds},
     session::Session,
@@ -19,7 +19,11 @@ pub struct MetricsHistory {
     node: NodeCurves,
 }
 
-pub(crate) async fn of(s: &Session, a: &One, query: &[(&str, &str)]) -> Outcome<MetricsHistory> {
+pub(crate) async fn of(
+    s: &Session,
+    a: &NodeArgs,
+    query: &[(&str, &str)],
+) -> Outcome<MetricsHistory> {
     let Curves { step_seconds, times, nodes, .. } =
         s.get(routes::show_curves(&a.cluster).with_query(query)).await?;
     let node = nodes

@@ -2,7 +2,7 @@
 
 use super::operation;
 use crate::{
-    args::migration::{Access, Check, Method, Start, Tls, Verb},
+    args::migration::{Check, Method, SourceArgs, Start, Tls, Verb},
     exit::{Exit, Failure, Outcome},
     follow, input,
     output::{Show, bytes, card, grid, note, or_dash, seconds, word},
@@ -184,7 +184,7 @@ fn ended(s: &Session, done: Option<Operation>, cluster: &str) -> Outcome {
     Ok(Exit::Done)
 }
 
-fn method(access: &Access) -> Option<MigrationMethod> {
+fn method(access: &SourceArgs) -> Option<MigrationMethod> {
     access.method.map(|method| match method {
         Method::Live => MigrationMethod::Live,
         Method::Once => MigrationMethod::Once,
@@ -223,7 +223,7 @@ async fn upload(s: &Session, cluster: &str, file: &Path) -> Outcome<()> {
 }
 
 /// A password in the address would be seen by every user of this machine.
-fn source(from: &str, access: Access) -> Outcome<MigrationSource> {
+fn source(from: &str, access: SourceArgs) -> Outcome<MigrationSource> {
     let form = || {
         Failure::usage(
             "--from: expected scheme://user@host:port/database, with the scheme of the source: \
@@ -364,7 +364,7 @@ mod tests {
     fn read(from: &str) -> Outcome<MigrationSource> {
         source(
             from,
-            Access {
+            SourceArgs {
                 password_file: None,
                 ca_file: None,
                 tls: None,

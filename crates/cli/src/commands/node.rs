@@ -2,7 +2,7 @@
 
 use super::{cluster, host, metrics, provider};
 use crate::{
-    args::node::{One, Verb},
+    args::node::{NodeArgs, Verb},
     exit::{Exit, Failure, Outcome},
     output::{Row, Show, bytes, card, grid, local, note, or_dash, seconds, word, yes_no},
     session::Session,
@@ -17,23 +17,24 @@ use mainstay_model::{ClusterId, NodeId};
 pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::List(a) => s.show(&s.list(routes::list_nodes(&a.cluster)).await?)?,
-        Verb::Add { of, host, shard, mut size, machines } => {
+        Verb::Add { parent, host, shard, mut size, machines } => {
             let machine = provider::order(s, machines, &mut size.plan).await?;
-            add(s, &of.cluster, AddNode { host, shard, size: size.given(), machine }).await?;
+            add(s, &parent.cluster, AddNode { host, shard, size: size.requested_size(), machine })
+                .await?;
         }
-        Verb::Move { one, host } => move_to(s, &one, PlaceNode { host }).await?,
-        Verb::Remove { one, destroy, keep_machine, allow_data_loss } => {
-            remove(s, &one, RemoveNode { confirm: None, destroy, allow_data_loss }, keep_machine)
+        Verb::Move { target, host } => move_to(s, &target, PlaceNode { host }).await?,
+        Verb::Remove { target, destroy, keep_machine, allow_data_loss } => {
+            remove(s, &target, RemoveNode { confirm: None, destroy, allow_data_loss }, keep_machine)
                 .await?
         }
-        Verb::Promote { one, allow_data_loss } => promote(s, &one, allow_data_loss).await?,
+        Verb::Promote { target, allow_data_loss } => promote(s, &target, allow_data_loss).await?,
         Verb::Reboot(a) => reboot(s, &a).await?,
         Verb::Logs(a) => return super::node_logs::run(s, a).await,
-        Verb::Metrics { one, range, period } => {
+        Verb::Metrics { target, range, period } => {
             let query = [&[("range", range)][..], &crate::input::period(period)?].concat();
             match &crate::input::pairs(&query)[..] {
-                [] => s.show(&s.get(routes::show_metrics(&one.cluster, &one.node)).await?)?,
-                query => s.show(&metrics::of(s, &one, query).await?)?,
+                [] => s.show(&s.get(routes::show_metrics(&target.cluster, &target.node)).await?)?,
+                query => s.show(&metrics::of(s, &target, query).await?)?,
             }
         }
     }
@@ -61,7 +62,7 @@ async fn add(s: &Session, cluster: &str, place: AddNode) -> Outcome<()> {
     Ok(())
 }
 
-async fn move_to(s: &Session, a: &One, place: PlaceNode) -> Outcome<()> {
+async fn move_to(s: &Session, a: &NodeArgs, place: PlaceNode) -> Outcome<()> {
     let node = s.get(routes::show_node(&a.cluster, &a.node)).await?;
     let ask = routes::move_node(&a.cluster, &a.node, &place);
     s.confirm(&ask, &node.name).await?;
@@ -71,7 +72,7 @@ async fn move_to(s: &Session, a: &One, place: PlaceNode) -> Outcome<()> {
     Ok(())
 }
 
-async fn remove(s: &Session, a: &One, how: RemoveNode, keep_machine: bool) -> Outcome<()> {
+async fn remove(s: &Session, a: &NodeArgs, how: RemoveNode, keep_machine: bool) -> Outcome<()> {
     let destroy = how.destroy;
     let node = s.get(routes::show_node(&a.cluster, &a.node)).await?;
     let hosts = s.list(routes::list_hosts()).await?;
@@ -104,7 +105,7 @@ async fn remove(s: &Session, a: &One, how: RemoveNode, keep_machine: bool) -> Ou
     Ok(())
 }
 
-async fn promote(s: &Session, a: &One, allow_data_loss: bool) -> Outcome<()> {
+async fn promote(s: &Session, a: &NodeArgs, allow_data_loss: bool) -> Outcome<()> {
     let node = s.get(routes::show_node(&a.cluster, &a.node)).await?;
     let body = PromoteNode { confirm: Some(node.name.clone()), allow_data_loss };
     let ask = routes::promote_node(&a.cluster, &a.node, &body);
@@ -136,7 +137,7 @@ async fn promote(s: &Session, a: &One, allow_data_loss: bool) -> Outcome<()> {
     Ok(())
 }
 
-async fn reboot(s: &Session, a: &One) -> Outcome<()> {
+async fn reboot(s: &Session, a: &NodeArgs) -> Outcome<()> {
     let node = s.get(routes::show_node(&a.cluster, &a.node)).await?;
     let ask = routes::reboot_node(&a.cluster, &a.node, &confirmation(&node));
     match s.result(ask).await? {

@@ -1,7 +1,7 @@
 //! `mainstay node logs`
 
 use crate::{
-    args::{inspect::Logs as Args, node::One},
+    args::{inspect::Logs as Args, node::NodeArgs},
     exit::{Exit, Outcome},
     input,
     output::{Format, Show, clean, note, write, write_raw},
@@ -15,7 +15,7 @@ use std::time::Duration;
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(s: &Session, a: Args) -> Outcome {
-    let one = &a.one;
+    let target = &a.target;
     let filter =
         [("grep", a.grep), ("severity", a.severity), ("slow", a.slow.then(|| "true".into()))];
     let filter = [&filter[..], &input::period(a.period)?].concat();
@@ -23,7 +23,7 @@ pub(crate) async fn run(s: &Session, a: Args) -> Outcome {
     if a.all {
         let (mut chunks, ..) = s.heard(
             s.client
-                .download(&routes::download_logs(&one.cluster, &one.node).with_query(&filter))
+                .download(&routes::download_logs(&target.cluster, &target.node).with_query(&filter))
                 .await,
         )?;
         while let Some(chunk) = chunks.next().await {
@@ -34,13 +34,13 @@ pub(crate) async fn run(s: &Session, a: Args) -> Outcome {
     let lines = a.lines.to_string();
     let found = s
         .get(
-            routes::show_logs(&one.cluster, &one.node)
+            routes::show_logs(&target.cluster, &target.node)
                 .with_query(&filter)
                 .with_query(&[("lines", &lines)]),
         )
         .await?;
     if a.follow {
-        return follow(s, one, &filter, found).await;
+        return follow(s, target, &filter, found).await;
     }
     s.show(&found)?;
     match (found.entries.len() as u64, found.matches) {
@@ -54,7 +54,12 @@ pub(crate) async fn run(s: &Session, a: Args) -> Outcome {
 }
 
 /// For scripts, one line of JSON for each entry.
-async fn follow(s: &Session, one: &One, filter: &[(&str, &str)], mut found: Logs) -> Outcome {
+async fn follow(
+    s: &Session,
+    target: &NodeArgs,
+    filter: &[(&str, &str)],
+    mut found: Logs,
+) -> Outcome {
     loop {
         match s.format() {
             Format::Table => s.show(&found)?,
@@ -63,7 +68,7 @@ async fn follow(s: &Session, one: &One, filter: &[(&str, &str)], mut found: Logs
             })?,
         }
         tokio::time::sleep(FOLLOW_INTERVAL).await;
-        let request = routes::show_logs(&one.cluster, &one.node).with_query(filter);
+        let request = routes::show_logs(&target.cluster, &target.node).with_query(filter);
         found = s.get(request.with_query(&[("lines", "5000"), ("cursor", &found.cursor)])).await?;
         if let Some(skipped) =
             found.matches.checked_sub(found.entries.len() as u64).filter(|skipped| *skipped > 0)

@@ -31,7 +31,7 @@ impl Show for Storages {
 }
 
 pub(super) async fn cluster_storages(s: &Session, a: ClusterStorages) -> Outcome {
-    let name = &a.named.name;
+    let name = &a.cluster.name;
     let body = PatchCluster { storages: Some(a.storages.concat()), ..PatchCluster::default() };
     let found = match a.storages.is_empty() {
         true => Some(cluster::get(s, name).await?),

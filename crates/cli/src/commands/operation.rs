@@ -1,7 +1,7 @@
 //! `mainstay operation …`
 
 use crate::{
-    args::nouns::OperationVerb,
+    args::operation::OperationVerb,
     exit::{Exit, Failure, Outcome},
     follow,
     output::{Row, Show, card, grid, local, note, or_dash, seconds, word},
@@ -15,12 +15,12 @@ pub(crate) async fn run(s: &Session, verb: OperationVerb) -> Outcome {
         OperationVerb::List => s.show(&s.list(routes::list_operations()).await?)?,
         OperationVerb::Show(a) => s.show(&s.get(routes::show_operation(&a.operation)).await?)?,
         OperationVerb::Watch(a) => watch(s, &a.operation).await?,
-        OperationVerb::Cancel { one, force: false } => cancel(s, &one.operation).await?,
-        OperationVerb::Cancel { one, force: true } => {
+        OperationVerb::Cancel { target, force: false } => cancel(s, &target.operation).await?,
+        OperationVerb::Cancel { target, force: true } => {
             choose(
                 s,
                 routes::force_cancel_operation,
-                &one.operation,
+                &target.operation,
                 "interrupt",
                 &[OperationStatus::Stuck],
             )

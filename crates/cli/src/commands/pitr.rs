@@ -10,7 +10,7 @@ use mainstay_api_types::{PointInTime, SetPointInTime, routes};
 use mainstay_model::text::pluralize;
 
 pub(crate) async fn set(s: &Session, a: Pitr) -> Outcome {
-    let (state, name) = a.wanted().map_err(Failure::usage)?;
+    let (state, name) = a.state_and_cluster().map_err(Failure::usage)?;
     if state == PitrState::Show {
         return show(s, name).await;
     }

@@ -1,7 +1,7 @@
 //! `mainstay plan …`
 
 use crate::{
-    args::nouns::PlanVerb,
+    args::plan::PlanVerb,
     exit::{Exit, Outcome},
     output::{Row, or_dash},
     session::Session,

@@ -1,7 +1,7 @@
 //! `mainstay project …`
 
 use crate::{
-    args::nouns::ProjectVerb,
+    args::project::ProjectVerb,
     exit::{Exit, Outcome},
     output::{Row, Show, card, local, note, yes_no},
     session::Session,

@@ -1,7 +1,7 @@
 //! `mainstay provider …`
 
 use crate::{
-    args::provider::{NewMachines, Settings, Verb, Which},
+    args::provider::{NewMachines, OptionalProviderArgs, Settings, Verb},
     exit::{Exit, Failure, Outcome},
     input,
     output::{Row, Show, bytes, card, grid, note, or_dash, word, yes_no},
@@ -18,14 +18,14 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
             add(s, name, kind, endpoint, settings).await?
         }
         Verb::List => s.show(&s.list(routes::list_providers()).await?)?,
-        Verb::Set { one, settings } => {
-            let ask = routes::change_provider(&one.provider, &read(settings)?);
-            s.at_once(ask, &format!("change provider {}", one.provider))
+        Verb::Set { target, settings } => {
+            let ask = routes::change_provider(&target.provider, &read(settings)?);
+            s.at_once(ask, &format!("change provider {}", target.provider))
                 .await?
                 .map_or(Ok(()), |changed| s.show(&changed))?;
         }
-        Verb::Check(one) => {
-            let check = s.send(&routes::check_provider(&one.provider)).await?;
+        Verb::Check(target) => {
+            let check = s.send(&routes::check_provider(&target.provider)).await?;
             s.show(&check)?;
             return if check.ok {
                 Ok(Exit::Done)
@@ -33,11 +33,11 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
                 Err(Failure::new(Exit::Failed, "not all calls succeeded"))
             };
         }
-        Verb::Regions(which) => {
-            s.show(&s.list(routes::list_provider_regions(&meant(s, which).await?)).await?)?
+        Verb::Regions(target) => {
+            s.show(&s.list(routes::list_provider_regions(&meant(s, target).await?)).await?)?
         }
-        Verb::Plans { which, region } => {
-            s.show(&plans(s, &meant(s, which).await?, &region).await?)?
+        Verb::Plans { target, region } => {
+            s.show(&plans(s, &meant(s, target).await?, &region).await?)?
         }
         Verb::Machines { provider } => {
             s.show(
@@ -48,8 +48,8 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
             )?;
         }
         Verb::DestroyMachine { machine } => destroy(s, &machine).await?,
-        Verb::Remove { one, keep_machines } => {
-            let Provider { name, .. } = find(s, &one.provider).await?;
+        Verb::Remove { target, keep_machines } => {
+            let Provider { name, .. } = find(s, &target.provider).await?;
             let ask = routes::remove_provider(
                 &name,
                 &RemoveProvider { confirm: Some(name.clone()), keep_machines },
@@ -77,8 +77,8 @@ async fn find(s: &Session, id_or_name: &str) -> Outcome<Provider> {
     })?)
 }
 
-async fn meant(s: &Session, which: Which) -> Outcome<String> {
-    if let Some(named) = which.provider {
+async fn meant(s: &Session, target: OptionalProviderArgs) -> Outcome<String> {
+    if let Some(named) = target.provider {
         return Ok(named);
     }
     match &s

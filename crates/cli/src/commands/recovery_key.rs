@@ -1,7 +1,7 @@
 //! `mainstay project recovery-key …`
 
 use crate::{
-    args::nouns::RecoveryKey as Wanted,
+    args::project::RecoveryKey as Wanted,
     exit::{Exit, Failure, Outcome},
     output::{Show, card, clean, grid, local, note, or_dash, yes_no},
     service_marker::local_data_dir,

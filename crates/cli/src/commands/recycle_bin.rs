@@ -76,7 +76,7 @@ pub(crate) async fn policy(s: &Session, a: BackupPolicy) -> Outcome {
     if a.apply {
         return apply(s, &a.name, &today.cluster).await;
     }
-    if a.is_a_look() {
+    if a.changes_nothing() {
         s.show(&today)?;
         return Ok(Exit::Done);
     }

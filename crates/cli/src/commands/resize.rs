@@ -2,7 +2,7 @@
 
 use super::cluster;
 use crate::{
-    args::resize::{Resize, When},
+    args::resize::{Resize, WindowArgs},
     exit::{Exit, Failure, Outcome},
     output::note,
     session::Session,
@@ -10,17 +10,22 @@ use crate::{
 use mainstay_api_types::{NodeSize, PlanMaintenance, SizePlan, routes};
 
 pub(crate) async fn resize(s: &Session, a: Resize) -> Outcome {
-    match (a.size.given(), a.when.cancel) {
+    match (a.size.requested_size(), a.timing.cancel) {
         (None, false) => {
             Err(Failure::usage("choose a size with --plan, or with --cpus, --memory and --disk"))
         }
         (Some(_), true) => Err(Failure::usage("--cancel takes no size")),
-        (size, _) => run(s, &a.cluster, size, a.when).await,
+        (size, _) => run(s, &a.cluster, size, a.timing).await,
     }
 }
 
 /// Without a size it is a restart.
-pub(crate) async fn run(s: &Session, name: &str, size: Option<NodeSize>, when: When) -> Outcome {
+pub(crate) async fn run(
+    s: &Session,
+    name: &str,
+    size: Option<NodeSize>,
+    when: WindowArgs,
+) -> Outcome {
     let is_done = match (when.window, size) {
         _ if when.cancel => {
             let ask = routes::cancel_maintenance(name);

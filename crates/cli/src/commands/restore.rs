@@ -2,7 +2,7 @@
 
 use super::extract;
 use crate::{
-    args::restore::{Verb, Wanted},
+    args::restore::{RestoreOptions, Verb},
     exit::{Exit, Outcome},
     input,
     output::{
@@ -22,8 +22,8 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Steps(a) => {
             super::attached::steps(s, &super::backup_selector::resolve(s, a).await?).await?
         }
-        Verb::List { of } => {
-            let cluster = of.name();
+        Verb::List { filter } => {
+            let cluster = filter.name();
             let query: Vec<(&str, &str)> =
                 cluster.iter().map(|c| ("cluster", c.as_str())).collect();
             s.show(&s.list(routes::list_restores().with_query(&query)).await?)?;
@@ -38,8 +38,8 @@ async fn get(s: &Session, id: &str) -> Outcome<Restore> {
     s.get(routes::show_restore(id)).await
 }
 
-fn request(s: &Session, a: Wanted) -> Outcome<RestoreRequest> {
-    let Wanted {
+fn request(s: &Session, a: RestoreOptions) -> Outcome<RestoreRequest> {
+    let RestoreOptions {
         backup,
         until,
         from_cluster,

@@ -1,7 +1,7 @@
 //! `mainstay schedule …`
 
 use crate::{
-    args::schedule::{One, Rule, Set, Verb},
+    args::schedule::{Rule, ScheduleArgs, Set, Verb},
     exit::{Exit, Outcome},
     output::{Row, Show, card, grid, in_zone, local, note, or_dash, word, yes_no},
     session::Session,
@@ -26,8 +26,8 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
             s.show(&found)?;
             name_others(s, &a, &found).await?;
         }
-        Verb::List { of: cluster, group } => {
-            let cluster = cluster.name();
+        Verb::List { filter, group } => {
+            let cluster = filter.name();
             let request = if cluster.is_none() && group.is_none() {
                 routes::list_schedules()
             } else {
@@ -60,7 +60,7 @@ fn owner(s: &Schedule) -> String {
 }
 
 /// By its own id, or by what it backs up and its name.
-async fn find(s: &Session, a: &One) -> Outcome<Schedule> {
+async fn find(s: &Session, a: &ScheduleArgs) -> Outcome<Schedule> {
     if let Some(id) = a.cluster.as_deref().filter(|id| ScheduleId::parse(id).is_some()) {
         return s.get(routes::show_schedule(id)).await;
     }
@@ -69,7 +69,7 @@ async fn find(s: &Session, a: &One) -> Outcome<Schedule> {
 }
 
 /// Where none was named there may be more than the one that was chosen, which runs all the same.
-async fn name_others(s: &Session, a: &One, chosen: &Schedule) -> Outcome<()> {
+async fn name_others(s: &Session, a: &ScheduleArgs, chosen: &Schedule) -> Outcome<()> {
     if a.name.is_some() || a.cluster.as_deref().is_some_and(|id| ScheduleId::parse(id).is_some()) {
         return Ok(());
     }
@@ -107,7 +107,7 @@ fn choose(mut all: Vec<Schedule>, named: Option<&str>) -> Result<Schedule, Error
 /// With the rules that were named, in what the schedule has, or a new one would.
 async fn body(s: &Session, a: &Set) -> Outcome<SetSchedule> {
     let mut body = without_retention(a);
-    let k = &a.keep;
+    let k = &a.retention;
     if k.gfs.is_none()
         && k.max_size.is_none()
         && k.retention_days != Some(Rule(None))
@@ -194,7 +194,7 @@ async fn preview(s: &Session, a: Set, count: u32) -> Outcome<()> {
 async fn switch(
     s: &Session,
     route: fn(&str) -> Request<Schedule>,
-    a: &One,
+    a: &ScheduleArgs,
     verb: &str,
 ) -> Outcome<()> {
     let schedule = find(s, a).await?;
@@ -206,7 +206,7 @@ async fn switch(
     Ok(())
 }
 
-async fn remove(s: &Session, a: &One) -> Outcome<()> {
+async fn remove(s: &Session, a: &ScheduleArgs) -> Outcome<()> {
     let schedule = find(s, a).await?;
     let would = format!("remove schedule {} of {}", schedule.name, owner(&schedule));
     if s.at_once(routes::remove_schedule(&schedule.id), &would).await?.is_some() {

@@ -1,7 +1,7 @@
 //! `mainstay storage …`
 
 use crate::{
-    args::nouns::{self, Place, SetStorage, StorageVerb},
+    args::storage::{self, LocationArgs, SetStorage, StorageVerb},
     exit::{Exit, Failure, Outcome},
     input,
     output::{Row, Show, bytes, card, grid, local, note, or_dash, yes_no},
@@ -38,7 +38,7 @@ pub(crate) async fn run(s: &Session, verb: StorageVerb) -> Outcome {
 }
 
 /// What the server is asked to add; files are read here, where the person is.
-pub fn body(name: String, place: Place) -> Result<AddStorage, Failure> {
+pub fn body(name: String, place: LocationArgs) -> Result<AddStorage, Failure> {
     Ok(AddStorage {
         name,
         kind: place.kind.to_lowercase(),
@@ -178,7 +178,7 @@ fn looked(last: Option<&LastHealthCheck>) -> String {
     }
 }
 
-async fn add(s: &Session, a: nouns::AddStorage) -> Outcome<()> {
+async fn add(s: &Session, a: storage::AddStorage) -> Outcome<()> {
     let body = AddStorage {
         offsite: a.offsite,
         read_budget: read_budget(a.read_budget.as_deref())?,

@@ -1,7 +1,7 @@
 //! `mainstay token …`
 
 use crate::{
-    args::{copy::TokenLimits, nouns::TokenVerb},
+    args::{copy::TokenLimits, token::TokenVerb},
     exit::{Exit, Failure, Outcome},
     input,
     output::{Row, Show, card, local, note, or_dash, yes_no},

@@ -12,7 +12,7 @@ use mainstay_api_types::{
     RestoreRequest, output::RestoredInPlace, request::Request, routes,
 };
 use mainstay_cli::{
-    args::{Common, named_dirs, process::Demo},
+    args::{Common, non_empty_dirs, process::Demo},
     exit::{Exit, Failure, Outcome},
     output::{bytes, grid, note, seconds, write},
     session::Session,
@@ -77,7 +77,7 @@ async fn play(place: &DemoWorkspace, a: &Demo) -> Outcome<(Server, String)> {
         "Mainstay demo in {}: it starts its own server and databases, and deletes them at the end.",
         place.dir().display()
     ))?;
-    let engine_dirs = named_dirs(&a.engine_dirs);
+    let engine_dirs = non_empty_dirs(&a.engine_dirs);
     let server = place.serve(engine_dirs.clone()).await?;
     let session = open_session(&server)?;
     let engines = session.list(routes::list_engines()).await?;

@@ -1,7 +1,7 @@
 //! The options of a server, resolved and checked.
 
 use mainstay_builds::Catalogue;
-use mainstay_cli::{args::engine::Source, catalogue::load_catalogue};
+use mainstay_cli::{args::engine::BuildSourceArgs, catalogue::load_catalogue};
 use mainstay_control::{App, tasks};
 use mainstay_model::fleet;
 use std::{
@@ -71,7 +71,7 @@ impl Config {
             log_spool_bytes: 4 << 30,
             engine_user: None,
             engine_dirs,
-            catalogue: load_catalogue(&Source::default()).unwrap_or_default(),
+            catalogue: load_catalogue(&BuildSourceArgs::default()).unwrap_or_default(),
             public_url: None,
             tls: None,
             acme: None,

@@ -8,7 +8,7 @@ use std::{ffi::OsString, process::Command};
 struct Example {
     place: String,
     arguments: Vec<String>,
-    /// The prose also names commands without their values.
+    /// Whether the example has all its values. The prose also names commands without them.
     is_whole: bool,
 }
 

@@ -10,7 +10,7 @@ use crate::{
 };
 use mainstay_cli::{
     args::{
-        Common, named_dirs,
+        Common, non_empty_dirs,
         recover::{Groups, Recover},
     },
     catalogue::load_catalogue,
@@ -77,7 +77,7 @@ pub(super) async fn run(common: Common, mut a: Recover, key: Key) -> Outcome {
         host_address: a.all.host_address,
         engine_user: a.all.engine_user.clone(),
         etcd: external_etcd::read(&a.all.etcd)?,
-        ..Config::local(sources::data_dir_of(&common), named_dirs(&a.engine_dirs))
+        ..Config::local(sources::data_dir_of(&common), non_empty_dirs(&a.engine_dirs))
     };
     let backup = a.backup.clone().filter(|backup| !mainstay_model::restore::is_latest(backup));
     let is_rehearsal = a.all.rehearse;

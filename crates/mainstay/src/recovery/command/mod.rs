@@ -24,7 +24,7 @@ use crate::{
 };
 use mainstay_api_types::Plan;
 use mainstay_cli::{
-    args::{Common, named_dirs, recover::Recover},
+    args::{Common, non_empty_dirs, recover::Recover},
     catalogue::load_catalogue,
     commands::recover::{READ_ONLY, recover_cluster},
     exit::{Exit, Failure, Outcome},
@@ -49,7 +49,7 @@ pub(crate) async fn run(common: Common, a: Recover) -> Outcome {
     let server = if a.control_plane { None } else { asked(&common)? };
     let config = Config {
         catalogue: load_catalogue(&a.source)?,
-        ..Config::local(data_dir_of(&common), named_dirs(&a.engine_dirs))
+        ..Config::local(data_dir_of(&common), non_empty_dirs(&a.engine_dirs))
     };
     let sources = sources(a.from.as_deref(), a.place, key.storages, server.is_some())?;
     let as_of = input::moment("--as-of", a.as_of)?

@@ -10,7 +10,7 @@ use mainstay_api_types::{
     AddStorage, FoundRepositoryView, LookForBackups, LookForDeletions, routes,
 };
 use mainstay_cli::{
-    args::{Common, nouns::Place, recover::Recover},
+    args::{Common, recover::Recover, storage::LocationArgs},
     exit::{Failure, Outcome},
     input,
     output::note,
@@ -172,7 +172,7 @@ impl Source {
 /// What was named; with a kit and nothing named, every storage of it.
 pub(super) fn sources(
     from: Option<&str>,
-    place: Option<Place>,
+    place: Option<LocationArgs>,
     kit: Vec<AddStorage>,
     of_a_server: bool,
 ) -> Outcome<Vec<Source>> {
@@ -225,7 +225,7 @@ pub(super) async fn specs(
 }
 
 /// A place that is no storage yet gets a name of its own should it become one.
-fn source(from: Option<&str>, place: Option<Place>, of_a_server: bool) -> Outcome<Source> {
+fn source(from: Option<&str>, place: Option<LocationArgs>, of_a_server: bool) -> Outcome<Source> {
     let name = format!("recovered-{:08x}", rand::random::<u32>());
     if let Some(place) = place {
         return Ok(Source::Place(Box::new(mainstay_cli::commands::storage::body(name, place)?)));
